@@ -79,6 +79,14 @@ fn an_earlier_spelling_prints_the_same() {
         assert_eq!(run(earlier), run(present), "{earlier}");
     }
     assert_eq!(shell.json("event list -b shop -n 1").as_array().unwrap().len(), 1);
+
+    shell.fails("rule test -b shop noon", "", &["--expr or --pattern"]);
+    let created = printed(&shell.run("rule create lost -b shop --to-topic nope", ""));
+    assert!(created.contains("`ferromq topic create nope`"), "{created}");
+
+    let file = folder.path().join("all.yaml");
+    shell.ok(&format!("export -o yaml --out {}", file.display()), "");
+    assert!(!std::fs::read_to_string(file).unwrap().starts_with('{'));
 }
 
 #[test]
@@ -96,6 +104,7 @@ fn a_query_prints_json_and_yaml_like_other_commands() {
     ] {
         assert_eq!(shell.ok(&format!("sql - -o {format}"), query), expected);
     }
+    shell.fails("sql -", "SELECT 1 WHERE $.data.total > 100", &["body ->> '$.total'"]);
 }
 
 #[test]

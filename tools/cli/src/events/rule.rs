@@ -7,9 +7,11 @@ use serde_json::{Map, Value, json};
 use super::change::{self, Resource};
 use super::flags::{OnBus, Since, with_pattern};
 use super::print::{list, say, text};
-use super::server::Server;
+use super::server::{Server, encoded, has_status};
 use super::waiting::{self, FILTERS};
 use super::{merge, numbers};
+use crate::failure::Failure;
+use crate::names;
 use crate::terminal::notice;
 
 #[derive(Debug, Clone, Args)]
@@ -23,7 +25,7 @@ pub struct RuleArgs {
 /// The flags that select the events of a rule.
 #[derive(Debug, Clone, Args)]
 struct Filter {
-    /// Match events with an event pattern, such as `{"type": ["order.created"]}`. Without a filter, all events match.
+    /// Match events with an event pattern, such as `{"type": ["order.created"]}`. A rule without a filter matches all events.
     #[arg(long, short_alias = 'p')]
     pattern: Option<String>,
     /// Match the events for which a condition is true, such as '$.data.total > 100'.
@@ -41,6 +43,17 @@ struct Filter {
 }
 
 impl Filter {
+    /// Fails unless exactly one flag is given.
+    fn require_one(&self) -> Result<(), Failure> {
+        let flags = [&self.pattern, &self.expr, &self.cesql, &self.sql, &self.tags];
+        if flags.into_iter().flatten().count() == 1 {
+            return Ok(());
+        }
+        let reason = "to test an event, give one filter with --expr or --pattern; `ferromq rule show NAME` prints the \
+                      filter of a saved rule";
+        Err(Failure::Wrong(reason.to_owned()))
+    }
+
     /// Serializes `rule`. If a filter flag was given, it replaces the rule's filter.
     fn request(&self, mut rule: Value) -> Result<String> {
         let texts = [
@@ -249,7 +262,7 @@ enum RuleCommand {
         filter: Filter,
         #[command(flatten)]
         timing: Timing,
-        /// The event to test, as JSON.
+        /// The event to test, as JSON; give the filter with --expr or --pattern.
         #[arg(required_unless_present_any = ["schedule", "stored", "since", "hours"])]
         #[arg(conflicts_with_all = ["schedule", "stored", "since", "hours"])]
         event: Option<String>,
@@ -328,6 +341,28 @@ impl Receiver {
             .or_else(|| self.stdout.then(|| json!({"name": name, "type": "stdout"})))
             .or_else(|| self.kind.as_ref().map(|kind| json!({"name": name, "type": kind})))
     }
+
+    /// Warns if the proxy says that the topic of `--to-topic` does not exist. `saved` is the stored target.
+    fn warn_of_missing_topic(&self, server: &Server, saved: Option<&Value>) {
+        const TOPICS: &str = "/v1/topics/";
+        if saved.is_some_and(|target| !target["config"]["nameserver"].is_null()) {
+            return;
+        }
+
+        // A name with `$` is computed for each event.
+        let Some(topic) = self.topic.as_deref().filter(|topic| !topic.contains('$')) else {
+            return;
+        };
+        let Ok(stored) = names::topic(topic) else { return };
+        let Err(error) = server.get(&format!("{TOPICS}{}", encoded(&stored))) else { return };
+
+        // A proxy that lacks the route names the path in its error.
+        if has_status(&error, &[404]) && !error.to_string().contains(TOPICS) {
+            notice(&format!(
+                "warning: the topic `{topic}` does not exist; create it with `ferromq topic create {topic}`"
+            ));
+        }
+    }
 }
 
 pub(super) fn run(args: RuleArgs) -> Result<()> {
@@ -379,6 +414,7 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             })
         }
         RuleCommand::Test { filter, event: Some(event), .. } => {
+            filter.require_one()?;
             let test = filter.request(json!({ "event": event }))?;
             let answer = server.query("/v1/test-pattern", &test)?;
             change::warn(&answer);
@@ -406,13 +442,16 @@ fn save(resource: &Resource<'_>, args: &CreateArgs, is_update: bool) -> Result<(
     // Report invalid flags before contacting the proxy.
     let replacement = args.applied_to(json!({}))?;
     let Some(before) = resource.stored(is_update)? else {
-        return resource.save(None, &replacement).map(drop);
+        let saved = resource.save(None, &replacement)?;
+        args.receiver.warn_of_missing_topic(server, target_of(&saved, "target"));
+        return Ok(());
     };
     let rule = if args.replace { replacement } else { args.applied_to(before.clone())? };
     let after = numbers::parse(&rule)?;
     waiting::confirm(server, path, &before, Some(&after))?;
     waiting::warn_of_new_filter(server, path, &before, &after);
     let saved = resource.save(Some(&before), &rule)?;
+    args.receiver.warn_of_missing_topic(server, target_of(&saved, "target"));
     if saved["state"] != "enabled" {
         notice(&format!("the rule {} stays {}", args.name, text(&saved["state"])));
     }
@@ -528,5 +567,8 @@ fn save_target(
         "a new target needs one of --http, --to-topic, --to-bus, --to-file, --stdout or --target-type"
     );
     // The proxy responds with the whole rule, so the stored rule is the version to compare with.
-    resource.save(rule.as_ref().filter(|_| known.is_some()), &numbers::to_json(&target)).map(drop)
+    let saved =
+        resource.save(rule.as_ref().filter(|_| known.is_some()), &numbers::to_json(&target))?;
+    receiver.warn_of_missing_topic(resource.server, target_of(&saved, &name));
+    Ok(())
 }

@@ -174,6 +174,9 @@ fn failure(status: u16, line: &Line<'_>) -> Failure {
     {
         said = format!("line {row}, column {column}: {said}");
     }
+    if said.ends_with("unrecognized token: \"$\"") {
+        said.push_str("; a query reads a field with `body ->> '$.total'`, or in events with `data ->> '$.total'`");
+    }
     match line.code.as_deref() {
         Some("invalidSql") => Failure::Wrong(crate::printable::one_line(&said)),
         Some("forbidden") => Failure::Http { status: 403, said },
