@@ -179,7 +179,7 @@ enum Saved {
         /// Name of the cluster, if several share the nameservers
         #[arg(long, value_name = "NAME")]
         cluster: Option<String>,
-        /// Access key of the user that signs requests [default: the one in `< first-user.txt`]
+        /// Access key of the user that signs requests; omit it if standard input is the file first-user.txt, which a server writes for its first user
         #[arg(long)]
         access_key: Option<String>,
         /// Encrypt connections with TLS

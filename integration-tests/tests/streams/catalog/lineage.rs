@@ -121,7 +121,7 @@ fn the_graph_and_the_impact_follow_a_type_through_rules_and_flows() {
     api.shell.fails(
         "catalog impact orders paid -f -",
         r#"{"type":"string"}"#,
-        &["the flow large", "1 of the last 1", "not compatible"],
+        &["the flow large", "the last message would not fit", "not compatible"],
     );
 }
 

@@ -5,6 +5,7 @@ pub(super) mod files;
 mod singly;
 
 use std::collections::HashMap;
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use admin::Admin;
@@ -127,6 +128,7 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     }
     let mut answer = pending.save(server, &files)?;
     delete(server, &pruning.deletions)?;
+    let skipped_users = brokers.as_ref().map_or(0, BrokerChanges::skipped_users);
     if let Some(brokers) = brokers {
         brokers.delete().await?;
     }
@@ -135,7 +137,8 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
         .iter()
         .filter(|it| (it.is_of_brokers() || it.list == subjects::LIST) && wanted.has(it.list))
     {
-        applied[kind.list] = files.entries(kind.list).count().into();
+        let skipped = if kind.list == "users" { skipped_users } else { 0 };
+        applied[kind.list] = files.entries(kind.list).count().saturating_sub(skipped).into();
     }
     if files.are_exports() && wanted.has("buses") {
         applied["buses"] = wanted.of("buses").count().into();
@@ -148,7 +151,8 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
             .map(|(kind, name)| json!({"kind": kind, "name": name, "change": "delete"}));
         applied["changes"] = saved.chain(deleted).collect();
     }
-    server.out.tell(&applied, || if is_summarized { say(&summary(&applied)) } else { Ok(()) })
+    let line = summary(&applied, std::io::stdout().is_terminal());
+    server.out.tell(&applied, || if is_summarized { say(&line) } else { Ok(()) })
 }
 
 /// The brokers and the proxy of one cluster, as far as the files need them.
@@ -353,11 +357,14 @@ fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
     Ok(())
 }
 
-/// Released scripts can match this line, so its order stays, and so do its nouns in the plural.
-fn summary(applied: &Value) -> String {
+/// Released scripts can match this line, so its order stays, and only a terminal gets nouns in the singular.
+fn summary(applied: &Value, is_terminal: bool) -> String {
     const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects roles";
     let part = |key: &str| match (key, applied[key].as_u64()?) {
         ("webhooks", 0) => None,
+        ("webhooks", 1) if is_terminal => Some("1 webhook source".to_owned()),
+        ("buses", 1) if is_terminal => Some("1 bus".to_owned()),
+        (_, 1) if is_terminal => Some(counted(1, key.trim_end_matches('s'))),
         ("webhooks", count) => Some(format!("{count} webhook sources")),
         ("archives", count) => Some(counted(count, "archive")),
         (_, count) => Some(format!("{count} {key}")),
@@ -471,4 +478,16 @@ fn losses_of_rules(server: &Server, files: &Files) -> Result<Vec<String>> {
         ));
     }
     Ok(dropped)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_terminal_gets_the_singular_in_the_summary() {
+        let applied = json!({"buses": 1, "rules": 2, "users": 1});
+        assert_eq!(summary(&applied, true), "applied: 1 bus, 2 rules, 1 user");
+        assert_eq!(summary(&applied, false), "applied: 1 buses, 2 rules, 1 users");
+    }
 }

@@ -4,11 +4,12 @@ use std::io::Write;
 
 use admin::Admin;
 use admin::status::ClusterStatus;
+use serde_json::json;
 
 use super::common::print_record;
 use crate::failure::Failure;
 use crate::names;
-use crate::output::{Format, Table};
+use crate::output::{Format, Table, text, title};
 use crate::printable::one_line;
 use crate::target::Target;
 use crate::watch::Watch;
@@ -70,7 +71,13 @@ fn print(status: &ClusterStatus, format: Format, out: &mut dyn Write) -> std::io
     Table::of(brokers, &status.brokers).print(format, out)?;
     writeln!(out)?;
     if !status.lagging.is_empty() {
-        Table::of("group state members lag waitSeconds", &status.lagging).print(format, out)?;
+        let mut rows = Vec::from_iter(status.lagging.iter().map(|group| json!(group)));
+        for row in &mut rows {
+            // `fallingBehind` becomes "falling behind".
+            let state = title(&text(&row["state"])).to_lowercase();
+            row["state"] = state.into();
+        }
+        Table::of("group state members lag waitSeconds", &rows).print(format, out)?;
         writeln!(out)?;
     }
     for finding in findings.iter().take(FINDINGS_MAX) {

@@ -146,6 +146,12 @@ impl BrokerChanges {
         json!({"changes": Value::from_iter(self.plan.changes.iter().map(describe))})
     }
 
+    /// The number of users in the files that are not created, because they need a password.
+    pub(super) fn skipped_users(&self) -> usize {
+        let existing = &self.plan.current.users;
+        self.plan.desired.users.keys().filter(|name| !existing.contains_key(*name)).count()
+    }
+
     /// The data that the deletions drop.
     pub(super) fn losses(&self) -> Vec<String> {
         let lost = |(kind, data): (setup::Kind, &str)| {

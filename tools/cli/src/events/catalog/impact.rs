@@ -73,7 +73,10 @@ pub(in crate::events) fn lines(impact: &Value) -> Vec<String> {
             text(it)
         )
     }));
-    if impact["examined"] != 0 {
+    if impact["examined"] == 1 {
+        let verdict = if impact["misfits"] == 0 { "would fit" } else { "would not fit" };
+        lines.push(format!("the last message {verdict}"));
+    } else if impact["examined"] != 0 {
         lines.push(format!(
             "{} of the last {} messages would not fit",
             impact["misfits"], impact["examined"]
