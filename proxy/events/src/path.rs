@@ -130,7 +130,7 @@ pub fn not_json(path: &str, event: &Event) -> Failure {
         Ok(_) => format!("of type `{}`", event.datacontenttype.as_deref().unwrap_or_default()),
     };
     Failure::new(format!(
-        "`{path}` needs JSON, but the data is {problem}; convert the data with a `parse` step"
+        "`{path}` needs JSON, but the data is {problem}; convert the data with the `parse` step of a flow"
     ))
 }
 

@@ -73,12 +73,11 @@ impl Operator {
         let [left, right] = &operands;
         let is_integer = left.is_integer() && right.is_integer();
         let decimals = left.decimal.as_ref().zip(right.decimal.as_ref());
+        let on_floats = || self.on_floats(left.number.to_f64(), right.number.to_f64());
         let decimal = match decimals.map(|(a, b)| self.on_decimals(a, b, is_integer)) {
             Some(Ok(decimal)) => decimal,
             Some(Err(ArithmeticError::DivisionByZero)) => return None,
-            Some(Err(ArithmeticError::TooLong)) | None => {
-                return self.on_floats(left.number.to_f64(), right.number.to_f64());
-            }
+            Some(Err(ArithmeticError::TooLong)) | None => return on_floats(),
         };
 
         // A quotient is rounded in any case, so only a long operand is a reason to keep its digits.
@@ -86,6 +85,13 @@ impl Operator {
             Self::Divide => operand::precision(&operands) == Precision::Long,
             _ => operand::keeps_digits(&operands),
         };
+
+        // The digits of a rounded quotient are not its value. With floats, `100 / 3.0 * 3` is 100.
+        let is_rounded = operand::precision(&operands) == Precision::Rounded
+            || self == Self::Divide && !keeps_digits && !decimal.is_short();
+        if is_rounded && !is_integer {
+            return on_floats();
+        }
         Some(operand::result(decimal, is_integer, keeps_digits, numbers))
     }
 
