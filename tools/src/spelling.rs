@@ -5,7 +5,7 @@
 
 use std::ffi::OsString;
 
-use clap::Command;
+use clap::{Arg, Command};
 
 /// The earlier top-level commands of each parent. `broker` has two parents; see [`parent_of`].
 const MOVED: [(&str, &[&str]); 8] = [
@@ -49,7 +49,7 @@ pub(crate) fn normalize(
     let mut flags = Vec::new();
     while command.has_subcommands() {
         let (leading, after) = rest.split_at(count_global_words(rest));
-        let has_own_flags = command.get_arguments().next().is_some();
+        let has_own_flags = command.get_arguments().any(Arg::is_global_set);
         if has_own_flags { &mut path } else { &mut flags }.extend_from_slice(leading);
         rest = after;
 

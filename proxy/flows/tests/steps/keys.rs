@@ -32,7 +32,7 @@ fn equal_numbers_are_one_key() {
         (
             "dedupe: {key: {a: [$.data.k]}}, map: [$.data.k]",
             r#"["2.50"] [2.50] [7.0]"#,
-            r#"["2.50"] [2.5] [2.50] [25e-1] [7.0] [7]"#,
+            r#"["2.50"] [2.50] [2.5] [25e-1] [7.0] [7]"#,
         ),
         (
             &format!("state: {{key: $.data.k, js: '{count}'}}"),
@@ -58,7 +58,7 @@ fn a_join_finds_a_number_in_every_notation() {
             "join: {{left: {{when: {{expr: $.data.left}}, key: {key}}}, right: {{key: {key}}}, within: 1s, \
              into: $.data.r}}, map: [$.data.r.k]"
         ));
-        assert_eq!(sorted_results(&new, &data), r#"["2.5"] [2.5] [2.50] [25e-1]"#);
+        assert_eq!(sorted_results(&new, &data), r#"["2.5"] [2.50] [2.5] [25e-1]"#);
         assert_eq!(sorted_results(&old, &data), r#"["2.50"] [2.50]"#);
     }
 }

@@ -19,6 +19,9 @@ use crate::event::{Event, EventError, TRACEPARENT, TRACESTATE, legacy, wrong};
 const BARE: &[&str] =
     &[PARTITION_KEY, TRACEPARENT, TRACESTATE, "eventbusname", "sequence", "sequencetype"];
 
+/// Further headers of a Kafka record are kept, but do not become attributes.
+const LISTED_ATTRIBUTES_MAX: usize = 1000;
+
 /// A message, and the properties that decide how it is read.
 #[derive(Default)]
 struct Message<'a> {
@@ -224,18 +227,31 @@ impl<'a> Message<'a> {
 
     /// In a Kafka record, a header that no property can hold, such as one with outer blanks, is in a list instead.
     fn add_listed_attributes(&self, event: &mut Event) {
-        let list = self.other_headers.filter(|_| self.mark.is_some());
-        let headers = list.and_then(|json| records::merge_headers(&[], json));
+        let Some(list) = self.other_headers.filter(|_| self.mark.is_some()) else { return };
+        let shared = named(self.properties).filter(|(name, _)| records::is_shared(name));
+        let shared = Vec::from_iter(
+            shared.map(|(name, value)| (name.as_bytes().into(), Some(value.into()))),
+        );
+        let headers = records::merge_headers(&shared, list).unwrap_or_default();
 
-        for (name, value) in headers.iter().flatten() {
-            let name = str::from_utf8(name).ok().and_then(|name| name.strip_prefix(PREFIX));
-            let value = value.as_deref().and_then(|value| str::from_utf8(value).ok());
-            if let Some((name, value)) = name.zip(value)
-                && !value.is_empty()
-                && event.attribute(name).is_none()
-            {
-                // A header that is no valid attribute stays in the list.
-                _ = event.set(name, value);
+        let attributes = headers.iter().filter_map(|(name, value)| {
+            let name = str::from_utf8(name).ok()?.strip_prefix(PREFIX)?;
+            Some((name, str::from_utf8(value.as_deref()?).ok().filter(|text| !text.is_empty())?))
+        });
+
+        // The extensions keep the order of their headers. A header that is no valid attribute stays in the list.
+        let mut place = 0;
+        for (name, value) in attributes.take(LISTED_ATTRIBUTES_MAX) {
+            let is_new = event.attribute(name).is_none() && event.set(name, value).is_ok();
+            let Some(index) = event.extensions.iter().position(|(known, _)| known == name) else {
+                continue;
+            };
+
+            if is_new {
+                event.extensions[place..].rotate_right(1);
+                place += 1;
+            } else {
+                place = place.max(index + 1);
             }
         }
     }
