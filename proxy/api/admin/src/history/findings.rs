@@ -111,7 +111,7 @@ fn action(finding: &doctor::Finding) -> Action {
         Code::SubscriptionsDiffer | Code::GroupMixesProtocols => {
             (Place::Group, "group", "group members")
         }
-        Code::GroupAwaitsTransaction => (Place::Group, "group", "transaction list"),
+        Code::GroupAwaitsTransaction => (Place::Group, "group", "message transaction list"),
         Code::RuleDeadLetters => (Place::RuleDeadLetters, "bus", "dead list --bus"),
         Code::TargetFailing => {
             let [bus, rule] = ["bus", "rule"].map(|key| finding.name(key).unwrap_or_default());
@@ -130,11 +130,11 @@ fn action(finding: &doctor::Finding) -> Action {
         Code::FlowDeadLetters => (Place::FlowDeadLetters, "flow", "dead list --flow"),
         Code::FlowPaused => (Place::Flow, "flow", "flow resume"),
         Code::MirrorPaused => (Place::Mirror, "mirror", "mirror resume"),
-        Code::BrokerDrained => (Place::Broker, "broker", "broker resume"),
+        Code::BrokerDrained => (Place::Broker, "broker", "cluster broker resume"),
         _ if finding.name("group").is_some() => (Place::Group, "group", "group lag"),
         _ if finding.name("flow").is_some() => (Place::Flow, "flow", "flow show"),
         _ if finding.name("mirror").is_some() => (Place::Mirror, "mirror", "mirror show"),
-        _ if finding.name("broker").is_some() => (Place::Broker, "broker", "broker show"),
+        _ if finding.name("broker").is_some() => (Place::Broker, "broker", "cluster broker show"),
         _ => {
             return Action {
                 open: Place::Cluster,
