@@ -63,7 +63,7 @@ impl Message {
     /// Copies a record that a scan has selected. A Kafka record without a value has its stored body there.
     pub fn of_scanned(record: &Record<'_>) -> Self {
         let mut message = Self::new(record, 0);
-        if !record.body.is_empty() && crate::record::value(record).is_empty() {
+        if !record.body.is_empty() && value(record).is_empty() {
             message.stand_in = Some(std::mem::take(&mut message.body));
         }
         message
@@ -241,6 +241,15 @@ fn parse_properties(stored: &[u8]) -> Vec<(String, String)> {
         set(&mut properties, text(name), text(value));
     }
     properties
+}
+
+/// The value of a message as a Kafka consumer gets it, without the trailer. A null value is empty.
+pub fn value<'a>(stored: &Record<'a>) -> &'a [u8] {
+    let value = kafka::records::Body::of(stored.properties, stored.body).value;
+    let is_stand_in = value == kafka::EMPTY_BODY
+        && (stored.sys_flag & sys_flag::COMPRESSED != 0
+            || kafka::records::send_flags(stored.properties, stored.body) != 0);
+    if is_stand_in { &[] } else { value }
 }
 
 /// The stored body of a Kafka record without a value. Decompression drops the long key and headers at its end.

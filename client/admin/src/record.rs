@@ -8,12 +8,13 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use protocol::body::REDRIVEN_FROM;
 use protocol::kafka::records::{self, Body, Header, Record, RecordOf};
-use protocol::kafka::{EMPTY_BODY, HEADERS_PROPERTY, PROPERTY, is_plain_tombstone};
+use protocol::kafka::{HEADERS_PROPERTY, PROPERTY, is_plain_tombstone};
 use protocol::properties::{self, name};
-use protocol::record::{Record as Stored, sys_flag};
+use protocol::record::Record as Stored;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use crate::message::value;
 use crate::send::Draft;
 
 /// A shortened record has at most this many headers.
@@ -93,15 +94,6 @@ pub fn is_record(stored_properties: &[u8]) -> bool {
 /// Whether a property of a record is one of its headers, and not a note of a broker.
 pub fn is_header(name: &str) -> bool {
     records::is_shared(name) && name != REDRIVEN_FROM
-}
-
-/// The result of [`Contents::of`] for the value alone.
-pub fn value<'a>(stored: &Stored<'a>) -> &'a [u8] {
-    let value = Body::of(stored.properties, stored.body).value;
-    let is_stand_in = value == EMPTY_BODY
-        && (stored.sys_flag & sys_flag::COMPRESSED != 0
-            || records::send_flags(stored.properties, stored.body) != 0);
-    if is_stand_in { &[] } else { value }
 }
 
 impl Field {

@@ -69,7 +69,8 @@ fn a_topic_keeps_its_kafka_name_in_an_export_and_its_import() {
     let (_empty, other) = shell::start(&[]);
     becomes(true, || other.run("catalog import - --create --dry-run", &document).status.success());
     other.ok("catalog import - --create", &document);
-    assert_eq!(other.json("topic list")[0]["kafkaName"], "shop.orders");
+    let topics = other.ok("topic list", "");
+    assert!(topics.contains("shop.orders") && !topics.contains('%'), "{topics}");
 }
 
 #[test]
