@@ -132,8 +132,7 @@ fn steps(page: &str) -> Vec<Step> {
 
 fn starts_server(arguments: &[&str]) -> bool {
     match arguments {
-        // `ferromq cluster broker list` is no server.
-        ["standalone" | "nameserver" | "broker" | "proxy", flag, ..] => flag.starts_with('-'),
+        ["server", "standalone" | "nameserver" | "broker" | "proxy", ..] => true,
         others => others.is_empty(),
     }
 }
