@@ -243,7 +243,8 @@ mod tests {
         for is_orderly in [false, true] {
             let lines = [Ok(Bytes::from("1\n")), Err(Error::internal("broken"))];
             let ending = Ending { revoked: None, is_orderly };
-            let pieces: Vec<_> = pieces(stream::iter(lines).boxed(), ending).collect().await;
+            let pieces: Vec<_> =
+                pieces(stream::iter(lines).boxed(), ending).take(3).collect().await;
 
             let last_line = String::from_utf8_lossy(pieces[1].as_ref().unwrap());
             assert!(last_line.contains("broken"), "{last_line}");

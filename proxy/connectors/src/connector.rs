@@ -5,7 +5,7 @@ use std::sync::Arc;
 use auth::{Action, Kind};
 use events::rule::{self, AuthKind, Batch, Connection, Invalid, Target};
 use registry::name::{self, Owner};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::context::Context;
 use crate::parameter::Parameter;
@@ -14,7 +14,6 @@ use crate::settings;
 use crate::sink::{Guarantee, Sink};
 use crate::target::CompiledTarget;
 use crate::tls::plain_text_refused;
-use crate::written;
 
 /// A permission: one of the actions on the resource with this kind and name.
 pub type Need = (Kind, String, &'static [Action]);
@@ -179,25 +178,6 @@ pub fn check_credentials(
         return Err(Invalid::new("connection", plain_text_refused(connection)));
     }
     Ok(())
-}
-
-/// Returns the permissions that a user needs to save the target in a request body, or `None` if only super users may
-/// save it. Mistakes in other fields are ignored here, so that the handler of the request can report them.
-pub fn permissions(table: &[Connector], target: &Value) -> Option<Vec<Need>> {
-    let connector = Connector::find(table, target["type"].as_str()?).ok()?;
-    let mut needs = Vec::new();
-    for (field, kind) in [("connection", Kind::Connection), ("destination", Kind::Destination)] {
-        needs.extend(target[field].as_str().map(|name| (kind, name.to_owned(), PUBLISH)));
-    }
-    let config = target["config"].as_object().cloned().unwrap_or_default();
-    let target = json!({"name": "", "type": connector.name, "config": config});
-    let mut target: Target = serde_json::from_value(target).ok()?;
-    written::interpret(table, &mut target, None);
-    if let Some(name) = target.config.get(REGISTRY_CONNECTION) {
-        needs.push((Kind::Connection, name.constant()?.into(), PUBLISH));
-    }
-    needs.extend((connector.permissions)(&target)?);
-    Some(needs)
 }
 
 /// The parameter of a source or target that names a second connection, for a schema registry.

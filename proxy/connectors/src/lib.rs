@@ -34,7 +34,7 @@ pub use address::Address;
 pub use client::percent_encode;
 pub use connector::{
     Connector, Need, REGISTRY_CONNECTION, check_changes, check_credentials, look_up_permission,
-    permissions, subject_permission,
+    subject_permission,
 };
 pub use context::{Context, Services};
 pub use credentials::check_connection;
@@ -63,3 +63,4 @@ pub use tables::{
 };
 pub use target::CompiledTarget;
 pub use tls::Verification;
+pub use written::permissions;

@@ -3,9 +3,11 @@
 //! In a stored target, a string is always a constant, as in earlier releases. Paths and expressions are therefore
 //! recognized only when a user saves a target, and never in a setting, which cannot depend on the event.
 
+use auth::Kind;
 use events::rule::{Parameter, Target};
+use serde_json::{Value, json};
 
-use crate::connector::Connector;
+use crate::connector::{Connector, Need, PUBLISH, REGISTRY_CONNECTION};
 
 /// Marks the paths and expressions of a target as computed. A value that `stored` already has keeps its meaning, so a
 /// file of an earlier release can be applied again.
@@ -46,6 +48,25 @@ pub fn may_be_computed(table: &[Connector], kind: &str, key: &str) -> bool {
     parameter.is_some_and(|parameter| !parameter.is_constant)
 }
 
+/// Returns the permissions that a user needs to save the target in a request body, or `None` if only super users may
+/// save it. Mistakes in other fields are ignored here, so that the handler of the request can report them.
+pub fn permissions(table: &[Connector], target: &Value) -> Option<Vec<Need>> {
+    let connector = Connector::find(table, target["type"].as_str()?).ok()?;
+    let mut needs = Vec::new();
+    for (field, kind) in [("connection", Kind::Connection), ("destination", Kind::Destination)] {
+        needs.extend(target[field].as_str().map(|name| (kind, name.to_owned(), PUBLISH)));
+    }
+    let config = target["config"].as_object().cloned().unwrap_or_default();
+    let target = json!({"name": "", "type": connector.name, "config": config});
+    let mut target: Target = serde_json::from_value(target).ok()?;
+    interpret(table, &mut target, None);
+    if let Some(name) = target.config.get(REGISTRY_CONNECTION) {
+        needs.push((Kind::Connection, name.constant()?.into(), PUBLISH));
+    }
+    needs.extend((connector.permissions)(&target)?);
+    Some(needs)
+}
+
 fn is_same(stored: &Parameter, given: &Parameter) -> bool {
     // A structure with a long number is stored as a string.
     let is_same_structure = matches!(given, Parameter::Made(made)
@@ -56,10 +77,9 @@ fn is_same(stored: &Parameter, given: &Parameter) -> bool {
 #[cfg(test)]
 mod tests {
     use events::event::Event;
-    use serde_json::{Value, json};
 
     use super::*;
-    use crate::{CONNECTORS, CompiledTarget, Delivery, permissions};
+    use crate::{CONNECTORS, CompiledTarget, Delivery};
 
     fn target(body: &Value, value: &Value) -> Target {
         let edit = json!({"op": "insert", "path": "$.data.v", "value": value});
