@@ -10,8 +10,6 @@ pub(crate) mod tokens;
 
 use std::sync::Arc;
 
-use sql_functions::value;
-
 use crate::failure::Failure;
 use crate::path::{Found, Path, View};
 pub use functions::function_names;

@@ -5,12 +5,12 @@ use std::ops::RangeInclusive;
 
 use jiff::tz::TimeZone;
 use json::big_decimal::Rounding;
+use sql_functions::value::Value;
 use sql_functions::{Computed, FUNCTIONS, number, reading_format, regexp_extract, regexp_replace};
 use sqlite::scalar::{self, Scalar};
 
 use super::node::Node;
 use super::node::Operation::{self, Nullable, Strict};
-use super::value::Value;
 use crate::failure::Failure;
 use crate::regexes;
 

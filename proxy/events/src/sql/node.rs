@@ -6,8 +6,8 @@ use std::cmp::Ordering;
 use json::big_decimal::BigDecimal;
 use regex::Regex;
 use sql_functions::Computed;
+use sql_functions::value::Value;
 
-use super::value::Value;
 use crate::failure::{Failure, check_length};
 use crate::path::{Found, Path, View};
 

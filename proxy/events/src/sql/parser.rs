@@ -2,9 +2,10 @@
 
 use json::big_decimal::BigDecimal;
 
+use sql_functions::value::Value;
+
 use super::functions;
 use super::node::{Node, Operation};
-use super::value::Value;
 use crate::path::Path;
 
 const TEXT_BYTES_MAX: usize = 16 << 10;
