@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::failure::Failure;
 use crate::output::{Format, Table};
-use crate::{login, secret};
+use crate::secret;
 
 /// All contexts of a user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -137,34 +137,8 @@ impl Contexts {
     }
 }
 
-/// Manage contexts, which store the addresses and credentials of a cluster under a name.
-#[derive(Debug, clap::Args)]
-pub struct Args {
-    /// Output format
-    #[arg(short, long, global = true, value_enum, default_value_t)]
-    output: Format,
-    #[command(subcommand)]
-    command: Command,
-}
-
-impl Args {
-    pub(crate) fn signs_in(&self) -> bool {
-        matches!(self.command, Command::Login(_))
-    }
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Command {
-    #[command(flatten)]
-    Saved(Saved),
-    /// Sign in through the identity provider, and save temporary keys
-    Login(login::Login),
-    /// Remove the temporary keys from a context
-    Logout(login::Logout),
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Saved {
+pub(crate) enum Saved {
     /// List contexts; secrets are not shown
     #[command(visible_alias = "ls")]
     List,
@@ -211,15 +185,7 @@ enum Saved {
     },
 }
 
-pub async fn run(args: Args, out: &mut dyn Write) -> anyhow::Result<()> {
-    match args.command {
-        Command::Saved(command) => Ok(manage(command, args.output, out)?),
-        Command::Login(args) => login::login(args, out).await,
-        Command::Logout(args) => login::logout(args),
-    }
-}
-
-fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Result<(), Failure> {
+pub(crate) fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Result<(), Failure> {
     let mut all = Contexts::load()?;
     match command {
         Saved::List => {

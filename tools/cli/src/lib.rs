@@ -73,7 +73,7 @@ pub enum Command {
     #[command(hide = true)]
     Import(transfer::Import),
     /// Save the address and credentials of a cluster; login and logout
-    Context(context::Args),
+    Context(manage::context::Args),
 }
 
 impl Command {
@@ -109,7 +109,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::User(args) => Ok(manage::user::run(args, out).await.map(|()| None)?),
         Command::Status(args) => Ok(manage::status::run(args, out).await.map(|()| None)?),
         Command::Doctor(args) => Ok(doctor::run(args, out).await?),
-        Command::Context(args) => context::run(args, out).await.map(|()| None),
+        Command::Context(args) => manage::context::run(args, out).await.map(|()| None),
         Command::Export(args) => transfer::export(args, out).await.map(|()| None),
         Command::Import(args) => transfer::import(args, out).await.map(|()| None),
     }))

@@ -4,6 +4,7 @@ pub mod broker;
 pub mod cluster;
 pub mod common;
 mod contents;
+pub mod context;
 pub(crate) mod dead_letters;
 mod found;
 pub mod group;
