@@ -27,15 +27,15 @@ pub mod wire;
 /// The Rust examples of the manual are compiled as doctests. The test `documents` checks that no page is missing.
 #[cfg(doctest)]
 mod manual {
-    #[doc = include_str!("../../docs/compacted-topics.md")]
+    #[doc = include_str!("../../docs/develop/compacted-topics.md")]
     struct CompactedTopics;
 
-    #[doc = include_str!("../../docs/group-append.md")]
+    #[doc = include_str!("../../docs/develop/group-append.md")]
     struct GroupAppend;
 
-    #[doc = include_str!("../../docs/timers.md")]
+    #[doc = include_str!("../../docs/develop/timers.md")]
     struct Timers;
 
-    #[doc = include_str!("../../docs/tutorial.md")]
+    #[doc = include_str!("../../docs/start/tutorial.md")]
     struct Tutorial;
 }

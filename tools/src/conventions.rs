@@ -1,4 +1,4 @@
-//! Enforces the conventions of `docs/command-line.md` on the whole command tree.
+//! Enforces the conventions of `docs/reference/command-line.md` on the whole command tree.
 
 use clap::builder::ValueParser;
 use clap::{Arg, Command, CommandFactory as _};

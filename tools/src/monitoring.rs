@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn the_docs_list_every_metric() {
-        let docs = include_str!("../../docs/monitoring.md");
+        let docs = include_str!("../../docs/operate/monitoring.md");
         let row = |metric: &Metric| {
             let kind = match metric.kind {
                 Kind::Counter => "counter",
@@ -301,6 +301,6 @@ mod tests {
         };
         let rows = all_metrics().map(row);
         let missing: Vec<String> = rows.filter(|row| !docs.contains(row)).collect();
-        assert!(missing.is_empty(), "docs/monitoring.md lacks\n{}", missing.join("\n"));
+        assert!(missing.is_empty(), "docs/operate/monitoring.md lacks\n{}", missing.join("\n"));
     }
 }

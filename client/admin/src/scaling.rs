@@ -1,4 +1,4 @@
-//! Adds a broker group to a cluster, and retires one. `docs/scaling.md` has the runbooks.
+//! Adds a broker group to a cluster, and retires one. `docs/operate/scaling.md` has the runbooks.
 
 mod absent;
 mod add;

@@ -35,13 +35,13 @@ def order(ids: range) -> None:
 
 def short_example() -> None:
     order(range(99, 102))
-    flink("example", examples("kafka.md", "sql")[0]).output()
+    flink("example", examples("develop/kafka.md", "sql")[0]).output()
     assert_equal(read("big-orders"), [(None, b'{"id":101,"total":101}')])
 
 
 def start(name: str, parallelism: int, pause: str) -> Process:
     """Starts the job of the guide, from its latest checkpoint if there is one."""
-    settings, job, restore = examples("flink.md", "sql")
+    settings, job, restore = examples("develop/flink.md", "sql")
     settings = settings.replace("/var/lib/flink", str(FOLDER))
     settings += f"SET 'parallelism.default' = '{parallelism}';"
     for key in ["interval", "min-pause"]:

@@ -18,7 +18,7 @@ from support import (
     wait_until,
 )
 
-COMMON, STREAM, BATCH, TABLE = examples("spark.md", "python")
+COMMON, STREAM, BATCH, TABLE = examples("develop/spark.md", "python")
 (HOME,) = TARGET.glob("pyspark/lib/*/site-packages/pyspark")
 SETTINGS = {
     "master": "local[2]",

@@ -60,7 +60,7 @@ impl Connector {
         name: "",
         title: "",
         help: "",
-        page: "events.md",
+        page: "process/events.md",
         guarantee: Guarantee::AtLeastOnce,
         batch: None,
         has_large_batches: false,

@@ -11,7 +11,7 @@ use crate::parameter::ValueKind;
 use crate::settings::{duration_text, expectation};
 use crate::source::SourceConnector;
 
-/// The Markdown tables of target types and their parameters in `docs/events.md`.
+/// The Markdown tables of target types and their parameters in `docs/process/events.md`.
 pub fn markdown(table: &[Connector]) -> String {
     let mut types = "| `type` | meaning | types of connection |\n| --- | --- | --- |\n".to_owned();
     let mut parameters = "| `type` | key in `config` | meaning |\n| --- | --- | --- |\n".to_owned();
@@ -27,7 +27,7 @@ pub fn markdown(table: &[Connector]) -> String {
     format!("{types}\n{parameters}")
 }
 
-/// The table of all types in `docs/connectors.md`.
+/// The table of all types in `docs/connectors/overview.md`.
 pub fn overview(catalog: &Catalog) -> String {
     let mut text =
         "| `type` | system | role | in a flow | meaning |\n| --- | --- | --- | --- | --- |\n"
@@ -36,8 +36,10 @@ pub fn overview(catalog: &Catalog) -> String {
     rows.sort_by_key(|(_, info)| (!info.page.starts_with("connectors/"), info.name));
     for (role, TypeInfo { name, title, page, promise, description, .. }) in rows {
         let description = cell(description);
-        let _ =
-            writeln!(text, "| `{name}` | [{title}]({page}) | {role} | {promise} | {description} |");
+        let _ = writeln!(
+            text,
+            "| `{name}` | [{title}](../{page}) | {role} | {promise} | {description} |"
+        );
     }
     text
 }
@@ -174,7 +176,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_the_connectors_of_the_table() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/events.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/process/events.md");
         let page = std::fs::read_to_string(path).unwrap();
         let before = page.split_once(BEGIN).unwrap().0;
         let after = page.split_once(END).unwrap().1;
@@ -184,7 +186,7 @@ mod tests {
         }
         assert!(
             page == expected,
-            "docs/events.md is out of date; run this test with UPDATE_DOCS=1"
+            "docs/process/events.md is out of date; run this test with UPDATE_DOCS=1"
         );
     }
 }

@@ -55,7 +55,7 @@ const realm = {
 await shell(`echo '${JSON.stringify(realm)}' |
   kcadm.sh create realms -f - --no-config --server ${keycloak} --realm master --user admin`);
 
-const recipe = readFileSync(path("docs/single-sign-on.md"), "utf8").match(/^### Keycloak$(.*?)^### /ms)[1];
+const recipe = readFileSync(path("docs/operate/single-sign-on.md"), "utf8").match(/^### Keycloak$(.*?)^### /ms)[1];
 const [register, settings, grant] = [...recipe.matchAll(/```\w+\n(.*?)```/gs)].map(([, block]) =>
   block.replaceAll("https://id.example.com", keycloak),
 );

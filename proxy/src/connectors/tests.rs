@@ -30,10 +30,10 @@ fn is_current(page: &str, name: &str, expected: &str) -> bool {
 fn the_manual_describes_every_connector() {
     let catalog = Catalog::new(TARGETS, SOURCES);
     let mut pages: BTreeSet<&str> = catalog.rows().map(|(_, info)| info.page).collect();
-    pages.remove("events.md");
+    pages.remove("process/events.md");
     pages.retain(|page| !is_current(page, "parameters", &reference::page(&catalog, page)));
-    if !is_current("connectors.md", "connectors", &reference::overview(&catalog)) {
-        pages.insert("connectors.md");
+    if !is_current("connectors/overview.md", "connectors", &reference::overview(&catalog)) {
+        pages.insert("connectors/overview.md");
     }
     assert!(
         pages.is_empty(),

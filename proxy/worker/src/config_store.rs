@@ -2,7 +2,7 @@
 //! key holds its value, and that record's offset is its revision.
 //!
 //! Every change names the revision that it replaces. A FerroMQ broker rejects a change with an outdated revision, and
-//! never deletes the last record of a key (`docs/compacted-topics.md`). Other brokers store the change, and all proxies
+//! never deletes the last record of a key (`docs/develop/compacted-topics.md`). Other brokers store the change, and all proxies
 //! then ignore it, because they apply the same records in the same order. On those brokers, old values are rewritten
 //! before retention deletes them.
 

@@ -32,7 +32,7 @@ pub enum Failure {
     Io(#[from] io::Error),
 }
 
-/// The exit statuses that `docs/command-line.md` documents.
+/// The exit statuses that `docs/reference/command-line.md` documents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Exit {
     Failed = 1,

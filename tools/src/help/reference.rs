@@ -1,4 +1,4 @@
-//! Generates `docs/commands.md` from the tree of commands.
+//! Generates `docs/reference/commands.md` from the tree of commands.
 
 use std::fmt::Write as _;
 
@@ -62,10 +62,13 @@ fn the_list_of_commands_is_current() {
     program.build();
     let page = page(&program);
 
-    let file = repository().join("docs/commands.md");
+    let file = repository().join("docs/reference/commands.md");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&file, &page).unwrap();
     }
     let is_current = std::fs::read_to_string(&file).is_ok_and(|stored| stored == page);
-    assert!(is_current, "docs/commands.md is out of date; run this test with UPDATE_DOCS=1");
+    assert!(
+        is_current,
+        "docs/reference/commands.md is out of date; run this test with UPDATE_DOCS=1"
+    );
 }

@@ -1,5 +1,5 @@
 //! Refuses values of keys without effect that concern membership, durability, the place of data or security.
-//! `docs/ignored-keys.md` has the review of all such keys.
+//! `docs/reference/ignored-keys.md` has the review of all such keys.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! `docs/diagnoses.md` lists every diagnosis with the console's sentence, and `diagnoses.tsv` names its tests.
+//! `docs/reference/diagnoses.md` lists every diagnosis with the console's sentence, and `diagnoses.tsv` names its tests.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -35,7 +35,7 @@ fn codes(name: &str, file: &str) -> BTreeSet<String> {
 
 #[test]
 fn the_manual_lists_every_diagnosis_with_its_sentence() {
-    let page = read("docs/diagnoses.md");
+    let page = read("docs/reference/diagnoses.md");
     for [section, name, file, texts] in SECTIONS {
         let texts = read(&format!("proxy/console/src/texts/{texts}.en.ts"))
             + &read("tools/cli/src/doctor.rs");

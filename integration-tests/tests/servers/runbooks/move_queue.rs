@@ -1,4 +1,4 @@
-//! The runbook "Moving a queue" of docs/static-topics.md.
+//! The runbook "Moving a queue" of docs/develop/static-topics.md.
 
 mod random;
 

@@ -1,4 +1,4 @@
-//! The runbooks of `docs/scaling.md`: draining, adding and retiring a broker group.
+//! The runbooks of `docs/operate/scaling.md`: draining, adding and retiring a broker group.
 
 mod retained;
 

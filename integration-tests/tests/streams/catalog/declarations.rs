@@ -8,7 +8,7 @@ use super::support::{Api, becomes, lines, send, start};
 
 /// The first example of the manual.
 pub(super) fn manifest() -> &'static str {
-    let page = include_str!("../../../../docs/catalog.md");
+    let page = include_str!("../../../../docs/process/catalog.md");
     page.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap()
 }
 

@@ -22,7 +22,7 @@ const EXPORTS: [&str; 5] = [
 
 /// The first document of the manual.
 fn document() -> &'static str {
-    let page = include_str!("../../../../docs/asyncapi.md");
+    let page = include_str!("../../../../docs/process/asyncapi.md");
     page.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap()
 }
 

@@ -1,4 +1,4 @@
-//! The runbooks of docs/mirror-runbooks.md, with the commands of that page.
+//! The runbooks of docs/operate/mirror-runbooks.md, with the commands of that page.
 
 use protocol::name::TIMER_TOPIC;
 use remoting::clock;
@@ -8,7 +8,7 @@ use crate::mirrors::clients::stored_numbers;
 use crate::mirrors::harness::{Outgoing, Site, printed};
 use integration_tests::load::{Entry, assert_in_order, numbers};
 
-const PAGE: &str = include_str!("../../../../docs/mirror-runbooks.md");
+const PAGE: &str = include_str!("../../../../docs/operate/mirror-runbooks.md");
 const KEYS: u64 = 8;
 
 /// Runs a command of the page at `site`. The page's remote nameserver is that of `other`.
@@ -32,7 +32,8 @@ fn the_file_of_the_manual_creates_a_mirror() {
     let b = Site::ours("singapore");
     a.create_topic("orders", 1);
     a.send("orders", 0, "hello");
-    let (_, rest) = include_str!("../../../../docs/mirrors.md").split_once("```yaml\n").unwrap();
+    let (_, rest) =
+        include_str!("../../../../docs/operate/mirrors.md").split_once("```yaml\n").unwrap();
     let (file, _) = rest.split_once("```").unwrap();
     let file = with_address_of(&a, file);
     b.ok("apply -f - --dry-run", &file);

@@ -122,7 +122,7 @@ fn the_queries_of_the_manual_run() {
     let topic = integration_tests::ask::topic("payments", 1);
     integration_tests::wire::Wire::connect(server.0.broker).unwrap().ask(&topic).unwrap();
     sql.wait_for("SELECT count(*) FROM topic('payments')", &json!([[0]]));
-    let page = include_str!("../../../../docs/sql.md");
+    let page = include_str!("../../../../docs/process/sql.md");
     for block in page.split("```sql\n").skip(1) {
         let query = block.split("```").next().unwrap();
         assert_ne!(sql.query(query).ok(), json!([]), "{query}");

@@ -39,7 +39,7 @@ pub(crate) fn check_manual(manual: &str) {
 
 #[test]
 fn the_examples_of_the_manual_are_valid() {
-    let manual = include_str!("../../../../docs/flow-steps.md");
+    let manual = include_str!("../../../../docs/process/flow-steps.md");
     check_manual(manual);
     assert!(
         TEMPLATES.iter().all(|it| manual.contains(&format!("| `{}` | {} |", it.name, it.summary)))

@@ -69,7 +69,7 @@ fn expressions_give_exact_and_typed_values() {
 
 #[test]
 fn the_flows_of_the_manual_pass_their_tests() {
-    let manual = include_str!("../../../../docs/flow-expressions.md");
+    let manual = include_str!("../../../../docs/process/flow-expressions.md");
     check_manual(manual);
 }
 

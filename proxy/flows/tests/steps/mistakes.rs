@@ -78,7 +78,7 @@ fn an_attribute_is_known_from_an_earlier_step_or_from_a_test() {
 fn taught_examples() -> Vec<String> {
     let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let in_folder = |folder: &Path| folder.read_dir().unwrap().map(|entry| entry.unwrap().path());
-    let pages = in_folder(&docs)
+    let pages = in_folder(&docs.join("process"))
         .filter(|page| page.file_name().unwrap().to_string_lossy().starts_with("flow"))
         .chain(in_folder(&docs.join("connectors")))
         .chain([docs.join("../README.md")]);

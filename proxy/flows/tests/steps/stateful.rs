@@ -61,9 +61,9 @@ fn a_wrong_step_is_refused_with_its_field() {
 #[test]
 fn the_examples_of_the_manual_are_valid() {
     let manual = concat!(
-        include_str!("../../../../docs/flow-windows.md"),
-        include_str!("../../../../docs/flow-joins.md"),
-        include_str!("../../../../docs/flow-time.md"),
+        include_str!("../../../../docs/process/flow-windows.md"),
+        include_str!("../../../../docs/process/flow-joins.md"),
+        include_str!("../../../../docs/process/flow-time.md"),
     );
     for block in manual.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next()) {
         if block.starts_with("flows:") {
