@@ -2,12 +2,12 @@
 //!
 //! A line of an `sh` block runs if it calls `ferromq` or `curl`, unless [`NOT_RUN`] names it. It has to succeed, or,
 //! if the next line is `# Error: …`, to fail with that text. Servers have to get ready, and `sub` has to print a message.
+//! A page takes nothing for granted: it creates its topics, and a block after the words "as `NAME`:" is saved as that file.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -19,8 +19,10 @@ use protocol::json::{self, Dialect};
 use protocol::request::RequestCode;
 use tempfile::TempDir;
 
+use crate::manual;
+
 /// Lines that contain one of these are not run. A test of `tools/src/main.rs` checks their flags.
-const NOT_RUN: [(&str, &str); 13] = [
+const NOT_RUN: &[(&str, &str)] = &[
     ("broker add", "needs a second broker group; the test `runbooks` adds one"),
     ("broker retire", "needs a second broker group; the test `runbooks` retires one"),
     ("broker forget", "needs a lost broker group; the test `missing_groups` forgets one"),
@@ -36,77 +38,73 @@ const NOT_RUN: [(&str, &str); 13] = [
     ("ferromq demo", "runs until it is stopped; the tests `api` and `failover` start it"),
 ];
 
-/// What a page takes for granted, made before its first command.
-const GIVEN: [(&str, &str); 9] = [
-    ("backup.md", "ferromq pub orders paid"),
-    ("binary-formats.md", r"printf '\010\007\022\004Lyon' | ferromq pub orders -t paid"),
-    (
-        "catalog.md",
-        r#"ferromq pub orders -t paid '{"coupon": "spring"}'
-        ferromq event bus create shop
-        echo '{"services": [{"name": "billing", "owner": "finance"}]}' | ferromq apply -f -"#,
-    ),
-    (
-        "flow-windows.md",
-        "ferromq topic create customer-totals --attribute cleanup.policy=COMPACTION
-        ferromq pub customer-totals --key ada 7",
-    ),
-    ("timers.md", "ferromq pub reminders --key order-7 --delay 30m pay"),
-    ("command-line.md", "echo 'GET /' > access.log"),
-    ("events.md", r#"echo '{"total": 7}' > order.json"#),
-    (
-        "event-schemas.md",
-        r#"echo '{"properties": {"total": {"type": "integer"}}}' > order.json
-        ferromq event put --type order.created '{"total": 42}'"#,
-    ),
-    (
-        "operations.md",
-        "ferromq topic create orders
-        ferromq group create billing",
-    ),
-];
-
 /// What stands for `…` in the place of a secret.
 const SECRET: &str = "the-secret-of-this-test";
 
 /// The exit status for what does not exist. A reader types slower than routes and events spread, so this is tried again.
 const NOT_FOUND: i32 = 3;
 
+/// Declares one test for each folder of the manual, so that the folders run side by side.
+macro_rules! parts {
+    ($($part:ident),*) => {
+        const PARTS: &[&str] = &[$(stringify!($part)),*];
+
+        $(#[test]
+        fn $part() {
+            follow(&manual::pages(&format!("docs/{}", stringify!($part))));
+        })*
+    };
+}
+
+parts!(start, develop, process, operate, migrate, troubleshoot, reference);
+
 #[test]
-fn the_commands_of_the_manual_work() {
-    let docs = fs::read_dir(workspace().join("docs")).unwrap().map(|entry| entry.unwrap().path());
-    let pages: BTreeSet<_> =
-        docs.filter(|path| path.is_file()).chain([workspace().join("README.md")]).collect();
-    let mut run = 0;
-    let mut left_out = BTreeSet::new();
-    for page in pages {
-        let name = page.file_name().unwrap();
-        let text = fs::read_to_string(&page).unwrap();
+fn readme() {
+    follow(&[workspace().join("README.md")]);
+}
+
+#[test]
+fn every_part_is_run_and_every_exception_is_needed() {
+    // The tests of the connectors run their pages against real servers.
+    let others = ["connectors", "internals", "site"];
+    for entry in fs::read_dir(workspace().join("docs")).unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        let is_known = PARTS.contains(&&*name) || others.contains(&&*name);
+        assert!(is_known || entry.path().is_file(), "no test runs the commands of docs/{name}");
+    }
+
+    let pages = PARTS.iter().flat_map(|part| manual::pages(&format!("docs/{part}")));
+    let pages = pages.chain([workspace().join("README.md")]);
+    let steps: Vec<Step> =
+        pages.flat_map(|page| steps(&fs::read_to_string(page).unwrap())).collect();
+    assert!(steps.len() > 200, "only {} commands were found", steps.len());
+    for (text, _) in NOT_RUN {
+        let is_needed = steps.iter().any(|step| step.line.contains(text));
+        assert!(is_needed, "the exception `{text}` is no longer needed");
+    }
+}
+
+/// Runs each page in a terminal of its own. If `PAGE` is set, only pages whose path contains it run.
+fn follow(pages: &[PathBuf]) {
+    let selected = std::env::var("PAGE").unwrap_or_default();
+    for page in pages.iter().filter(|page| page.to_string_lossy().contains(&selected)) {
+        let text = fs::read_to_string(page).unwrap();
         let mut steps = steps(&text);
-        steps.retain(|step| {
-            let rule = NOT_RUN.iter().find(|(part, _)| step.line.contains(part));
-            left_out.extend(rule);
-            rule.is_none()
-        });
-        if steps.is_empty() {
+        steps.retain(|step| !NOT_RUN.iter().any(|(part, _)| step.line.contains(part)));
+        if !steps.iter().any(|step| step.line.contains("ferromq") || step.line.contains("curl")) {
             continue;
         }
+
         println!("{}", page.display());
         let mut terminal = Terminal::open(&text, &steps);
-        let given = GIVEN.iter().filter(|(page, _)| name == *page);
-        for line in given.flat_map(|(_, script)| script.lines()) {
-            terminal.run(line, None);
+        let needs_member = steps.iter().any(|step| step.line.contains("group members"));
+        let _member = needs_member.then(|| member(terminal.brokers[0], "billing"));
+
+        for step in &steps {
+            terminal.enter(step);
         }
-        let _member = steps
-            .iter()
-            .any(|step| step.line.contains("group members"))
-            .then(|| member(terminal.brokers[0], "billing"));
-        steps.iter().for_each(|step| terminal.enter(step));
         terminal.close();
-        run += steps.len();
     }
-    assert!(run > 50, "only {run} commands were found");
-    assert_eq!(left_out, BTreeSet::from(NOT_RUN), "an exception is no longer needed");
 }
 
 /// One line of a page, and the error that the page shows for it.
@@ -120,9 +118,12 @@ fn steps(page: &str) -> Vec<Step> {
     let mut steps = Vec::<Step>::new();
     for line in blocks(&page, "sh").flat_map(str::lines).map(str::trim) {
         let starts = ["ferromq ", "curl ", "export ", "unset "];
+        let writes_file = line.starts_with("echo ") && line.contains(" > ");
         if let Some(error) = line.strip_prefix("# Error: ") {
             steps.last_mut().unwrap().error = Some(error.to_owned());
-        } else if starts.iter().any(|start| line.starts_with(start)) || line.contains("| ferromq ")
+        } else if starts.iter().any(|start| line.starts_with(start))
+            || line.contains("| ferromq ")
+            || writes_file
         {
             steps.push(Step { line: line.to_owned(), error: None });
         }
@@ -345,21 +346,25 @@ impl Terminal {
     }
 }
 
-/// Keys and certificates that the pages name, and the first configuration file and flow file that this one shows.
+/// Writes the keys and certificates that pages name, and the files that this page asks to save.
 fn write_files(folder: &Path, page: &str) {
     let shop = rcgen::generate_simple_self_signed(["shop".to_owned()]).unwrap();
-    let files = [
+    let secrets = [
         ("secret", SECRET.to_owned()),
         ("events.key", BASE64_STANDARD.encode([7; 32])),
         ("shop.crt", shop.cert.pem()),
         ("shop.key", shop.signing_key.serialize_pem()),
-        ("ferromq.toml", blocks(page, "toml").next().unwrap_or_default().to_owned()),
-        ("order.proto", blocks(page, "proto").next().unwrap_or_default().to_owned()),
-        ("shipping.yaml", blocks(page, "yaml").next().unwrap_or_default().to_owned()),
-        ("flows.yaml", blocks(page, "yaml").next().unwrap_or_default().to_owned()),
     ];
-    for (name, text) in files {
+    for (name, text) in secrets {
         fs::write(folder.join(name), text).unwrap();
+    }
+
+    let pieces: Vec<&str> = page.split("```").collect();
+    for [prose, block] in pieces.as_chunks().0 {
+        let sentence = prose.trim_end().strip_suffix("`:");
+        let Some((_, path)) = sentence.and_then(|text| text.rsplit_once(" as `")) else { continue };
+        let (_language, text) = block.split_once('\n').unwrap();
+        fs::write(folder.join(Path::new(path).file_name().unwrap()), text).unwrap();
     }
 }
 

@@ -1,18 +1,18 @@
 //! The documents against what they describe: tables of keys, and Rust examples.
 
-use std::path::{Path, PathBuf};
-
 use broker::config::OUR_DEFAULTS;
 use integration_tests::cluster::workspace;
 use nameserver::config::{KEYS, PROTECTED, START_ONLY};
 use remoting::settings::{Kind, Setting};
 
-/// What follows it in `docs/configuration.md` is written by this test.
+use crate::manual;
+
+/// What follows it in `docs/reference/configuration.md` is written by this test.
 const GENERATED: &str = "<!-- keys: written by `UPDATE_DOCS=1 cargo test --workspace --test project -- documents::` -->\n";
 
 #[test]
 fn the_tables_of_keys_are_those_the_servers_read() {
-    let path = workspace().join("docs/configuration.md");
+    let path = workspace().join("docs/reference/configuration.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let (written_by_hand, _) = text.split_once(GENERATED).expect("the page has its mark");
     let is_live = |key: &str| !START_ONLY.contains(&key) && !PROTECTED.contains(&key);
@@ -30,7 +30,7 @@ fn the_tables_of_keys_are_those_the_servers_read() {
     let now = std::fs::read_to_string(&path).unwrap();
     assert!(
         now == wanted,
-        "docs/configuration.md is out of date; run this test with UPDATE_DOCS=1"
+        "docs/reference/configuration.md is out of date; run this test with UPDATE_DOCS=1"
     );
 }
 
@@ -84,7 +84,7 @@ fn rows(keys: impl Iterator<Item = &'static Setting>, is_live: impl Fn(&str) -> 
     keys.map(row).collect()
 }
 
-/// The keys that have an effect, in alphabetical order. `docs/ignored-keys.md` lists the others.
+/// The keys that have an effect, in alphabetical order. `docs/reference/ignored-keys.md` lists the others.
 fn table(title: &str, keys: &str, ours: &[(&str, &str)]) -> String {
     let mut out = format!(
         "\n### {title}\n\n| key | type | default | effect | description |\n| --- | --- | --- | --- | --- |\n"
@@ -118,25 +118,20 @@ fn table(title: &str, keys: &str, ours: &[(&str, &str)]) -> String {
 #[test]
 fn every_page_with_rust_examples_is_a_doctest() {
     let doctests = include_str!("../../../src/lib.rs");
-    for page in [".", "docs"].into_iter().flat_map(|it| markdown(&workspace().join(it))) {
-        let name = page.file_name().unwrap().to_str().unwrap();
+    for page in manual::pages("docs").into_iter().chain([workspace().join("README.md")]) {
+        let name = page.strip_prefix(workspace()).unwrap().to_str().unwrap();
         let has_rust = std::fs::read_to_string(&page).unwrap().contains("```rust");
         assert!(
-            !has_rust || doctests.contains(&format!("../../docs/{name}")),
+            !has_rust || doctests.contains(&format!("../../{name}")),
             "src/lib.rs lacks {name}"
         );
     }
 }
 
-fn markdown(folder: &Path) -> Vec<PathBuf> {
-    let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
-    files.filter(|path| path.extension().is_some_and(|extension| extension == "md")).collect()
-}
-
 /// The text of a section of the review of keys without effect.
 fn review(heading: &str) -> &'static str {
     let (_, section) =
-        include_str!("../../../../docs/ignored-keys.md").split_once(heading).unwrap();
+        include_str!("../../../../docs/reference/ignored-keys.md").split_once(heading).unwrap();
     section.split("\n## ").next().unwrap()
 }
 
@@ -167,7 +162,7 @@ fn every_key_without_effect_has_been_reviewed() {
         _ => !refused.contains(key) && !harmless.contains(key),
     };
     classes.retain(is_missing);
-    assert!(classes.is_empty(), "docs/ignored-keys.md does not review {classes:?}");
+    assert!(classes.is_empty(), "docs/reference/ignored-keys.md does not review {classes:?}");
 }
 
 #[test]

@@ -9,5 +9,7 @@ mod deploy;
 mod diagnoses;
 mod documents;
 mod inventory;
+mod limits;
+mod manual;
 mod modules;
 mod shares;
