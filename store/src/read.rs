@@ -1,5 +1,5 @@
-//! Reads messages from a queue. Cached data is returned without copying, and a read blocks on the disk only if the caller
-//! allows it.
+//! Reads messages from a queue. Cached data is returned without copying, and a read blocks on the
+//! disk only if the caller allows it.
 
 mod fetch;
 pub(crate) mod types;
@@ -21,10 +21,13 @@ use crate::shared::{Core, Store};
 
 /// The number of queue entries that are read at a time.
 const STEP: usize = 128;
-/// The same for a pull. With the default limit of its size, a pull of small messages then reads its queue file once.
-const CHOICE_STEP: usize = 256;
+/// The number of queue entries that a pull reads at a time. With the default size limit, a pull of
+/// small messages then reads its queue file once.
+const PULL_STEP: usize = 256;
 
 impl Store {
+    /// Reads the messages from `offset` on that pass the filter, from the log, a kept file or the
+    /// object store.
     pub fn read(
         &self,
         queue: QueueRef,
@@ -42,7 +45,8 @@ impl Store {
                 return Ok(read);
             }
             match self.core.read(queue, offset, limits, access, &mut filter) {
-                // Retention may delete a file between the queue lookup and the read. A retry sees the new minimum offset.
+                // Retention may delete a file between the queue lookup and the read. A retry sees
+                // the new minimum offset.
                 Err(_) if attempts < 3 => attempts += 1,
                 done => {
                     self.core.confirmed.settle();
@@ -57,15 +61,17 @@ impl Store {
         self.unless_damaged(position, self.core.message_at(position, access)?)
     }
 
-    /// Like [`Store::message_at`], but includes unconfirmed records and may block on the disk. This is safe for a caller
-    /// that appends a copy of the record: a failover that truncates the record also truncates the copy.
+    /// Like [`Store::message_at`], but includes unconfirmed records and may block on the disk. This
+    /// is safe for a caller that appends a copy of the record: a failover that truncates the record
+    /// also truncates the copy.
     pub fn appended_message_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         let found =
             self.core.message_within(position, self.appended_position(), Access::Blocking)?;
         self.unless_damaged(position, found)
     }
 
-    /// Like [`Store::appended_message_at`], for a position where a record must start. A missing record counts as damage.
+    /// Like [`Store::appended_message_at`], for a position where a record must start. A missing
+    /// record counts as damage.
     pub fn known_message_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         let found = self.appended_message_at(position)?;
         if found.is_none() && (self.min_position()..self.appended_position()).contains(&position) {
@@ -74,8 +80,9 @@ impl Store {
         Ok(found)
     }
 
-    /// The record at an offset below [`Store::next_offset`], even if the replicas have not confirmed it. Returns `None`
-    /// if neither the log nor a kept file has a message at that offset.
+    /// The record at an offset below [`Store::next_offset`], even if the replicas have not
+    /// confirmed it. Returns `None` if neither the log nor a kept file has a message at that
+    /// offset.
     pub fn appended_message(
         &self,
         queue: QueueRef,
@@ -95,8 +102,8 @@ impl Store {
         self.unless_damaged(position, found)
     }
 
-    /// Requests a repair if the record is damaged. A copy of the record would get a fresh checksum, which would hide the
-    /// damage.
+    /// Requests a repair if the record is damaged. A copy of the record would get a fresh checksum,
+    /// which would hide the damage.
     fn unless_damaged(
         &self,
         position: u64,
@@ -128,15 +135,18 @@ impl Store {
         Ok(first.map(|(_, unit)| unit.position))
     }
 
-    /// Returns the offset of the first queue entry at or after `from`, and up to `count` consecutive entries from there.
+    /// Returns the offset of the first queue entry at or after `from`, and up to `count`
+    /// consecutive entries from there.
     pub fn units(&self, queue: QueueRef, from: i64, count: usize) -> io::Result<(i64, Vec<Unit>)> {
         if let Some(found) = self.core.remote_units(queue, from, count)? {
             return Ok(found);
         }
+
         let queue = self.core.queues.queue(queue);
         let mut offset = from;
         let mut found = Vec::new();
         let mut bytes = Vec::new();
+
         while found.len() < count {
             bytes.clear();
             let at = offset + found.len() as i64;
@@ -155,21 +165,24 @@ impl Store {
         Ok((offset, found))
     }
 
-    /// Whether the message at `offset` is only in the object store, or older than the last `newest_bytes` of the log.
-    /// Returns false if the answer would need a disk read.
+    /// Whether the message at `offset` is only in the object store, or older than the last
+    /// `newest_bytes` of the log. Returns false if the answer would need a disk read.
     pub fn is_old(&self, queue: QueueRef, offset: i64, newest_bytes: u64) -> bool {
         let new_from = self.appended_position().saturating_sub(newest_bytes);
+
         let queue = self.core.queues.queue(queue);
         let state = queue.state.lock();
         if offset < state.min {
             return offset >= state.oldest();
         }
+
         let at = state.extents.partition_point(|extent| extent.end() <= offset);
         match &state.extents[at..] {
             [this, ..] if this.first_position >= new_from => return false,
             [_, next, ..] if next.first_position <= new_from => return true,
             _ => drop(state),
         }
+
         let mut bytes = Vec::new();
         self.core.units(queue, offset, 1, Access::Cached, &mut bytes).is_ok()
             && units(&bytes).any(|unit| !unit.is_hole() && unit.position < new_from)
@@ -180,7 +193,8 @@ impl Store {
         self.core.queues.queue(queue).state.lock().min
     }
 
-    /// The offset from which the local disk has every message of a queue, in the log or in kept files.
+    /// The offset from which the local disk has every message of a queue, in the log or in kept
+    /// files.
     pub fn disk_min_offset(&self, queue: QueueRef) -> i64 {
         let queue = self.core.queues.queue(queue);
         let mut first = {
@@ -224,10 +238,13 @@ impl Core {
             is_remote: false,
             ahead: None,
         };
+
         if let Some((status, next_offset)) = self.out_of_range(&read, offset) {
             return Ok(Read { status, next_offset, ..read });
         }
-        // If retention deletes the local file during the read, the caller retries from the object store.
+
+        // If retention deletes the local file during the read, the caller retries from the object
+        // store.
         let has_moved = || self.has_objects() && queue.state.lock().min > offset;
         let mut runs: SmallVec<[Run; 4]> = SmallVec::new();
         match self.choose(queue, limits, access, filter, &mut read, &mut runs) {
@@ -235,6 +252,7 @@ impl Core {
             Err(ReadError::Cold) => return Ok(cold(read, offset)),
             Err(ReadError::Io(error)) => return Err(error),
         }
+
         let mut fetched = self.fetch(&runs, access, &mut read.slices);
         if let Err(error) = &fetched
             && self.is_damage(error, runs.iter().map(|run| run.position))
@@ -246,17 +264,21 @@ impl Core {
             Err(ReadError::Cold) => return Ok(cold(read, offset)),
             Err(ReadError::Io(error)) => return Err(error),
         }
+
         let records = read.entries.iter().map(|entry| entry.position).zip(read.records());
         let damaged_records =
             records.filter(|(position, (_, record))| !is_intact(record, *position));
         self.repairs.ask_for(damaged_records.map(|(position, _)| position))?;
+
         if has_moved() {
             return Err(io::ErrorKind::NotFound.into());
         }
+
         if !read.entries.is_empty() {
             read.status = Status::Found;
         } else if read.next_offset == offset {
-            // No readable message remains in the queue: retention deleted them, or they are damaged.
+            // No readable message remains in the queue: retention deleted them, or they are
+            // damaged.
             if queue.state.lock().min > offset {
                 read.status = Status::BelowMin;
             }
@@ -265,6 +287,7 @@ impl Core {
         Ok(read)
     }
 
+    /// The status and the next offset of a read whose offset has no message.
     fn out_of_range(&self, read: &Read, offset: i64) -> Option<(Status, i64)> {
         let Read { min_offset, max_offset, .. } = *read;
         if max_offset == 0 {
@@ -295,25 +318,29 @@ impl Core {
         let mut scanned = 0;
         let mut bytes = Vec::new();
         let mut last_position = None;
+
         loop {
             bytes.clear();
             let left = limits.scan.saturating_sub(scanned);
-            // Read one extra queue entry, to see whether the limit falls inside a batch that is stored as one record.
-            let step = CHOICE_STEP.min(left).min(limits.messages).max(8) + 1;
+            // Read one extra queue entry, to see whether the limit falls inside a batch that is
+            // stored as one record.
+            let step = PULL_STEP.min(left).min(limits.messages).max(8) + 1;
             let Some(first) = self.units(queue, read.next_offset, step, access, &mut bytes)? else {
                 return Ok(());
             };
+
             read.next_offset = first;
             let expected = units(&bytes).len().min(limits.messages.saturating_sub(messages));
             read.entries.reserve(expected);
             runs.reserve(expected);
             for unit in units(&bytes) {
-                // A batch stored as one record takes several offsets. A read never ends inside such a batch, because the
-                // next read would return the whole record again.
+                // A batch stored as one record takes several offsets. A read never ends inside such
+                // a batch, because the next read would return the whole record again.
                 let repeated = !unit.is_hole() && last_position == Some(unit.position);
                 if !repeated && (messages >= limits.messages || scanned >= limits.scan) {
                     return Ok(());
                 }
+
                 let wanted = !repeated
                     && !unit.is_hole()
                     && unit.position >= min_position
@@ -334,6 +361,7 @@ impl Core {
                         tags_code: unit.tags_code,
                     });
                 }
+
                 if wanted || repeated {
                     messages += 1;
                 }
@@ -353,13 +381,15 @@ impl Core {
         let mut slices: SmallVec<[Bytes; 2]> = SmallVec::new();
         match self.fetch(&[run], access, &mut slices) {
             Ok(()) => Ok(slices.iter().all(|record| filter.by_record(record))),
-            // Treat the damaged record as matching the filter. The later fetch skips it and logs the error.
+            // Treat the damaged record as matching the filter. The later fetch skips it and logs
+            // the error.
             Err(error) if self.is_damage(&error, [unit.position]) => Ok(true),
             Err(error) => Err(error),
         }
     }
 
-    /// Whether the error is caused by damaged records rather than by a concurrent deletion of their log file.
+    /// Whether the error is caused by damaged records rather than by a concurrent deletion of their
+    /// log file.
     fn is_damage(&self, error: &ReadError, positions: impl IntoIterator<Item = u64>) -> bool {
         let ReadError::Io(error) = error else { return false };
         let min = self.segments.min_position();
@@ -367,7 +397,8 @@ impl Core {
             && positions.into_iter().all(|position| position >= min)
     }
 
-    /// Fetches the selected records separately and skips the unreadable ones, so that damage does not block the queue.
+    /// Fetches the selected records separately and skips the unreadable ones, so that damage does
+    /// not block the queue.
     fn fetch_one_by_one(
         &self,
         queue: &Queue,
@@ -376,7 +407,8 @@ impl Core {
     ) -> Result<(), ReadError> {
         read.slices.clear();
         read.bytes = 0;
-        let mut waits = Ok(());
+
+        let mut repair_outcome = Ok(());
         for entry in std::mem::take(&mut read.entries) {
             let Entry { position, size, queue_offset, .. } = entry;
             let run = Run { position, bytes: size as usize, messages: 1 };
@@ -387,17 +419,21 @@ impl Core {
                 }
                 Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
                     if let Err(error) = self.repairs.ask_for([position]) {
-                        waits = Err(ReadError::Io(error));
+                        repair_outcome = Err(ReadError::Io(error));
                         continue;
                     }
+
                     let topic = &self.queues.topic(queue).name;
                     let queue_id = queue.queue_id;
-                    error!(%topic, queue_id, queue_offset, position, size, %error, "skipping a message that cannot be read");
+                    error!(
+                        %topic, queue_id, queue_offset, position, size, %error,
+                        "skipping a message that cannot be read"
+                    );
                 }
                 Err(error) => return Err(error),
             }
         }
-        waits
+        repair_outcome
     }
 
     pub(crate) fn message_at(
@@ -418,6 +454,7 @@ impl Core {
             let is_old = position < self.segments.min_position();
             return if is_old { self.object_message_at(position, access) } else { Ok(None) };
         };
+
         let end = appended.min(segment.end());
         let found = if position >= self.hot_from() {
             let from = (position - segment.base) as usize;
@@ -426,11 +463,13 @@ impl Core {
         } else {
             self.read_record(&segment, position, end, access)?
         };
+
         let found = found.filter(|bytes| {
             let whole = Record::decode(bytes);
             whole.is_ok_and(|(record, _)| u64::try_from(record.physical_offset) == Ok(position))
         });
-        // An adopted message has a position in the log, but only its kept file has it with that position.
+        // An adopted message has a position in the log, but only its kept file has it with that
+        // position.
         found.map_or_else(|| self.kept_message_at(position, access), |bytes| Ok(Some(bytes)))
     }
 
@@ -445,22 +484,27 @@ impl Core {
             Access::Blocking => segment.read(position, buffer).map(|()| true),
             Access::Cached => segment.read_cached(position, buffer),
         };
+
         // Most records fit into 4 KiB. Larger ones need a second read.
         let left = usize::try_from(end - position).unwrap_or(usize::MAX);
         let mut buffer = vec![0; left.min(4096)];
         if !read(&mut buffer)? {
             return Err(ReadError::Cold);
         }
+
         let size = match record::peek(&buffer) {
             Ok(size) => size,
             Err(RecordError::Truncated { need, .. }) if need <= left && buffer.len() < need => need,
             Err(_) => return Ok(None),
         };
-        // The magic number could match by chance, so check the position field before trusting the size.
+
+        // The magic number could match by chance, so check the position field before trusting the
+        // size.
         let field = buffer.get(at::PHYSICAL_OFFSET..at::PHYSICAL_OFFSET + 8);
         if field != Some(&position.to_be_bytes()[..]) {
             return Ok(None);
         }
+
         if size > buffer.len() {
             buffer.resize(size, 0);
             if !read(&mut buffer)? {
@@ -471,8 +515,8 @@ impl Core {
         Ok(Some(buffer.into()))
     }
 
-    /// Appends up to `count` queue entries to `out`, starting at the first existing offset at or after `offset`, and
-    /// returns that offset. Returns `None` at the end of the queue.
+    /// Appends up to `count` queue entries to `out`, starting at the first existing offset at or
+    /// after `offset`, and returns that offset. Returns `None` at the end of the queue.
     pub(crate) fn units(
         &self,
         queue: &Queue,
@@ -484,7 +528,8 @@ impl Core {
         self.units_before(queue, &queue.max, offset, count, access, out)
     }
 
-    /// Like `units`, for the entries before `end`, which is the visible end or the next offset of the queue.
+    /// Like `units`, for the entries before `end`, which is the visible end or the next offset of
+    /// the queue.
     fn units_before(
         &self,
         queue: &Queue,
@@ -504,27 +549,34 @@ impl Core {
                 let count = count.min(usize::try_from(max - offset).unwrap_or(0));
                 let Ok(skip) = usize::try_from(offset - state.tail_base) else { return Ok(None) };
                 let before = out.len();
-                state.tail.bytes(skip, count).for_each(|piece| out.extend_from_slice(piece));
+                for piece in state.tail.bytes(skip, count) {
+                    out.extend_from_slice(piece);
+                }
                 return Ok((out.len() > before).then_some(offset));
             };
             (*extent, u32::try_from((offset - extent.base).max(0)).expect("inside the extent"))
         };
+
         // A queue file may contain entries of messages that the replicas have not yet confirmed.
-        let seen = end.load(Ordering::Acquire) - extent.base - i64::from(skip);
-        let count = i64::try_from(count).unwrap_or(i64::MAX).min(seen);
+        let visible = end.load(Ordering::Acquire) - extent.base - i64::from(skip);
+        let count = i64::try_from(count).unwrap_or(i64::MAX).min(visible);
         let count = u32::try_from(count.max(0)).unwrap_or(u32::MAX).min(extent.count - skip);
         if count == 0 {
             return Ok(None);
         }
+
         if !self.files.read(&extent, skip, count, access == Access::Blocking, out)? {
             return Err(ReadError::Cold);
         }
         Ok(Some(extent.base + i64::from(skip)))
     }
 
-    /// The first message at or after an offset.
-    pub(crate) fn unit_from(&self, queue: &Queue, offset: i64) -> io::Result<Option<(i64, Unit)>> {
-        let mut offset = offset;
+    /// The offset and the queue entry of the first message at or after `offset`.
+    pub(crate) fn unit_from(
+        &self,
+        queue: &Queue,
+        mut offset: i64,
+    ) -> io::Result<Option<(i64, Unit)>> {
         let mut bytes = Vec::new();
         loop {
             bytes.clear();

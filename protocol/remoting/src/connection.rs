@@ -1,4 +1,5 @@
-//! The task of one connection: reads, decodes every complete frame, handles it, and writes all responses at once.
+//! The task of one connection: reads, decodes every complete frame, handles it, and writes all
+//! responses at once.
 
 use std::future::poll_fn;
 use std::io::IoSlice;
@@ -28,8 +29,8 @@ use crate::peer::Peer;
 use crate::process::Shutdown;
 use crate::rare_event::RareEvent;
 
-/// A connection is closed after this time without traffic, unless it is paused or has pending responses.
-/// Unit tests use a shorter time.
+/// A connection is closed after this time without traffic, unless it is paused or has pending
+/// responses. Unit tests use a shorter time.
 pub const IDLE_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 120 });
 /// The limit on the pending responses of one connection. At the limit, the connection is not read.
 pub const LATER_MAX: usize = 20_000;
@@ -38,40 +39,47 @@ pub const LATER_MAX: usize = 20_000;
 pub const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How long a connection waits for pending responses during shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 3 });
-/// How long a closing connection keeps reading after its last response: in total, and while no data arrives.
+/// How long a closing connection keeps reading after its last response: in total, and while no data
+/// arrives.
 const LINGER_MAX: Duration = Duration::from_secs(1);
 const LINGER_QUIET_MAX: Duration = Duration::from_millis(20);
 
-/// When this many bytes of responses are buffered, they are written before more requests are handled.
+/// When this many bytes of responses are buffered, they are written before more requests are
+/// handled.
 const WRITE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A peer that was silent for this long is not limited by the latency of its responses.
 /// The consumers that its messages have woken are therefore answered first.
-const UNHURRIED: Duration = Duration::from_millis(1);
+const SILENCE_BEFORE_YIELD: Duration = Duration::from_millis(1);
 
 /// The id of the peer from which this process last read requests.
 static SERVED_LAST: AtomicU64 = AtomicU64::new(0);
 
 const READ_BYTES_MIN: usize = 4 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
+/// The buffer for a large frame is at most this many times the bytes that have arrived.
 const FRAME_GROWTH: usize = 16;
-/// After this many bytes of requests, the connection writes its responses and lets other tasks of the thread run.
+/// After this many bytes of requests, the connection writes its responses and lets other tasks of
+/// the thread run.
 const SERVED_BYTES_MAX: usize = 1024 * 1024;
-/// The limit on the input that is buffered while a write is blocked. It is large enough for any frame.
-const ASIDE_BYTES_MAX: usize = frame::FRAME_BYTES_MAX + READ_BYTES_MAX;
+/// The limit on the input that is buffered while a write is blocked. It is large enough for any
+/// frame.
+const BLOCKED_INPUT_BYTES_MAX: usize = frame::FRAME_BYTES_MAX + READ_BYTES_MAX;
 
 /// Handles the requests of one connection.
 ///
-/// `request` is called for each frame of a read, in order, and then `flush` is called once. A session may collect work
-/// in `request` and do it as a batch in `flush`. Neither method may block for longer than it takes to wake a thread.
+/// `request` is called for each frame of a read, in order, and then `flush` is called once. A
+/// session may collect work in `request` and do it as a batch in `flush`. Neither method may block
+/// for longer than it takes to wake a thread.
 pub trait Session: Send + 'static {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox);
     fn flush(&mut self, out: &mut Outbox);
     /// Called once, when the connection has ended.
     fn closed(&mut self);
 
-    /// Called between the requests of a read and `flush`. If it returns true, the other ready connections of this
-    /// thread run first, so that their work can join the same batch. This session gets no other call in between.
+    /// Called between the requests of a read and `flush`. If it returns true, the other ready
+    /// connections of this thread run first, so that their work can join the same batch. This
+    /// session gets no other call in between.
     fn joins_others(&mut self, _: &Outbox) -> bool {
         false
     }
@@ -87,8 +95,8 @@ pub trait Session: Send + 'static {
         false
     }
 
-    /// Called at shutdown, after all requests in flight are answered. To pass the open connection to the next server on
-    /// this address, return the requests that this server must handle first.
+    /// Called at shutdown, after all requests in flight are answered. To pass the open connection
+    /// to the next server on this address, return the requests that this server must handle first.
     fn hand_over(&mut self, _: &mut Outbox) -> Option<Vec<Command<'static>>> {
         None
     }
@@ -108,7 +116,8 @@ pub(crate) enum Failure {
 /// The stream of a connection that its session has handed over, and the unprocessed input.
 type LeftOpen<T> = Option<(T, Vec<u8>)>;
 
-/// Serves `stream` until it ends or `shutdown` is cancelled. `input` holds the bytes that were already read from it.
+/// Serves `stream` until it ends or `shutdown` is cancelled. `input` holds the bytes that were
+/// already read from it.
 pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
     stream: T,
     input: Vec<u8>,
@@ -126,19 +135,21 @@ pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
         held_bytes: 0,
         input,
         written: 0,
-        seen: 0,
-        begun: false,
+        searched_to: 0,
+        has_more_frames: false,
         handed_over: false,
         busy_poll: BusyPoll::new(now),
         arrived: now,
         meter: Meter::new(session.latencies()),
     };
+
     // A panic ends only this connection, and the peer and the session are still closed.
     let serving = AssertUnwindSafe(connection.serve_all(&mut session, &peer, &shutdown));
     let outcome = serving.catch_unwind().await;
     connection.measure(clock::instant(), !matches!(outcome, Ok(Ok(()))));
     peer.close();
     session.closed();
+
     let Ok(outcome) = outcome else {
         error!(peer = %peer.remote, "a connection handler panicked");
         return None;
@@ -163,19 +174,26 @@ async fn paused(pause: &mut Option<Pause>) {
 }
 
 /// A pending response, with the size and the arrival time of its request.
-struct Weighed {
-    bytes: usize,
+struct PendingResponse {
+    request_bytes: usize,
     arrived: Instant,
     answer: Later,
 }
 
-impl Future for Weighed {
-    type Output = (usize, Instant, Chunk);
+/// The result of a [`PendingResponse`].
+struct ReadyResponse {
+    request_bytes: usize,
+    arrived: Instant,
+    chunk: Chunk,
+}
+
+impl Future for PendingResponse {
+    type Output = ReadyResponse;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let bytes = self.bytes;
+        let request_bytes = self.request_bytes;
         let arrived = self.arrived;
-        self.answer.as_mut().poll(cx).map(|chunk| (bytes, arrived, chunk))
+        self.answer.as_mut().poll(cx).map(|chunk| ReadyResponse { request_bytes, arrived, chunk })
     }
 }
 
@@ -183,17 +201,17 @@ struct Connection<T> {
     stream: T,
     commands: mpsc::Receiver<Command<'static>>,
     out: Outbox,
-    later: FuturesUnordered<Weighed>,
+    later: FuturesUnordered<PendingResponse>,
     /// The total size of the requests whose responses are in `later`.
     held_bytes: usize,
     /// Bytes that were read but not yet decoded. The capacity adapts to the traffic.
     input: Vec<u8>,
     /// The frame boundary up to which `input` was searched for replies.
-    seen: usize,
+    searched_to: usize,
     /// The number of bytes of `out.now` that have been written.
     written: usize,
     /// Whether `input` may still hold complete frames, which are handled after the next write.
-    begun: bool,
+    has_more_frames: bool,
     /// Whether the connection stays open for the next server.
     handed_over: bool,
     busy_poll: BusyPoll,
@@ -220,7 +238,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// Refuses and discards the oversized request at the start of `input`. Returns whether the next frame can be read.
+    /// Refuses and discards the oversized request at the start of `input`. Returns whether the next
+    /// frame can be read.
     async fn refuse_oversized(&mut self, bytes: u64, peer: &Peer, shutdown: &Shutdown) -> bool {
         if frame::frame_len(&self.input).is_ok() {
             return false;
@@ -228,17 +247,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         let Some(to) = oversized::request(&mut self.stream, &mut self.input).await else {
             return false;
         };
+
         let limit = frame::FRAME_BYTES_MAX;
         warn!(peer = %peer.remote, bytes, limit, "refusing a request that exceeds the frame limit");
         self.out.now.refuse(to, &oversized::refusal(bytes));
         if self.write_all(peer, shutdown).await.is_err() {
             return false;
         }
+
         let read = (4 + bytes).min(self.input.len() as u64);
         self.input.drain(..read as usize);
         oversized::discard(&mut self.stream, 4 + bytes - read).await
     }
 
+    /// Waits for the next event, handles it and writes the responses, until the connection ends.
     async fn serve<S: Session>(
         &mut self,
         session: &mut S,
@@ -247,18 +269,22 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     ) -> Result<(), Failure> {
         let mut ticks = tokio::time::interval(IDLE_MAX / 4);
         let mut idle = RareEvent::new(poll_fn(|cx| ticks.poll_tick(cx)));
-        self.begun = !self.input.is_empty();
-        self.go_on(session, peer, shutdown).await?;
+        self.has_more_frames = !self.input.is_empty();
+        self.serve_buffered(session, peer, shutdown).await?;
         self.measure(clock::instant(), false);
-        let ended = std::pin::pin!(shutdown.cancelled());
-        let mut ended = RareEvent::new(ended);
+
+        let shutting_down = std::pin::pin!(shutdown.cancelled());
+        let mut shutting_down = RareEvent::new(shutting_down);
+
         loop {
             self.reserve();
-            let polls = self.busy_poll.is_on() && self.goes_on_polling(peer);
+            let polls = self.busy_poll.is_on() && self.keeps_polling(peer);
             tokio::select! {
                 biased;
-                () = &mut ended => return self.drain(session).await,
-                Some(answer) = self.later.next(), if !self.later.is_empty() => self.take(answer),
+                () = &mut shutting_down => return self.drain(session).await,
+                Some(answer) = self.later.next(), if !self.later.is_empty() => {
+                    self.take_response(answer);
+                }
                 Some(command) = self.commands.recv() => {
                     self.out.now.command(command);
                 }
@@ -275,6 +301,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     }
                     peer.received();
                     self.out.alone = SERVED_LAST.swap(peer.id, Ordering::Relaxed) == peer.id;
+
                     self.arrived = clock::instant();
                     self.busy_poll.arrived(self.out.alone, self.arrived);
                     let mut woken = handoff::woken();
@@ -283,8 +310,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                         handoff::yield_to_ready().await;
                         woken = handoff::woken();
                     }
+
                     self.flush(session);
-                    if handoff::woken() != woken && self.busy_poll.silence(self.arrived) >= UNHURRIED {
+                    let has_woken_tasks = handoff::woken() != woken;
+                    if has_woken_tasks
+                        && self.busy_poll.silence(self.arrived) >= SILENCE_BEFORE_YIELD
+                    {
                         handoff::yield_to_ready().await;
                     }
                 }
@@ -298,33 +329,36 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 // Busy polling yields, so that other ready tasks still run.
                 () = tokio::task::yield_now(), if polls => continue,
             }
+
             self.take_ready();
             self.write_all(peer, shutdown).await?;
-            self.go_on(session, peer, shutdown).await?;
+            self.serve_buffered(session, peer, shutdown).await?;
+
             let now = clock::instant();
             self.busy_poll.answered(now);
             self.measure(now, false);
         }
     }
 
-    /// Records the latencies of the responses that were just written, or that were `lost` with the connection.
+    /// Records the latencies of the responses that were just written, or that were `lost` with the
+    /// connection.
     fn measure(&mut self, now: Instant, lost: bool) {
         self.meter.ended(&mut self.out.now.answered, self.arrived, now, lost);
     }
 
-    fn goes_on_polling(&mut self, peer: &Peer) -> bool {
+    fn keeps_polling(&mut self, peer: &Peer) -> bool {
         let alone = self.later.is_empty() && SERVED_LAST.load(Ordering::Relaxed) == peer.id;
         self.busy_poll.goes_on(alone, clock::instant())
     }
 
     /// Handles the complete frames that remain in `input`, and writes their responses.
-    async fn go_on<S: Session>(
+    async fn serve_buffered<S: Session>(
         &mut self,
         session: &mut S,
         peer: &Peer,
         shutdown: &Shutdown,
     ) -> Result<(), Failure> {
-        while self.begun && self.out.pause.is_none() && self.has_room() {
+        while self.has_more_frames && self.out.pause.is_none() && self.has_room() {
             self.decode(session, peer)?;
             self.take_ready();
             self.write_all(peer, shutdown).await?;
@@ -337,25 +371,29 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.later.len() < LATER_MAX && self.held_bytes < HELD_BYTES_MAX
     }
 
-    /// Reserves buffer space for the next read. A busy connection gets more space, and so does the rest of a large
-    /// frame. The space for a large frame is at most `FRAME_GROWTH` times the bytes received, so that a peer cannot
-    /// cause a large allocation with a length field alone.
+    /// Reserves buffer space for the next read. A busy connection gets more space, and so does the
+    /// rest of a large frame. The space for a large frame is at most `FRAME_GROWTH` times the bytes
+    /// received, so that a peer cannot cause a large allocation with a length field alone.
     fn reserve(&mut self) {
         if self.input.is_empty() && self.input.capacity() > READ_BYTES_MAX {
             self.input = Vec::new();
         }
+
         let arrived = self.input.len();
         let wanted = arrived.clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         if self.input.capacity() - arrived >= wanted {
             return;
         }
+
         // Growing in small steps would copy a large frame several times.
         let frame_bytes = frame::frame_len(&self.input).ok().flatten().unwrap_or(0);
         let missing = frame_bytes.saturating_sub(arrived);
-        self.input.reserve(match frame_bytes > READ_BYTES_MAX {
-            true => (missing + READ_BYTES_MAX).min(arrived * FRAME_GROWTH).max(wanted),
-            false => wanted,
-        });
+        let additional = if frame_bytes > READ_BYTES_MAX {
+            (missing + READ_BYTES_MAX).min(arrived * FRAME_GROWTH).max(wanted)
+        } else {
+            wanted
+        };
+        self.input.reserve(additional);
     }
 
     fn decode<S: Session>(&mut self, session: &mut S, peer: &Peer) -> Result<(), Failure> {
@@ -369,19 +407,21 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     fn take_requests<S: Session>(&mut self, session: &mut S, peer: &Peer) -> Result<(), Failure> {
         let filled = self.input.len() == self.input.capacity();
         let mut at = 0;
-        self.begun = false;
-        while self.out.pause.is_none() && !self.begun {
+        self.has_more_frames = false;
+
+        while self.out.pause.is_none() && !self.has_more_frames {
             let len = match frame::frame_len(&self.input[at..]) {
                 Ok(Some(len)) => len,
                 Ok(None) => break,
                 Err(error) if at == 0 => return Err(error.into()),
                 // The requests before an oversized one are answered first.
                 Err(_) => {
-                    self.begun = true;
+                    self.has_more_frames = true;
                     break;
                 }
             };
             let Some(frame) = self.input.get_mut(at..at + len) else { break };
+
             at += len;
             let command = Command::decode(frame)?;
             if command.is_reply() {
@@ -390,14 +430,18 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 self.out.serving_bytes = len;
                 session.request(command, &mut self.out);
             }
-            // End the batch at a limit, so that its responses are written and other connections can run.
-            self.begun = self.out.now.len() >= WRITE_BYTES_MAX
+
+            // End the batch at a limit, so that its responses are written and other connections can
+            // run.
+            self.has_more_frames = self.out.now.len() >= WRITE_BYTES_MAX
                 || at >= SERVED_BYTES_MAX
                 || self.later.len() + self.out.later.len() >= LATER_MAX;
         }
+
         self.input.drain(..at);
-        self.seen = self.seen.saturating_sub(at);
+        self.searched_to = self.searched_to.saturating_sub(at);
         self.out.serving_bytes = 0;
+
         // A read that filled the buffer suggests that more data is waiting, so enlarge the buffer.
         if filled && self.input.capacity() < READ_BYTES_MAX {
             self.input.reserve(self.input.capacity() * 2);
@@ -405,20 +449,21 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         Ok(())
     }
 
+    /// Lets the session finish its batch, and starts polling the responses that it has deferred.
     fn flush(&mut self, session: &mut impl Session) {
         if self.out.pause.is_none() {
             session.flush(&mut self.out);
         }
-        for (bytes, answer) in self.out.later.drain(..) {
-            self.held_bytes += bytes;
-            self.later.push(Weighed { bytes, arrived: self.arrived, answer });
+        for (request_bytes, answer) in self.out.later.drain(..) {
+            self.held_bytes += request_bytes;
+            self.later.push(PendingResponse { request_bytes, arrived: self.arrived, answer });
         }
     }
 
-    fn take(&mut self, (bytes, arrived, mut chunk): (usize, Instant, Chunk)) {
-        self.held_bytes -= bytes;
-        self.meter.later(arrived, std::mem::take(&mut chunk.answered));
-        self.out.now.append(chunk);
+    fn take_response(&mut self, mut response: ReadyResponse) {
+        self.held_bytes -= response.request_bytes;
+        self.meter.later(response.arrived, std::mem::take(&mut response.chunk.answered));
+        self.out.now.append(response.chunk);
     }
 
     /// Collects the responses and commands that are ready, so that they share one write.
@@ -427,7 +472,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             && !self.later.is_empty()
             && let Some(Some(answer)) = self.later.next().now_or_never()
         {
-            self.take(answer);
+            self.take_response(answer);
         }
         while self.out.now.len() < WRITE_BYTES_MAX
             && let Ok(command) = self.commands.try_recv()
@@ -443,8 +488,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         if let Some(outcome) = self.write().now_or_never() {
             return outcome;
         }
+
         let mut ended = false;
-        self.hand_out(peer)?;
+        self.dispatch_replies(peer)?;
+
         loop {
             let before = self.written;
             let limit = async {
@@ -463,8 +510,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// Writes the output and, while the write is blocked, buffers input until the peer's stream has `ended`.
-    /// Without this, two peers that both write before they read would deadlock.
+    /// Writes the output and, while the write is blocked, buffers input until the peer's stream has
+    /// `ended`. Without this, two peers that both write before they read would deadlock.
     fn poll_exchange(
         &mut self,
         cx: &mut Context<'_>,
@@ -474,30 +521,31 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         if let Poll::Ready(outcome) = self.poll_write(cx) {
             return Poll::Ready(outcome);
         }
-        while !*ended && self.input.len() < ASIDE_BYTES_MAX {
+
+        while !*ended && self.input.len() < BLOCKED_INPUT_BYTES_MAX {
             self.reserve();
             let read = std::pin::pin!(self.stream.read_buf(&mut self.input)).poll(cx);
             let Poll::Ready(read) = read else { break };
             *ended = read? == 0;
             peer.received();
-            self.begun = true;
+            self.has_more_frames = true;
             self.out.alone = false;
-            self.hand_out(peer)?;
+            self.dispatch_replies(peer)?;
         }
         Poll::Pending
     }
 
     /// Removes the replies from `input` and passes them to their callers. Requests stay in `input`.
-    fn hand_out(&mut self, peer: &Peer) -> Result<(), Failure> {
-        while let Ok(Some(len)) = frame::frame_len(&self.input[self.seen..]) {
-            let end = self.seen + len;
-            let Some(frame) = self.input.get_mut(self.seen..end) else { break };
+    fn dispatch_replies(&mut self, peer: &Peer) -> Result<(), Failure> {
+        while let Ok(Some(len)) = frame::frame_len(&self.input[self.searched_to..]) {
+            let end = self.searched_to + len;
+            let Some(frame) = self.input.get_mut(self.searched_to..end) else { break };
             if !frame::is_reply(frame)? {
-                self.seen = end;
+                self.searched_to = end;
                 continue;
             }
             peer.answered(Command::decode(frame)?);
-            self.input.drain(self.seen..end);
+            self.input.drain(self.searched_to..end);
         }
         Ok(())
     }
@@ -509,25 +557,26 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
         while self.written < self.out.now.len() {
             let stream = Pin::new(&mut self.stream);
-            let mut is_step = false;
+            let mut must_yield = false;
             let count = if let Some(bytes) = self.out.now.in_one_piece() {
                 ready!(stream.poll_write(cx, &bytes[self.written..]))?
             } else {
                 let mut slices: Vec<IoSlice<'_>> = Vec::new();
-                is_step = self.out.now.slices(self.written, &mut slices);
+                must_yield = self.out.now.slices(self.written, &mut slices);
                 ready!(stream.poll_write_vectored(cx, &slices))?
             };
             if count == 0 {
-                return Poll::Ready(
-                    Err(std::io::Error::from(std::io::ErrorKind::WriteZero).into()),
-                );
+                let error = std::io::Error::from(std::io::ErrorKind::WriteZero);
+                return Poll::Ready(Err(error.into()));
             }
+
             self.written += count;
-            if is_step {
+            if must_yield {
                 // This wakes the task after the runtime has polled for I/O.
                 ready!(std::pin::pin!(tokio::task::yield_now()).poll(cx));
             }
         }
+
         // A TLS stream may buffer data that the socket has not accepted.
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
         self.written = 0;
@@ -535,27 +584,34 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         Poll::Ready(Ok(()))
     }
 
-    /// Stops handling requests, writes the pending responses, and then hands the connection over or closes it.
+    /// Stops handling requests, writes the pending responses, and then hands the connection over or
+    /// closes it.
     async fn drain(&mut self, session: &mut impl Session) -> Result<(), Failure> {
         let wait = async {
             while let Some(answer) = self.later.next().await {
-                self.take(answer);
+                self.take_response(answer);
             }
         };
         // Clients retry on another server if a request is still unanswered after this time.
         let _ = tokio::time::timeout(DRAIN_MAX, wait).await;
+
         while let Ok(command) = self.commands.try_recv() {
             self.out.now.command(command);
         }
+
         let unserved = if self.later.is_empty() { session.hand_over(&mut self.out) } else { None };
         tokio::time::timeout(DRAIN_MAX, self.write()).await.unwrap_or(Err(Failure::Stalled))?;
+
         if let Some(unserved) = unserved {
             let unread = std::mem::take(&mut self.input);
-            unserved.iter().for_each(|request| request.encode(&mut self.input));
+            for request in &unserved {
+                request.encode(&mut self.input);
+            }
             self.input.extend(unread);
             self.handed_over = true;
             return Ok(());
         }
+
         if !session.goes_on_here() {
             // A peer that keeps sending beyond this limit finds the connection closed.
             let _ = tokio::time::timeout(LINGER_MAX, self.send_go_away()).await;
@@ -569,6 +625,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             ReplyCode::GoAway,
             "the process is shutting down; send the request to another server",
         );
+
         loop {
             let mut at = 0;
             while let Some(len) = frame::frame_len(&self.input[at..])? {
@@ -579,8 +636,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     self.out.now.refuse(ReplyTo::new(&request), &refusal);
                 }
             }
+
             self.input.drain(..at);
             self.write().await?;
+
             self.reserve();
             let read = self.stream.read_buf(&mut self.input);
             match tokio::time::timeout(LINGER_QUIET_MAX, read).await {
@@ -590,14 +649,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// Shuts down the write side and briefly discards input. Closing a socket with unread bytes resets the connection,
-    /// and the peer would lose the responses that it has not read yet.
+    /// Shuts down the write side and briefly discards input. Closing a socket with unread bytes
+    /// resets the connection, and the peer would lose the responses that it has not read yet.
     async fn linger(&mut self) -> Result<(), Failure> {
         // A TLS stream writes `close_notify` here, which blocks if the peer does not read.
         let Ok(ended) = tokio::time::timeout(LINGER_MAX, self.stream.shutdown()).await else {
             return Err(Failure::Stalled);
         };
         ended?;
+
         self.input = vec![0; READ_BYTES_MIN];
         let discard = async {
             loop {
@@ -608,14 +668,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 }
             }
         };
-        // A peer that keeps sending beyond this limit is not reading, and has missed the end of the stream.
+        // A peer that keeps sending beyond this limit is not reading, and has missed the end of the
+        // stream.
         let _ = tokio::time::timeout(LINGER_MAX, discard).await;
         Ok(())
     }
 }
 
 impl Chunk {
-    pub fn refusal(to: crate::outbox::ReplyTo, refusal: &protocol::reply::Refusal) -> Self {
+    pub fn refusal(to: ReplyTo, refusal: &Refusal) -> Self {
         let mut chunk = Self::default();
         chunk.refuse(to, refusal);
         chunk

@@ -1,4 +1,5 @@
-//! Task handoff: a lightly loaded worker runs the task that it wakes, instead of waking the thread of that task.
+//! Task handoff: a lightly loaded worker runs the task that it wakes, instead of waking the thread
+//! of that task.
 //!
 //! On an idle machine, waking a thread costs more than answering a long poll.
 //! Under load no worker sleeps for long, and every task stays on its own thread.
@@ -32,8 +33,8 @@ thread_local! {
 /// The future of a task.
 pub type Job = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// A group of workers that stop together. Handoff is limited to a team, because a task may hold a timer of any
-/// worker that has run it.
+/// A group of workers that stop together. Handoff is limited to a team, because a task may hold a
+/// timer of any worker that has run it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Team(Arc<()>);
 
@@ -41,8 +42,8 @@ pub(crate) struct Team(Arc<()>);
 struct Home {
     team: Team,
     asleep: AtomicBool,
-    /// The wakers of this worker's tasks that ended on other threads.
-    /// These tasks hold no resources, so their cleanup waits until the worker wakes for another reason.
+    /// The wakers of this worker's tasks that ended on other threads. These tasks hold no
+    /// resources, so their cleanup waits until the worker wakes for another reason.
     ended: Mutex<Vec<Waker>>,
 }
 
@@ -50,7 +51,9 @@ struct Home {
 struct Here {
     home: Arc<Home>,
     asleep_since: Cell<Instant>,
+    /// The polls of other workers' tasks that this worker may still make before it sleeps again.
     turns: Cell<u32>,
+    /// The queue of the tasks that this worker has taken over.
     guests: mpsc::UnboundedSender<Arc<Task>>,
     /// The tasks of other workers that wait for this thread, or run on it.
     guest_count: Cell<usize>,
@@ -74,7 +77,8 @@ pub(crate) fn watch_sleep(builder: &mut Builder) -> &mut Builder {
         .on_thread_unpark(|| with_here(|here| here.wake_up(clock::instant())).unwrap_or_default())
 }
 
-/// Makes this thread a worker of `team`. The returned future runs the tasks that the worker takes over.
+/// Makes this thread a worker of `team`. The returned future runs the tasks that the worker takes
+/// over.
 pub(crate) fn join(team: Team) -> impl Future<Output = ()> {
     let (guests, mut arriving) = mpsc::unbounded_channel::<Arc<Task>>();
     let here = Here {
@@ -86,6 +90,7 @@ pub(crate) fn join(team: Team) -> impl Future<Output = ()> {
         woken: Cell::new(0),
     };
     assert!(HERE.with(|cell| cell.set(here).is_ok()), "a thread becomes a worker once");
+
     async move {
         while let Some(task) = arriving.recv().await {
             task.run_as_guest();
@@ -94,13 +99,14 @@ pub(crate) fn join(team: Team) -> impl Future<Output = ()> {
     }
 }
 
-/// Spawns a task on this thread. If the thread is a worker, other workers of its team may run the task
-/// while the thread sleeps.
+/// Spawns a task on this thread. If the thread is a worker, other workers of its team may run the
+/// task while the thread sleeps.
 pub fn spawn(future: Job) {
     let Some(home) = with_here(|here| here.home.clone()) else {
         tokio::spawn(future);
         return;
     };
+
     let future = Mutex::new(Some(future));
     let at_home = OnceLock::new();
     let task = Arc::new(Task { future, home, at_home, is_guest: AtomicBool::new(false) });
@@ -126,7 +132,8 @@ pub(crate) fn has_guests() -> bool {
     with_here(|here| here.guest_count.get() > 0).unwrap_or(false)
 }
 
-/// Yields to the ready tasks of this thread. Unlike `yield_now`, it does not poll the kernel for I/O events.
+/// Yields to the ready tasks of this thread. Unlike `yield_now`, it does not poll the kernel for
+/// I/O events.
 pub(crate) async fn yield_to_ready() {
     let mut has_yielded = false;
     poll_fn(|cx| {
@@ -155,24 +162,30 @@ impl Here {
         if now.saturating_duration_since(self.asleep_since.get()) >= SLEPT_MIN {
             self.turns.set(TURNS_MAX);
         }
-        self.home.ended.lock().drain(..).for_each(Waker::wake);
+        for waker in self.home.ended.lock().drain(..) {
+            waker.wake();
+        }
     }
 
-    /// Tries to queue a woken task on this thread. Returns false if the task must be woken on its own thread.
+    /// Tries to queue a woken task on this thread. Returns false if the task must be woken on its
+    /// own thread.
     fn take_over(&self, task: &Arc<Task>) -> bool {
         if Arc::ptr_eq(&self.home, &task.home) {
             self.woken.set(self.woken.get() + 1);
             return false;
         }
-        let is_ours = Arc::ptr_eq(&self.home.team.0, &task.home.team.0);
-        if self.turns.get() == 0 || !is_ours || !task.home.asleep.load(Ordering::Relaxed) {
+
+        let is_same_team = Arc::ptr_eq(&self.home.team.0, &task.home.team.0);
+        if self.turns.get() == 0 || !is_same_team || !task.home.asleep.load(Ordering::Relaxed) {
             return false;
         }
-        // The task may already be queued. This swap pairs with the one in `run_as_guest`, so the queued poll sees the
-        // cause of this wake-up.
+
+        // The task may already be queued. This swap pairs with the one in `run_as_guest`, so the
+        // queued poll sees the cause of this wake-up.
         if task.is_guest.swap(true, Ordering::AcqRel) {
             return true;
         }
+
         self.turns.set(self.turns.get() - 1);
         self.woken.set(self.woken.get() + 1);
         self.guest_count.update(|count| count + 1);
@@ -184,6 +197,7 @@ impl Task {
     fn run_as_guest(self: Arc<Self>) {
         self.is_guest.swap(false, Ordering::AcqRel);
         let Some(mut future) = self.future.try_lock() else { return self.wake_at_home() };
+
         let waker = Waker::from(self.clone());
         // A panic ends only that task, as it would on the task's own thread.
         let turn = catch_unwind(AssertUnwindSafe(|| take_turn(&mut future, &waker)));
@@ -193,11 +207,14 @@ impl Task {
     }
 
     fn wake_at_home(&self) {
-        self.at_home.get().into_iter().for_each(Waker::wake_by_ref);
+        if let Some(waker) = self.at_home.get() {
+            waker.wake_by_ref();
+        }
     }
 }
 
-/// Polls the future once. A future that completes or panics is dropped, so that no other thread polls it again.
+/// Polls the future once. A future that completes or panics is dropped, so that no other thread
+/// polls it again.
 fn take_turn(future: &mut Option<Job>, waker: &Waker) -> Poll<()> {
     let Some(mut running) = future.take() else { return Poll::Ready(()) };
     let turn = running.as_mut().poll(&mut Context::from_waker(waker));
@@ -239,7 +256,8 @@ impl Future for AtHome {
 
 impl Drop for AtHome {
     fn drop(&mut self) {
-        // Break the reference cycle: the resources that the future waits for hold its waker, which owns the future.
+        // Break the reference cycle: the resources that the future waits for hold its waker, which
+        // owns the future.
         let future = self.task.future.lock().take();
         drop(future);
     }

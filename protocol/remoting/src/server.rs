@@ -1,4 +1,5 @@
-//! The TCP server, which accepts connections and runs each as a task on a worker, and outgoing connections.
+//! The TCP server, which accepts connections and runs each as a task on a worker, and outgoing
+//! connections.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
@@ -31,8 +32,8 @@ pub static CONNECTIONS_MAX: LazyLock<usize> =
 /// The number of connections that fit in a quarter of the memory, but at least 16,000.
 /// The result is capped so that a quarter of the file descriptors remains for files.
 fn connections_max(memory_bytes: u64, descriptors: usize) -> usize {
-    const BYTES_OF_ONE: u64 = 64 * 1024;
-    let fit = usize::try_from(memory_bytes / 4 / BYTES_OF_ONE).unwrap_or(usize::MAX);
+    const CONNECTION_BYTES: u64 = 64 * 1024;
+    let fit = usize::try_from(memory_bytes / 4 / CONNECTION_BYTES).unwrap_or(usize::MAX);
     fit.max(16_000).min(descriptors - descriptors / 4)
 }
 
@@ -51,7 +52,8 @@ pub struct HeldPort {
     handed_over: Arc<LeftOpen>,
 }
 
-/// The connections that wait for the next server of a [`HeldPort`]. That server may already be running.
+/// The connections that wait for the next server of a [`HeldPort`]. That server may already be
+/// running.
 #[derive(Debug, Default)]
 struct LeftOpen {
     connections: Mutex<Vec<HandedOver>>,
@@ -67,12 +69,19 @@ impl LeftOpen {
     }
 }
 
+/// The two ends of a connection.
+#[derive(Debug, Clone, Copy)]
+struct Addresses {
+    remote: SocketAddr,
+    local: SocketAddr,
+}
+
 /// An open connection that one server of a [`HeldPort`] passes to the next.
 #[derive(Debug)]
 struct HandedOver {
     stream: Stream,
     unserved: Vec<u8>,
-    addresses: (SocketAddr, SocketAddr),
+    addresses: Addresses,
     certified: Option<Arc<str>>,
     /// The runtime with which the socket is registered.
     runtime: Handle,
@@ -80,11 +89,14 @@ struct HandedOver {
 
 /// Returns a nonblocking socket that listens on `address`. An error includes the address.
 pub fn listen(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
-    /// The connections that may wait to be accepted. A client beyond them waits a second for its next attempt.
+    /// The connections that may wait to be accepted. If there are more, a client tries again after
+    /// a second.
     const BACKLOG: i32 = 1024;
+
     let named = |error: std::io::Error| {
         std::io::Error::new(error.kind(), format!("cannot listen on {address}: {error}"))
     };
+
     let domain = socket2::Domain::for_address(address);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None).map_err(named)?;
     socket.set_reuse_address(true)?;
@@ -146,23 +158,27 @@ impl Server {
         loop {
             let added = self.handed_over.added.notified();
             self.take_over(&tasks, &service, &shutdown);
+
             let stream = tokio::select! {
                 biased;
                 () = shutdown.cancelled() => break,
                 () = added => continue,
                 accepted = self.listener.accept() => accepted,
             };
+
             match stream {
                 Ok((stream, remote)) if tasks.len() >= *CONNECTIONS_MAX => {
                     reject(stream, remote, *CONNECTIONS_MAX, self.tls.clone());
                 }
                 Ok((stream, remote)) => {
                     let Ok(stream) = stream.into_std() else { continue };
-                    // Connections take the lock of their token, so a shared token would be contended.
+                    // Connections take the lock of their token, so a shared token would be
+                    // contended.
                     let shutdown = shutdown.child_token();
                     let service = service.clone();
                     let tls = self.tls.clone();
                     let handed_over = self.handed_over.clone();
+
                     workers.spawn(&tasks, async move {
                         // This registers the socket with the worker's runtime.
                         match TcpStream::from_std(stream) {
@@ -176,12 +192,14 @@ impl Server {
                     });
                 }
                 Err(error) => {
-                    // The usual cause is a lack of file descriptors, so wait for other connections to close.
+                    // The usual cause is a lack of file descriptors, so wait for other connections
+                    // to close.
                     warn!(%error, "cannot accept a connection");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             }
         }
+
         drop(self.listener);
         tasks.close();
         tasks.wait().await;
@@ -207,6 +225,8 @@ impl Server {
     }
 }
 
+/// Admits an accepted connection, detects its protocol and serves it. Returns the connection if it
+/// stays open for the next server.
 async fn serve_one<S: Service>(
     stream: TcpStream,
     remote: SocketAddr,
@@ -217,8 +237,10 @@ async fn serve_one<S: Service>(
     let counted = tls.admission.admit(remote.ip());
     let _counted =
         counted.inspect_err(|error| warn!(%remote, %error, "closing a connection")).ok()?;
+
     socket::prepare(&stream);
     let local = stream.local_addr().ok()?;
+
     let opened = tokio::select! {
         opened = detect::open(stream, tls) => opened,
         () = shutdown.cancelled() => return None,
@@ -231,18 +253,23 @@ async fn serve_one<S: Service>(
             return None;
         }
     };
+
     if protocol != Protocol::Remoting {
         warn!(%remote, "closing an HTTP connection: this port accepts only the remoting protocol");
         return None;
     }
+
     // With a PROXY header, the certificate identifies the proxy and not the client.
     let certified = certified.filter(|_| origin.is_none());
-    // Use the client's address from the PROXY header. Otherwise all clients would have the load balancer's address.
-    let remote = origin.and_then(|it| it.addresses).map_or(remote, |(client, _)| client);
-    run_session(stream, head, (remote, local), certified, service, shutdown).await
+    // Use the client's address from the PROXY header. Otherwise all clients would have the load
+    // balancer's address.
+    let remote = origin.and_then(|origin| origin.addresses).map_or(remote, |(client, _)| client);
+
+    run_session(stream, head, Addresses { remote, local }, certified, service, shutdown).await
 }
 
-/// Serves a connection between `remote` and `local`. `head` holds the bytes that were already read from it.
+/// Serves a connection between `remote` and `local`. `head` holds the bytes that were already read
+/// from it.
 pub async fn serve_stream<S: Service>(
     stream: Stream,
     head: Vec<u8>,
@@ -251,37 +278,42 @@ pub async fn serve_stream<S: Service>(
     service: &Arc<S>,
     shutdown: Shutdown,
 ) {
-    run_session(stream, head, (remote, local), certified, service, shutdown).await;
+    run_session(stream, head, Addresses { remote, local }, certified, service, shutdown).await;
 }
 
 async fn run_session<S: Service>(
     stream: Stream,
     head: Vec<u8>,
-    (remote, local): (SocketAddr, SocketAddr),
+    addresses: Addresses,
     certified: Option<Arc<str>>,
     service: &Arc<S>,
     shutdown: Shutdown,
 ) -> Option<HandedOver> {
-    // Get the runtime now: after a handoff, the task may end on a worker that does not own its socket.
+    // Get the runtime now: after a handoff, the task may end on a worker that does not own its
+    // socket.
     let runtime = Handle::current();
-    let (mut peer, commands) = Peer::new(remote, local);
+
+    let (mut peer, commands) = Peer::new(addresses.remote, addresses.local);
     peer.certified.clone_from(&certified);
     let peer = Arc::new(peer);
     let session = service.open(&peer);
+
     let (stream, unserved) = match stream {
         Stream::Plain(stream) => {
             let stream = Watched::new(stream, |stream| stream);
-            let open = connection::run(stream, head, session, peer, commands, shutdown).await?;
-            (Stream::Plain(open.0.stream), open.1)
+            let (watched, unserved) =
+                connection::run(stream, head, session, peer, commands, shutdown).await?;
+            (Stream::Plain(watched.stream), unserved)
         }
         Stream::Tls(stream) => {
             let stream = Watched::new(stream, |stream| &stream.get_ref().0.stream);
             let running = connection::run(stream, head, session, peer, commands, shutdown);
-            let open = Box::pin(running).await?;
-            (Stream::Tls(open.0.stream), open.1)
+            let (watched, unserved) = Box::pin(running).await?;
+            (Stream::Tls(watched.stream), unserved)
         }
     };
-    Some(HandedOver { stream, unserved, addresses: (remote, local), certified, runtime })
+
+    Some(HandedOver { stream, unserved, addresses, certified, runtime })
 }
 
 /// Connects to `address` (`host:port`). `session` handles the requests that the server sends.
@@ -325,17 +357,19 @@ pub(crate) async fn speak(
 ) -> std::io::Result<Arc<Peer>> {
     let (peer, commands) = Peer::new(address, stream.local_addr()?);
     let peer = Arc::new(peer);
-    let of_task = peer.clone();
+    let task_peer = peer.clone();
+
     let task = if let Some(tls) = tls {
         let stream = Box::new(tls.connect(host, stream).await?);
         let stream = Watched::new(stream, |stream| stream.get_ref().0);
-        let running = connection::run(stream, Vec::new(), session, of_task, commands, shutdown);
+        let running = connection::run(stream, Vec::new(), session, task_peer, commands, shutdown);
         tokio::spawn(running.map(drop))
     } else {
         let stream = Watched::new(stream, |stream| stream);
-        let running = connection::run(stream, Vec::new(), session, of_task, commands, shutdown);
+        let running = connection::run(stream, Vec::new(), session, task_peer, commands, shutdown);
         tokio::spawn(running.map(drop))
     };
+
     peer.task.get_or_init(|| task.abort_handle());
     Ok(peer)
 }

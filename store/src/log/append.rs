@@ -1,4 +1,5 @@
-//! The only append path of the log. Each batch takes the log lock once and is written with one system call.
+//! The only append path of the log. Each batch takes the log lock once and is written with one
+//! system call.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -20,7 +21,8 @@ use crate::shared::{Core, Store};
 
 /// The block size of the file system, which writes each block as a whole.
 const BLOCK_BYTES: u64 = 4096;
-/// With synchronous flushing, zeros are written this far ahead of the log end, except after a large batch.
+/// With synchronous flushing, zeros are written this far ahead of the log end, except after a large
+/// batch.
 const AHEAD_BYTES: u64 = 512 << 10;
 const LARGE_GROUP_BYTES: usize = 16 << 10;
 
@@ -28,7 +30,8 @@ const LARGE_GROUP_BYTES: usize = 16 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     Clients,
-    /// Internal state of the store or the broker. These small, essential writes are accepted even on a nearly full disk.
+    /// Internal state of the store or the broker. These small, essential writes are accepted even
+    /// on a nearly full disk.
     Own,
 }
 
@@ -43,7 +46,8 @@ pub struct Appended {
 impl Store {
     /// Appends the batch to the log. After an error, none of its messages is stored.
     ///
-    /// The messages are readable at once. They survive a power loss once [`Store::durable`] has resolved.
+    /// The messages are readable at once. They survive a power loss once [`Store::durable`] has
+    /// resolved.
     pub fn append(&self, batch: &mut Batch, now_ms: i64) -> Result<Appended, AppendError> {
         let appended = self.append_without_notify(batch, now_ms, Origin::Clients)?;
         if batch.joined > 1 {
@@ -53,15 +57,16 @@ impl Store {
         Ok(appended)
     }
 
-    /// Like [`Store::append`], for the broker's internal state. It also succeeds on a full disk, as long as the log has
-    /// [reserved space](Store::own_room) left.
+    /// Like [`Store::append`], for the broker's internal state. It also succeeds on a full disk, as
+    /// long as the log has [reserved space](Store::own_room) left.
     pub fn append_own(&self, batch: &mut Batch, now_ms: i64) -> Result<Appended, AppendError> {
         let appended = self.append_without_notify(batch, now_ms, Origin::Own)?;
         self.core.durable.notify_appended(appended.end);
         Ok(appended)
     }
 
-    /// Appends the batch only if `offset` is still the next offset of the queue. Otherwise returns `None`.
+    /// Appends the batch only if `offset` is still the next offset of the queue. Otherwise returns
+    /// `None`.
     pub fn append_at(
         &self,
         batch: &mut Batch,
@@ -73,28 +78,32 @@ impl Store {
         if self.core.queues.queue(queue).next.load(Ordering::Relaxed) != offset {
             return Ok(None);
         }
+
         let appended = self.core.append(&mut log, batch, now_ms, Origin::Clients)?;
+
         drop(log);
         self.core.durable.notify_appended(appended.end);
         self.core.append_wakers.wake();
         Ok(Some(appended))
     }
 
-    /// The offset that the next message of the queue will get. Unlike [`Store::max_offset`], it counts messages that
-    /// the replicas have not confirmed.
+    /// The offset that the next message of the queue will get. Unlike [`Store::max_offset`], it
+    /// counts messages that the replicas have not confirmed.
     pub fn next_offset(&self, queue: QueueRef) -> i64 {
         let _log = self.core.log.lock();
         self.core.queues.queue(queue).next.load(Ordering::Relaxed)
     }
 
-    /// The number of bytes that [`Store::append_own`] still accepts. It is unlimited unless the disk is full.
+    /// The number of bytes that [`Store::append_own`] still accepts. It is unlimited unless the
+    /// disk is full.
     pub fn own_room(&self) -> u64 {
         let log = self.core.log.lock();
         if self.core.disk_monitor.full().is_some() { self.core.own_room(&log) } else { u64::MAX }
     }
 
-    /// Like [`Store::append`], for a single writer that waits for the flush. With synchronous flushing on a fast disk, the
-    /// calling thread flushes, which saves waking the flusher thread. [`Store::durable_position`] shows whether it did.
+    /// Like [`Store::append`], for a single writer that waits for the flush. With synchronous
+    /// flushing on a fast disk, the calling thread flushes, which saves waking the flusher thread.
+    /// [`Store::durable_position`] shows whether it did.
     ///
     /// A fast disk can stall at any time, so no other work may depend on the calling thread.
     pub fn append_alone(&self, batch: &mut Batch, now_ms: i64) -> Result<Appended, AppendError> {
@@ -119,13 +128,16 @@ impl Store {
         Ok(appended)
     }
 
-    /// If appends are refused because too much data is unflushed, returns the position that must become durable first.
+    /// If appends are refused because too much data is unflushed, returns the position that must
+    /// become durable first.
     pub fn behind(&self) -> Option<u64> {
         self.core.behind(self.core.durable.appended())
     }
 }
 
 impl Core {
+    /// Assigns offsets and positions, writes the batch, and adds it to the queues and the key
+    /// index. The caller wakes the flusher after it has released the log lock.
     pub(crate) fn append(
         &self,
         log: &mut MutexGuard<'_, Log>,
@@ -139,9 +151,11 @@ impl Core {
         if batch.items.is_empty() {
             return Ok(Appended { start: log.position, end: log.position, store_timestamp });
         }
+
         self.make_room(log, batch.bytes.len())?;
         self.allocate(log, log.position + batch.bytes.len() as u64, origin)?;
         self.begin_new_queues(batch, now_ms);
+
         let start = log.position;
         for index in 0..batch.items.len() {
             let item = &mut batch.items[index];
@@ -154,18 +168,23 @@ impl Core {
             self.assign_lights(batch, index);
             batch.patch(index, position, store_timestamp);
         }
+
         if let Err(error) = self.write(log, batch) {
             self.roll_back(log, batch, start);
             return Err(self.write_error(error));
         }
+
         batch.base = start;
         let end = start + batch.bytes.len() as u64;
         log.position = end;
         log.store_timestamp = store_timestamp;
         log.messages += batch.items.len() as u64;
         self.durable.set_appended(end);
+
         self.add_to_queues(batch, store_timestamp);
         self.add_to_key_index(batch, store_timestamp);
+
+        // Allocate the next log file in the background once the current one is half full.
         if !log.next_prepared
             && end - log.segment.base > log.segment.bytes / 2
             && log.segment.unallocated_bytes() == 0
@@ -179,14 +198,16 @@ impl Core {
 
     /// Writes the batch at the end of the log.
     ///
-    /// A kill can interrupt a write between two pages. For an atomic batch that spans pages, the first byte of the magic
-    /// number is therefore written last. Until then, recovery treats the start of the batch as the end of the log.
+    /// A kill can interrupt a write between two pages. For an atomic batch that spans pages, the
+    /// first byte of the magic number is therefore written last. Until then, recovery treats the
+    /// start of the batch as the end of the log.
     fn write(&self, log: &mut Log, batch: &mut Batch) -> io::Result<()> {
         let start = log.position - log.segment.base;
         let in_one_page = start % BLOCK_BYTES + batch.bytes.len() as u64 <= BLOCK_BYTES;
         if !batch.atomic || batch.len() == 1 || in_one_page {
             return self.write_blocks(log, batch);
         }
+
         let magic = std::mem::take(&mut batch.bytes[at::MAGIC]);
         let written = self.write_blocks(log, batch);
         batch.bytes[at::MAGIC] = magic;
@@ -194,9 +215,10 @@ impl Core {
         log.segment.file.write_all_at(&[magic], start + at::MAGIC as u64)
     }
 
-    /// Flushing a block for the first time also commits the file system's journal, which doubles the flush time. So zeros
-    /// are written ahead of the log end. Each block of zeros gets its own write, because the kernel caches a large write as
-    /// one unit and would flush the whole unit each time.
+    /// Flushing a block for the first time also commits the file system's journal, which doubles
+    /// the flush time. So zeros are written ahead of the log end. Each block of zeros gets its own
+    /// write, because the kernel caches a large write as one unit and would flush the whole unit
+    /// each time.
     fn write_blocks(&self, log: &mut Log, batch: &mut Batch) -> io::Result<()> {
         let Log { segment, position, zeroed, .. } = log;
         let start = *position - segment.base;
@@ -204,18 +226,22 @@ impl Core {
         if !self.durable.is_sync() || bytes >= LARGE_GROUP_BYTES {
             return segment.file.write_all_at(&batch.bytes, start);
         }
-        // Pad to a whole block. For a partial block, the kernel would first read the rest from the disk.
+
+        // Pad to a whole block. For a partial block, the kernel would first read the rest from the
+        // disk.
         let end = (start + bytes as u64).next_multiple_of(BLOCK_BYTES).min(segment.bytes);
         batch.bytes.resize((end - start) as usize, 0);
         let written = segment.file.write_all_at(&batch.bytes, start);
         batch.bytes.truncate(bytes);
         written?;
+
         if segment.base + end > *zeroed {
             let ahead = (end + AHEAD_BYTES).min(segment.bytes);
             let zeros = [0; BLOCK_BYTES as usize];
             for at in (end..ahead).step_by(BLOCK_BYTES as usize) {
                 let block = &zeros[..zeros.len().min((ahead - at) as usize)];
-                // Ignore errors: the messages are written, and missing zeros only slow down later flushes.
+                // Ignore errors: the messages are written, and missing zeros only slow down later
+                // flushes.
                 let _ = segment.file.write_all_at(block, at);
             }
             *zeroed = segment.base + ahead;
@@ -223,6 +249,8 @@ impl Core {
         Ok(())
     }
 
+    /// The store time of the next batch. It never decreases, unless the clock was set back by more
+    /// than `STORE_TIME_LEAD_MAX_MS`.
     fn store_time(&self, log: &Log, now_ms: i64) -> i64 {
         let is_ahead = |now_ms| log.store_timestamp.saturating_sub(now_ms) > STORE_TIME_LEAD_MAX_MS;
         if !is_ahead(now_ms) {
@@ -243,6 +271,7 @@ impl Core {
         if let Some(error) = self.durable.error() {
             return Err(AppendError::Flush(error));
         }
+
         if let Some(full) = self.disk_monitor.full()
             && (origin == Origin::Clients || self.own_room(log) < bytes as u64)
         {
@@ -258,7 +287,9 @@ impl Core {
                 other => other,
             });
         }
-        // Internal state has twice the limit, so that consumers continue while producers wait for the disk.
+
+        // Internal state has twice the limit, so that consumers continue while producers wait for
+        // the disk.
         let allowance = if origin == Origin::Own { self.config.unsynced_bytes_max } else { 0 };
         if let Some(wait_for) = self.behind(log.position.saturating_sub(allowance)) {
             let unsynced_bytes = log.position.saturating_sub(self.durable.position());
@@ -267,20 +298,22 @@ impl Core {
         Ok(())
     }
 
-    /// Advice for a disk that cannot hold the current log file and the next one. Retention deletes only closed files.
+    /// Advice for a disk that cannot hold the current log file and the next one. Retention deletes
+    /// only closed files.
     pub(crate) fn small_disk_remark(&self, log: &Log) -> Option<String> {
         let needed_bytes = log.segment.bytes + self.config.segment_bytes;
         let room = self.disk_monitor.room().filter(|room| room.total_bytes < needed_bytes)?;
         Some(format!(
-            "the disk has {} MiB and two log files need {} MiB, so old messages are never deleted; use a larger \
-             disk, or a new store with a smaller mappedFileSizeCommitLog",
+            "the disk has {} MiB and two log files need {} MiB, so old messages are never \
+             deleted; use a larger disk, or a new store with a smaller mappedFileSizeCommitLog",
             room.total_bytes >> 20,
             needed_bytes >> 20
         ))
     }
 
-    /// The bytes that the log can still accept on a full disk: the rest of the current file as far as it is allocated or
-    /// fits on the disk, or a whole file if the next one is already allocated or fits too.
+    /// The bytes that the log can still accept on a full disk: the rest of the current file as far
+    /// as it is allocated or fits on the disk, or a whole file if the next one is already allocated
+    /// or fits too.
     fn own_room(&self, log: &Log) -> u64 {
         let left = (log.segment.end() - log.position).saturating_sub(BLANK_BYTES as u64);
         let unallocated = log.segment.unallocated_bytes();
@@ -295,8 +328,8 @@ impl Core {
         left.saturating_sub(unallocated.saturating_sub(spare))
     }
 
-    /// Allocates the current log file up to `end`, and the reserve beyond it. Messages of clients are refused if the
-    /// reserve does not fit, so that it remains for the broker's own records.
+    /// Allocates the current log file up to `end`, and the reserve beyond it. Messages of clients
+    /// are refused if the reserve does not fit, so that it remains for the broker's own records.
     pub(crate) fn allocate(&self, log: &Log, end: u64, origin: Origin) -> Result<(), AppendError> {
         let allocate_to =
             |position| log.segment.allocate_to(position).map_err(|error| self.write_error(error));
@@ -316,7 +349,8 @@ impl Core {
         self.disk_monitor.room().is_some_and(|room| room.available_bytes >= bytes)
     }
 
-    /// If too much data before `position` is unflushed, returns the position that must become durable first.
+    /// If too much data before `position` is unflushed, returns the position that must become
+    /// durable first.
     pub(crate) fn behind(&self, position: u64) -> Option<u64> {
         let unsynced_bytes = position.saturating_sub(self.durable.position());
         // A failed disk never catches up, so the caller gets the disk error instead of waiting.
@@ -325,12 +359,14 @@ impl Core {
         too_many.then(|| position - self.config.unsynced_bytes_max / 2)
     }
 
-    /// Switches to the next log file if the batch and an end-of-file marker do not fit into the current one.
+    /// Switches to the next log file if the batch and an end-of-file marker do not fit into the
+    /// current one.
     fn make_room(&self, log: &mut MutexGuard<'_, Log>, bytes: usize) -> Result<(), AppendError> {
         let left = log.segment.end() - log.position;
         if bytes as u64 + BLANK_BYTES as u64 <= left {
             return Ok(());
         }
+
         let next = self.take_next_file(log, self.config.segment_bytes)?;
         if left >= BLANK_BYTES as u64 {
             let left = u32::try_from(left).unwrap_or(u32::MAX);
@@ -339,6 +375,7 @@ impl Core {
                 .write_all_at(&blank(left), log.position - log.segment.base)
                 .map_err(|error| self.write_error(error))?;
         }
+
         self.segments.push(next.clone());
         log.position = next.base;
         log.zeroed = next.base;
@@ -348,8 +385,9 @@ impl Core {
         Ok(())
     }
 
-    /// Returns the log file that follows the current one, which first gets all its blocks. Retention counts on the size of
-    /// a closed file, and on tmpfs, reading a hole through a mapping needs free space.
+    /// Returns the log file that follows the current one, after allocating all blocks of the
+    /// current one. Retention relies on the size of a closed file, and on tmpfs, reading a hole
+    /// through a mapping needs free space.
     pub(crate) fn take_next_file(
         &self,
         log: &Log,
@@ -360,24 +398,27 @@ impl Core {
         self.take_file(end, bytes)
     }
 
-    /// Returns the log file that starts at `base`. The caller holds the log lock, so nothing is flushed here.
+    /// Returns the log file that starts at `base`. The caller holds the log lock, so nothing is
+    /// flushed here.
     pub(crate) fn take_file(&self, base: u64, bytes: u64) -> Result<Arc<Segment>, AppendError> {
         let taken = self.allocator.take(base, bytes, self.has_room_for(bytes));
         taken.map_err(|error| self.write_error(error))
     }
 
-    /// Closes the log file that starts at `base` and begins the next one. Does nothing if it is already closed.
+    /// Closes the log file that starts at `base` and begins the next one. Does nothing if it is
+    /// already closed.
     pub(crate) fn roll(&self, base: u64) {
         let may_roll = |log: &Log| {
             // A replica must have the same file boundaries as its master.
-            let is_ours = !log.closed && !log.is_replica;
-            is_ours && log.segment.base == base && self.disk_monitor.full().is_none()
+            let is_writable = !log.closed && !log.is_replica;
+            is_writable && log.segment.base == base && self.disk_monitor.full().is_none()
         };
         if !may_roll(&self.log.lock()) {
             return;
         }
 
-        // Most of the first log file can be unallocated, so it gets its blocks before the lock is taken.
+        // Most of the first log file can be unallocated, so it gets its blocks before the lock is
+        // taken.
         if let Some(first) = self.segments.find(base)
             && first.unallocated_bytes() > 0
         {
@@ -393,20 +434,25 @@ impl Core {
         if !may_roll(&log) {
             return;
         }
+
         let left = usize::try_from(log.segment.end() - log.position).unwrap_or(usize::MAX - 8);
         if let Err(error) = self.make_room(&mut log, left) {
             warn!(%error, "cannot create a new log file");
             return;
         }
+
         let end = log.position;
         drop(log);
         self.durable.notify_appended(end);
     }
 
+    /// Adds the entries of an appended batch to the tails of their queues, and makes them visible.
     fn add_to_queues(&self, batch: &Batch, store_timestamp: i64) {
+        // Consecutive messages of one queue share one acquisition of its lock.
         let mut held: Option<(QueueRef, MutexGuard<'_, State>)> = None;
         let mut entered = 0;
         let mut together = Vec::new();
+
         let mut enter = |queue_ref: QueueRef, offset: i64, offsets: u16, unit: Unit| {
             let queue = self.queues.queue(queue_ref);
             if held.as_ref().is_none_or(|(held, _)| *held != queue_ref) {
@@ -414,11 +460,13 @@ impl Core {
                 held = Some((queue_ref, queue.state.lock()));
                 self.mark_dirty(queue_ref, queue);
             }
+
             let (_, state) = held.as_mut().expect("just set");
             for _ in 0..offsets {
                 state.tail.push(unit);
             }
             entered += usize::from(offsets);
+
             let end = unit.position + u64::from(unit.size);
             let generation = state.generation;
             let max = offset + i64::from(offsets);
@@ -428,6 +476,7 @@ impl Core {
                 self.make_visible(queue_ref, queue, generation, max, end);
             }
         };
+
         let mut lights = batch.lights.iter().enumerate().peekable();
         for item in batch.items.iter().filter(|item| item.offsets > 0) {
             let unit = Unit {
@@ -436,14 +485,16 @@ impl Core {
                 tags_code: item.tags.code(store_timestamp),
             };
             enter(item.queue, item.queue_offset, item.offsets, unit);
-            // A message that takes no offset in its topic's queue is not added to light (LMQ) queues either.
-            let is_its = |(index, _): &(usize, _)| *index < item.lights_end as usize;
-            while let Some((index, light)) = lights.next_if(is_its) {
+            // A message that takes no offset in its topic's queue is not added to light (LMQ)
+            // queues either.
+            let belongs_to_item = |(index, _): &(usize, _)| *index < item.lights_end as usize;
+            while let Some((index, light)) = lights.next_if(belongs_to_item) {
                 if light.is_first(index) {
                     enter(light.queue, light.offset, 1, unit);
                 }
             }
         }
+
         self.tails.add(entered);
         if batch.has_groups {
             drop(held);
@@ -455,6 +506,7 @@ impl Core {
         if batch.keys.is_empty() {
             return;
         }
+
         let mut buffer = self.keys.buffer.lock();
         let before = buffer.len();
         let mut from = 0;
@@ -465,7 +517,9 @@ impl Core {
             }
             from = item.keys_end as usize;
         }
-        // Request a checkpoint now, or at a high message rate the buffered keys would use too much memory.
+
+        // Request a checkpoint now, or at a high message rate the buffered keys would use too much
+        // memory.
         if (before..buffer.len()).contains(&(self.config.key_items_max - 1)) {
             drop(buffer);
             self.sleep.wake();
@@ -480,8 +534,9 @@ impl Core {
                 self.queues.queue(item.queue).next.store(item.queue_offset, Ordering::Relaxed);
             }
         }
-        // Erase a partial write, so that recovery does not find these messages. If this fails too, recovery may keep
-        // messages that were never acknowledged, which is allowed.
+
+        // Erase a partial write, so that recovery does not find these messages. If this fails too,
+        // recovery may keep messages that were never acknowledged, which is allowed.
         let zeros = vec![0; batch.bytes.len()];
         let _ = log.segment.file.write_all_at(&zeros, start - log.segment.base);
     }

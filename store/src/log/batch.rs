@@ -15,7 +15,8 @@ use crate::shared::{Core, Store};
 /// After a batch of large messages, the buffer shrinks back to this capacity.
 const KEPT_BYTES: usize = 1 << 20;
 
-/// A message as a client sends it. The store adds the queue offset, log position, store time and checksum.
+/// A message as a client sends it. The store adds the queue offset, log position, store time and
+/// checksum.
 #[derive(Clone, Copy, Debug)]
 pub struct NewMessage<'a> {
     pub flag: i32,
@@ -27,7 +28,8 @@ pub struct NewMessage<'a> {
     pub reconsume_times: i32,
     pub prepared_transaction_offset: i64,
     pub body: &'a [u8],
-    /// Pieces that are concatenated. Each but the last must be empty or end with the pair separator (`\x02`).
+    /// Pieces that are concatenated. Each but the last must be empty or end with the pair separator
+    /// (`\x02`).
     pub properties: &'a [&'a [u8]],
 }
 
@@ -73,11 +75,14 @@ pub(crate) struct Item {
     pub(crate) at: u32,
     pub(crate) size: u32,
     pub(crate) store_timestamp_at: u16,
-    /// For a client batch stored as one record, the byte offset of its `INNER_BASE` value; otherwise 0.
+    /// For a client batch stored as one record, the byte offset of its `INNER_BASE` value;
+    /// otherwise 0.
     pub(crate) inner_base_at: u32,
-    /// The number of queue offsets that the record takes: usually 1, more for a client batch, 0 if it is in no queue.
+    /// The number of queue offsets that the record takes: usually 1, more for a client batch, 0 if
+    /// it is in no queue.
     pub(crate) offsets: u16,
-    /// The record is in a group, and the append changes its properties, so its mark has to be written again.
+    /// The record is in a group, and the append changes its properties, so its mark has to be
+    /// written again.
     pub(crate) marks_again: bool,
     pub(crate) tags: Tags,
     pub(crate) keys_end: u32,
@@ -123,14 +128,16 @@ impl Batch {
         self.bytes.len()
     }
 
-    /// Makes the messages from index `first` on an atomic group. After a kill, a power loss or a failover, the log has
-    /// either all of them or none, and readers see them together.
+    /// Makes the messages from index `first` on an atomic group. After a kill, a power loss or a
+    /// failover, the log has either all of them or none, and readers see them together.
     ///
-    /// The group overwrites the `prepared_transaction_offset` of its messages. Do not truncate the batch inside it.
+    /// The group overwrites the `prepared_transaction_offset` of its messages. Do not truncate the
+    /// batch inside it.
     pub fn make_group(&mut self, first: usize) {
         if self.items.len() < first + 2 {
             return;
         }
+
         self.has_groups = true;
         let end = self.bytes.len();
         let mut lights = first.checked_sub(1).map_or(0, |before| self.items[before].lights_end);
@@ -143,8 +150,9 @@ impl Batch {
         }
     }
 
-    /// Guarantees that a kill stores either all messages of the batch or none. This may cost a second write. Unlike
-    /// [`Batch::make_group`], it leaves the records unchanged and does not protect against a power loss.
+    /// Guarantees that a kill stores either all messages of the batch or none. This may cost a
+    /// second write. Unlike [`Batch::make_group`], it leaves the records unchanged and does not
+    /// protect against a power loss.
     pub fn make_atomic(&mut self) {
         self.atomic = true;
     }
@@ -167,6 +175,7 @@ impl Batch {
     pub fn truncate(&mut self, messages: usize) {
         let Some(item) = self.items.get(messages) else { return };
         self.bytes.truncate(item.at as usize);
+
         let ends = |last: usize| (self.items[last].keys_end, self.items[last].lights_end);
         let (keys, lights) = messages.checked_sub(1).map_or((0, 0), ends);
         self.keys.truncate(keys as usize);
@@ -199,7 +208,8 @@ impl Batch {
         self.items.iter().map(|item| &self.bytes[item.at as usize..][..item.size as usize])
     }
 
-    /// Encodes a message. `lights` are its light queues; with `None`, they are taken from its properties.
+    /// Encodes a message. `lights` are its light queues; with `None`, they are taken from its
+    /// properties.
     pub(crate) fn encode(
         &mut self,
         core: &Core,
@@ -227,6 +237,7 @@ impl Batch {
             topic: &topic.name,
             properties: &[],
         };
+
         // Reject a message that is obviously too large before copying it.
         let estimate = record::OVERHEAD + message.body.len() + topic.name.len();
         let size = if estimate > core.config.message_bytes_max {
@@ -239,6 +250,7 @@ impl Batch {
             let max = core.config.message_bytes_max;
             return Err(PushError::MessageTooLarge { bytes: size, max });
         }
+
         let in_one_file = |max: usize| max.min(core.config.segment_bytes as usize - BLANK_BYTES);
         let max = self.bytes_max.map_or(core.group_bytes_max, in_one_file);
         if self.bytes.len() > max {
@@ -246,31 +258,34 @@ impl Batch {
             self.bytes.truncate(at);
             return Err(PushError::GroupTooLarge { bytes, max });
         }
+
         let properties_length: usize = message.properties.iter().map(|piece| piece.len()).sum();
         let stored_properties = &self.bytes[at + size - properties_length..];
-        let v6 = message.born_host.is_ipv6();
+        let is_born_on_ipv6 = message.born_host.is_ipv6();
         let inner_base = (message.sys_flag & sys_flag::INNER_BATCH != 0)
             .then(|| inner_base(stored_properties))
             .flatten()
             .map_or(0, |at| size - properties_length + at);
+
         let keys = self.keys.len();
         let index_fields =
             core.index_fields(topic, message.sys_flag, stored_properties, &mut self.keys);
         if index_fields.lights.is_some() && lights.is_none() {
-            // The message names light queues, so encode it again. This is rare, and checking earlier would scan the
-            // properties of every message twice.
+            // The message names light queues, so encode it again. This is rare, and checking
+            // earlier would scan the properties of every message twice.
             let properties = stored_properties.to_vec();
             self.bytes.truncate(at);
             self.keys.truncate(keys);
             return self.push_named(core, queue_ref, message, properties);
         }
+
         let IndexFields { tags, offsets, .. } = index_fields;
         self.add_lights(lights.unwrap_or_default(), size);
         self.items.push(Item {
             queue: queue_ref,
             at: u32::try_from(at).expect("groups are smaller than 4 GiB"),
             size: u32::try_from(size).expect("groups are smaller than 4 GiB"),
-            store_timestamp_at: if v6 { 68 } else { 56 },
+            store_timestamp_at: if is_born_on_ipv6 { 68 } else { 56 },
             inner_base_at: u32::try_from(inner_base).expect("groups are smaller than 4 GiB"),
             offsets,
             marks_again: false,
@@ -282,7 +297,8 @@ impl Batch {
         Ok(())
     }
 
-    /// Fills in the queue offset, log position and store time, which are known only under the log lock.
+    /// Fills in the queue offset, log position and store time, which are known only under the log
+    /// lock.
     pub(crate) fn patch(&mut self, index: usize, position: u64, store_timestamp: i64) {
         let item = &self.items[index];
         let record = &mut self.bytes[item.at as usize..][..item.size as usize];
@@ -290,6 +306,7 @@ impl Batch {
         record[at::PHYSICAL_OFFSET..][..8].copy_from_slice(&position.to_be_bytes());
         record[usize::from(item.store_timestamp_at)..][..8]
             .copy_from_slice(&store_timestamp.to_be_bytes());
+
         if item.inner_base_at > 0 {
             let digits = format!("{:0width$}", item.queue_offset, width = INNER_BASE_BLANK.len());
             record[item.inner_base_at as usize..][..digits.len()]
@@ -302,16 +319,16 @@ impl Batch {
     }
 }
 
-/// The placeholder value of `INNER_BASE` in an inner batch. The append replaces it with the first offset of the batch.
-/// Without this property, a stock broker that rebuilds its queues would give the whole batch a single offset.
+/// The placeholder value of `INNER_BASE` in an inner batch. The append replaces it with the first
+/// offset of the batch. Without this property, a stock broker that rebuilds its queues would give
+/// the whole batch a single offset.
 pub const INNER_BASE_BLANK: &str = "0000000000000000000";
 
 /// The byte offset of the `INNER_BASE` placeholder in the encoded properties.
 fn inner_base(properties: &[u8]) -> Option<usize> {
-    let blank = properties::pairs(properties)
+    let (_, blank) = properties::pairs(properties)
         .find(|(key, _)| *key == name::INNER_BASE.as_bytes())
-        .filter(|(_, value)| *value == INNER_BASE_BLANK.as_bytes())?
-        .1;
+        .filter(|(_, value)| *value == INNER_BASE_BLANK.as_bytes())?;
     Some(blank.as_ptr().addr() - properties.as_ptr().addr())
 }
 

@@ -15,14 +15,16 @@ use crate::stats::histogram::Histogram;
 pub(crate) struct Durable {
     flush: Flush,
     appended: AtomicU64,
-    /// The number of appended batches, counting each batch of a group commit. Maintained only with `Flush::Sync`.
+    /// The number of appended batches, counting each batch of a group commit. Maintained only with
+    /// `Flush::Sync`.
     pub(crate) appends: AtomicU64,
     position: AtomicU64,
     failed: OnceLock<Arc<std::io::Error>>,
-    /// The last flush failed for lack of space and will be retried. Network file systems and thin volumes report a full
-    /// disk only at the flush.
+    /// The last flush failed for lack of space and will be retried. Network file systems and thin
+    /// volumes report a full disk only at the flush.
     pub(crate) lacks_room: AtomicBool,
-    /// The event that the flusher thread waits for, or is about to wait for: `AWAKE`, `UNTIL_INTERVAL` or `UNTIL_BYTES`.
+    /// The event that the flusher thread waits for, or is about to wait for: `AWAKE`,
+    /// `UNTIL_INTERVAL` or `UNTIL_BYTES`.
     sleep: AtomicU8,
     work: Mutex<Work>,
     changed: Condvar,
@@ -36,10 +38,11 @@ pub(crate) struct Durable {
     pub(crate) flush_ns: Histogram,
 }
 
-/// A disk counts as fast if its recent flushes took less than this. Handing such a flush to another thread would take about
-/// as long as the flush itself.
+/// A disk counts as fast if its recent flushes took less than this. Handing such a flush to another
+/// thread would take about as long as the flush itself.
 const QUICK_FLUSH_NS: u64 = 400_000;
 
+/// State of the flusher thread: it is running.
 const AWAKE: u8 = 0;
 /// State of the flusher thread: it waits for the end of the flush interval.
 const UNTIL_INTERVAL: u8 = 1;
@@ -54,6 +57,7 @@ struct Work {
 
 #[derive(Debug, Default)]
 struct Waiters {
+    /// The key is the awaited position and the id of the waiter.
     by_position: BTreeMap<(u64, u64), Waker>,
     next_id: u64,
     closed: bool,
@@ -85,7 +89,8 @@ impl Durable {
         self.appended.load(Ordering::Acquire)
     }
 
-    /// Like `appended`, but sequentially consistent with [`crate::log::wakers::AppendWakers`], so no wakeup is lost.
+    /// Like `appended`, but sequentially consistent with [`crate::log::wakers::AppendWakers`], so
+    /// no wakeup is lost.
     pub(crate) fn appended_now(&self) -> u64 {
         self.appended.load(Ordering::SeqCst)
     }
@@ -121,10 +126,12 @@ impl Durable {
             Flush::Sync => true,
             Flush::Async { bytes, .. } => end.saturating_sub(self.position()) >= bytes,
         };
+
         match self.sleep.load(Ordering::SeqCst) {
             UNTIL_BYTES | UNTIL_INTERVAL if due => self.want(),
             UNTIL_BYTES => {
-                // Notify under the lock, so that a flusher that is about to sleep does not miss the signal.
+                // Notify under the lock, so that a flusher that is about to sleep does not miss the
+                // signal.
                 let _work = self.work.lock();
                 self.changed.notify_one();
             }
@@ -151,7 +158,8 @@ impl Durable {
         self.recent_flush_ns.load(Ordering::Relaxed) < QUICK_FLUSH_NS
     }
 
-    /// `Ok` if the log is durable up to `position`, an error if the disk has failed, `None` if the flush is pending.
+    /// `Ok` if the log is durable up to `position`, an error if the disk has failed, `None` if the
+    /// flush is pending.
     pub(crate) fn outcome(&self, position: u64) -> Option<Result<(), FlushError>> {
         if self.position() >= position {
             return Some(Ok(()));
@@ -169,21 +177,26 @@ impl Durable {
         if let Some(outcome) = self.outcome(position) {
             return Poll::Ready(outcome);
         }
+
         let mut waiters = self.waiters.lock();
-        // Check again under the lock. A flush that completes after this check finds the registered waiter.
+        // Check again under the lock. A flush that completes after this check finds the registered
+        // waiter.
         if let Some(outcome) = self.outcome(position) {
             return Poll::Ready(outcome);
         }
         if waiters.closed {
             return Poll::Ready(Err(FlushError::Closed(position)));
         }
+
         let id = *id.get_or_insert_with(|| {
             waiters.next_id += 1;
             waiters.next_id
         });
         waiters.by_position.insert((position, id), context.waker().clone());
         drop(waiters);
-        // Request a flush: the current one may end before `position`, and `Flush::Async` would then wait a whole interval.
+
+        // Request a flush: the current one may end before `position`, and `Flush::Async` would then
+        // wait a whole interval.
         if !self.is_sync() || self.sleep.load(Ordering::SeqCst) != AWAKE {
             self.want();
         }
@@ -207,9 +220,10 @@ impl Durable {
             waiters.closed = true;
             std::mem::take(&mut waiters.by_position)
         };
-        waiting.into_values().for_each(Waker::wake);
+        wake_all(waiting);
     }
 
+    /// Records the duration of a flush.
     pub(crate) fn took(&self, ns: u64) {
         self.flush_ns.record(ns);
         // This update cannot race with another one, because the caller holds the `flushing` lock.
@@ -217,6 +231,7 @@ impl Durable {
         self.recent_flush_ns.store(recent - recent / 8 + ns / 8, Ordering::Relaxed);
     }
 
+    /// Marks the log as durable up to `position`, and wakes the waiters that this satisfies.
     pub(crate) fn advance_to(&self, position: u64) {
         self.position.fetch_max(position, Ordering::AcqRel);
         let done = {
@@ -224,13 +239,13 @@ impl Durable {
             let later = waiters.by_position.split_off(&(position + 1, 0));
             std::mem::replace(&mut waiters.by_position, later)
         };
-        done.into_values().for_each(Waker::wake);
+        wake_all(done);
     }
 
     pub(crate) fn fail(&self, error: std::io::Error) {
         let _ = self.failed.set(Arc::new(error));
         let waiting = std::mem::take(&mut self.waiters.lock().by_position);
-        waiting.into_values().for_each(Waker::wake);
+        wake_all(waiting);
     }
 
     /// Sleeps until a flush is due. Returns false when the store closes.
@@ -243,6 +258,7 @@ impl Durable {
             if work.stopped || work.wanted || (sync && behind) {
                 break;
             }
+
             match self.flush {
                 Flush::Sync => self.changed.wait(&mut work),
                 Flush::Async { .. } if !behind => self.changed.wait(&mut work),
@@ -254,9 +270,16 @@ impl Durable {
                 }
             }
         }
+
         work.wanted = false;
         self.sleep.store(AWAKE, Ordering::SeqCst);
         !work.stopped
+    }
+}
+
+fn wake_all(waiters: BTreeMap<(u64, u64), Waker>) {
+    for waker in waiters.into_values() {
+        waker.wake();
     }
 }
 

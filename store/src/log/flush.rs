@@ -17,8 +17,14 @@ use crate::log::flush_yield::{Count, FlushYield};
 use crate::log::segment::Segment;
 use crate::shared::{Core, Store};
 
+/// The pause between two flush attempts while the file system is full.
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
+/// The log is evicted from the page cache in steps of at least this many bytes.
+const EVICTION_BYTES: u64 = 16 << 20;
+
 impl Store {
-    /// Resolves when the log is durable up to `position`, or with an error if it cannot become durable.
+    /// Resolves when the log is durable up to `position`, or with an error if it cannot become
+    /// durable.
     pub fn durable(&self, position: u64) -> WaitDurable {
         WaitDurable::new(self.core.clone(), position)
     }
@@ -41,18 +47,21 @@ impl Core {
             appends: self.durable.appends.load(Ordering::Relaxed),
             ticks_ns: self.config.clock.ticks_ns(),
         };
+
         loop {
             let is_open = self.durable.wait_for_work();
             if self.durable.is_sync() {
                 flush_yield.before_flush(count, std::thread::yield_now);
             }
+
             let flushed = self.flush_once();
             let lacks_room = self.durable.lacks_room.load(Ordering::Relaxed);
-            if !(flushed || lacks_room) || !is_open {
+            let has_failed = !flushed && !lacks_room;
+            if has_failed || !is_open {
                 return;
             }
             if lacks_room {
-                std::thread::sleep(ROOM_PAUSE);
+                std::thread::sleep(DISK_FULL_PAUSE);
             }
         }
     }
@@ -65,8 +74,8 @@ impl Core {
         flushed
     }
 
-    /// Flushes on the calling thread if the disk is fast and idle. Returns false if the flusher thread has to flush
-    /// instead.
+    /// Flushes on the calling thread if the disk is fast and idle. Returns false if the flusher
+    /// thread has to flush instead.
     pub(crate) fn flush_quickly(&self) -> bool {
         if !self.durable.is_quick() || self.eviction_is_due(self.durable.position()) {
             return false;
@@ -74,6 +83,7 @@ impl Core {
         self.durable.flushing.try_lock().is_some_and(|_flushing| self.flush())
     }
 
+    /// The caller holds the `flushing` lock. Returns false if the flush failed.
     fn flush(&self) -> bool {
         if self.durable.error().is_some() {
             return false;
@@ -83,30 +93,39 @@ impl Core {
         if from >= to {
             return true;
         }
+
         let started = self.config.clock.ticks_ns();
         let was_full = self.durable.lacks_room.load(Ordering::Relaxed);
         // A log that ends at the start of a file needs that file too.
         let segments = self.segments.overlapping(from, to + 1);
         for segment in &segments {
-            // After a failed flush the kernel marks the pages as clean, so they must be written again.
-            let again = if was_full { write_again(segment, from, to) } else { Ok(()) };
-            match again.and_then(|()| segment.sync()) {
+            // After a failed flush the kernel marks the pages as clean, so they must be written
+            // again.
+            let rewritten = if was_full { write_again(segment, from, to) } else { Ok(()) };
+            match rewritten.and_then(|()| segment.sync()) {
                 Ok(()) => {}
                 Err(error) if is_full(&error) => {
                     if !self.durable.lacks_room.swap(true, Ordering::Relaxed) {
-                        warn!(path = %segment.path.display(), %error, "cannot flush the log because the disk is full; retrying");
+                        warn!(
+                            path = %segment.path.display(), %error,
+                            "cannot flush the log because the disk is full; retrying"
+                        );
                     }
                     self.disk_monitor.mark_full();
                     return false;
                 }
                 Err(error) => {
-                    error!(path = %segment.path.display(), %error, "cannot flush the log; the store accepts no more writes");
+                    error!(
+                        path = %segment.path.display(), %error,
+                        "cannot flush the log; the store accepts no more writes"
+                    );
                     self.durable.lacks_room.store(false, Ordering::Relaxed);
                     self.durable.fail(error);
                     return false;
                 }
             }
         }
+
         if was_full {
             self.durable.lacks_room.store(false, Ordering::Relaxed);
             info!("the disk has free space again; the log is flushed");
@@ -116,17 +135,20 @@ impl Core {
         {
             debug!(%error, "cannot write the `abort` file");
         }
+
         self.durable.took(self.config.clock.ticks_ns().saturating_sub(started));
         self.durable.advance_to(to);
         true
     }
 
-    /// Evicts old parts of the log from the page cache, so that their memory is reused for new messages. Otherwise a busy
-    /// log spreads over all memory, and on a virtual machine the first access to a page costs several writes.
+    /// Evicts old parts of the log from the page cache, so that their memory is reused for new
+    /// messages. Otherwise a busy log spreads over all memory, and on a virtual machine the first
+    /// access to a page costs several writes.
     fn evict_old_pages(&self, durable: u64) {
         if !self.eviction_is_due(durable) {
             return;
         }
+
         let from = self.durable.evicted_to.load(Ordering::Relaxed);
         let to = durable.saturating_sub(self.config.cached_bytes_max);
         for segment in self.segments.overlapping(from, to) {
@@ -141,14 +163,12 @@ impl Core {
     }
 }
 
-/// The pause between two flush attempts while the file system is full.
-const ROOM_PAUSE: Duration = Duration::from_secs(1);
-
 fn is_full(error: &std::io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
-/// Rewrites a range of the log from the page cache. Fails if one of its messages is no longer intact there.
+/// Rewrites a range of the log from the page cache. Fails if one of its messages is no longer
+/// intact there.
 fn write_again(segment: &Segment, from: u64, to: u64) -> std::io::Result<()> {
     let mut position = from.max(segment.base);
     let end = to.min(segment.end());
@@ -159,6 +179,7 @@ fn write_again(segment: &Segment, from: u64, to: u64) -> std::io::Result<()> {
         let is_blank = magic == MAGIC_BLANK.to_be_bytes();
         let size = size.iter().fold(0, |size, &byte| size << 8 | u64::from(byte));
         let size = size.min(end - position);
+
         let bytes = if is_blank { BLANK_BYTES as u64 } else { size };
         let mut record = vec![0; usize::try_from(bytes).unwrap_or(usize::MAX)];
         segment.read(position, &mut record)?;
@@ -168,14 +189,12 @@ fn write_again(segment: &Segment, from: u64, to: u64) -> std::io::Result<()> {
             let remark = format!("the unflushed data at position {position} is lost");
             return Err(std::io::Error::new(ErrorKind::InvalidData, remark));
         }
+
         segment.file.write_all_at(&record, position - segment.base)?;
         position += size;
     }
     Ok(())
 }
-
-/// The log is evicted from the page cache in steps of at least this many bytes.
-const EVICTION_BYTES: u64 = 16 << 20;
 
 /// Resolves when the log is durable up to a position, or with an error if it cannot become durable.
 #[derive(Debug)]

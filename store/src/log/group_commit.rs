@@ -4,15 +4,17 @@ use crate::log::batch::{Batch, Item};
 use crate::shared::Store;
 
 impl Store {
-    /// Copies `batch` to the end of `group` and returns the index of its first message there. Returns `None` if `group`
-    /// would exceed the batch size limit. Takes no lock.
+    /// Copies `batch` to the end of `group` and returns the index of its first message there.
+    /// Returns `None` if `group` would exceed the batch size limit. Takes no lock.
     pub fn join(&self, group: &mut Batch, batch: &Batch) -> Option<usize> {
         if group.bytes.len() + batch.bytes.len() > self.core.group_bytes_max {
             return None;
         }
+
         let first = group.items.len();
         let [bytes, keys, lights] = [group.bytes.len(), group.keys.len(), group.lights.len()]
             .map(|len| u32::try_from(len).expect("groups are smaller than 4 GiB"));
+
         group.bytes.extend_from_slice(&batch.bytes);
         group.keys.extend_from_slice(&batch.keys);
         group.lights.extend(batch.lights.iter().map(|light| light.shifted_by(lights)));
@@ -22,6 +24,7 @@ impl Store {
             lights_end: lights + item.lights_end,
             ..*item
         }));
+
         group.atomic |= batch.atomic;
         group.has_groups |= batch.has_groups;
         group.joined += 1;
@@ -35,14 +38,17 @@ impl Batch {
         self.joined
     }
 
-    /// Copies this batch's offsets and positions from `group`, the combined batch in which it was appended.
+    /// Copies this batch's offsets and positions from `group`, the combined batch in which it was
+    /// appended.
     pub fn appended_with(&mut self, group: &Batch, first: usize) {
-        let is_replica = &group.items[first..];
-        let Some(at) = is_replica.first().map(|item| item.at as usize) else { return };
+        let copies = &group.items[first..];
+        let Some(at) = copies.first().map(|item| item.at as usize) else { return };
+
         let bytes = &group.bytes[at..][..self.bytes.len()];
         self.bytes.copy_from_slice(bytes);
         self.base = group.base + at as u64;
-        for (item, copy) in self.items.iter_mut().zip(is_replica) {
+
+        for (item, copy) in self.items.iter_mut().zip(copies) {
             item.queue_offset = copy.queue_offset;
         }
     }

@@ -12,7 +12,8 @@ pub(crate) struct AppendWakers {
 }
 
 impl AppendWakers {
-    /// Wakes all waiting tasks. Called after an append, outside the log lock. Costs one atomic load if no task waits.
+    /// Wakes all waiting tasks. Called after an append, outside the log lock. Costs one atomic load
+    /// if no task waits.
     pub(crate) fn wake(&self) {
         if self.any.load(Ordering::SeqCst) {
             let wakers = {
@@ -20,7 +21,9 @@ impl AppendWakers {
                 self.any.store(false, Ordering::SeqCst);
                 std::mem::take(&mut *wakers)
             };
-            wakers.into_iter().for_each(Waker::wake);
+            for waker in wakers {
+                waker.wake();
+            }
         }
     }
 

@@ -4,10 +4,12 @@ use super::{UNIT, Unit};
 
 /// The number of queue entries in a block, which takes 80 KiB.
 const BLOCK_UNITS: usize = 4096;
-/// An in-memory queue buffer of at most this capacity does not shrink after its entries are moved to a file.
+/// An in-memory queue buffer of at most this capacity does not shrink after its entries are moved
+/// to a file.
 const KEPT_UNITS: usize = 200;
 
-/// A list of fixed-size blocks, so that growing never copies much. Most queues are idle and have one small block.
+/// A list of fixed-size blocks, so that growing never copies much. Most queues are idle and have
+/// one small block.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     full: Vec<Vec<[u8; UNIT]>>,
@@ -54,7 +56,8 @@ impl Tail {
         self.blocks().flatten().map(Unit::decode)
     }
 
-    /// The encoded bytes of up to `count` queue entries after the first `skip`, one slice for each block.
+    /// The encoded bytes of up to `count` queue entries after the first `skip`, one slice for each
+    /// block.
     pub(crate) fn bytes(
         &self,
         mut skip: usize,
@@ -71,15 +74,19 @@ impl Tail {
 
     /// Removes the first `count` queue entries, or all if there are fewer.
     pub(crate) fn drop_front(&mut self, mut count: usize) {
-        let gone = self.full.iter().take_while(|block| {
-            let whole = block.len() <= count;
-            count -= if whole { block.len() } else { 0 };
-            whole
-        });
-        let gone = gone.count();
-        self.full.drain(..gone);
+        let mut whole_blocks = 0;
+        for block in &self.full {
+            if block.len() > count {
+                break;
+            }
+            count -= block.len();
+            whole_blocks += 1;
+        }
+        self.full.drain(..whole_blocks);
+
         let first = self.full.first_mut().unwrap_or(&mut self.last);
         first.drain(..count.min(first.len()));
+
         if self.last.capacity() > KEPT_UNITS && self.last.len() < self.last.capacity() / 4 {
             self.last.shrink_to(self.last.len() * 2);
         }
@@ -87,14 +94,14 @@ impl Tail {
 
     /// Keeps the first `count` queue entries.
     pub(crate) fn truncate(&mut self, count: usize) {
-        let mut more = self.len().saturating_sub(count);
-        while more > self.last.len()
+        let mut excess = self.len().saturating_sub(count);
+        while excess > self.last.len()
             && let Some(before) = self.full.pop()
         {
-            more -= self.last.len();
+            excess -= self.last.len();
             self.last = before;
         }
-        self.last.truncate(self.last.len() - more);
+        self.last.truncate(self.last.len() - excess);
     }
 }
 

@@ -1,4 +1,5 @@
-//! Fetches the records that a read has selected from the log files, through a memory mapping or with system calls.
+//! Fetches the records that a read has selected from the log files, through a memory mapping or
+//! with system calls.
 
 use std::io;
 use std::ops::Range;
@@ -12,17 +13,21 @@ use crate::queue::Unit;
 use crate::read::types::{Access, ReadError};
 use crate::shared::Core;
 
-/// Non-adjacent records up to this size are copied into one buffer. A slice for each would cost more than the copy, because
-/// all cores contend for the reference count of the mapping.
+/// Non-adjacent records up to this size are copied into one buffer. A slice for each would cost
+/// more than the copy, because all cores contend for the reference count of the mapping.
 const GATHER_BYTES_MAX: usize = 2048;
-/// The CPU cannot predict where the next record of a queue is, so records are prefetched this far ahead.
+/// The CPU cannot predict where the next record of a queue is, so records are prefetched this far
+/// ahead.
 const PREFETCH_RUNS: usize = 4;
-/// This many bytes at the end of the log are assumed to be cached, so up-to-date consumers skip the residency check.
+/// This many bytes at the end of the log are assumed to be cached, so up-to-date consumers skip the
+/// residency check.
 const SURELY_CACHED_BYTES: u64 = 1 << 20;
-/// Old records count as dense if the gaps between them average at most this many bytes. A page fault maps 64 KiB, so with
-/// larger gaps each record would need a fault of its own, which costs more than a system call.
+/// Old records count as dense if the gaps between them average at most this many bytes. A page
+/// fault maps 64 KiB, so with larger gaps each record would need a fault of its own, which costs
+/// more than a system call.
 const DENSE_GAP_BYTES_MAX: u64 = 24 << 10;
-/// Fewer old runs than this are read with system calls, because the residency check is a system call, too.
+/// Fewer old runs than this are read with system calls, because the residency check is a system
+/// call, too.
 const MAPPED_RUNS_MIN: usize = 3;
 
 type Slices = SmallVec<[Bytes; 2]>;
@@ -70,14 +75,20 @@ impl Core {
         let appended = self.durable.appended();
         let is_hot = |run: &Run| run.position >= hot_from;
         let has_mappings = hot_from != u64::MAX;
+
         // After an unreadable page, mappings contain zeros. The caller's retry uses system calls.
-        let check_disk = || match has_mappings && mapped::has_failed() {
-            true => Err(ReadError::Io(io::Error::other("the disk failed to read the log"))),
-            false => Ok(()),
+        let check_disk = || {
+            if has_mappings && mapped::has_failed() {
+                return Err(ReadError::Io(io::Error::other("the disk failed to read the log")));
+            }
+            Ok(())
         };
+
         while let Some(first) = runs.first() {
             let beyond = || damaged("a queue entry points beyond the end of the log");
             let segment = self.segments.find(first.position).ok_or_else(beyond)?;
+
+            // Take the next runs that are in one file and can be read in the same way.
             let is_alike = |run: &&Run| {
                 run.position >= first.position
                     && run.end() <= segment.end().min(appended)
@@ -88,10 +99,12 @@ impl Core {
             if alike.is_empty() {
                 return Err(beyond());
             }
+
             if is_hot(first) {
                 from_mapping(&segment, &segment.mapped()?, alike, slices);
                 continue;
             }
+
             let before = slices.len();
             let may_map = has_mappings && self.config.hot_bytes_max > 0;
             match may_map.then(|| mapping_if_cached(&segment, alike)).flatten() {
@@ -106,18 +119,20 @@ impl Core {
         check_disk()
     }
 
-    /// The position from which the log is read through the memory mapping without further checks. Under memory pressure the kernel also evicts
-    /// recent pages, and page faults would then block the worker thread.
+    /// The position from which the log is read through the memory mapping without further checks.
+    /// Under memory pressure the kernel also evicts recent pages, and page faults would then block
+    /// the worker thread.
     fn mapped_from(&self, runs: &[Run]) -> io::Result<u64> {
         let hot_from = self.hot_from();
-        let doubtful = hot_from..self.durable.position().saturating_sub(SURELY_CACHED_BYTES);
-        // Check only the last log range: consumers read forward, so that range is the least likely to be cached.
-        if let Some(run) = runs.iter().rfind(|run| doubtful.contains(&run.position))
+        let maybe_evicted = hot_from..self.durable.position().saturating_sub(SURELY_CACHED_BYTES);
+        // Check only the last log range: consumers read forward, so that range is the least likely
+        // to be cached.
+        if let Some(run) = runs.iter().rfind(|run| maybe_evicted.contains(&run.position))
             && let Some(segment) = self.segments.find(run.position)
             && let Some(byte) = segment.mapped()?.get((run.position - segment.base) as usize)
             && !mapped::is_resident(byte)
         {
-            return Ok(doubtful.end);
+            return Ok(maybe_evicted.end);
         }
         Ok(hot_from)
     }
@@ -150,8 +165,8 @@ fn from_mapping(segment: &Segment, map: &Bytes, runs: &[Run], slices: &mut Slice
     for (index, run) in runs.iter().enumerate() {
         if runs.len() > 1 && is_small(&run) {
             if gathered.is_empty() {
-                gathered
-                    .reserve(runs[index..].iter().take_while(is_small).map(|it| it.bytes).sum());
+                let small_runs = runs[index..].iter().take_while(is_small);
+                gathered.reserve(small_runs.map(|run| run.bytes).sum());
             }
             if let Some(ahead) = runs.get(index + PREFETCH_RUNS).filter(is_small) {
                 mapped::prefetch(&map[ahead.within(segment)]);
@@ -173,8 +188,8 @@ fn push_gathered(gathered: &mut Vec<u8>, slices: &mut Slices) {
     }
 }
 
-/// Reads the runs into one buffer. At the first run that is not cached, it requests all remaining runs from the disk at
-/// once, so that the disk reads them in parallel.
+/// Reads the runs into one buffer. At the first run that is not cached, it requests all remaining
+/// runs from the disk at once, so that the disk reads them in parallel.
 fn from_file(segment: &Segment, runs: &[Run], access: Access) -> Result<Bytes, ReadError> {
     let mut buffer = vec![0; runs.iter().map(|run| run.bytes).sum()];
     let mut rest = buffer.as_mut_slice();
@@ -182,6 +197,7 @@ fn from_file(segment: &Segment, runs: &[Run], access: Access) -> Result<Bytes, R
     for (index, run) in runs.iter().enumerate() {
         let part;
         (part, rest) = rest.split_at_mut(run.bytes);
+
         if !is_requested {
             if segment.read_cached(run.position, part)? {
                 continue;
@@ -200,7 +216,9 @@ fn from_file(segment: &Segment, runs: &[Run], access: Access) -> Result<Bytes, R
 fn request_from_disk(segment: &Segment, runs: &[Run]) {
     // The kernel's own read-ahead serves dense runs with fewer and larger requests.
     if !is_dense(runs) {
-        runs.iter().for_each(|run| segment.read_ahead(run.position..run.end()));
+        for run in runs {
+            segment.read_ahead(run.position..run.end());
+        }
     }
 }
 
@@ -224,6 +242,7 @@ fn check_records(mut bytes: &[u8], run: &Run) -> Result<(), ReadError> {
     for _ in 0..run.messages {
         let size = record::peek(bytes)
             .map_err(|_| damaged("a queue entry does not point to a message"))?;
+
         if bytes[at::PHYSICAL_OFFSET..][..8] != position.to_be_bytes() {
             return Err(damaged(
                 "a queue entry points to a message whose header contains a different log position",

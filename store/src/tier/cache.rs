@@ -14,13 +14,15 @@ use crate::tier::settings::Settings;
 /// The size of a reader's first fetch. Each following sequential fetch is four times as large.
 const FIRST_BYTES: u64 = 256 << 10;
 
-/// Cached object indexes with the time of their last use. The size of an index grows with the queues in its object.
+/// Cached object indexes with the time of their last use. The size of an index grows with the
+/// queues in its object.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes(HashMap<ObjectId, (Arc<Index>, i64)>);
 
 const INDEXES_MAX: usize = 64;
 
-/// The log position, epoch and number of an object. A rewritten object has a new id and a new index.
+/// The log position, epoch and number of an object. A rewritten object has a new id and a new
+/// index.
 type ObjectId = (u64, u64, u64);
 
 impl Indexes {
@@ -106,9 +108,11 @@ pub(crate) struct Chunks {
     finished_bytes: u64,
     /// The total size of the object store requests in flight.
     expected_bytes: u64,
-    /// The end offset and size of each queue's last fetch. A reader that continues at that offset gets a larger fetch.
+    /// The end offset and size of each queue's last fetch. A reader that continues at that offset
+    /// gets a larger fetch.
     pub(crate) ahead: HashMap<QueueRef, (i64, u64)>,
-    /// The queues that recently had a large fetch, with the time of that fetch. These queues share the cache equally.
+    /// The queues that recently had a large fetch, with the time of that fetch. These queues share
+    /// the cache equally.
     readers: HashMap<QueueRef, i64>,
     pub(crate) cursors: Cursors,
 }
@@ -122,7 +126,8 @@ struct CacheEntry {
     is_entered: bool,
 }
 
-/// The eviction order of cached chunks: fully read chunks first, and within each kind the least recently used.
+/// The eviction order of cached chunks: fully read chunks first, and within each kind the least
+/// recently used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Finished(u64),
@@ -135,9 +140,11 @@ impl Chunks {
         if key.0 != queue || cached.chunk.end <= offset {
             return None;
         }
+
         let key = *key;
         let chunk = cached.chunk.clone();
-        // Also refresh the next chunk, so that data prefetched for a slow reader does not expire unread.
+        // Also refresh the next chunk, so that data prefetched for a slow reader does not expire
+        // unread.
         for key in [key, (queue, chunk.end)] {
             self.rank(key, Rank::Wanted, now_ms);
         }
@@ -150,32 +157,40 @@ impl Chunks {
 
     fn rank(&mut self, key: Key, kind: fn(u64) -> Rank, now_ms: i64) {
         let Some(cached) = self.by_offset.get_mut(&key) else { return };
+
         self.uses += 1;
         self.by_rank.remove(&cached.rank);
         self.finished_bytes -= cached.finished_bytes();
-        (cached.rank, cached.used_ms) = (kind(self.uses), now_ms);
+        cached.rank = kind(self.uses);
+        cached.used_ms = now_ms;
         self.finished_bytes += cached.finished_bytes();
         self.by_rank.insert(cached.rank, key);
     }
 
-    /// Records a read of a chunk. Returns true the first time that a reader continues from the previous chunk, which is
-    /// then marked as finished and kept only in case another consumer group reads it.
+    /// Records a read of a chunk. Returns true the first time that a reader continues from the
+    /// previous chunk, which is then marked as finished and kept only in case another consumer
+    /// group reads it.
     pub(crate) fn enter(&mut self, queue: QueueRef, chunk: &Chunk, now_ms: i64) -> bool {
         let key = (queue, chunk.first);
-        let mut up_to_it = self.by_offset.range_mut((queue, i64::MIN)..=key).rev();
-        let (Some((at, cached)), Some((left, before))) = (up_to_it.next(), up_to_it.next()) else {
+        let mut backwards = self.by_offset.range_mut((queue, i64::MIN)..=key).rev();
+        let (Some((at, cached)), Some((previous_key, before))) =
+            (backwards.next(), backwards.next())
+        else {
             return false;
         };
+
         if *at != key || before.chunk.end != chunk.first || cached.is_entered {
             return false;
         }
+
         cached.is_entered = true;
-        let left = *left;
-        self.rank(left, Rank::Finished, now_ms);
+        let previous_key = *previous_key;
+        self.rank(previous_key, Rank::Finished, now_ms);
         true
     }
 
-    /// Whether the next chunk is not cached, and the cache is large enough to prefetch for all readers.
+    /// Whether the next chunk is not cached, and the cache is large enough to prefetch for all
+    /// readers.
     pub(crate) fn lacks_next(&self, queue: QueueRef, chunk: &Chunk, settings: &Settings) -> bool {
         self.share(settings) >= FIRST_BYTES && !self.contains(queue, chunk.end)
     }
@@ -185,7 +200,8 @@ impl Chunks {
         settings.cache_bytes / (PIECES_CACHED * self.readers.len().max(1) as u64)
     }
 
-    /// Reserves cache space for a response before it arrives, so that it counts against the memory limit.
+    /// Reserves cache space for a response before it arrives, so that it counts against the memory
+    /// limit.
     pub(crate) fn expect(&mut self, bytes: u64, bytes_max: u64) {
         self.expected_bytes += bytes;
         self.make_room(bytes_max);
@@ -199,6 +215,7 @@ impl Chunks {
     pub(crate) fn put(&mut self, queue: QueueRef, chunk: Arc<Chunk>, now_ms: i64, bytes_max: u64) {
         let key = (queue, chunk.first);
         self.remove(key);
+
         self.uses += 1;
         self.bytes += chunk.bytes();
         let rank = Rank::Wanted(self.uses);
@@ -207,9 +224,11 @@ impl Chunks {
         self.make_room(bytes_max);
     }
 
-    /// Evicts chunks to fit the limit. The last chunk always stays, because the reader that fetched it still needs it.
+    /// Evicts chunks to fit the limit. The last chunk always stays, because the reader that fetched
+    /// it still needs it.
     fn make_room(&mut self, bytes_max: u64) {
-        // Reservations take at most half of the cache, so that hanging requests cannot evict everything.
+        // Reservations take at most half of the cache, so that hanging requests cannot evict
+        // everything.
         let room = bytes_max - self.expected_bytes.min(bytes_max / 2);
         while (self.bytes > room || self.finished_bytes > bytes_max / PIECES_CACHED)
             && self.by_rank.len() > 1
@@ -231,7 +250,9 @@ impl Chunks {
     pub(crate) fn expire(&mut self, before_ms: i64) {
         let old = self.by_offset.iter().filter(|(_, cached)| cached.used_ms < before_ms);
         let old: Vec<_> = old.map(|(key, _)| *key).collect();
-        old.into_iter().for_each(|key| self.remove(key));
+        for key in old {
+            self.remove(key);
+        }
         self.readers.retain(|_, read_ms| *read_ms >= before_ms);
         if self.by_offset.is_empty() {
             self.ahead.clear();
@@ -242,7 +263,9 @@ impl Chunks {
     pub(crate) fn forget(&mut self, queue: QueueRef) {
         let keys = self.by_offset.range((queue, i64::MIN)..=(queue, i64::MAX));
         let keys: Vec<_> = keys.map(|(key, _)| *key).collect();
-        keys.into_iter().for_each(|key| self.remove(key));
+        for key in keys {
+            self.remove(key);
+        }
     }
 
     /// The number of cached bytes, chunks and messages.

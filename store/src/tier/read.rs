@@ -1,4 +1,5 @@
-//! Reads messages from kept files or the object store, through a cache. One request fetches many messages.
+//! Reads messages from kept files or the object store, through a cache. One request fetches many
+//! messages.
 
 use std::io;
 use std::ops::Range;
@@ -23,7 +24,8 @@ use crate::tier::piece::Piece;
 use crate::tier::settings::Level;
 use crate::tier::state::{Failure, Tier};
 
-/// The maximum number of threads that wait for the object store, so that threads remain for local disk reads.
+/// The maximum number of threads that wait for the object store, so that threads remain for local
+/// disk reads.
 const READERS_MAX: usize = 64;
 /// A topic that takes at most this many bytes of an object is fetched whole, with all its queues.
 const WHOLE_TOPIC_BYTES: u64 = 1 << 20;
@@ -37,8 +39,8 @@ pub(crate) enum Purpose {
 }
 
 impl Store {
-    /// Prefetches old messages into the cache; see [`Read::ahead`]. Blocks on the object store. Errors are ignored, because
-    /// the later read reports them.
+    /// Prefetches old messages into the cache; see [`Read::ahead`]. Blocks on the object store.
+    /// Errors are ignored, because the later read reports them.
     pub fn read_ahead(&self, queue_ref: QueueRef, offset: i64) {
         let queue = self.core.queues.queue(queue_ref);
         let Some((tier, span)) = self.core.span_from(queue, offset) else { return };
@@ -69,8 +71,10 @@ impl Tier {
     fn note_read(&self, queue: QueueRef, chunk: &Chunk, read: &mut Read, now_ms: i64) {
         self.counts.cache_reads.fetch_add(1, Ordering::Relaxed);
         let mut chunks = self.chunks.lock();
-        let reads_on = chunks.enter(queue, chunk, now_ms);
-        if reads_on && self.settings.reads_ahead && chunks.lacks_next(queue, chunk, &self.settings)
+        let is_sequential = chunks.enter(queue, chunk, now_ms);
+        if is_sequential
+            && self.settings.reads_ahead
+            && chunks.lacks_next(queue, chunk, &self.settings)
         {
             read.ahead = Some(chunk.end);
         }
@@ -78,21 +82,24 @@ impl Tier {
 }
 
 impl Core {
-    /// The offset range with the queue's first message at or after `offset` outside the log. Kept files are preferred.
+    /// The offset range with the queue's first message at or after `offset` outside the log. Kept
+    /// files are preferred.
     pub(crate) fn span_from(&self, queue: &Queue, offset: i64) -> Option<(&Tier, Span)> {
         let topic = &self.queues.topic(queue).name;
         let find = |tier| Some((tier, Tier::find(tier, topic, queue.queue_id, offset)?));
         self.readable_tiers().filter_map(find).min_by_key(|(_, span)| span.first.max(offset))
     }
 
-    /// The tier that answers a read at `offset`, in a queue whose messages in the log begin at `min`.
+    /// The tier that answers a read at `offset`, in a queue whose messages in the log begin at
+    /// `min`.
     fn tier_for(&self, queue: &Queue, offset: i64, min: i64) -> &Tier {
         let Some(remote) = &self.tier else { return &self.kept.tier };
         if offset >= min {
             return remote;
         }
 
-        // An object store that has not been listed yet may have the messages before the next kept one.
+        // An object store that has not been listed yet may have the messages before the next kept
+        // one.
         let may_skip = remote.known.load(Ordering::Acquire);
         match self.span_from(queue, offset) {
             Some((tier, span)) if may_skip || span.first <= offset => tier,
@@ -101,7 +108,8 @@ impl Core {
         }
     }
 
-    /// Reads from a kept file or the object store. Returns `None` if the offset should be read from the local log.
+    /// Reads from a kept file or the object store. Returns `None` if the offset should be read from
+    /// the local log.
     pub(crate) fn read_remote(
         &self,
         queue_ref: QueueRef,
@@ -116,12 +124,15 @@ impl Core {
             (state.min, state.oldest())
         };
         let max = queue.max.load(Ordering::Acquire);
+
         let tier = self.tier_for(queue, offset, min);
-        let everything = matches!(tier.settings.level, Level::Force | Level::NotInMemory);
+        // At these levels, the tier also serves offsets that the log still has.
+        let reads_local_offsets = matches!(tier.settings.level, Level::Force | Level::NotInMemory);
         if offset < min {
             tier.check_known()?;
             self.kept.tier.check_known()?;
         }
+
         let mut read = Read {
             status: Status::NoMatch,
             next_offset: offset,
@@ -136,13 +147,15 @@ impl Core {
         if (0..oldest).contains(&offset)
             && self.tier.iter().any(|tier| tier.begins_queues_at(oldest))
         {
-            // The queue starts at a high offset after a restore. Skip to that offset silently, because clients pause for
-            // many seconds after an "offset is invalid" response.
+            // The queue starts at a high offset after a restore. Skip to that offset silently,
+            // because clients pause for many seconds after an "offset is invalid" response.
             return Ok(Some(Read { next_offset: oldest, ..read }));
         }
-        if offset < oldest || offset >= max || (offset >= min && !everything) {
+
+        if offset < oldest || offset >= max || (offset >= min && !reads_local_offsets) {
             return Ok(None);
         }
+
         let topic = &self.queues.topic(queue).name;
         let span = tier.find(topic, queue.queue_id, offset);
         if offset >= min {
@@ -155,10 +168,12 @@ impl Core {
             }
         }
         let Some(span) = span.filter(|span| span.first < min || offset >= min) else {
-            // The messages between the last uploaded one and the oldest local one are lost, so skip them.
+            // The messages between the last uploaded one and the oldest local one are lost, so skip
+            // them.
             read.next_offset = min;
             return Ok(Some(read));
         };
+
         let from = offset.max(span.first);
         let cached = {
             let mut chunks = tier.chunks.lock();
@@ -176,12 +191,14 @@ impl Core {
             }
             None => self.load_chunk(tier, queue_ref, &span, from, Purpose::Consume)?,
         };
+
         choose(&chunk, from, limits, filter, &mut read);
         tier.note_read(queue_ref, &chunk, &mut read, self.config.clock.now_ms());
         Ok(Some(read))
     }
 
-    /// Fetches the records around an offset into the cache. Concurrent readers of the same blocks wait for one fetch.
+    /// Fetches the records around an offset into the cache. Concurrent readers of the same blocks
+    /// wait for one fetch.
     pub(crate) fn load_chunk(
         &self,
         tier: &Tier,
@@ -201,6 +218,7 @@ impl Core {
         };
         let entry = entry.ok_or_else(expired)?;
         let index = tier.cached_index(&entry)?;
+
         let Some(number) = index.run_at(topic, queue.queue_id, span.position) else {
             if tier.is_local {
                 // Another kept file may have the messages now.
@@ -210,6 +228,7 @@ impl Core {
             let (data, records) = Default::default();
             return Ok(Arc::new(Chunk { first: span.first, end: span.end, data, records }));
         };
+
         let run = &index.runs[number];
         let window = tier.chunks.lock().window(queue_ref, offset, &tier.settings);
         let runs = &index.runs[index.of_topic(topic)];
@@ -226,45 +245,52 @@ impl Core {
 
         let reader = self.queues.find(topic, first.queue_id).unwrap_or(queue_ref);
         let key = (entry.position, reader);
-        let mut others = Failure::default();
-        let own = loop {
+        let mut shared_failure = Failure::default();
+        let own_failure = loop {
             let now_ms = self.config.clock.now_ms();
-            // Lock before checking the cache, so that a request that has just completed is not repeated.
+            // Lock before checking the cache, so that a request that has just completed is not
+            // repeated.
             let mut loading = tier.loading.lock();
             if let Some(chunk) = tier.chunks.lock().get(queue_ref, offset, now_ms) {
                 return Ok(chunk);
             }
-            // Return the error of the shared request. If each waiting reader retried in turn, their threads would block
-            // for long.
-            if let Some(why) = others.get() {
+            // Return the error of the shared request. If each waiting reader retried in turn, their
+            // threads would block for long.
+            if let Some(why) = shared_failure.get() {
                 return Err(io::Error::other(why.clone()));
             }
             let Some(failure) = loading.get(&key) else {
-                let own = Failure::default();
-                loading.insert(key, own.clone());
-                break own;
+                let own_failure = Failure::default();
+                loading.insert(key, own_failure.clone());
+                break own_failure;
             };
-            others = failure.clone();
+            shared_failure = failure.clone();
             tier.loaded.wait(&mut loading);
         };
+
         let _loading = LoadGuard { tier, key };
         if tier.loading.lock().len() > READERS_MAX {
             let why =
                 format!("{READERS_MAX} reads are already waiting for {}; try again", tier.noun());
             return Err(io::Error::other(why));
         }
+
         let loaded = if run.is_light() {
             self.load_light(tier, &entry, &index, run, offset)
                 .map(|chunk| vec![(run.queue_id, chunk)])
         } else {
             self.load_piece(tier, &entry, &piece)
         };
-        let loaded = loaded.inspect_err(|error| drop(own.set(error.to_string())))?;
+        let loaded = loaded.inspect_err(|error| drop(own_failure.set(error.to_string())))?;
+
         let mut cached = self.cache_chunks(tier, reader, loaded, window, purpose).into_iter();
         let wanted = cached.find(|(owner, chunk)| {
             *owner == queue_ref && (chunk.first..chunk.end).contains(&offset)
         });
-        Ok(wanted.ok_or(Damaged("a message is missing from an uploaded log file, although the file's index lists it"))?.1)
+        let (_, chunk) = wanted.ok_or(Damaged(
+            "a message is missing from an uploaded log file, although the file's index lists it",
+        ))?;
+        Ok(chunk)
     }
 
     /// Caches the chunks that one request fetched. `reader` is the first of their queues.
@@ -280,6 +306,7 @@ impl Core {
         let topic = &self.queues.topic(self.queues.queue(reader)).name;
         let deleted_at = tier.catalog.read().manifest.deleted.get(topic).copied().unwrap_or(0);
         let now_ms = self.config.clock.now_ms();
+
         let mut chunks = tier.chunks.lock();
         chunks.note_reader(reader, loaded.iter().map(|(_, chunk)| chunk.bytes()).sum(), now_ms);
         for (queue_id, chunk) in loaded {
@@ -289,6 +316,7 @@ impl Core {
             if chunk.records.first().is_some_and(is_deleted) {
                 continue;
             }
+
             let chunk = Arc::new(chunk);
             let bytes = chunk.data.len() as u64;
             if purpose == Purpose::Consume {
@@ -301,8 +329,8 @@ impl Core {
         cached
     }
 
-    /// The largest range of blocks around an offset that includes adjacent queues of the topic, or `None` if it is not
-    /// worthwhile.
+    /// The largest range of blocks around an offset that includes adjacent queues of the topic, or
+    /// `None` if it is not worthwhile.
     fn shared_piece<'a>(
         &self,
         tier: &Tier,
@@ -311,20 +339,24 @@ impl Core {
         offset: i64,
     ) -> Option<Piece<'a>> {
         let bytes_max = tier.settings.request_bytes_max();
-        // Combining requests gains nothing for an object store that prefers small reads, such as a directory.
+        // Combining requests gains nothing for an object store that prefers small reads, such as a
+        // directory.
         if bytes_max.min(tier.settings.remote.piece_bytes()) <= WHOLE_TOPIC_BYTES {
             return None;
         }
+
         let mut piece = Piece::of_topic(index, run, offset, bytes_max);
         let own = piece.parts.iter().position(|part| std::ptr::eq(part.run, run))?;
         let queues = piece.parts.iter().map(|part| self.queues.find(&run.topic, part.run.queue_id));
         let queues: Vec<_> = queues.collect::<Option<_>>()?;
+
         let mut chunks = tier.chunks.lock();
         let shares = piece.parts.iter().zip(queues).map(|(part, queue)| {
             let is_cached = chunks.contains(queue, part.offsets().start);
             Share { queue, offsets: part.offsets(), bytes: part.bytes(), is_cached }
         });
         let shares = Vec::from_iter(shares);
+
         let now_ms = self.config.clock.now_ms();
         let chosen = chunks.cursors.reserve(&shares, own, &tier.settings, now_ms)?;
         Some(Piece { parts: piece.parts.drain(chosen).collect() })
@@ -341,14 +373,16 @@ impl Core {
         tier.chunks.lock().expect(bytes, tier.settings.cache_bytes);
         let fetched = tier.fetch(entry, range, |bytes| piece.is_intact(bytes));
         tier.chunks.lock().arrived(bytes);
+
         let mut rest = fetched?;
+
         let mut chunks = Vec::new();
         for part in &piece.parts {
             let mut data = rest.split_to(part.bytes() as usize);
             let offsets = part.offsets();
             if piece.parts.len() > 1 {
-                // Copy this queue's bytes: the cache evicts chunks separately, and a slice would keep the whole response
-                // in memory.
+                // Copy this queue's bytes: the cache evicts chunks separately, and a slice would
+                // keep the whole response in memory.
                 data = Bytes::copy_from_slice(&data);
             }
             if !offsets.is_empty() {
@@ -367,6 +401,7 @@ impl Core {
             let (record, size) = Record::decode(&data[at..])
                 .map_err(|_| io::Error::from(Damaged("one of the object's records is invalid")))?;
             let topic = topic.get_or_insert_with(|| crate::queue::Topic::new(record.topic));
+
             machine::give_way();
             keys.clear();
             let index_fields =
@@ -402,16 +437,19 @@ impl Drop for LoadGuard<'_> {
 fn choose(chunk: &Chunk, from: i64, limits: Limits, filter: &mut dyn Filter, read: &mut Read) {
     let mut messages = 0;
     let mut scanned = 0;
+    // Adjacent records are collected in one range, which becomes one slice.
     let mut open: Option<Range<usize>> = None;
     read.next_offset = from;
     for cached in chunk.from(from) {
         if messages >= limits.messages || scanned >= limits.scan {
             return finish(chunk, open, read);
         }
+
         let offset = cached.offset.max(from);
         let end = cached.end();
         let count = usize::try_from(end - offset).unwrap_or(1);
         let record = cached.at as usize..(cached.at + cached.size) as usize;
+
         let wanted = filter.by_tags(cached.tags_code)
             && (!filter.wants_records() || filter.by_record(&chunk.data[record.clone()]));
         if wanted {
@@ -434,9 +472,11 @@ fn choose(chunk: &Chunk, from: i64, limits: Limits, filter: &mut dyn Filter, rea
                 }
             });
         }
+
         scanned += count;
         read.next_offset = end;
     }
+
     read.next_offset = read.next_offset.max(chunk.end);
     finish(chunk, open, read);
 }
