@@ -1,9 +1,9 @@
 //! The names, marks and hashes that brokers, proxies and tools share for the Kafka protocol. Clusters store them, so
 //! they must not change.
 
+pub mod field;
 pub mod placement;
 pub mod records;
-pub mod varint;
 
 use std::collections::{BTreeMap, BTreeSet};
 

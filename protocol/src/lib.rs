@@ -33,6 +33,7 @@ pub mod request;
 pub mod retention;
 pub mod spelling;
 pub mod sql;
+pub mod varint;
 pub mod whole_batch;
 pub mod wildcard;
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
 pub use self::headers::{Header, is_shared, merge as merge_headers};
-use super::varint::{put_field, take_field};
+use super::field::{put_field, take_field};
 use super::{BINARY_KEY_PREFIX, EMPTY_BODY, HEADERS_PROPERTY, NULL_MARK, PROPERTY};
 use crate::compression::{DecompressError, decompress};
 use crate::hex;

@@ -9,6 +9,7 @@ use std::marker::PhantomData;
 use bytes::{Buf as _, Bytes};
 use prost::Message;
 use protocol::grpc::*;
+use protocol::varint;
 use tonic::Status as Refused;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 use tonic_prost::ProstCodec;
@@ -195,14 +196,14 @@ fn count(
         if !seen(depth) {
             return false;
         }
-        let Some(key) = varint(&mut bytes) else { return false };
+        let Some(key) = varint::get(&mut bytes) else { return false };
         let length = match key & 7 {
-            0 => match varint(&mut bytes) {
+            0 => match varint::get(&mut bytes) {
                 Some(_) => 0,
                 None => return false,
             },
             1 => 8,
-            2 => match varint(&mut bytes) {
+            2 => match varint::get(&mut bytes) {
                 Some(length) => length,
                 None => return false,
             },
@@ -227,19 +228,6 @@ fn count(
     true
 }
 
-fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = bytes.split_first()?;
-        *bytes = rest;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -247,7 +235,7 @@ mod tests {
     /// A field of these bytes.
     fn field(number: u8, value: &[u8]) -> Vec<u8> {
         let mut bytes = vec![number << 3 | 2];
-        prost::encoding::encode_varint(value.len() as u64, &mut bytes);
+        varint::put(&mut bytes, value.len() as u64);
         bytes.extend_from_slice(value);
         bytes
     }

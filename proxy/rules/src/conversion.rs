@@ -4,6 +4,7 @@ use api::{Caller, Error, Result};
 use bytes::Bytes;
 use events::rule::Invalid;
 use formats::FormatKind;
+use protocol::varint;
 use registry::Encoder;
 
 use crate::bridge::Bridge;
@@ -66,15 +67,11 @@ pub async fn encode_body(
             _ if has_prefix => 0,
             // A count and that many indexes follow the id, as zigzag varints. They select the message.
             FormatKind::Protobuf => {
-                let varints = body[PREFIX_BYTES..].split_inclusive(|byte| *byte < 0x80);
-                let count = varints
-                    .clone()
-                    .next()
-                    .into_iter()
-                    .flatten()
-                    .rfold(0, |sum, byte| sum << 7 | usize::from(byte & 0x7f))
-                    / 2;
-                PREFIX_BYTES + varints.take(1 + count).map(<[u8]>::len).sum::<usize>()
+                let mut rest = &body[PREFIX_BYTES..];
+                for _ in 0..varint::get_signed(&mut rest).unwrap_or(0) {
+                    varint::get(&mut rest);
+                }
+                body.len() - rest.len()
             }
             _ => PREFIX_BYTES,
         };

@@ -1,5 +1,7 @@
 //! The events of a pop ledger, and their encoding: a few bytes each.
 
+pub use protocol::varint::{get, get_signed, put, put_signed};
+
 use super::ledger::{Hold, Ledger, Run, Runs};
 
 /// A change of one ledger.
@@ -65,40 +67,6 @@ mod shape {
     pub(super) const ATTEMPT: u8 = 0x20;
     pub(super) const AGAIN: u8 = 0x40;
     pub(super) const FRESH: u8 = 0x80;
-}
-
-/// Appends an unsigned number, seven bits a byte.
-pub fn put(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-/// Appends a number that may be negative.
-pub fn put_signed(out: &mut Vec<u8>, value: i64) {
-    put(out, ((value << 1) ^ (value >> 63)).cast_unsigned());
-}
-
-/// Takes a number from the front.
-pub fn get(input: &mut &[u8]) -> Option<u64> {
-    let mut value = 0;
-    for shift in (0..64).step_by(7) {
-        let (byte, rest) = input.split_first()?;
-        *input = rest;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte & 0x80 == 0 {
-            return Some(value);
-        }
-    }
-    None
-}
-
-/// Takes a number that may be negative.
-pub fn get_signed(input: &mut &[u8]) -> Option<i64> {
-    let value = get(input)?;
-    Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
 }
 
 fn get_byte(input: &mut &[u8]) -> Option<u8> {

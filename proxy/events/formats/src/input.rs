@@ -1,5 +1,6 @@
 //! Reads the numbers and byte ranges of a body. A length is compared with the remaining bytes before it is used.
 
+use protocol::varint;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -48,29 +49,25 @@ impl<'a> Input<'a> {
     }
 
     pub(crate) fn varint(&mut self) -> Result<u64, Damage> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let [byte] = self.array()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 && (shift < 63 || byte < 2) {
-                return Ok(value);
-            }
+        // The last of ten bytes has room for one bit. `varint::get` would drop the others.
+        let last = self.0.get(varint::BYTES_MAX - 1).copied();
+        let length = self.0.len();
+        let value = varint::get(&mut self.0);
+
+        if length - self.0.len() == varint::BYTES_MAX && last.is_some_and(|byte| byte > 1) {
+            return Err("an integer has more than 64 bits");
         }
-        Err("an integer has more than 64 bits")
+        value.ok_or(TRUNCATED)
     }
 
     pub(crate) fn signed(&mut self) -> Result<i64, Damage> {
-        self.varint().map(zigzag)
+        self.varint().map(varint::from_zigzag)
     }
 
     /// A signed integer that is a length or an index.
     pub(crate) fn count(&mut self) -> Result<u64, Damage> {
         u64::try_from(self.signed()?).map_err(|_| "a length or an index is negative")
     }
-}
-
-pub(crate) fn zigzag(value: u64) -> i64 {
-    (value >> 1).cast_signed() ^ -(value & 1).cast_signed()
 }
 
 pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, Damage> {

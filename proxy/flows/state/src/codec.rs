@@ -1,5 +1,7 @@
 //! Numbers and byte strings in stored records.
 
+use protocol::varint;
+
 use crate::error::Error;
 
 /// Appends values to a record.
@@ -12,7 +14,7 @@ pub(crate) trait Writer {
 
     /// Writes zigzag LEB128.
     fn signed(&mut self, number: i64) {
-        self.unsigned(((number << 1) ^ (number >> 63)) as u64);
+        self.unsigned(varint::to_zigzag(number));
     }
 
     /// Writes whether there is a value, then the value.
@@ -25,12 +27,8 @@ pub(crate) trait Writer {
 }
 
 impl Writer for Vec<u8> {
-    fn unsigned(&mut self, mut number: u64) {
-        while number >= 0x80 {
-            self.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.push(number as u8);
+    fn unsigned(&mut self, number: u64) {
+        varint::put(self, number);
     }
 
     fn bytes(&mut self, bytes: &[u8]) {
@@ -67,15 +65,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn unsigned(&mut self) -> Result<u64, Error> {
-        let mut number = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(number);
-            }
-        }
-        Err(Error::Damaged)
+        varint::get(&mut self.0).ok_or(Error::Damaged)
     }
 
     pub(crate) fn size(&mut self) -> Result<usize, Error> {
@@ -83,8 +73,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn signed(&mut self) -> Result<i64, Error> {
-        let number = self.unsigned()?;
-        Ok((number >> 1) as i64 ^ -((number & 1) as i64))
+        self.unsigned().map(varint::from_zigzag)
     }
 
     pub(crate) fn sortable(&mut self) -> Result<i64, Error> {

@@ -3,8 +3,9 @@
 use std::ops::Deref;
 
 use bytes::{BufMut as _, Bytes};
+use protocol::kafka::field::put_field;
 pub use protocol::kafka::records::{Header, Record, RecordOf};
-use protocol::kafka::varint::{put_field, put_varint};
+use protocol::varint;
 
 use crate::codec::Codec;
 use crate::error::{Error, Result};
@@ -236,15 +237,19 @@ impl Builder {
         let headers = record.headers.iter().flat_map(|it| [Some(&it.0[..]), it.1.as_deref()]);
         let numbers = [time, delta, record.headers.len() as i64];
         let fields = headers.clone().chain([key, value]);
-        let fields = fields.map(|it| it.map_or(1, |it| varint_bytes(it.len() as i64) + it.len()));
+        let fields =
+            fields.map(|it| it.map_or(1, |it| varint::signed_size(it.len() as i64) + it.len()));
         let out = &mut self.out;
-        put_varint(out, 1 + fields.chain(numbers.map(varint_bytes)).sum::<usize>() as i64);
+        varint::put_signed(
+            out,
+            1 + fields.chain(numbers.map(varint::signed_size)).sum::<usize>() as i64,
+        );
         out.push(0);
-        put_varint(out, time);
-        put_varint(out, delta);
+        varint::put_signed(out, time);
+        varint::put_signed(out, delta);
         put_field(out, key);
         put_field(out, value);
-        put_varint(out, record.headers.len() as i64);
+        varint::put_signed(out, record.headers.len() as i64);
         headers.for_each(|field| put_field(out, field));
         self.count += 1;
     }
@@ -277,11 +282,6 @@ impl Builder {
         out[CHECKED_FROM - 4..CHECKED_FROM].copy_from_slice(&checksum.to_be_bytes());
         Ok(out)
     }
-}
-
-#[inline]
-fn varint_bytes(value: i64) -> usize {
-    (((value << 1) ^ (value >> 63)) as u64 | 1).ilog2() as usize / 7 + 1
 }
 
 #[cfg(test)]

@@ -7,5 +7,5 @@ mod reader;
 pub mod sasl;
 
 pub use error::{Error, Result};
-pub use protocol::kafka::varint::{put_field, put_unsigned, put_varint};
+pub use protocol::varint::put as put_unsigned;
 pub use reader::Reader;

@@ -1,7 +1,7 @@
 //! Reads Kafka's primitive types. No length is trusted before the bytes are there.
 
 use bytes::{Buf as _, Bytes};
-use protocol::kafka::varint;
+use protocol::varint;
 
 use crate::error::{Error, Result};
 
@@ -77,14 +77,17 @@ impl Reader {
     }
 
     fn unsigned(&mut self) -> Result<u64> {
-        let (value, size) = varint::unsigned(&self.bytes).ok_or(Error::Malformed)?;
+        let mut rest = &self.bytes[..];
+        let value = varint::get(&mut rest).ok_or(Error::Malformed)?;
+
+        let size = self.bytes.len() - rest.len();
         self.bytes.advance(size);
         Ok(value)
     }
 
     /// A zigzag-encoded integer of a record.
     pub fn varint(&mut self) -> Result<i64> {
-        self.unsigned().map(varint::signed)
+        self.unsigned().map(varint::from_zigzag)
     }
 
     /// A key, a value or a part of a header in a record.
@@ -183,7 +186,7 @@ mod tests {
     fn varints_survive_a_round_trip() {
         for value in [0, -1, 63, 64, -65, i64::from(i32::MAX), i64::MIN, i64::MAX] {
             let mut out = Vec::new();
-            varint::put_varint(&mut out, value);
+            varint::put_signed(&mut out, value);
             assert_eq!(Reader::new(out.into(), false).varint(), Ok(value));
         }
     }

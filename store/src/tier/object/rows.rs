@@ -1,5 +1,7 @@
 //! A compact list of the records of a log file, at about three bytes each, because a file may have millions.
 
+use protocol::varint;
+
 /// A record of a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Row {
@@ -53,26 +55,13 @@ impl Rows {
         })
     }
 
-    fn put(&mut self, mut number: u32) {
-        while number >= 0x80 {
-            self.bytes.push(number as u8 | 0x80);
-            number >>= 7;
-        }
-        self.bytes.push(number as u8);
+    fn put(&mut self, number: u32) {
+        varint::put(&mut self.bytes, number.into());
     }
 }
 
 fn take(rest: &mut &[u8]) -> Option<u32> {
-    let mut number = 0;
-    let mut shift = 0;
-    loop {
-        let byte = *rest.split_off_first()?;
-        number |= u32::from(byte & 0x7F) << shift;
-        if byte < 0x80 {
-            return Some(number);
-        }
-        shift += 7;
-    }
+    varint::get(rest).map(|number| number as u32)
 }
 
 #[cfg(test)]

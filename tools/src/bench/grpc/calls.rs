@@ -4,6 +4,7 @@ use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use prost::Message as _;
 use protocol::grpc::{self, ClientType, Code, MessageType};
+use protocol::varint;
 
 /// Digits of a message id.
 const ID_DIGITS: usize = 34;
@@ -264,29 +265,15 @@ impl Acks {
 
     /// Adds one entry: field 3, with the id as its field 1 and the handle as 2.
     pub(super) fn add(request: &mut Vec<u8>, id: &[u8], handle: &[u8]) {
-        let length = |text: &[u8]| 1 + varint_len(text.len()) + text.len();
+        let length = |text: &[u8]| 1 + varint::size(text.len() as u64) + text.len();
         request.push(3 << 3 | 2);
-        varint(request, length(id) + length(handle));
+        varint::put(request, (length(id) + length(handle)) as u64);
         for (field, text) in [(1u8, id), (2, handle)] {
             request.push(field << 3 | 2);
-            varint(request, text.len());
+            varint::put(request, text.len() as u64);
             request.extend_from_slice(text);
         }
     }
-}
-
-fn varint(out: &mut Vec<u8>, mut value: usize) {
-    while value >= 128 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-fn varint_len(value: usize) -> usize {
-    let mut bytes = Vec::new();
-    varint(&mut bytes, value);
-    bytes.len()
 }
 
 /// One field of a message: its number, and its bytes or its number's value.
@@ -298,30 +285,15 @@ enum Value<'a> {
 /// Walks over the fields of an encoded message without decoding them.
 struct Walk<'a>(&'a [u8]);
 
-impl Walk<'_> {
-    fn varint(&mut self) -> Option<u64> {
-        let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let (byte, rest) = self.0.split_first()?;
-            self.0 = rest;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Some(value);
-            }
-        }
-        None
-    }
-}
-
 impl<'a> Iterator for Walk<'a> {
     type Item = (u64, Value<'a>);
 
     fn next(&mut self) -> Option<Self::Item> {
-        let tag = self.varint()?;
+        let tag = varint::get(&mut self.0)?;
         let length = match tag & 7 {
-            0 => return Some((tag >> 3, Value::Number(self.varint()?))),
+            0 => return Some((tag >> 3, Value::Number(varint::get(&mut self.0)?))),
             1 => 8,
-            2 => usize::try_from(self.varint()?).ok()?,
+            2 => usize::try_from(varint::get(&mut self.0)?).ok()?,
             5 => 4,
             _ => return None,
         };

@@ -4,6 +4,7 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use json::Value;
 use json::number::{LongDecimal, is_json};
 use num_bigint::BigInt;
+use protocol::varint;
 
 use super::logical::{DECIMAL_BYTES_MAX, Logical};
 use super::schema::{Kind, Node};
@@ -25,7 +26,7 @@ impl Fit {
 }
 
 pub(super) fn long(number: i64, out: &mut Vec<u8>) {
-    prost::encoding::encode_varint(((number << 1) ^ (number >> 63)).cast_unsigned(), out);
+    varint::put_signed(out, number);
 }
 
 pub(super) fn delimited(bytes: &[u8], out: &mut Vec<u8>) {

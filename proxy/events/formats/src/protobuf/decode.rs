@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use protocol::varint::from_zigzag;
+
 use super::model::{Field, Kind, Label, Message, Model, WellKnown};
 use super::wire::{Entry, is_packable, last, of_field, split};
-use crate::input::{Damage, Input, utf8, zigzag};
+use crate::input::{Damage, Input, utf8};
 use crate::output::{Output, date_time};
 
 const NANOS_MAX: u32 = 999_999_999;
@@ -160,8 +162,8 @@ fn integer(kind: Kind, bits: u64) -> i128 {
         Kind::Int32 | Kind::Sfixed32 => (bits as i32).into(),
         Kind::Int64 | Kind::Sfixed64 => (bits as i64).into(),
         Kind::Uint32 | Kind::Fixed32 => (bits as u32).into(),
-        Kind::Sint32 => zigzag((bits as u32).into()).into(),
-        Kind::Sint64 => zigzag(bits).into(),
+        Kind::Sint32 => from_zigzag((bits as u32).into()).into(),
+        Kind::Sint64 => from_zigzag(bits).into(),
         _ => bits.into(),
     }
 }

@@ -7,7 +7,7 @@ use jiff::civil::datetime;
 use jiff::fmt::temporal::Pieces;
 use json::number::{LongDecimal, is_json};
 use json::{Member, Value};
-use prost::encoding::encode_varint;
+use protocol::varint;
 
 use super::model::{Field, Kind, Label, Message, Model, WellKnown};
 use super::wire::{DELIMITED, FIXED_32, FIXED_64, GROUP_END, GROUP_START, wire_type};
@@ -186,7 +186,7 @@ impl Encoder<'_> {
     }
 
     fn tag(&mut self, field: &Field, wire_type: u64) {
-        encode_varint(u64::from(field.number) << 3 | wire_type, self.out);
+        varint::put(self.out, u64::from(field.number) << 3 | wire_type);
     }
 
     fn delimited(&mut self, field: &Field, write: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
@@ -194,7 +194,7 @@ impl Encoder<'_> {
         let start = self.out.len();
         write(self)?;
         let length = self.out.len() - start;
-        encode_varint(length as u64, self.out);
+        varint::put(self.out, length as u64);
         self.out[start..].rotate_left(length);
         Ok(())
     }
@@ -237,15 +237,13 @@ impl Encoder<'_> {
                     .ok_or_else(|| format!("is not a value of {}", known.full_name))?
                     as u64
             }
-            (Kind::Sint32 | Kind::Sint64, _) => {
-                integer(kind, value).map(|it| (it << 1) ^ (it >> 127))? as u64
-            }
+            (Kind::Sint32 | Kind::Sint64, _) => varint::to_zigzag(integer(kind, value)? as i64),
             _ => integer(kind, value)? as u64,
         };
         match wire_type(kind) {
             FIXED_64 => self.out.extend(bits.to_le_bytes()),
             FIXED_32 => self.out.extend((bits as u32).to_le_bytes()),
-            _ => encode_varint(bits, self.out),
+            _ => varint::put(self.out, bits),
         }
         Ok(())
     }

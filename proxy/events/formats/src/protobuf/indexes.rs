@@ -4,7 +4,7 @@
 //! JavaScript does not, and the one for Java does either. The text that Go registers also moves them. An index of a nested
 //! message can therefore stand for several messages.
 
-use prost::encoding::encode_varint;
+use protocol::varint;
 
 use super::decode::to_json;
 use super::model::Model;
@@ -57,7 +57,10 @@ pub(super) fn encode(model: &Model, message: usize, out: &mut Vec<u8>) -> Result
     if path != [0] {
         path.insert(0, path.len());
     }
-    path.iter().for_each(|it| encode_varint(2 * *it as u64, out));
+    for index in path {
+        varint::put_signed(out, index as i64);
+    }
+
     let messages = candidates(model, &mut Input(&out[start..]))?;
     if messages == [message] { Ok(()) } else { Err(ambiguous(model, &messages)) }
 }
