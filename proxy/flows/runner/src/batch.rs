@@ -42,7 +42,8 @@ pub(crate) struct QueueEnd {
 #[derive(Debug, Default)]
 pub(crate) struct Census {
     pub(crate) queues: Vec<String>,
-    /// The highest watermark that the flows which write the source allow, once the queues are read to their `ends`.
+    /// The highest watermark that the flows which write the source allow, once the queues are read
+    /// to their `ends`.
     pub(crate) limit_ms: i64,
     /// Empty if no flow writes the source.
     pub(crate) ends: Vec<i64>,
@@ -115,7 +116,8 @@ impl Cursor {
     }
 
     pub(crate) fn flush(&mut self, state: StateWrite, drafts: Vec<Draft>) -> Batch {
-        (self.is_dirty, self.flushed_ms) = (false, clock::now_ms());
+        self.is_dirty = false;
+        self.flushed_ms = clock::now_ms();
         let counts = std::mem::take(&mut self.work.counts);
         Batch { work: Work { counts, ..self.work.clone() }, state, drafts }
     }

@@ -1,5 +1,5 @@
-//! Confirms a watermark before a stateful task uses it: the source must have no queue that the task does not know, and
-//! the flows that write the source must have no earlier events left.
+//! Confirms a watermark before a stateful task uses it: the source must have no queue that the task
+//! does not know, and the flows that write the source must have no earlier events left.
 //!
 //! The tasks of a flow in one proxy share each round of requests.
 
@@ -17,7 +17,8 @@ use crate::shared::Instance;
 use crate::topology::{self, list_partitions};
 use crate::writers::Writers;
 
-/// The time that a broker gets to tell the nameservers of a new queue. It is also the shortest time between two rounds.
+/// The time that a broker gets to tell the nameservers of a new queue. It is also the shortest time
+/// between two rounds.
 const GRACE: Duration = Duration::from_millis(200);
 /// The same for other clusters and systems, which are asked less often.
 const REMOTE_GRACE: Duration = Duration::from_secs(1);
@@ -35,17 +36,22 @@ struct State {
 impl Rounds {
     /// Returns the result of a round that begins after this call.
     pub(crate) async fn take(&self, instance: &Instance) -> Arc<Census> {
-        let is_fixed = instance.outside.iter().flatten().any(|it| it.source.has_fixed_partitions());
-        let grace = match () {
-            () if is_fixed => Duration::ZERO,
-            () if instance.flow.reads_own_cluster() => GRACE,
-            () => REMOTE_GRACE,
+        let is_fixed =
+            instance.outside.iter().flatten().any(|outside| outside.source.has_fixed_partitions());
+        let grace = if is_fixed {
+            Duration::ZERO
+        } else if instance.flow.reads_own_cluster() {
+            GRACE
+        } else {
+            REMOTE_GRACE
         };
         let earliest = clock::instant() + grace;
         let mut state = self.0.lock().await;
+
         if let Some((_, census)) = state.last.as_ref().filter(|(started, _)| *started >= earliest) {
             return census.clone();
         }
+
         // The tasks that ask at about the same time can use the same round.
         tokio::time::sleep_until((earliest + GRACE / 4).into()).await;
         let started = clock::instant();
@@ -59,12 +65,14 @@ async fn count(instance: &Instance, writers: &mut Writers) -> Census {
     let mut census = Census { limit_ms: i64::MAX, ..Census::default() };
     let has_writers =
         instance.flow.has_event_time() && Box::pin(writers.limit(instance, &mut census)).await;
+
     let queues = match source_queues(instance).await {
         Ok(queues) => queues,
         Err(reason) => {
             return Census { limit_ms: i64::MIN, failure: Some(reason.to_string()), ..census };
         }
     };
+
     census.queues = queues.iter().map(names::queue_name).collect();
     if has_writers {
         let backend = &instance.shared.brokers.backend;
@@ -77,7 +85,8 @@ async fn count(instance: &Instance, writers: &mut Writers) -> Census {
     census
 }
 
-/// The queues that producers can find now. While the nameservers are down, that is the last known route for them too.
+/// The queues that producers can find now. While the nameservers are down, that is the last known
+/// route for them too.
 async fn source_queues(instance: &Instance) -> worker::Result<Vec<Queue>> {
     let source = instance.flow.plan.source();
     let mut queues = Vec::new();
@@ -89,6 +98,7 @@ async fn source_queues(instance: &Instance) -> worker::Result<Vec<Queue>> {
             Err(reason) => return Err(reason),
         }
     }
+
     queues.retain(|queue| !instance.retired_sources().contains(&queue.broker));
     if let Some(outside) = &source.outside {
         let listing = list_partitions(instance, Duration::ZERO).await;

@@ -1,4 +1,5 @@
-//! The checkpoint of a task: the JSON value of one key in a compacted topic. Every commit replaces it.
+//! The checkpoint of a task: the JSON value of one key in a compacted topic. Every commit replaces
+//! it.
 
 use std::collections::BTreeMap;
 
@@ -85,14 +86,15 @@ pub(crate) struct Work {
     /// The watermark at which the state has its next work. Flows that read the results wait for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) deadline_ms: Option<i64>,
-    /// By the id of a flow that reads a target, the newest event that a task of a stateless flow has written for it.
+    /// By the id of a flow that reads a target, the newest event that a task of a stateless flow
+    /// has written for it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) written: BTreeMap<String, Newest>,
     pub(crate) state_bytes: u64,
     /// The cost of loading the state records, in bytes. It decides when a snapshot is due.
     pub(crate) state_cost: u64,
-    /// The write queues of target topics that are on several brokers. A route omits a broker that is down, and keys must
-    /// not move to other queues then.
+    /// The write queues of target topics that are on several brokers. A route omits a broker that
+    /// is down, and keys must not move to other queues then.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) layouts: BTreeMap<String, Layout>,
     /// The lanes of static target topics.
@@ -135,11 +137,13 @@ pub(crate) struct Newest {
 pub(crate) struct Accepted {
     /// The number of the event in its stream.
     pub(crate) number: i64,
-    /// The flow's number of resets at that time. After a reset, the target may begin again without its data.
+    /// The flow's number of resets at that time. After a reset, the target may begin again without
+    /// its data.
     pub(crate) position_resets: u32,
 }
 
-/// A promotion has given the task's work to another site. The task does not run until the flow's state is replaced.
+/// A promotion has given the task's work to another site. The task does not run until the flow's
+/// state is replaced.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Handover {
@@ -156,7 +160,8 @@ pub(crate) struct Inherited {
     pub(crate) broker: String,
     pub(crate) queue: i32,
     pub(crate) offset: i64,
-    /// The latest store time before that position. A later copy at a lower offset has replaced a message.
+    /// The latest store time before that position. A later copy at a lower offset has replaced a
+    /// message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) newest_ms: Option<i64>,
     /// The position for the messages that are not copies from that queue.
@@ -170,7 +175,7 @@ pub(crate) struct Inherited {
 /// The queues of a static topic, by the broker to which a task addresses their messages.
 pub(crate) type Lanes = BTreeMap<String, Vec<u32>>;
 
-/// What an outside source has said with its last committed chunk.
+/// The position and the status that an outside source has reported with its last committed chunk.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Bookmark {
@@ -191,8 +196,8 @@ pub(crate) struct Position {
     pub(crate) queue: String,
     /// The offset of the next message, or [`OLDEST`].
     pub(crate) offset: i64,
-    /// The offset of the last message that was read, and the latest store time up to it. A later message at or before
-    /// this offset shows that the queue was truncated.
+    /// The offset of the last message that was read, and the latest store time up to it. A later
+    /// message at or before this offset shows that the queue was truncated.
     pub(crate) last: Option<(i64, i64)>,
 }
 
@@ -201,7 +206,8 @@ pub(crate) struct Position {
 pub(crate) struct Sender {
     /// The name of the source queue, or the number of the partition.
     pub(crate) name: String,
-    /// The position in the source queue, or [`Work::shuffled`]. All events before it have been received.
+    /// The position in the source queue, or [`Work::shuffled`]. All events before it have been
+    /// received.
     pub(crate) offset: i64,
     pub(crate) progress: Progress,
 }
@@ -209,15 +215,16 @@ pub(crate) struct Sender {
 impl Handover {
     pub(crate) fn reason(&self) -> String {
         format!(
-            "the site `{}` has taken over the flow in a promotion; switch back, or run `ferromq flow reset --to \
-             current` to continue here without the state",
+            "the site `{}` has taken over the flow in a promotion; switch back, or run `ferromq \
+             flow reset --to current` to continue here without the state",
             self.site
         )
     }
 }
 
 impl Inherited {
-    /// Whether the queue had this message at the switch. A topic that was created again has new messages at old offsets.
+    /// Whether the queue had this message at the switch. A topic that was created again has new
+    /// messages at old offsets.
     pub(crate) fn precedes_switch(&self, record: &Record<'_>) -> bool {
         record.queue_offset < self.end && self.end_ms.is_none_or(|ms| record.store_timestamp <= ms)
     }
@@ -225,16 +232,18 @@ impl Inherited {
     /// Whether a message was processed before the switch.
     pub(crate) fn includes(&self, record: &Record<'_>, mark: Option<&Mark<'_>>) -> bool {
         let source = (self.site.as_str(), self.broker.as_str(), self.queue);
-        let is_read =
-            match mark.filter(|it| (it.from.site, it.from.broker, it.from.queue) == source) {
-                Some(mark) => {
-                    let is_newer = |ms| mark::source_ms(record, mark) > Some(ms);
-                    let is_replacement =
-                        mark.from.generation > 0 && self.newest_ms.is_some_and(is_newer);
-                    mark.from.offset < self.offset && !is_replacement
-                }
-                None => record.queue_offset < self.own_offset,
-            };
+        let from_source =
+            mark.filter(|mark| (mark.from.site, mark.from.broker, mark.from.queue) == source);
+
+        let is_read = match from_source {
+            Some(mark) => {
+                let is_newer = |ms| mark::source_ms(record, mark) > Some(ms);
+                let is_replacement =
+                    mark.from.generation > 0 && self.newest_ms.is_some_and(is_newer);
+                mark.from.offset < self.offset && !is_replacement
+            }
+            None => record.queue_offset < self.own_offset,
+        };
         is_read && self.precedes_switch(record)
     }
 }
@@ -254,11 +263,13 @@ impl Checkpoint {
 impl Work {
     /// Whether this is at other positions than `before`.
     pub(crate) fn has_moved(&self, before: &Self) -> bool {
-        let [now, then] = [self, before].map(|it| it.partition.as_ref().map(|it| &it.position));
+        let [now, then] =
+            [self, before].map(|work| work.partition.as_ref().map(|bookmark| &bookmark.position));
         self.positions != before.positions || now != then
     }
 
-    /// The layouts that are valid after this number of resets. A reset forgets the brokers that have been removed.
+    /// The layouts that are valid after this number of resets. A reset forgets the brokers that
+    /// have been removed.
     pub(crate) fn layouts_after(&self, state_resets: u32) -> BTreeMap<String, Layout> {
         if self.state_resets == state_resets { self.layouts.clone() } else { BTreeMap::new() }
     }
@@ -273,7 +284,8 @@ impl Position {
     /// Moves past a message.
     pub(crate) fn pass(&mut self, offset: i64, stored_ms: i64) {
         let newest_ms = self.last.map_or(stored_ms, |(_, newest_ms)| newest_ms.max(stored_ms));
-        (self.offset, self.last) = (offset + 1, Some((offset, newest_ms)));
+        self.offset = offset + 1;
+        self.last = Some((offset, newest_ms));
     }
 }
 

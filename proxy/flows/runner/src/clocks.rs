@@ -1,4 +1,5 @@
-//! The clocks of the source's brokers. The silence of a queue is measured from a store time, so it needs the same clock.
+//! The clocks of the source's brokers. The silence of a queue is measured from a store time, so it
+//! needs the same clock.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,12 +19,17 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// A reading has whole seconds, so the local clock is used if it is this close.
 const TOLERANCE_MS: i64 = 1500;
 
-/// The moment of the last reading, and its time unless the broker has not told it.
-type Reading = Option<(Instant, Option<i64>)>;
+/// The last answer of a broker to the question for its time.
+#[derive(Debug, Clone, Copy)]
+struct Reading {
+    at: Instant,
+    /// `None` if the broker has not told its time.
+    time_ms: Option<i64>,
+}
 
 /// Each broker has its own lock, so that a slow broker delays only the tasks that read from it.
 #[derive(Debug, Default)]
-pub(crate) struct Clocks(parking_lot::Mutex<HashMap<String, Arc<Mutex<Reading>>>>);
+pub(crate) struct Clocks(parking_lot::Mutex<HashMap<String, Arc<Mutex<Option<Reading>>>>>);
 
 impl Clocks {
     /// The current time of a broker.
@@ -31,18 +37,23 @@ impl Clocks {
         if matches!(backend, Backend::Local(_)) {
             return clock::now_ms();
         }
+
         let slot = self.0.lock().entry(broker.to_owned()).or_default().clone();
         let mut reading = slot.lock().await;
-        let (at, time_ms) = match reading.filter(|(at, _)| at.elapsed() <= READING_PERIOD) {
-            Some(known) => known,
-            None => {
-                let time_ms = read(backend, broker).await;
-                *reading.insert((clock::instant(), time_ms))
-            }
-        };
+        let Reading { at, time_ms } =
+            match reading.filter(|known| known.at.elapsed() <= READING_PERIOD) {
+                Some(known) => known,
+                None => {
+                    let time_ms = read(backend, broker).await;
+                    *reading.insert(Reading { at: clock::instant(), time_ms })
+                }
+            };
+
         let local_ms = clock::now_ms();
         let broker_ms = time_ms.map(|time_ms| time_ms + at.elapsed().as_millis() as i64);
-        broker_ms.filter(|it| (it - local_ms).abs() > TOLERANCE_MS).unwrap_or(local_ms)
+        broker_ms
+            .filter(|broker_ms| (broker_ms - local_ms).abs() > TOLERANCE_MS)
+            .unwrap_or(local_ms)
     }
 }
 

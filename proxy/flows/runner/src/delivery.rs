@@ -1,6 +1,7 @@
 //! Delivers events to a target outside this cluster.
 //!
-//! An unavailable target is waited for without a time limit. Only an event that the target refuses becomes a dead letter.
+//! An unavailable target is waited for without a time limit. Only an event that the target refuses
+//! becomes a dead letter.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -61,6 +62,13 @@ struct Attempt<'p> {
     failed: Vec<(&'p Parcel, SinkError)>,
 }
 
+/// The failure of a whole batch.
+struct BatchError {
+    error: SinkError,
+    /// Whether the events have caused it, so that repeating them cannot succeed.
+    is_refusal: bool,
+}
+
 impl Deliverer {
     pub(crate) fn name(&self) -> &str {
         &self.instance.flow.plan.targets()[self.index].target.name
@@ -80,12 +88,14 @@ impl Deliverer {
         }
     }
 
-    /// Returns when the target has accepted or refused every event. The result has a dead letter for each refusal.
+    /// Returns when the target has accepted or refused every event. The result has a dead letter
+    /// for each refusal.
     pub(crate) async fn deliver(&self, parcels: &[Parcel]) -> worker::Result<Vec<Draft>> {
         let opened = self.open()?;
         let target = &opened.target;
         let settings = &opened.target.target;
         let (parcels, skipped) = self.without_skipped(parcels);
+
         let refusals = if target.connector.name == "rocketmq" {
             self.send(target, parcels).await
         } else if let Some(limits) = settings.batch {
@@ -108,16 +118,17 @@ impl Deliverer {
         self.dead_letters(refusals, skipped)
     }
 
-    /// Writes events of a stream as one batch, and returns a dead letter for each refusal. Returns `None` if the batch has
-    /// not been written and must be halved.
+    /// Writes events of a stream as one batch, and returns a dead letter for each refusal. Returns
+    /// `None` if the batch has not been written and must be halved.
     pub(crate) async fn write_once(
         &self,
         parcels: &[Parcel],
     ) -> worker::Result<Option<Vec<Draft>>> {
         let opened = self.open()?;
         let (kept, skipped) = self.without_skipped(parcels);
-        let mut groups = opened.target.split(kept, |it| it.delivery(1, None));
+        let mut groups = opened.target.split(kept, |parcel| parcel.delivery(1, None));
         groups.retain(|group| !group.is_empty());
+
         let refusals = match groups.len() {
             0 => Vec::new(),
             1 => match self.write(groups.swap_remove(0)).await {
@@ -133,9 +144,11 @@ impl Deliverer {
         self.dead_letters(refusals, skipped).map(Some)
     }
 
-    /// Whether an event belongs to a table that was excluded while the event waited. A copy of it is no longer wanted.
+    /// Whether an event belongs to a table that was excluded while the event waited. A copy of it
+    /// is no longer wanted.
     pub(crate) fn is_excluded(&self, parcel: &Parcel) -> bool {
-        let database = self.instance.outside.iter().flatten().find_map(|it| it.source.database());
+        let database =
+            self.instance.outside.iter().flatten().find_map(|outside| outside.source.database());
         database.zip(parcel.event.subject.as_deref()).is_some_and(|(database, subject)| {
             let target = &self.instance.flow.plan.targets()[self.index].target;
             (self.guarantee == Guarantee::Positions || flow::is_copy(target))
@@ -146,11 +159,8 @@ impl Deliverer {
     /// The requests of `flow skip` that cover the outbox message at this offset.
     pub(crate) fn skips(&self, offset: i64) -> impl Iterator<Item = &Skip> {
         let end = move |skip: &Skip| skip.ends.get(&self.spec.as_ref()?.name).copied();
-        self.instance
-            .flow
-            .skips
-            .iter()
-            .filter(move |skip| end(skip).is_some_and(|end| offset < end))
+        let skips = self.instance.flow.skips.iter();
+        skips.filter(move |skip| end(skip).is_some_and(|end| offset < end))
     }
 
     /// Separates the events whose subjects a user has skipped.
@@ -170,26 +180,32 @@ impl Deliverer {
             let failure = Failure::of_target(self.name(), reason);
             let origin = parcel.envelope.origin;
             let mut skips = parcel.stored.into_iter().flat_map(|(offset, _)| self.skips(offset));
-            match is_skipped || skips.any(|skip| skip.subject.is_none()) {
-                true => Ok(self.instance.accepted_dead_letter(&parcel.event, failure, origin)),
-                false => self.instance.dead_letter(&parcel.event, failure, origin),
+            if is_skipped || skips.any(|skip| skip.subject.is_none()) {
+                Ok(self.instance.accepted_dead_letter(&parcel.event, failure, origin))
+            } else {
+                self.instance.dead_letter(&parcel.event, failure, origin)
             }
         };
-        let skipped =
-            skipped.into_iter().map(|it| dead_letter((it, "skipped by `flow skip`".into()), true));
-        refusals.into_iter().map(|it| dead_letter(it, false)).chain(skipped).collect()
+
+        let skipped = skipped
+            .into_iter()
+            .map(|parcel| dead_letter((parcel, "skipped by `flow skip`".into()), true));
+        refusals.into_iter().map(|refusal| dead_letter(refusal, false)).chain(skipped).collect()
     }
 
     /// Returns the sink. It is opened again if the target's API destination has changed.
     fn open(&self) -> worker::Result<Arc<Opened>> {
         let mut opened = self.opened.lock();
-        if let Some(opened) = opened.as_ref().filter(|it| it.target.target.destination.is_none()) {
+        if let Some(opened) =
+            opened.as_ref().filter(|opened| opened.target.target.destination.is_none())
+        {
             return Ok(opened.clone());
         }
+
         let target = Arc::new(self.instance.compile_target(self.index)?);
         let sink = (target.connector.open)(target.clone(), self.instance.shared.context.clone());
-        let sink = sink.map_err(|it| {
-            format!("the target `{}` is unavailable: {}", target.target.name, it.reason)
+        let sink = sink.map_err(|error| {
+            format!("the target `{}` is unavailable: {}", target.target.name, error.reason)
         })?;
         Ok(opened.insert(Arc::new(Opened { target, sink })).clone())
     }
@@ -208,13 +224,14 @@ impl Deliverer {
         refusals
     }
 
-    /// Repeats attempts until the target has accepted or refused each event. The error is the reason why it has refused
-    /// the batch as a whole.
+    /// Repeats attempts until the target has accepted or refused each event. The error is the
+    /// reason why it has refused the batch as a whole.
     async fn write<'p>(&self, mut batch: Vec<&'p Parcel>) -> worker::Result<Vec<Refusal<'p>>> {
         let mut retry = self.meter.retry(PAUSE_MAX);
         let mut attempt = 0u32;
         let mut refusals = Vec::new();
         let length = batch.len();
+
         loop {
             attempt = attempt.saturating_add(1);
             let opened = match self.open() {
@@ -224,6 +241,7 @@ impl Deliverer {
                     continue;
                 }
             };
+
             // A promotion may have given the events to another site while they waited.
             if let Some(spec) = &self.spec
                 && (attempt > 1 || opened.target.target.batch.is_some())
@@ -232,6 +250,7 @@ impl Deliverer {
                 retry.failed(reason).await;
                 continue;
             }
+
             let error = match self.attempt(&opened, &batch, attempt).await {
                 Ok(Attempt { refused, mut failed })
                     if failed.is_empty() || self.stream.is_none() =>
@@ -243,16 +262,17 @@ impl Deliverer {
                 }
                 // A batch of a stream is always repeated whole.
                 Ok(mut outcome) => outcome.failed.swap_remove(0).1,
-                Err((error, true)) if batch.len() == length => {
+                Err(BatchError { error, is_refusal: true }) if batch.len() == length => {
                     return Err(worker::Error::Invalid(error.message));
                 }
                 // The other events are finished, so only this rest may be halved.
-                Err((_, true)) => {
+                Err(BatchError { is_refusal: true, .. }) => {
                     refusals.extend(self.write_rest(batch).await);
                     return Ok(refusals);
                 }
-                Err((error, false)) => error,
+                Err(BatchError { error, is_refusal: false }) => error,
             };
+
             let requested =
                 Duration::from_millis(error.retry_after_ms.unwrap_or(0).max(0).unsigned_abs());
             let pause =
@@ -265,20 +285,23 @@ impl Deliverer {
         Box::pin(self.write_all(vec![rest]))
     }
 
-    /// Makes one attempt. An error of the whole batch comes with the information whether it is a refusal.
+    /// Makes one attempt.
     async fn attempt<'p>(
         &self,
         opened: &Opened,
         batch: &[&'p Parcel],
         attempt: u32,
-    ) -> Result<Attempt<'p>, (SinkError, bool)> {
+    ) -> Result<Attempt<'p>, BatchError> {
         let target = &opened.target;
         let timeout_ms = opened.target.target.timeout_ms;
         self.wait_for_rate(target.target.rate_per_second, 1).await;
+
         let stream = self.stream.as_deref();
         let accepted = self.accepted;
-        let deliveries: Vec<Delivery<'_>> =
-            batch.iter().map(|it| Delivery { accepted, ..it.delivery(attempt, stream) }).collect();
+        let deliveries: Vec<Delivery<'_>> = batch
+            .iter()
+            .map(|parcel| Delivery { accepted, ..parcel.delivery(attempt, stream) })
+            .collect();
         let writing = outside::caught(async {
             for parcel in batch {
                 if parcel.is_truncation() {
@@ -291,26 +314,30 @@ impl Deliverer {
             Ok(written) => written.unwrap_or_else(|panic| Err(SinkError::retryable(panic))),
             Err(_) => Err(SinkError::retryable(format!("no answer within {timeout_ms} ms"))),
         };
+
         let mut failures = match written {
             Ok(receipt) => receipt.failures,
             Err(error) => {
                 let is_refusal = is_refusal(&error, target, &deliveries);
-                return Err((error, is_refusal));
+                return Err(BatchError { error, is_refusal });
             }
         };
+
         failures.sort_by_key(|(index, _)| *index);
         failures.dedup_by_key(|(index, _)| *index);
         let mut outcome = Attempt::default();
         for (index, error) in failures.into_iter().filter(|(index, _)| *index < batch.len()) {
-            match is_refusal(&error, target, &deliveries[index..=index]) {
-                true => outcome.refused.push((batch[index], error.message)),
-                false => outcome.failed.push((batch[index], error)),
+            if is_refusal(&error, target, &deliveries[index..=index]) {
+                outcome.refused.push((batch[index], error.message));
+            } else {
+                outcome.failed.push((batch[index], error));
             }
         }
         Ok(outcome)
     }
 
-    /// Refuses a truncation that would also remove the rows of another table. SQL targets notice that themselves.
+    /// Refuses a truncation that would also remove the rows of another table. SQL targets notice
+    /// that themselves.
     async fn check_truncation(
         &self,
         target: &CompiledTarget,
@@ -320,11 +347,12 @@ impl Deliverer {
         if is_sql || !flow::is_copy(&target.target) || listing::keeps_rows(target) {
             return Ok(());
         }
+
         let other = listing::sharer(&self.instance, target, &parcel.event).await;
         let Some(other) = other.map_err(SinkError::retryable)? else { return Ok(()) };
         Err(SinkError::refused(format!(
-            "the source has truncated a table, but its copy also has the rows of {other}; delete the rows of the \
-             truncated table yourself, and run `ferromq flow skip`"
+            "the source has truncated a table, but its copy also has the rows of {other}; delete \
+             the rows of the truncated table yourself, and run `ferromq flow skip`"
         )))
     }
 
@@ -337,6 +365,7 @@ impl Deliverer {
         let context = &self.instance.shared.context;
         let mut refusals = Vec::new();
         let mut by_topic: BTreeMap<_, (Vec<&Parcel>, Vec<_>)> = BTreeMap::new();
+
         for parcel in parcels {
             match connector::topic_message(target, context, &parcel.delivery(1, None)) {
                 Ok(message) => {
@@ -349,6 +378,7 @@ impl Deliverer {
                 Err(error) => refusals.push((parcel, error.message)),
             }
         }
+
         let mut retry = self.meter.retry(PAUSE_MAX);
         for ((nameservers, topic), (parcels, messages)) in by_topic {
             self.wait_for_rate(target.target.rate_per_second, messages.len() as u32).await;
@@ -378,8 +408,8 @@ fn lane(parcel: &Parcel, order: Order) -> (u32, Option<&str>) {
     (parcel.envelope.number, key.filter(|_| order != Order::Queue))
 }
 
-/// Whether an error is caused by the events. An error that every event would get is waited out instead, because the whole
-/// source would otherwise drain into the dead letters.
+/// Whether an error is caused by the events. An error that every event would get is waited out
+/// instead, because the whole source would otherwise drain into the dead letters.
 fn is_refusal(error: &SinkError, target: &CompiledTarget, batch: &[Delivery<'_>]) -> bool {
     let computed = || target.target.config.iter().filter(|(_, value)| value.constant().is_none());
     match error.status {
@@ -391,14 +421,17 @@ fn is_refusal(error: &SinkError, target: &CompiledTarget, batch: &[Delivery<'_>]
         }
         Some(_) => true,
         None if !is_built_in(&target.target) => false,
-        // The target was not reached. Either a parameter is wrong for this event, or the target's settings are.
+        // The target was not reached. Either a parameter is wrong for this event, or the target's
+        // settings are.
         None => computed().any(|(key, _)| {
-            key != "body" || batch.iter().any(|it| target.parameter(key, it.event).is_err())
+            key != "body"
+                || batch.iter().any(|delivery| target.parameter(key, delivery.event).is_err())
         }),
     }
 }
 
-/// Cuts events into batches within the limits. An event that exceeds the size limit is a batch of its own.
+/// Cuts events into batches within the limits. An event that exceeds the size limit is a batch of
+/// its own.
 fn cut(parcels: Vec<&Parcel>, count_max: usize, bytes_max: usize) -> Vec<Vec<&Parcel>> {
     let mut batches = Vec::<Vec<&Parcel>>::new();
     let mut bytes = 0;

@@ -27,6 +27,10 @@ use crate::target_names::TargetNames;
 use crate::tombstones::Previous;
 use crate::{large, names, parcel, shuffle};
 
+/// The beginnings of the names of topics that no target may write.
+const INTERNAL_PREFIXES: [&str; 5] =
+    [names::SHUFFLE_PREFIX, names::OUTBOX_PREFIX, "FLOW_TASKS_", "FLOW_STATE_", names::DEAD_PREFIX];
+
 #[derive(Debug)]
 pub(crate) struct Emitter {
     instance: Arc<Instance>,
@@ -48,9 +52,11 @@ pub(crate) struct Emitter {
     subjects: Vec<Subject>,
     /// The size of the output since the last [`Self::finish`].
     pub(crate) bytes: usize,
-    /// The place of the current source message at the site where it was born, if it is a mirror's copy.
+    /// The place of the current source message at the site where it was born, if it is a mirror's
+    /// copy.
     pub(crate) birthplace: Option<Origin>,
-    /// The flows that need the event times of the output, each with the index of the target that it reads.
+    /// The flows that need the event times of the output, each with the index of the target that it
+    /// reads.
     pub(crate) readers: Vec<Reader>,
     /// By the id of such a flow, the highest time since the last [`Self::record_written`].
     newest: BTreeMap<String, i64>,
@@ -79,6 +85,7 @@ impl Emitter {
             is_inside(&target.target).then(|| instance.compile_target(index)).transpose()
         });
         let targets = targets.collect::<Result<_, _>>()?;
+
         tally.fit(plan);
         let shuffle = shuffle::Writer::new(plan.options().partitions);
         Ok(Self {
@@ -101,21 +108,25 @@ impl Emitter {
         })
     }
 
-    /// Converts the outputs of one input of a stage, and empties the list. After an error, none of them is kept.
+    /// Converts the outputs of one input of a stage, and empties the list. After an error, none of
+    /// them is kept.
     pub(crate) async fn emit(
         &mut self,
         stage: usize,
         outputs: &mut Vec<Output>,
         origin: Option<Origin>,
     ) -> worker::Result<()> {
-        let before = (self.drafts.len(), self.counts);
+        let drafts_before = self.drafts.len();
+        let counts_before = self.counts;
+
         let outcome = self.convert(outputs, origin).await;
         if outcome.is_err() {
-            self.drafts.truncate(before.0);
-            self.subjects.truncate(before.0);
-            self.counts = before.1;
+            self.drafts.truncate(drafts_before);
+            self.subjects.truncate(drafts_before);
+            self.counts = counts_before;
             outputs.clear();
         }
+
         for output in outputs.drain(..) {
             if let Output::Shuffle { key, time_ms, payload } = output {
                 self.bytes += key.len() + payload.len();
@@ -133,7 +144,11 @@ impl Emitter {
     ) -> worker::Result<()> {
         let record_max =
             self.instance.shared.settings.body_bytes_max.saturating_sub(shuffle::OVERHEAD);
-        let fits = |output: &Output| matches!(output, Output::Shuffle { key, payload, .. } if key.len() + payload.len() <= record_max);
+        let fits = |output: &Output| match output {
+            Output::Shuffle { key, payload, .. } => key.len() + payload.len() <= record_max,
+            _ => false,
+        };
+
         let mut delivered: Vec<(usize, Event)> = Vec::new();
         for output in outputs.extract_if(.., |output| !fits(output)) {
             match output {
@@ -155,24 +170,24 @@ impl Emitter {
                 Output::Dead(dead) => self.dead(*dead, origin)?,
                 Output::Shuffle { payload, .. } => {
                     let reason = format!(
-                        "the event is larger than the limit of {record_max} bytes for a stateful step"
+                        "the event is larger than the limit of {record_max} bytes for a stateful \
+                         step"
                     );
                     let failure = Failure { truncated: true, ..Failure::of("shuffle", reason) };
-                    self.dead_letter(
-                        &draft::raw_event("shuffle", &[], payload.into()),
-                        failure,
-                        origin,
-                    )?;
+                    let event = draft::raw_event("shuffle", &[], payload.into());
+                    self.dead_letter(&event, failure, origin)?;
                 }
             }
         }
+
         if !delivered.is_empty() {
             self.previous = Previous(delivered);
         }
         Ok(())
     }
 
-    /// Passes an output to its target. A deletion that has not matched a condition is only for compacted topics.
+    /// Passes an output to its target. A deletion that has not matched a condition is only for
+    /// compacted topics.
     async fn output(
         &mut self,
         index: usize,
@@ -191,7 +206,8 @@ impl Emitter {
         Ok(())
     }
 
-    /// Sends an event to the target at `index`, or stores a dead letter if no message can be built from it.
+    /// Sends an event to the target at `index`, or stores a dead letter if no message can be built
+    /// from it.
     pub(crate) async fn target(
         &mut self,
         index: usize,
@@ -202,40 +218,45 @@ impl Emitter {
         let built = self.message(index, event, origin).await.and_then(|draft| {
             draft::check_size(&draft.entry, limit).map(|()| draft).map_err(SinkError::permanent)
         });
+
         let name = &self.instance.flow.plan.targets()[index].target.name;
-        match built {
-            Ok(draft) => {
-                for Reader { flow: reader, name, .. } in
-                    self.readers.iter().filter(|reader| reader.target == index)
-                {
-                    let Some(time_ms) = reader.plan.event_time(event, Some(name)) else { continue };
-                    let newest_ms =
-                        self.newest.entry(reader.identity.id.clone()).or_insert(time_ms);
-                    *newest_ms = time_ms.max(*newest_ms);
-                }
-                let is_inside = self.targets[index].is_some();
-                self.counts.written += u64::from(is_inside);
-                let body_bytes_max = self.instance.shared.settings.body_bytes_max;
-                if draft.entry.body.len() <= body_bytes_max {
-                    self.push(
-                        draft,
-                        if is_inside { Subject::Written(index) } else { Subject::Other },
-                    );
-                    return Ok(());
-                }
-                for entry in large::cut(&draft.entry, body_bytes_max) {
-                    self.push(Draft { to: draft.to.clone(), entry, origin }, Subject::Other);
-                }
-                Ok(())
-            }
+        let draft = match built {
+            Ok(draft) => draft,
             Err(error) if error.is_retryable => {
-                Err(format!("the target `{name}` is unavailable: {error}").into())
+                return Err(format!("the target `{name}` is unavailable: {error}").into());
             }
-            Err(error) => self.dead_letter(event, Failure::of_target(name, error), origin),
+            Err(error) => return self.dead_letter(event, Failure::of_target(name, error), origin),
+        };
+
+        self.record_event_time(index, event);
+        let is_inside = self.targets[index].is_some();
+        self.counts.written += u64::from(is_inside);
+
+        let body_bytes_max = self.instance.shared.settings.body_bytes_max;
+        if draft.entry.body.len() <= body_bytes_max {
+            let subject = if is_inside { Subject::Written(index) } else { Subject::Other };
+            self.push(draft, subject);
+            return Ok(());
+        }
+
+        for entry in large::cut(&draft.entry, body_bytes_max) {
+            self.push(Draft { to: draft.to.clone(), entry, origin }, Subject::Other);
+        }
+        Ok(())
+    }
+
+    /// Records the time of an event for each flow that reads the target at `index`.
+    fn record_event_time(&mut self, index: usize, event: &Event) {
+        for Reader { flow, name, .. } in self.readers.iter().filter(|reader| reader.target == index)
+        {
+            let Some(time_ms) = flow.plan.event_time(event, Some(name)) else { continue };
+            let newest_ms = self.newest.entry(flow.identity.id.clone()).or_insert(time_ms);
+            *newest_ms = time_ms.max(*newest_ms);
         }
     }
 
-    /// The size limit of an event for the target at `index`. Only an outside source has events that exceed a message.
+    /// The size limit of an event for the target at `index`. Only an outside source has events that
+    /// exceed a message.
     fn bytes_max(&self, index: usize) -> usize {
         let plan = &self.instance.flow.plan;
         let settings = &self.instance.shared.settings;
@@ -254,6 +275,7 @@ impl Emitter {
         if let Err(error) = self.check_schema(&topic, &entry) {
             return self.dead_letter(event, Failure::of_topic(&topic, error.message), None);
         }
+
         let queue = self.choice(event.attribute("partitionkey").map(str::to_owned));
         let to = Destination::Topic { name: topic, queue, is_bus: false };
         self.counts.written += 1;
@@ -273,6 +295,7 @@ impl Emitter {
             (None, Some(target)) => Subject::DeadInTarget(target.clone()),
             (None, None) => Subject::Other,
         };
+
         let draft = self.instance.dead_letter(event, failure, origin)?;
         self.counts.dead += 1;
         self.counts.late += u64::from(is_late);
@@ -285,10 +308,11 @@ impl Emitter {
         if self.newest.is_empty() {
             return;
         }
+
         let at_ms = clock::now_ms();
         written.retain(|id, _| self.readers.iter().any(|reader| reader.flow.identity.id == *id));
         for (id, time_ms) in std::mem::take(&mut self.newest) {
-            let before_ms = written.get(&id).map_or(i64::MIN, |it| it.time_ms);
+            let before_ms = written.get(&id).map_or(i64::MIN, |newest| newest.time_ms);
             written.insert(id, Newest { time_ms: time_ms.min(at_ms).max(before_ms), at_ms });
         }
     }
@@ -304,6 +328,7 @@ impl Emitter {
                 Subject::Other => {}
             }
         }
+
         self.shuffle.finish(&mut self.drafts);
         self.bytes = 0;
         std::mem::take(&mut self.drafts)
@@ -341,7 +366,7 @@ impl Emitter {
             let may_pack =
                 plan.source().outside.is_some() || !is_built_in(&plan.targets()[index].target);
             let limit = self.bytes_max(index);
-            let entry = match event.data.as_ref().filter(|it| it.decoded().is_some()) {
+            let entry = match event.data.as_ref().filter(|data| data.decoded().is_some()) {
                 None => parcel::encode(event, may_pack, limit),
                 // Only the packed form carries the decoded JSON.
                 Some(_) if plan.targets()[index].reads_data() => parcel::encode(event, true, limit),
@@ -350,6 +375,7 @@ impl Emitter {
                     parcel::encode(&Event { data, ..event.clone() }, may_pack, limit)
                 }
             };
+
             let to = Destination::Outside {
                 index,
                 id: self.delivery_id(index, event, origin),
@@ -357,6 +383,7 @@ impl Emitter {
             };
             return Ok(Draft { to, entry, origin });
         };
+
         let delivery = Delivery::new(event, "");
         let is_bus = target.connector.name == "bus";
         let mut kafka_name = None;
@@ -370,20 +397,13 @@ impl Emitter {
             kafka_name = Some(message.name).filter(Name::is_translated);
             (message.topic, message.group, message.entry)
         };
-        if [
-            names::SHUFFLE_PREFIX,
-            names::OUTBOX_PREFIX,
-            "FLOW_TASKS_",
-            "FLOW_STATE_",
-            names::DEAD_PREFIX,
-        ]
-        .iter()
-        .any(|prefix| name.starts_with(prefix))
-        {
+
+        if INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
             return Err(SinkError::permanent(format!(
                 "`{name}` is an internal topic; choose another topic"
             )));
         }
+
         if let Some(name) = &kafka_name {
             Box::pin(self.target_names.ensure(name)).await?;
         }
@@ -421,6 +441,7 @@ impl Emitter {
         });
         let without_data = without_data.transpose()?;
         let target = without_data.as_ref().unwrap_or(target);
+
         let mut message = connector::topic_message(target, &shared.context, delivery)?;
         if message.name.is_translated() {
             message.topic = Box::pin(self.target_names.resolve(&message.name)).await?;
@@ -431,17 +452,18 @@ impl Emitter {
         Ok(message)
     }
 
-    /// Gives a message of RocketMQ the form that all brokers expect in a compacted topic: it has a key, which is the
-    /// event's id if there is no other, and a deletion has no body.
+    /// Gives a message of RocketMQ the form that all brokers expect in a compacted topic: it has a
+    /// key, which is the event's id if there is no other, and a deletion has no body.
     async fn fit_compaction(
         &self,
         event: &Event,
         message: &mut TopicMessage,
     ) -> Result<(), SinkError> {
         let is_deletion = event.is_deletion();
-        let needs_change = match is_deletion {
-            true => *message.entry.body == *EMPTY_BODY,
-            false => !properties::contains(&message.entry.properties, name::KEYS),
+        let needs_change = if is_deletion {
+            *message.entry.body == *EMPTY_BODY
+        } else {
+            !properties::contains(&message.entry.properties, name::KEYS)
         };
         if !needs_change || !Box::pin(self.compacted.contains(message)).await? {
             return Ok(());
@@ -463,8 +485,10 @@ impl Emitter {
 
     /// Whether a target may store an event in a compacted topic.
     async fn keeps_keys(&self, index: usize, event: &Event) -> worker::Result<bool> {
-        let target = self.targets[index].as_ref().filter(|it| it.connector.name == "rocketmq");
+        let target =
+            self.targets[index].as_ref().filter(|target| target.connector.name == "rocketmq");
         let Some(target) = target else { return Ok(false) };
+
         let is_compacted = match self.topic_message(index, target, &Delivery::new(event, "")).await
         {
             Ok(message) => self.compacted.contains(&message).await,
@@ -473,18 +497,21 @@ impl Emitter {
         match is_compacted {
             Ok(is_compacted) => Ok(is_compacted && event.is_deletion()),
             Err(error) if error.is_retryable => Err(error.message.into()),
-            // The topic can depend on the data, which a deletion lacks. The attempt to send it makes a dead letter.
+            // The topic can depend on the data, which a deletion lacks. The attempt to send it
+            // makes a dead letter.
             Err(_) => Ok(true),
         }
     }
 
-    /// The id is the same if the event is computed again after a takeover, or at another site after a switch.
+    /// The id is the same if the event is computed again after a takeover, or at another site after
+    /// a switch.
     fn delivery_id(&self, index: usize, event: &Event, origin: Option<Origin>) -> String {
         let flow = &self.instance.flow;
         let (id, resets) = flow.identity.lineage();
         let (queue, offset) = self.birthplace.or(origin).unwrap_or_default();
         let place = format!("{id} {resets} {queue} {offset}");
         let target = &flow.plan.targets()[index].target.name;
+
         let mut parts = [&place, target, &event.source, &event.id].map(String::as_bytes);
         let first = names::hash(&parts);
         parts.reverse();

@@ -45,8 +45,8 @@ pub(crate) struct Feed<'t> {
     partition: Option<Partition>,
     probes: FuturesUnordered<BoxFuture<'static, Vec<QueueEnd>>>,
     rounds: Arc<Rounds>,
-    /// The census in progress, with the watermark that it should confirm.
-    census: FuturesUnordered<BoxFuture<'static, (Arc<Census>, i64)>>,
+    /// The census in progress.
+    census: FuturesUnordered<BoxFuture<'static, Round>>,
     /// The indexes of the inputs that must wait for the others.
     ahead: watch::Sender<Vec<usize>>,
     has_more: bool,
@@ -60,6 +60,13 @@ pub(crate) struct Feed<'t> {
     writer: Retry,
 }
 
+/// A finished census.
+struct Round {
+    census: Arc<Census>,
+    /// The watermark that the census was asked to confirm.
+    watermark_ms: i64,
+}
+
 impl<'t> Feed<'t> {
     /// Opens the task's inputs, and adds the positions that `work` lacks.
     pub(crate) async fn open(
@@ -68,6 +75,7 @@ impl<'t> Feed<'t> {
         work: &mut Work,
     ) -> worker::Result<Self> {
         complete_positions(task, work).await?;
+
         let plan = &task.instance.flow.plan;
         let kind = &task.spec.kind;
         let queues = match kind {
@@ -77,11 +85,18 @@ impl<'t> Feed<'t> {
         };
         let end = if let Kind::Redrive { end } = kind { Some(*end) } else { None };
         let partition = open_partition(task, work).await?;
-        let reads_ahead = matches!(kind, Kind::Deliver { target }
-            if task.instance.compile_target(*target).is_ok_and(|it| it.target.batch.is_some()));
-        let current = work.positions.iter().enumerate();
+        let reads_ahead = match kind {
+            Kind::Deliver { target } => task
+                .instance
+                .compile_target(*target)
+                .is_ok_and(|compiled| compiled.target.batch.is_some()),
+            _ => false,
+        };
+
         let ahead = watch::Sender::default();
-        let current = current.filter(|(_, it)| partition.is_none() && !task.is_retired(it));
+        let positions = work.positions.iter().enumerate();
+        let current =
+            positions.filter(|(_, position)| partition.is_none() && !task.is_retired(position));
         let inputs = current.filter_map(|(index, position)| {
             let input = Input {
                 cluster: task.cluster().clone(),
@@ -101,6 +116,7 @@ impl<'t> Feed<'t> {
             })
         });
         let inputs = stream::select_all(inputs);
+
         Ok(Self {
             task,
             inputs,
@@ -118,18 +134,23 @@ impl<'t> Feed<'t> {
         })
     }
 
-    /// Takes note of what the processor wants next, and returns its batch.
+    /// Starts the requests that the processor has asked for, and returns its batch.
     pub(crate) fn follow(&mut self, outcome: Outcome) -> Option<Batch> {
-        (self.has_more, self.wake_ms) = (outcome.has_more, outcome.wake_ms);
+        self.has_more = outcome.has_more;
+        self.wake_ms = outcome.wake_ms;
+
         if let Some(queues) = outcome.probe {
             self.probes.push(spawn(probe(self.task.instance.clone(), queues)));
         }
         if let Some(watermark_ms) = outcome.census {
             let rounds = self.rounds.clone();
             let instance = self.task.instance.clone();
-            self.census.push(spawn(async move { (rounds.take(&instance).await, watermark_ms) }));
+            self.census.push(spawn(async move {
+                Round { census: rounds.take(&instance).await, watermark_ms }
+            }));
         }
         self.ahead.send_if_modified(|known| std::mem::replace(known, outcome.ahead) != *known);
+
         let batch = outcome.batch?;
         if let (Kind::Source { .. }, Some(progress)) = (&self.task.spec.kind, batch.work.progress) {
             let shuffled =
@@ -161,13 +182,16 @@ impl<'t> Feed<'t> {
             while matches!(self.task.spec.kind, Kind::Source { .. }) && !self.may_read().await {
                 tokio::time::sleep(HOLD_PERIOD).await;
             }
-            job.census = self.census.next().now_or_never().flatten().map(|it| self.counted(it));
+
+            job.census =
+                self.census.next().now_or_never().flatten().map(|round| self.handle_census(round));
             job.is_last = match &self.partition {
                 Some(partition) => partition.end.is_some(),
                 None => self.inputs.is_empty(),
             };
             return job;
         }
+
         loop {
             let may_read = self.may_read().await;
             let now_ms = clock::now_ms();
@@ -177,16 +201,18 @@ impl<'t> Feed<'t> {
                 self.task.meter.awaits_input(now_ms);
             }
             let is_outside = self.partition.is_some();
+
             tokio::select! {
                 biased;
                 Some(ends) = self.probes.next() => job.ends = Some(ends),
-                Some(census) = self.census.next() => job.census = Some(self.counted(census)),
+                Some(round) = self.census.next() => job.census = Some(self.handle_census(round)),
                 chunks = next_chunks(&mut self.partition), if may_read && is_outside => {
                     let first = chunks.iter().find(|chunk| !chunk.events.is_empty());
                     if let Some(chunk) = first {
                         self.task.meter.received(chunk.stored_ms.unwrap_or_else(clock::now_ms));
                     }
-                    (job.chunks, job.is_last) = (chunks, self.end().is_some());
+                    job.chunks = chunks;
+                    job.is_last = self.end().is_some();
                 }
                 pulled = self.inputs.next(), if may_read && !is_outside => match pulled {
                     Some(pulled) => job.pulls = self.with_ready(pulled),
@@ -200,26 +226,31 @@ impl<'t> Feed<'t> {
     }
 
     /// Acts on the findings of a census that the processor cannot act on.
-    fn counted(&mut self, (census, watermark_ms): (Arc<Census>, i64)) -> Arc<Census> {
-        if matches!(&self.task.spec.kind, Kind::Keyed { senders, .. } if census.has_other_than(senders))
+    fn handle_census(&mut self, round: Round) -> Arc<Census> {
+        let Round { census, watermark_ms } = round;
+        if let Kind::Keyed { senders, .. } = &self.task.spec.kind
+            && census.has_other_than(senders)
         {
             self.task.instance.new_queues.notify_one();
         }
+
         let awaited = census.awaited.as_ref().filter(|_| census.limit_ms < watermark_ms);
         match (&census.failure, awaited) {
             (Some(reason), _) => drop(self.writer.failed(format!(
                 "windows and timers wait until the queues of the source can be listed: {reason}"
             ))),
             (None, Some(name)) => drop(self.writer.failed(format!(
-                "windows and timers wait for the flow `{name}`, which has events left for the source of this flow; \
-                 let that flow catch up, or delete it"
+                "windows and timers wait for the flow `{name}`, which has events left for the \
+                 source of this flow; let that flow catch up, or delete it"
             ))),
             (None, None) => self.writer.succeeded(),
         }
+
         census
     }
 
-    /// Adds the pulls that are ready. Looking for them also starts the next pulls, which then run during the job.
+    /// Adds the pulls that are ready. Looking for them also starts the next pulls, which then run
+    /// during the job.
     fn with_ready(&mut self, first: Pulled) -> Vec<Pulled> {
         let mut bytes = first.bytes();
         let mut pulls = vec![first];
@@ -239,8 +270,9 @@ impl<'t> Feed<'t> {
         let instance = &self.task.instance;
         if matches!(self.task.spec.kind, Kind::Source { .. }) && instance.is_backlog_full() {
             drop(self.backlog_limit.failed(format!(
-                "the events that wait for a stateful step or a target exceed the limit of {} bytes, so the flow has \
-                 stopped reading its source; it continues when they are done, or when you raise `backlogBytesMax`",
+                "the events that wait for a stateful step or a target exceed the limit of {} \
+                 bytes, so the flow has stopped reading its source; it continues when they are \
+                 done, or when you raise `backlogBytesMax`",
                 instance.backlog_bytes_max()
             )));
             return false;
@@ -264,8 +296,8 @@ impl<'t> Feed<'t> {
                     return true;
                 }
                 drop(self.state_limit.failed(format!(
-                    "the flow's state in one proxy exceeds the limit of {limit} bytes; raise the flow's `stateBytesMax` \
-                     and the proxy's `flowStateBytesMax`, or add proxies"
+                    "the flow's state in one proxy exceeds the limit of {limit} bytes; raise the \
+                     flow's `stateBytesMax` and the proxy's `flowStateBytesMax`, or add proxies"
                 )));
                 false
             }
@@ -274,7 +306,8 @@ impl<'t> Feed<'t> {
     }
 }
 
-/// A copy of a table stays wrong after a gap in its outbox, so `onGap` does not apply there. `flow skip` accepts one gap.
+/// A copy of a table stays wrong after a gap in its outbox, so `onGap` does not apply there.
+/// `flow skip` accepts one gap.
 fn gaps(task: &Task) -> Gaps {
     let flow = &task.instance.flow;
     let targets = flow.plan.targets();
@@ -284,7 +317,8 @@ fn gaps(task: &Task) -> Gaps {
         let skips = flow.skips.iter().filter(|skip| skip.subject.is_none());
         let ends = skips.filter_map(|skip| skip.ends.get(&task.spec.name).copied());
         let advice = format!(
-            "the copy lacks these changes; run `ferromq flow skip {} {}`, and then `ferromq flow snapshot` for all tables",
+            "the copy lacks these changes; run `ferromq flow skip {} {}`, and then `ferromq flow \
+             snapshot` for all tables",
             flow.plan.name(),
             targets[target].target.name
         );
@@ -293,12 +327,11 @@ fn gaps(task: &Task) -> Gaps {
 
     let skips = matches!(task.spec.kind, Kind::Redrive { .. })
         || matches!(flow.plan.options().on_gap, OnGap::Skip);
-    let advice = match targets.iter().any(|target| flow::is_copy(&target.target)) {
-        true => {
-            "its copies of tables lack these changes until the tables get a new snapshot; set `onGap: skip`, and \
-                 then take that snapshot"
-        }
-        false => "set `onGap: skip` to continue without them",
+    let advice = if targets.iter().any(|target| flow::is_copy(&target.target)) {
+        "its copies of tables lack these changes until the tables get a new snapshot; set `onGap: \
+         skip`, and then take that snapshot"
+    } else {
+        "set `onGap: skip` to continue without them"
     };
     Gaps { skipped_before: if skips { i64::MAX } else { 0 }, advice: advice.to_owned() }
 }
@@ -308,18 +341,23 @@ async fn open_partition(task: &Task, work: &mut Work) -> worker::Result<Option<P
     let (Some(partition), Some(outside)) = (&task.spec.partition, &task.instance.outside) else {
         return Ok(None);
     };
+
     let plan = &task.instance.flow.plan;
-    // Events may have arrived meanwhile, so windows must wait until the source has reached its end again.
+    // Events may have arrived meanwhile, so windows must wait until the source has reached its end
+    // again.
     if let Some(bookmark) = work.partition.as_mut().filter(|_| plan.stages() > 1) {
         bookmark.is_at_end = false;
     }
+
+    let position = work.partition.as_ref().map(|bookmark| bookmark.position.clone());
     let mut reading = Reading {
         partition: partition.clone(),
-        position: work.partition.as_ref().map(|it| it.position.clone()).filter(|it| !it.is_empty()),
+        position: position.filter(|position| !position.is_empty()),
         skips_gaps: matches!(plan.options().on_gap, OnGap::Skip),
         snapshots: task.instance.flow.snapshots.clone(),
         copies: Arc::new(TargetCopies::new(task.instance.clone())),
     };
+
     Box::pin(crate::first_partitions::fill(task, &mut reading)).await?;
     Ok(Some(Partition::open(outside.clone()?, reading, task.meter.retry(PAUSE_MAX))))
 }
@@ -378,11 +416,13 @@ async fn lagging_watermark(instance: &Arc<Instance>, peer: &Spec) -> i64 {
     let (work, Ok(backend)) = (checkpoint.work, instance.source.cluster.backend()) else {
         return i64::MIN;
     };
+
     let end = match (&peer.partition, &work.partition) {
         (None, _) => offsets::max(&backend, &peer.inputs[0]).await.unwrap_or(i64::MAX),
         (Some(_), Some(bookmark)) if bookmark.is_at_end => 0,
         (Some(_), _) => i64::MAX,
     };
+
     match work.positions.first() {
         _ if work.state_resets != instance.flow.identity.state_resets => i64::MIN,
         Some(position) if position.offset >= end => i64::MAX,
@@ -395,6 +435,7 @@ async fn probe(instance: Arc<Instance>, queues: Vec<String>) -> Vec<QueueEnd> {
     let Ok(backend) = instance.source.cluster.backend() else { return Vec::new() };
     let backend = &backend;
     let instance = &instance;
+
     let ask = |queue: String| async move {
         let parsed = names::parse_queue(&queue)?;
         let (at_ms, offset) = match instance.outside {
@@ -406,10 +447,12 @@ async fn probe(instance: Arc<Instance>, queues: Vec<String>) -> Vec<QueueEnd> {
         };
         Some(QueueEnd { queue, offset, at_ms })
     };
+
     join_all(queues.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
-/// The number of events of a partition, if its task is connected to the source and has read all of them.
+/// The number of events of a partition, if its task is connected to the source and has read all of
+/// them.
 async fn partition_end(instance: &Arc<Instance>, queue: worker::Queue) -> Option<i64> {
     let spec = Spec::of_partition(&instance.flow, queue, String::new());
     let checkpoint = BrokerLog::checkpoint(instance, &spec).await.ok()??;

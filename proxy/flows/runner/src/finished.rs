@@ -1,10 +1,11 @@
-//! Marks the finished messages in the outboxes and shuffles of a flow, and compares the others with the flow's limit.
+//! Marks the finished messages in the outboxes and shuffles of a flow, and compares the others with
+//! the flow's limit.
 //!
-//! A mark is an offset of [`names::GROUP`]. Brokers keep the messages from the mark on, and purge the earlier ones. Any
-//! proxy may move a mark, because it follows from stored checkpoints.
+//! A mark is an offset of [`names::GROUP`]. Brokers keep the messages from the mark on, and purge
+//! the earlier ones. Any proxy may move a mark, because it follows from stored checkpoints.
 //!
-//! **Invariant.** No reader needs a message before the mark. The reader of an outbox may have an earlier position, since
-//! it does not need the messages of other readers.
+//! **Invariant.** No reader needs a message before the mark. The reader of an outbox may have an
+//! earlier position, since it does not need the messages of other readers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,6 +40,14 @@ struct Unmarked {
     end: i64,
 }
 
+/// The result of one round on one broker.
+struct Round {
+    /// The size of the unfinished work.
+    bytes: u64,
+    /// Whether the marks are up to date.
+    is_marked: bool,
+}
+
 /// Moves the marks after the commits of this proxy's tasks. Never returns.
 pub(crate) async fn run(instance: &Arc<Instance>, mut topologies: watch::Receiver<Topology>) {
     loop {
@@ -48,12 +57,12 @@ pub(crate) async fn run(instance: &Arc<Instance>, mut topologies: watch::Receive
         let rounds = capable.map(|(broker, _)| round(instance, &specs, broker));
         let outcomes = join_all(rounds.collect::<Vec<_>>()).await;
 
-        let bytes: u64 = outcomes.iter().map(|(bytes, _)| bytes).sum();
+        let bytes: u64 = outcomes.iter().map(|round| round.bytes).sum();
         let is_full = bytes > instance.backlog_bytes_max();
         instance.set_backlog_full(is_full);
 
         tokio::time::sleep(PERIOD).await;
-        let has_failed = outcomes.iter().any(|(_, is_marked)| !is_marked);
+        let has_failed = outcomes.iter().any(|round| !round.is_marked);
         // The tasks that empty the queues may run in other proxies.
         if !is_full {
             tokio::select! {
@@ -65,7 +74,8 @@ pub(crate) async fn run(instance: &Arc<Instance>, mut topologies: watch::Receive
     }
 }
 
-/// Makes the brokers keep the waiting work of a paused flow, which an earlier release may have left without marks.
+/// Makes the brokers keep the waiting work of a paused flow, which an earlier release may have left
+/// without marks.
 pub(crate) async fn keep(instance: &Instance) {
     let brokers = &instance.shared.brokers;
     let attempt = async || -> Result<(), Failed> {
@@ -91,8 +101,8 @@ fn work_topics(instance: &Instance) -> Vec<String> {
     [names::outbox_topic(&flow.identity)].into_iter().chain(shuffles).collect()
 }
 
-/// Returns the size of the unfinished work on one broker, and whether its marks are up to date.
-async fn round(instance: &Arc<Instance>, specs: &[Spec], broker: &str) -> (u64, bool) {
+/// Moves the marks on one broker, and measures its unfinished work.
+async fn round(instance: &Arc<Instance>, specs: &[Spec], broker: &str) -> Round {
     let outcome = Box::pin(move_marks(instance, specs, broker)).await;
     if let Err(reason) = &outcome {
         debug!(flow = instance.flow.plan.name(), broker, %reason, "cannot mark finished work");
@@ -102,11 +112,11 @@ async fn round(instance: &Arc<Instance>, specs: &[Spec], broker: &str) -> (u64, 
     for topic in work_topics(instance) {
         let backend = &instance.shared.brokers.backend;
         let Ok(more) = topics::work_bytes(backend, broker, &topic).await else {
-            return (bytes, false);
+            return Round { bytes, is_marked: false };
         };
         bytes += more;
     }
-    (bytes, outcome.is_ok())
+    Round { bytes, is_marked: outcome.is_ok() }
 }
 
 async fn move_marks(instance: &Arc<Instance>, specs: &[Spec], broker: &str) -> worker::Result<()> {
@@ -118,7 +128,7 @@ async fn move_marks(instance: &Arc<Instance>, specs: &[Spec], broker: &str) -> w
 
     let is_reader = |spec: &Spec| matches!(spec.kind, Kind::Keyed { .. } | Kind::Forward);
     let involved =
-        specs.iter().filter(|it| it.has_checkpoint && (it.home == broker || is_reader(it)));
+        specs.iter().filter(|spec| spec.has_checkpoint && (spec.home == broker || is_reader(spec)));
     let reads =
         involved.map(|spec| async move { (spec, BrokerLog::checkpoint(instance, spec).await) });
     let checkpoints: Checkpoints<'_> = join_all(reads.collect::<Vec<_>>()).await;
@@ -126,12 +136,12 @@ async fn move_marks(instance: &Arc<Instance>, specs: &[Spec], broker: &str) -> w
     let mut outcome = Ok(());
     for unmarked in &unmarked {
         let queue = &unmarked.queue;
-        let found = match queue.topic.starts_with(names::OUTBOX_PREFIX) {
-            true if specs.iter().all(|spec| !matches!(spec.kind, Kind::Source { .. })) => {
-                Err("the tasks that write the outbox are unknown".into())
-            }
-            true => outbox_mark(instance, &checkpoints, unmarked).await,
-            false => shuffle_mark(&checkpoints, queue),
+        let found = if !queue.topic.starts_with(names::OUTBOX_PREFIX) {
+            shuffle_mark(&checkpoints, queue)
+        } else if specs.iter().any(|spec| matches!(spec.kind, Kind::Source { .. })) {
+            outbox_mark(instance, &checkpoints, unmarked).await
+        } else {
+            Err("the tasks that write the outbox are unknown".into())
         };
 
         match found.map(|mark| mark.min(unmarked.end)) {
@@ -180,7 +190,8 @@ fn shuffle_mark(checkpoints: &Checkpoints<'_>, queue: &Queue) -> worker::Result<
     }
 }
 
-/// The first message that a reader of an outbox needs. Messages for a removed target have no reader.
+/// The first message that a reader of an outbox needs. Messages for a removed target have no
+/// reader.
 async fn outbox_mark(
     instance: &Instance,
     checkpoints: &Checkpoints<'_>,
@@ -198,8 +209,8 @@ async fn outbox_mark(
             Err(reason) => return Err(reason.clone()),
         };
         if let Some(tag) = spec.outbox_tag(flow).filter(|_| spec.inputs.contains(queue)) {
-            positions
-                .insert(tag, checkpoint.map_or(OLDEST, |checkpoint| position(checkpoint, queue)));
+            let offset = checkpoint.map_or(OLDEST, |checkpoint| position(checkpoint, queue));
+            positions.insert(tag, offset);
         }
 
         let Some(Checkpoint { revision, work, .. }) = checkpoint else { continue };
@@ -234,7 +245,8 @@ fn position(checkpoint: &Checkpoint, queue: &Queue) -> i64 {
     position.map_or(OLDEST, |position| position.offset)
 }
 
-/// Passes the messages with other tags, up to `end`. It stops before a gap, which the reader must report.
+/// Passes the messages with other tags, up to `end`. It stops before a gap, which the reader must
+/// report.
 async fn next_with_tag(
     instance: &Instance,
     queue: &Queue,

@@ -1,7 +1,9 @@
-//! Finds the home of a task that reads a queue of a static topic. The task stays at its home when the queue moves.
+//! Finds the home of a task that reads a queue of a static topic. The task stays at its home when
+//! the queue moves.
 //!
-//! The home is the queue's origin, as for any source queue. If the origin is retired, or was not among the flow's
-//! homes, a hash selects one of these homes. `admin::scaling` moves the checkpoint there.
+//! The home is the queue's origin, as for any source queue. If the origin is retired, or was not
+//! among the flow's homes, a hash selects one of these homes. `admin::scaling` moves the checkpoint
+//! there.
 
 use serde_json::Value;
 use worker::{CheckpointTable, Queue};
@@ -23,10 +25,12 @@ pub(crate) async fn find(
     let origin = &queue.broker;
     let name = format!("source/{}", names::queue_name(queue));
     let hashed = &identity.homes[names::hash(&[name.as_bytes()]) as usize % identity.homes.len()];
+
     let is_listed = identity.homes.contains(origin);
     if hashed == origin || !is_listed && !survey.capable.contains(origin) {
         return Ok(hashed.clone());
     }
+
     let key = format!("{}/{name}", identity.id);
     let at_origin = owner(instance, survey, origin, &key).await?;
     let is_at_origin = match at_origin.as_deref() {
@@ -47,12 +51,14 @@ async fn owner(
     if survey.stock.contains(broker) {
         return Ok(None);
     }
+
     let topic = names::checkpoint_topic(broker);
     let queues = names::KEY_QUEUES.cast_signed();
     let table = CheckpointTable { broker: broker.to_owned(), topic, queues };
+
     let row = table.read(&instance.shared.brokers.backend, key).await;
     let row =
         row.map_err(|error| format!("cannot read a checkpoint on the broker `{broker}`: {error}"))?;
     let stored = row.map(|row| serde_json::from_slice::<Value>(&row.value).unwrap_or_default());
-    Ok(stored.map(|it| it["owner"].as_str().unwrap_or_default().to_owned()))
+    Ok(stored.map(|checkpoint| checkpoint["owner"].as_str().unwrap_or_default().to_owned()))
 }

@@ -22,7 +22,8 @@ use crate::source::Cluster;
 const PULL_MESSAGES: i64 = 1024;
 /// How long a pull waits. Idle flows cost one request for each queue in this period.
 const POLLING: Duration = Duration::from_secs(60);
-/// Networks between clusters often drop silent connections, so pulls from another cluster wait less.
+/// Networks between clusters often drop silent connections, so pulls from another cluster wait
+/// less.
 const POLLING_REMOTE: Duration = Duration::from_secs(15);
 
 /// The reader of one queue.
@@ -35,7 +36,8 @@ pub(crate) struct Input {
     /// If set, the reader ends at this offset.
     pub(crate) end: Option<i64>,
     pub(crate) gaps: Gaps,
-    /// Whether the topic is compacted. For a source topic, it is unknown until a filter or a gap makes it matter.
+    /// Whether the topic is compacted. For a source topic, it is unknown until a filter or a gap
+    /// makes it matter.
     pub(crate) is_compacted: Option<bool>,
     /// For an internal topic, the means to create it and its number of queues.
     pub(crate) creates: Option<(Arc<Brokers>, u32)>,
@@ -70,18 +72,28 @@ struct Missed {
     compacted: u64,
 }
 
+/// The result of checking a queue at a reader's position.
+struct Inspection {
+    /// The lowest offset that can be read.
+    min: i64,
+    /// The first offset that has a new message although the reader has passed it.
+    replaced: Option<i64>,
+}
+
 /// The messages that a task has pulled and not processed.
 #[derive(Debug, Default)]
 pub(crate) struct Backlog(VecDeque<Pulled>);
 
 impl Input {
-    /// Yields the messages of the queue. Failed requests are repeated, and `meter` shows the reason meanwhile.
+    /// Yields the messages of the queue. Failed requests are repeated, and `meter` shows the reason
+    /// meanwhile.
     pub(crate) fn read(self, index: usize, meter: &Arc<TaskMeter>) -> BoxStream<'static, Pulled> {
         let start = (self, meter.retry(BROKER_PAUSE_MAX), true);
         let next = move |(mut input, mut retry, is_first): (Self, Retry, bool)| async move {
             if input.end.is_some_and(|end| input.position.offset >= end) {
                 return None;
             }
+
             let (records, missed) = input.next(&mut retry, is_first).await;
             let pulled = Pulled { input: index, records, next: input.position.clone(), missed };
             Some((pulled, (input, retry, false)))
@@ -89,17 +101,19 @@ impl Input {
         stream::unfold(start, next).boxed()
     }
 
-    /// Waits until the position moves. Returns the records and the missing messages that it has passed.
+    /// Waits until the position moves. Returns the records and the missing messages that it has
+    /// passed.
     async fn next(&mut self, retry: &mut Retry, mut is_in_doubt: bool) -> (Bytes, Missed) {
         loop {
             let before = self.position.offset;
-            let outcome = match is_in_doubt {
-                true => Box::pin(self.verify())
-                    .await
-                    .map(|skipped| Some((Bytes::new(), Missed { skipped, compacted: 0 }))),
-                false => self.pull().await.map_err(|failed| self.describe(&failed).into()),
+            let outcome = if is_in_doubt {
+                let skipped = Box::pin(self.verify()).await;
+                skipped.map(|skipped| Some((Bytes::new(), Missed { skipped, compacted: 0 })))
+            } else {
+                self.pull().await.map_err(|failed| self.describe(&failed).into())
             };
             is_in_doubt = !matches!(outcome, Ok(Some(_)));
+
             match outcome {
                 Ok(Some(read)) => {
                     retry.succeeded();
@@ -115,7 +129,8 @@ impl Input {
     }
 
     async fn pull(&mut self) -> Result<Option<(Bytes, Missed)>, Failed> {
-        // The broker's filter would leave gaps that look like those of compaction. The task applies the filter itself.
+        // The broker's filter would leave gaps that look like those of compaction. The task applies
+        // the filter itself.
         if self.tags.is_some() && self.is_compacted().await? {
             self.tags = None;
         }
@@ -132,12 +147,13 @@ impl Input {
             PullResult::Nothing { .. } | PullResult::Moved { .. } => return Ok(None),
         };
         give_way_in_bulk(records.len());
+
         let mut position = self.position.clone();
         let mut absent = (next_offset - offset).max(0).unsigned_abs();
         let mut rest = &records[..];
         while !rest.is_empty() {
             let (record, bytes) =
-                Record::decode(rest).map_err(|it| Failed::Unreadable(it.to_string()))?;
+                Record::decode(rest).map_err(|error| Failed::Unreadable(error.to_string()))?;
             position.pass(record.queue_offset, record.store_timestamp);
             absent = absent.saturating_sub(1);
             rest = &rest[bytes..];
@@ -157,12 +173,16 @@ impl Input {
         Ok(self.is_compacted == Some(true))
     }
 
-    /// Checks that the queue still continues at the position. Returns the number of messages that are skipped.
+    /// Checks that the queue still continues at the position. Returns the number of messages that
+    /// are skipped.
     async fn verify(&mut self) -> worker::Result<u64> {
-        let (min, replaced) = self.inspect().await.map_err(|failed| self.describe(&failed))?;
+        let Inspection { min, replaced } =
+            self.inspect().await.map_err(|failed| self.describe(&failed))?;
         let queue = &self.position.queue;
         let offset = self.position.offset;
-        // The position never moves back only because the queue is shorter: a replica that lags looks the same.
+
+        // The position never moves back only because the queue is shorter: a replica that lags
+        // looks the same.
         if let Some(replaced) = replaced {
             warn!(
                 queue,
@@ -170,7 +190,8 @@ impl Input {
                 replaced,
                 "a queue has lost messages that a flow had read; reading the new ones"
             );
-            (self.position.offset, self.position.last) = (replaced, None);
+            self.position.offset = replaced;
+            self.position.last = None;
             return Ok(0);
         }
         if offset >= min {
@@ -182,12 +203,14 @@ impl Input {
         let missing = if offset == OLDEST { 0 } else { min.abs_diff(first) };
         if missing > 0 && first >= self.gaps.skipped_before {
             return Err(format!(
-                "the messages from offset {first} to {} of the queue `{queue}` were deleted before the flow read \
-                 them; {}",
+                "the messages from offset {first} to {} of the queue `{queue}` were deleted before \
+                 the flow read them; {}",
                 min - 1,
                 self.gaps.advice
-            ).into());
+            )
+            .into());
         }
+
         if missing > 0 {
             warn!(queue, missing, "messages were deleted before a flow read them");
         }
@@ -195,7 +218,7 @@ impl Input {
         Ok(missing)
     }
 
-    /// The offset before which an outbox has had nothing more for this reader; 0 for other queues.
+    /// The mark of an outbox, before which this reader needs no message. Other queues have 0.
     async fn outbox_mark(&self) -> Result<i64, Failed> {
         match &self.creates {
             Some((brokers, _)) if self.queue.topic.starts_with(names::OUTBOX_PREFIX) => {
@@ -205,16 +228,16 @@ impl Input {
         }
     }
 
-    /// Returns the lowest offset that can be read, and the first offset that has a new message although it was read.
-    async fn inspect(&self) -> Result<(i64, Option<i64>), Failed> {
+    async fn inspect(&self) -> Result<Inspection, Failed> {
         let cluster = &self.cluster;
         let queue = &self.queue;
         let backend = self.cluster.backend()?;
         if let Some((brokers, queues)) = &self.creates {
             brokers.ensure(&queue.broker, &queue.topic, *queues).await?;
         }
-        // Unlike a query for offsets, a pull checks the topic and the permissions. It also accepts an offset that
-        // compaction has removed.
+
+        // Unlike a query for offsets, a pull checks the topic and the permissions. It also accepts
+        // an offset that compaction has removed.
         let offset = self.position.offset;
         let pulled = cluster.pull(queue, offset.max(0), 1, None, Duration::ZERO).await;
         if let (Err(failed), Some((brokers, _))) = (&pulled, &self.creates)
@@ -222,12 +245,18 @@ impl Input {
         {
             brokers.forget(&queue.broker);
         }
+
         let min = match pulled? {
             PullResult::Moved { .. } => offsets::min(&backend, queue).await?,
             _ => offset.max(0),
         };
-        let Some((last, newest_ms)) = self.position.last else { return Ok((min, None)) };
-        Ok((min, first_replaced(&backend, &cluster.pull_group, queue, last + 1, newest_ms).await?))
+
+        let Some((last, newest_ms)) = self.position.last else {
+            return Ok(Inspection { min, replaced: None });
+        };
+        let replaced =
+            first_replaced(&backend, &cluster.pull_group, queue, last + 1, newest_ms).await?;
+        Ok(Inspection { min, replaced })
     }
 
     fn describe(&self, failed: &Failed) -> String {
@@ -265,7 +294,8 @@ impl Backlog {
         self.0.front().map(|pulled| pulled.input)
     }
 
-    /// Returns the bytes of the next message and moves the position past it. [`record`] decodes the bytes.
+    /// Returns the bytes of the next message and moves the position past it. [`record`] decodes the
+    /// bytes.
     pub(crate) fn next(&mut self, work: &mut Work) -> Option<Bytes> {
         loop {
             let pulled = self.0.front_mut()?;
@@ -274,6 +304,7 @@ impl Backlog {
                 position.pass(record.queue_offset, record.store_timestamp);
                 return Some(pulled.records.split_to(bytes));
             }
+
             let pulled = self.0.pop_front()?;
             *position = pulled.next;
             work.counts.skipped += pulled.missed.skipped;

@@ -1,8 +1,43 @@
 //! The commit protocol of a task: takeover, fencing, lost answers, state records and snapshots.
 //!
-//! Every write is a conditional group append that replaces the task's checkpoint. A new owner first rewrites the
-//! checkpoint, so every later write of the previous owner fails. Data that is too large for one append is written ahead
-//! under keys that the checkpoint does not refer to yet, and the last append makes all of it valid.
+//! A task has one checkpoint, which is a key on its home broker. Every write is a conditional group
+//! append: it replaces the checkpoint and stores other keys and messages with it, provided that the
+//! checkpoint still has the offset that the writer expects.
+//!
+//! Larger data is cut into parts, which are numbered keys in three areas. Snapshots of the state
+//! alternate between the first two areas, and changes follow their snapshot. The third area, the
+//! overflow, holds output that exceeds one append or whose queue has moved to another broker.
+//!
+//! # States
+//!
+//! | state | in the broker | next step |
+//! | --- | --- | --- |
+//! | claimed | the checkpoint names a new owner | [`Journal::resume`] |
+//! | committed | the checkpoint, its state and all its output | [`Journal::commit`] |
+//! | written ahead | parts that the checkpoint does not count yet | the commit's last append |
+//! | overflowing | a commit whose output is in the overflow | move the output to its topics |
+//! | transferring | the same, and the record of a [`transfer`] | store it, or read its receipt |
+//! | in doubt | an append whose answer was lost, or nothing | repeat the append |
+//! | fenced | a checkpoint that may have changed | [`Journal::claim`] |
+//!
+//! A small commit is a single append, and leads from committed to committed.
+//!
+//! # Invariant
+//!
+//! The positions, the state and the output of a commit take effect together and exactly once. They
+//! do so in the append that makes the checkpoint count their parts. Output in the overflow reaches
+//! its topics later, but before the next commit begins.
+//!
+//! Only the last owner can write, because a claim changes the checkpoint's offset. The same
+//! condition lets at most one copy of a repeated append through. If the repetition conflicts, the
+//! owner and the sequence number in the checkpoint show whether the first copy was stored.
+//!
+//! # After a crash
+//!
+//! The next owner claims the checkpoint, which makes every append that is still under way at the
+//! home broker fail. It settles a recorded transfer, sends the overflow from `overflow_sent` on,
+//! and loads the state. Parts that were written ahead are ignored, and later commits overwrite or
+//! delete them. The task then reads its inputs again from the committed positions.
 
 #[cfg(test)]
 mod simulation;
@@ -21,14 +56,15 @@ const OVERFLOW: usize = 2;
 const CLAIM_ATTEMPTS: usize = 20;
 /// The number of parts that are read concurrently.
 const READS_MAX: usize = 64;
-/// An upper bound for the bytes that an append needs for a message besides its topic, properties and body. It also keeps
-/// the number of messages in an append below the broker's limit.
+/// An upper bound for the bytes that an append needs for a message besides its topic, properties
+/// and body. It also keeps the number of messages in an append below the broker's limit.
 const MESSAGE_OVERHEAD: usize = 128;
 
 /// The broker that holds a task's keys.
 pub(crate) trait Log {
-    /// Stores `values` and `messages` together, provided that the last write of the first value's key has the offset
-    /// `expected`. Returns the new offset of that key. An empty value deletes its key.
+    /// Stores `values` and `messages` together, provided that the last write of the first value's
+    /// key has the offset `expected`. Returns the new offset of that key. An empty value deletes
+    /// its key.
     async fn append(
         &self,
         expected: Option<i64>,
@@ -36,10 +72,12 @@ pub(crate) trait Log {
         messages: &[Message],
     ) -> Result<i64, NotAppended>;
 
-    /// Returns the offset and the value of a key. It never returns a write that a failover can remove.
+    /// Returns the offset and the value of a key. It never returns a write that a failover can
+    /// remove.
     async fn read(&self, key: &str) -> worker::Result<Option<(i64, Bytes)>>;
 
-    /// The broker that leads the queue of each message, if that is another one. The list is empty if there is none.
+    /// The broker that leads the queue of each message, if that is another one. The list is empty
+    /// if there is none.
     async fn leaders(&self, messages: &[Message]) -> Vec<Option<String>>;
 
     /// The same interface to another broker, which [`Self::leaders`] has named.
@@ -88,7 +126,8 @@ impl From<Halt> for worker::Error {
     }
 }
 
-/// A message for a queue of the task's home broker, or for a queue of a static topic that has moved.
+/// A message for a queue of the task's home broker, or for a queue of a static topic that has
+/// moved.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Message {
     pub(crate) topic: String,
@@ -142,6 +181,12 @@ struct Part {
     bytes: Bytes,
 }
 
+/// A message of the overflow that another broker has refused.
+struct InvalidMessage {
+    index: usize,
+    reason: String,
+}
+
 impl<L: Log> Journal<L> {
     /// Takes over a task. `owner` must differ in every call.
     pub(crate) async fn claim(
@@ -153,6 +198,7 @@ impl<L: Log> Journal<L> {
     ) -> Result<Self, Halt> {
         let mut journal =
             Self { log, key, limits, checkpoint: Checkpoint::default(), offset: None };
+
         for _ in 0..CLAIM_ATTEMPTS {
             let stored = read_checkpoint(&journal.log, &journal.key).await?;
             journal.offset = stored.as_ref().map(|(offset, _)| *offset);
@@ -160,6 +206,7 @@ impl<L: Log> Journal<L> {
             if journal.checkpoint.revision > revision {
                 return Err(Halt::Wait("another proxy runs a newer revision of the flow".into()));
             }
+
             let owner = owner.clone();
             let next = Checkpoint { owner, revision, waiting: None, ..journal.checkpoint.clone() };
             match journal.write(next, Vec::new(), &mut []).await {
@@ -167,6 +214,7 @@ impl<L: Log> Journal<L> {
                 outcome => return outcome.map(|()| journal),
             }
         }
+
         Err(Halt::Fenced)
     }
 
@@ -174,8 +222,8 @@ impl<L: Log> Journal<L> {
         &self.checkpoint
     }
 
-    /// Finishes an interrupted commit, and returns the committed state. Call this before the first commit, and after
-    /// [`Halt::Wait`].
+    /// Finishes an interrupted commit, and returns the committed state. Call this before the first
+    /// commit, and after [`Halt::Wait`].
     pub(crate) async fn resume(&mut self) -> Result<Vec<u8>, Halt> {
         if self.checkpoint.areas[OVERFLOW].parts > 0 {
             let stored = read_area(&self.log, &self.key, &self.checkpoint, OVERFLOW, 0).await;
@@ -184,6 +232,7 @@ impl<L: Log> Journal<L> {
             let messages = self.unless_fenced(messages).await?;
             self.send_overflow(messages).await?;
         }
+
         let state = read_state(&self.log, &self.key, &self.checkpoint).await;
         self.unless_fenced(state).await
     }
@@ -196,30 +245,36 @@ impl<L: Log> Journal<L> {
         mut messages: Vec<Message>,
     ) -> Result<(), Halt> {
         let mut snapshots = self.checkpoint.snapshots;
+        // The number of parts in each area that the new checkpoint will count.
         let mut valid = self.checkpoint.areas.map(|area| area.parts);
         let bytes = match state {
             StateWrite::Changes(bytes) => bytes,
             StateWrite::Snapshot(bytes) => {
-                (valid[0], valid[1], snapshots) = (0, 0, snapshots + 1);
+                valid[0] = 0;
+                valid[1] = 0;
+                snapshots += 1;
                 bytes
             }
         };
         let mut parts = self.cut(&bytes, state_area(snapshots), &mut valid);
+
         let mut overflow = Vec::new();
         let leaders = self.log.leaders(&messages).await;
         let has_moved = !leaders.is_empty();
         if has_moved {
             // The sort is stable, so each queue keeps its order.
             let mut sorted: Vec<_> = leaders.into_iter().zip(messages).collect();
-            sorted.sort_by(|one, other| one.0.cmp(&other.0));
-            messages = sorted.into_iter().map(|it| it.1).collect();
+            sorted.sort_by(|(one, _), (other, _)| one.cmp(other));
+            messages = sorted.into_iter().map(|(_, message)| message).collect();
         }
-        if has_moved || messages.iter().map(Message::bytes).sum::<usize>() > self.limits.group_bytes
-        {
+
+        if has_moved || total_bytes(&messages) > self.limits.group_bytes {
             overflow = std::mem::take(&mut messages);
             parts.extend(self.cut(&encode_messages(&overflow), OVERFLOW, &mut valid));
         }
-        let room = self.limits.group_bytes - messages.iter().map(Message::bytes).sum::<usize>();
+
+        // Write ahead the parts that do not fit into the last append.
+        let room = self.limits.group_bytes - total_bytes(&messages);
         let per_group = (self.limits.group_bytes / self.limits.part_bytes).max(1);
         while parts.iter().map(|part| part.bytes.len()).sum::<usize>() > room {
             let ahead = parts.drain(..per_group.min(parts.len())).collect();
@@ -227,11 +282,16 @@ impl<L: Log> Journal<L> {
             let values = self.values(&mut next, ahead);
             self.write(next, values, &mut []).await?;
         }
+
+        // This append is the commit.
         let mut next = Checkpoint { snapshots, work, ..self.checkpoint.clone() };
-        next.areas.iter_mut().zip(valid).for_each(|(area, parts)| area.parts = parts);
+        for (area, parts) in next.areas.iter_mut().zip(valid) {
+            area.parts = parts;
+        }
         let mut values = self.values(&mut next, parts);
         self.delete_unused(&mut next, &mut values);
         self.write(next, values, &mut messages).await?;
+
         self.send_overflow(overflow).await
     }
 
@@ -248,24 +308,30 @@ impl<L: Log> Journal<L> {
         let total = messages.len();
         let mut leaders = self.log.leaders(&messages).await;
         leaders.resize(total, None);
-        // The index of a message that another broker has refused, and the reason.
-        let mut invalid: Option<(usize, String)> = None;
+
+        let mut invalid: Option<InvalidMessage> = None;
         while self.checkpoint.has_overflow() {
             let mut next = self.checkpoint.clone();
             let first = next.overflow_sent.min(total);
+
+            // The result of the last transfer is unknown, so its receipt decides.
             if let Some(begun) = next.transfer.take() {
                 let stored = transfer::settle(&self.log, &self.key, &begun, &mut next).await?;
                 self.write_sent(next, stored, total, &mut []).await?;
                 continue;
             }
-            if let Some((_, reason)) = invalid.take_if(|it| it.0 == first) {
+
+            if let Some(InvalidMessage { reason, .. }) =
+                invalid.take_if(|message| message.index == first)
+            {
                 let letter = self.log.reject(&messages[first], &reason)?;
-                let counts = &mut next.work.counts;
-                (counts.written, counts.dead) = (counts.written.saturating_sub(1), counts.dead + 1);
+                count_as_dead(&mut next.work);
                 self.write_sent(next, 1, total, &mut [letter]).await?;
                 continue;
             }
-            let end = invalid.as_ref().map_or(total, |it| it.0);
+
+            // One append takes the following messages for the same broker, as far as they fit.
+            let end = invalid.as_ref().map_or(total, |message| message.index);
             let mut bytes = 0;
             let fitting = (first..end).take_while(|index| {
                 bytes += messages[*index].bytes();
@@ -273,17 +339,23 @@ impl<L: Log> Journal<L> {
             });
             let count = fitting.count().max(1).min(total - first);
             let sent = &mut messages[first..first + count];
+
             let Some(broker) = leaders.get(first).cloned().flatten() else {
                 self.write_sent(next, count, total, sent).await?;
                 continue;
             };
+
+            // The checkpoint records the transfer first, so that a new owner can settle it.
             let begun = transfer::begin(broker, count, &next);
             self.write(Checkpoint { transfer: Some(begun.clone()), ..next }, Vec::new(), &mut [])
                 .await?;
+
             let mut next = Checkpoint { transfer: None, ..self.checkpoint.clone() };
             match transfer::store(&self.log, &self.key, &begun, &mut next, sent).await {
                 Ok(()) => self.write_sent(next, count, total, &mut []).await?,
-                Err(NotAppended::Invalid(index, reason)) => invalid = Some((first + index, reason)),
+                Err(NotAppended::Invalid(index, reason)) => {
+                    invalid = Some(InvalidMessage { index: first + index, reason });
+                }
                 Err(NotAppended::Conflict) => {}
                 Err(NotAppended::Unknown(reason) | NotAppended::Refused(reason)) => {
                     return Err(Halt::Wait(reason));
@@ -293,7 +365,8 @@ impl<L: Log> Journal<L> {
         Ok(())
     }
 
-    /// Records that `count` more of the `total` messages in the overflow area are stored, and stores `messages`.
+    /// Records that `count` more of the `total` messages in the overflow area are stored, and
+    /// stores `messages`.
     async fn write_sent(
         &mut self,
         mut next: Checkpoint,
@@ -302,11 +375,14 @@ impl<L: Log> Journal<L> {
         messages: &mut [Message],
     ) -> Result<(), Halt> {
         let mut values = Vec::new();
+
         next.overflow_sent += count;
         if next.overflow_sent >= total {
-            (next.areas[OVERFLOW].parts, next.overflow_sent) = (0, 0);
+            next.areas[OVERFLOW].parts = 0;
+            next.overflow_sent = 0;
             self.delete_unused(&mut next, &mut values);
         }
+
         self.write(next, values, messages).await
     }
 
@@ -319,6 +395,7 @@ impl<L: Log> Journal<L> {
     ) -> Result<(), Halt> {
         next.sequence = self.checkpoint.sequence + 1;
         values.insert(0, (self.key.clone(), encode(&next)));
+
         let mut is_in_doubt = false;
         let offset = loop {
             match self.log.append(self.offset, &values, messages).await {
@@ -328,7 +405,9 @@ impl<L: Log> Journal<L> {
                     is_in_doubt = true;
                     self.log.pause(reason).await;
                 }
-                Err(NotAppended::Conflict) if is_in_doubt => break self.find(&next).await?,
+                Err(NotAppended::Conflict) if is_in_doubt => {
+                    break self.offset_if_current(&next).await?;
+                }
                 Err(NotAppended::Conflict) => return Err(Halt::Fenced),
                 // An earlier copy may still arrive. Only a new takeover rules that out.
                 Err(_) if is_in_doubt => return Err(Halt::Fenced),
@@ -338,19 +417,20 @@ impl<L: Log> Journal<L> {
                         return Err(Halt::Wait(reason));
                     };
                     *message = self.log.reject(message, &reason)?;
-                    let counts = &mut next.work.counts;
-                    (counts.written, counts.dead) =
-                        (counts.written.saturating_sub(1), counts.dead + 1);
+                    count_as_dead(&mut next.work);
                     values[0].1 = encode(&next);
                 }
             }
         };
-        (self.checkpoint, self.offset) = (next, Some(offset));
+
+        self.checkpoint = next;
+        self.offset = Some(offset);
         Ok(())
     }
 
-    /// Returns the offset of a checkpoint whose answer was lost, if it is the current one.
-    async fn find(&self, written: &Checkpoint) -> Result<i64, Halt> {
+    /// Returns the offset of `written` if it is the stored checkpoint, and [`Halt::Fenced`]
+    /// otherwise.
+    async fn offset_if_current(&self, written: &Checkpoint) -> Result<i64, Halt> {
         loop {
             match read_checkpoint(&self.log, &self.key).await {
                 Ok(Some((offset, stored)))
@@ -367,7 +447,7 @@ impl<L: Log> Journal<L> {
     /// Discards the result of reading parts if another owner may have replaced some of them.
     async fn unless_fenced<T>(&self, read: worker::Result<T>) -> Result<T, Halt> {
         if self.checkpoint.areas.iter().any(|area| area.parts > 0) {
-            self.find(&self.checkpoint).await?;
+            self.offset_if_current(&self.checkpoint).await?;
         }
         read.map_err(Halt::from)
     }
@@ -389,6 +469,7 @@ impl<L: Log> Journal<L> {
         parts.into_iter().map(value).collect()
     }
 
+    /// Adds deletions for keys that `next` does not count, up to the limit for one commit.
     fn delete_unused(&self, next: &mut Checkpoint, values: &mut Vec<(String, Bytes)>) {
         for (number, area) in next.areas.iter_mut().enumerate() {
             let kept = area.parts.max(area.keys.saturating_sub(self.limits.deletions));
@@ -405,6 +486,16 @@ impl Message {
     }
 }
 
+fn total_bytes(messages: &[Message]) -> usize {
+    messages.iter().map(Message::bytes).sum()
+}
+
+/// Counts a message as a dead letter that was counted as written.
+fn count_as_dead(work: &mut Work) {
+    work.counts.written = work.counts.written.saturating_sub(1);
+    work.counts.dead += 1;
+}
+
 /// Returns a task's checkpoint and its offset.
 pub(crate) async fn read_checkpoint(
     log: &impl Log,
@@ -416,7 +507,8 @@ pub(crate) async fn read_checkpoint(
     Ok(Some((offset, checkpoint)))
 }
 
-/// Returns the last snapshot and the changes after it. The result is valid only if no snapshot was committed meanwhile.
+/// Returns the last snapshot and the changes after it. The result is valid only if no snapshot was
+/// committed meanwhile.
 pub(crate) async fn read_state(
     log: &impl Log,
     key: &str,
@@ -433,7 +525,8 @@ pub(crate) async fn read_changes(
     earlier: Option<&Checkpoint>,
 ) -> worker::Result<Vec<u8>> {
     let area = state_area(checkpoint.snapshots);
-    read_area(log, key, checkpoint, area, earlier.map_or(0, |it| it.areas[area].parts)).await
+    let first = earlier.map_or(0, |earlier| earlier.areas[area].parts);
+    read_area(log, key, checkpoint, area, first).await
 }
 
 /// Returns all keys that a checkpoint refers to, and its own key.
@@ -452,9 +545,11 @@ async fn read_area(
 ) -> worker::Result<Vec<u8>> {
     let read = |index| async move { log.read(&part_key(key, area, index)).await };
     let mut parts = stream::iter(first..checkpoint.areas[area].parts).map(read).buffered(READS_MAX);
+
     let mut bytes = Vec::new();
     while let Some(part) = parts.try_next().await? {
-        bytes.extend_from_slice(&part.ok_or_else(damaged)?.1);
+        let (_, part) = part.ok_or_else(damaged)?;
+        bytes.extend_from_slice(&part);
     }
     Ok(bytes)
 }
@@ -477,12 +572,13 @@ pub(crate) fn encode(checkpoint: &Checkpoint) -> Bytes {
 }
 
 pub(crate) fn encode_messages(messages: &[Message]) -> Bytes {
-    let mut buffer = Vec::with_capacity(messages.iter().map(Message::bytes).sum());
+    let mut buffer = Vec::with_capacity(total_bytes(messages));
     for message in messages {
         let (queue, offset) = message.origin.unwrap_or((u32::MAX, 0));
         buffer.put_i32(message.queue);
         buffer.put_u32(queue);
         buffer.put_i64(offset);
+
         for part in [message.topic.as_bytes(), &message.properties, &message.body] {
             wire::put(&mut buffer, part);
         }

@@ -1,7 +1,8 @@
 //! Decides the watermark to which a stateful task advances its stage.
 //!
-//! The reports of the senders yield a candidate. In the first stateful stage, a [`Census`] that begins afterwards must
-//! confirm it, because the reports cannot show a queue that is new, or events that another flow has yet to write.
+//! The reports of the senders yield a candidate. In the first stateful stage, a [`Census`] that
+//! begins afterwards must confirm it, because the reports cannot show a queue that is new, or
+//! events that another flow has yet to write.
 
 #[cfg(test)]
 mod simulation;
@@ -12,8 +13,8 @@ use std::sync::Arc;
 use crate::batch::{Census, Outcome, QueueEnd};
 use crate::senders::Senders;
 
-/// The time between two confirmations of a watermark for which nothing waits.
-const CALM_PERIOD_MS: i64 = 2000;
+/// The time between two confirmations of a watermark for which no deadline waits.
+const IDLE_PERIOD_MS: i64 = 2000;
 
 #[derive(Debug)]
 pub(crate) struct Keyed {
@@ -50,11 +51,13 @@ impl Keyed {
         }
     }
 
+    /// Accepts the result of a census, unless it has found a queue that the task does not know.
     pub(crate) fn counted(&mut self, census: Arc<Census>) {
         if let Some(Confirmation::Asked(candidate_ms)) = self.confirmation {
-            self.confirmation = Some(match self.senders.lack_queue_of(&census) {
-                true => Confirmation::Idle,
-                false => Confirmation::Counted(candidate_ms, census),
+            self.confirmation = Some(if self.senders.lack_queue_of(&census) {
+                Confirmation::Idle
+            } else {
+                Confirmation::Counted(candidate_ms, census)
             });
         }
     }
@@ -64,48 +67,60 @@ impl Keyed {
         // A queue that was truncated or created again would not reach the end of the census.
         if let Some(Confirmation::Counted(_, census)) = &self.confirmation {
             let counted: HashMap<_, _> = census.queues.iter().zip(&census.ends).collect();
-            if ends.iter().any(|end| counted.get(&end.queue).is_some_and(|it| end.offset < **it)) {
+
+            if ends.iter().any(|end| {
+                counted.get(&end.queue).is_some_and(|counted_end| end.offset < **counted_end)
+            }) {
                 self.confirmation = Some(Confirmation::Idle);
             }
         }
     }
 
     /// Moves the target as far as the reports and the census allow.
-    pub(crate) fn aim(&mut self) {
+    pub(crate) fn update_target(&mut self) {
         self.candidate_ms = self.senders.advance();
+
         let confirmed_ms = match &self.confirmation {
             None => self.candidate_ms,
-            Some(Confirmation::Counted(ms, census)) if self.senders.have_reached(census) => {
-                let confirmed_ms = census.limit_ms.min(*ms);
+            Some(Confirmation::Counted(candidate_ms, census))
+                if self.senders.have_reached(census) =>
+            {
+                let confirmed_ms = census.limit_ms.min(*candidate_ms);
                 self.confirmation = Some(Confirmation::Idle);
                 confirmed_ms
             }
             Some(_) => return,
         };
+
         self.target_ms = self.target_ms.max(confirmed_ms);
         self.is_advancing |= self.target_ms > self.reached_ms;
     }
 
-    /// Moves the target to the next deadline, although the task has not reached the ends of the census. A long history
-    /// that another flow has written need not fit into the state, and its oldest part is the least likely to change.
+    /// Moves the target to the next deadline, although the task has not reached the ends of the
+    /// census. A long history that another flow has written need not fit into the state, and its
+    /// oldest part is the least likely to change.
     pub(crate) fn make_room(&mut self, deadline_ms: i64) {
         if matches!(&self.confirmation, Some(Confirmation::Counted(_, census))
             if !census.ends.is_empty() && deadline_ms <= census.limit_ms.min(self.candidate_ms))
         {
-            (self.target_ms, self.is_advancing) = (self.target_ms.max(deadline_ms), true);
+            self.target_ms = self.target_ms.max(deadline_ms);
+            self.is_advancing = true;
         }
     }
 
-    /// Adds the requests that the watermark needs to an outcome, and returns the time of the next ones. `deadline_ms` is
-    /// the next deadline of the stage. Those of the following stages are unknown.
+    /// Adds the requests that the watermark needs to an outcome, and returns the time of the next
+    /// ones. `deadline_ms` is the next deadline of the stage. Those of the following stages are
+    /// unknown.
     pub(crate) fn request(
         &mut self,
-        (deadline_ms, is_last_stage): (Option<i64>, bool),
+        deadline_ms: Option<i64>,
+        is_last_stage: bool,
         now_ms: i64,
         outcome: &mut Outcome,
     ) -> Option<i64> {
         // Only the first stateful stage has source queues. The later stages follow its watermark.
         let confirmation = self.confirmation.as_mut()?;
+
         let mut probe_ms = None;
         let mut census_ms = None;
         if deadline_ms.is_some() || !is_last_stage {
@@ -115,16 +130,19 @@ impl Keyed {
         if probe_ms.take_if(|at_ms| *at_ms <= now_ms).is_some() {
             outcome.probe = Some(self.senders.probe(now_ms));
         }
+
         if matches!(confirmation, Confirmation::Idle) && self.candidate_ms > self.target_ms {
             let is_awaited =
-                !is_last_stage || deadline_ms.is_some_and(|it| it <= self.candidate_ms);
-            if is_awaited || (now_ms - self.asked_ms).abs() >= CALM_PERIOD_MS {
-                (*confirmation, self.asked_ms) = (Confirmation::Asked(self.candidate_ms), now_ms);
+                !is_last_stage || deadline_ms.is_some_and(|at_ms| at_ms <= self.candidate_ms);
+            if is_awaited || (now_ms - self.asked_ms).abs() >= IDLE_PERIOD_MS {
+                *confirmation = Confirmation::Asked(self.candidate_ms);
+                self.asked_ms = now_ms;
                 outcome.census = Some(self.candidate_ms);
             } else {
-                census_ms = Some(self.asked_ms + CALM_PERIOD_MS);
+                census_ms = Some(self.asked_ms + IDLE_PERIOD_MS);
             }
         }
+
         probe_ms.into_iter().chain(census_ms).min()
     }
 }

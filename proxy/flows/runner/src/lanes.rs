@@ -1,8 +1,10 @@
-//! Chooses the way of a task's output to each queue of a static topic, and changes it without reordering messages.
+//! Chooses the lane of a task's output to each queue of a static topic, and changes it without
+//! reordering messages.
 //!
-//! A message goes through the outbox to the forwarder on the queue's leader, or directly if that is the task's home.
-//! If the queue has moved meanwhile, the journal transfers the message to the new leader. A task takes another way only
-//! when its earlier messages have arrived.
+//! A lane is the path of a message: through the outbox to the forwarder on the queue's leader, or
+//! directly to the queue if the leader is the task's home. If the queue has moved meanwhile, the
+//! journal transfers the message to the new leader. A task changes a lane only when its earlier
+//! messages have arrived.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,11 +18,11 @@ use crate::names;
 use crate::shared::Instance;
 
 /// How long a task waits for a forwarder before it shows the reason.
-const PATIENCE: Duration = Duration::from_secs(5);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_PERIOD: Duration = Duration::from_millis(50);
 
-/// Returns the lanes for a route, as soon as the lanes that they replace are empty. Without `old`, any broker of the
-/// route may have had a lane.
+/// Returns the lanes for a route, as soon as the lanes that they replace are empty. Without `old`,
+/// any broker of the route may have had a lane.
 pub(crate) async fn switch(
     instance: &Instance,
     home: &str,
@@ -29,22 +31,30 @@ pub(crate) async fn switch(
 ) -> worker::Result<Lanes> {
     let identity = &instance.flow.identity;
     let new = lanes(home, old, &route.leaders, &identity.retiring);
+
     let replaced: Vec<&String> = match old {
         Some(old) => {
             let keeps = |broker: &String, queues: &[u32]| {
-                new.get(broker).is_some_and(|it| queues.iter().all(|id| it.contains(id)))
+                new.get(broker).is_some_and(|kept| queues.iter().all(|id| kept.contains(id)))
             };
-            old.iter().filter(|(broker, queues)| !keeps(broker, queues)).map(|it| it.0).collect()
+            old.iter()
+                .filter(|(broker, queues)| !keeps(broker, queues))
+                .map(|(broker, _)| broker)
+                .collect()
         }
-        None => route.brokers.iter().map(|it| &it.broker).collect(),
+        None => route.brokers.iter().map(|holder| &holder.broker).collect(),
     };
-    for broker in replaced.into_iter().filter(|it| *it != home && !identity.retired.contains(it)) {
+
+    for broker in
+        replaced.into_iter().filter(|broker| *broker != home && !identity.retired.contains(broker))
+    {
         wait_until_forwarded(instance, home, broker).await?;
     }
     Ok(new)
 }
 
-/// A queue without a leader keeps its lane. A retiring broker gets no lane, because its forwarder will end.
+/// A queue without a leader keeps its lane. A retiring broker gets no lane, because its forwarder
+/// will end.
 fn lanes(
     home: &str,
     old: Option<&Lanes>,
@@ -55,27 +65,32 @@ fn lanes(
     for (broker, queues) in old.into_iter().flatten() {
         previous.extend(queues.iter().map(|queue| (*queue, broker)));
     }
+
     let mut lanes = Lanes::new();
     for (queue, leader) in (0u32..).zip(leaders) {
         let broker = leader.as_ref().or_else(|| previous.get(&queue).copied());
-        let broker = broker.filter(|it| !retiring.contains(it)).map_or(home, String::as_str);
+        let broker =
+            broker.filter(|broker| !retiring.contains(broker)).map_or(home, String::as_str);
         lanes.entry(broker.to_owned()).or_default().push(queue);
     }
     lanes
 }
 
-/// Waits until the forwarder on `broker` has stored the messages that the outbox on `home` has for it now.
+/// Waits until the forwarder on `broker` has stored the messages that the outbox on `home` has for
+/// it now.
 async fn wait_until_forwarded(instance: &Instance, home: &str, broker: &str) -> worker::Result<()> {
     let identity = &instance.flow.identity;
     let backend = &instance.shared.brokers.backend;
     let waiting = |reason: &dyn std::fmt::Display| {
         format!("earlier output for a static topic must first pass the broker `{broker}`: {reason}")
     };
+
     let outbox = Queue { topic: names::outbox_topic(identity), broker: home.to_owned(), id: 0 };
-    let end = offsets::max(backend, &outbox).await.map_err(|it| waiting(&it))?;
+    let end = offsets::max(backend, &outbox).await.map_err(|failed| waiting(&failed))?;
     if end == 0 {
         return Ok(());
     }
+
     let topic = names::checkpoint_topic(broker);
     let queues = names::KEY_QUEUES.cast_signed();
     let table = CheckpointTable { broker: broker.to_owned(), topic, queues };
@@ -83,16 +98,18 @@ async fn wait_until_forwarded(instance: &Instance, home: &str, broker: &str) -> 
     let name = names::queue_name(&outbox);
     let tag = names::broker_tag(broker);
     let started = clock::instant();
+
     loop {
-        let row = table.read(backend, &key).await.map_err(|it| waiting(&it))?;
+        let row = table.read(backend, &key).await.map_err(|error| waiting(&error))?;
         let stored = row.map(|row| serde_json::from_slice::<Checkpoint>(&row.value)).transpose();
-        let stored = stored.map_err(|it| waiting(&it))?.unwrap_or_default();
-        let position = stored.work.positions.iter().find(|it| it.queue == name);
-        let offset = position.map_or(0, |it| it.offset.max(0));
+        let stored = stored.map_err(|error| waiting(&error))?.unwrap_or_default();
+        let position = stored.work.positions.iter().find(|position| position.queue == name);
+        let offset = position.map_or(0, |position| position.offset.max(0));
+
         if !stored.has_overflow() && is_empty(instance, &outbox, offset..end, &tag).await? {
             return Ok(());
         }
-        if started.elapsed() > PATIENCE {
+        if started.elapsed() > FORWARD_TIMEOUT {
             return Err(waiting(&"it is still being forwarded").into());
         }
         tokio::time::sleep(CHECK_PERIOD).await;
@@ -113,7 +130,7 @@ async fn is_empty(
         match pulling.await.map_err(|failed| format!("cannot read the outbox: {failed}"))? {
             Found { records, .. } => {
                 let first = worker::topics::decode(&records).next();
-                return Ok(first.is_some_and(|it| it.queue_offset >= offsets.end));
+                return Ok(first.is_some_and(|record| record.queue_offset >= offsets.end));
             }
             Nothing { next_offset } | Moved { next_offset } if next_offset > offsets.start => {
                 offsets.start = next_offset;

@@ -1,4 +1,5 @@
-//! Which flows write the topics that other flows read. A target whose topic depends on the event is not known here.
+//! Which flows write the topics that other flows read. A target whose topic depends on the event is
+//! not known here.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ impl Links {
     pub(crate) fn new(flows: &[Arc<Flow>], host: &dyn Host) -> Self {
         // A bus that is created later gets a topic with its own name by default.
         let of_bus = |bus: &str| host.bus_topic(bus).unwrap_or_else(|| bus.to_owned());
+
         let mut by_topic = HashMap::<String, Vec<(&Arc<Flow>, &String)>>::new();
         for flow in flows.iter().filter(|flow| flow.reads_own_cluster()) {
             let source = flow.plan.source();
@@ -40,6 +42,7 @@ impl Links {
                 by_topic.entry(topic).or_default().push((flow, name));
             }
         }
+
         let topic_of = |target: &Target| {
             let constant = |key: &str| Some(target.config.get(key)?.constant()?.into_owned());
             let topic = constant("bus")
@@ -47,6 +50,7 @@ impl Links {
                 .or_else(|| Some(target.topic()?.into_stored()));
             topic.filter(|_| is_inside(target))
         };
+
         let mut links = Self { flows: flows.to_vec(), ..Self::default() };
         for writer in flows.iter().filter(|flow| flow.follows.is_none()) {
             for (index, flow::Target { target, .. }) in writer.plan.targets().iter().enumerate() {
@@ -56,6 +60,7 @@ impl Links {
                     if !writers.iter().any(|known| Arc::ptr_eq(known, writer)) {
                         writers.push(writer.clone());
                     }
+
                     if reader.has_event_time() && !target.config.contains_key("body") {
                         let readers = links.readers.entry(writer.identity.id.clone()).or_default();
                         readers.push(Reader {

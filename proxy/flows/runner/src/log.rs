@@ -37,6 +37,7 @@ impl BrokerLog {
             Kind::Keyed { .. } => names::state_topic(&instance.flow.identity, &spec.home),
             _ => names::checkpoint_topic(&spec.home),
         };
+
         let broker = spec.home.clone();
         let queues = names::KEY_QUEUES.cast_signed();
         let table = CheckpointTable { broker, topic, queues };
@@ -58,9 +59,12 @@ impl BrokerLog {
         instance: &Arc<Instance>,
         spec: &Spec,
     ) -> worker::Result<Option<String>> {
-        let handover = Self::checkpoint(instance, spec).await?.and_then(|it| it.work.handover);
+        let handover =
+            Self::checkpoint(instance, spec).await?.and_then(|checkpoint| checkpoint.work.handover);
         let resets = instance.flow.identity.state_resets;
-        Ok(handover.filter(|it| it.state_resets == resets).map(|it| it.reason()))
+        Ok(handover
+            .filter(|handover| handover.state_resets == resets)
+            .map(|handover| handover.reason()))
     }
 
     /// Deletes keys, whatever their values are.
@@ -80,10 +84,18 @@ impl BrokerLog {
         &self.instance.shared.brokers.backend
     }
 
+    /// Stops showing a reason for waiting, because the broker has answered.
+    fn clear_reason(&self) {
+        if let Some(retry) = self.retry.lock().as_mut() {
+            retry.succeeded();
+        }
+    }
+
     /// Creates the internal topics that an append needs.
     async fn create_topics(&self, messages: &[Message]) -> Result<(), Failed> {
         let brokers = &self.instance.shared.brokers;
         brokers.ensure_table(&self.table).await?;
+
         let topics = messages.iter().map(|message| message.topic.as_str());
         let topics: BTreeSet<&str> =
             topics.filter(|topic| topic.starts_with(names::PREFIX)).collect();
@@ -95,11 +107,12 @@ impl BrokerLog {
         Ok(())
     }
 
-    fn explain(&self, error: CommitError, messages: usize) -> NotAppended {
+    fn classify(&self, error: CommitError, messages: usize) -> NotAppended {
         let broker = &self.table.broker;
         if error.refusal(ReplyCode::TopicNotExist).is_some() {
             self.instance.shared.brokers.forget(broker);
         }
+
         let reason = format!("cannot commit on the broker `{broker}`: {error}");
         match (error.outcome, error.cause) {
             (Outcome::Conflict, _) => NotAppended::Conflict,
@@ -113,7 +126,7 @@ impl BrokerLog {
     }
 }
 
-/// The topics of messages, without those of flows.
+/// The topics of the messages, except for the internal topics of flows.
 fn target_topics(messages: &[Message]) -> BTreeSet<&str> {
     let runs = messages.chunk_by(|one, other| one.topic == other.topic);
     let topics = runs.map(|run| run[0].topic.as_str());
@@ -138,25 +151,36 @@ impl Log for BrokerLog {
                 )
             })
             .collect();
-        let others: Vec<_> = values[1..].iter().map(|it| (&it.0[..], &it.1[..])).collect();
+
+        let others: Vec<_> =
+            values[1..].iter().map(|(key, value)| (&key[..], &value[..])).collect();
         let (key, value) = &values[0];
         let commit =
             Commit { key, expected, value, others: &others, output: Output::Messages(&output) };
-        let bytes = messages.iter().map(|it| it.body.len() + it.properties.len()).sum();
+
+        let bytes =
+            messages.iter().map(|message| message.body.len() + message.properties.len()).sum();
         give_way_in_bulk(bytes);
         let outcome = match self.create_topics(messages).await {
             Ok(()) => self.table.commit(self.backend(), commit).await,
             Err(failed) => Err(AppendError::Failed(failed).into()),
         };
         give_way_in_bulk(bytes);
-        if outcome.as_ref().is_err_and(|it| it.refusal(ReplyCode::NotLeaderForQueue).is_some()) {
+
+        if outcome
+            .as_ref()
+            .is_err_and(|error| error.refusal(ReplyCode::NotLeaderForQueue).is_some())
+        {
             for topic in target_topics(messages) {
                 self.backend().refresh_route(topic).await;
             }
         }
-        let outcome = outcome.map(|it| it.offset).map_err(|it| self.explain(it, messages.len()));
+
+        let outcome = outcome
+            .map(|committed| committed.offset)
+            .map_err(|error| self.classify(error, messages.len()));
         if !matches!(outcome, Err(NotAppended::Unknown(_))) {
-            self.retry.lock().iter_mut().for_each(Retry::succeeded);
+            self.clear_reason();
         }
         outcome
     }
@@ -167,7 +191,8 @@ impl Log for BrokerLog {
             AppendError::Unsupported => needs_append(broker),
             error => format!("cannot read a checkpoint on the broker `{broker}`: {error}"),
         })?;
-        self.retry.lock().iter_mut().for_each(Retry::succeeded);
+
+        self.clear_reason();
         Ok(row.map(|row| (row.offset, row.value)))
     }
 
@@ -176,11 +201,13 @@ impl Log for BrokerLog {
         for topic in target_topics(messages) {
             routes.extend(self.backend().static_route(topic).await.map(|route| (topic, route)));
         }
+
         let leader = |message: &Message| {
             let leader = routes.get(message.topic.as_str())?.leader(message.queue)?;
             (leader != self.table.broker).then(|| leader.to_owned())
         };
-        if routes.is_empty() || messages.iter().all(|it| leader(it).is_none()) {
+
+        if routes.is_empty() || messages.iter().all(|message| leader(message).is_none()) {
             return Vec::new();
         }
         messages.iter().map(leader).collect()
@@ -200,11 +227,13 @@ impl Log for BrokerLog {
                 self.table.broker, message.topic
             )
         };
+
         let mut topic = message.topic.clone();
         let mut entry = draft::entry(message.properties.clone(), message.body.clone());
         if topic.starts_with(names::OUTBOX_PREFIX) || topic.starts_with(names::SHUFFLE_PREFIX) {
             return Err(refused().into());
         }
+
         let event = draft::event_or_raw(&topic, &entry);
         if topic.starts_with(names::DEAD_PREFIX) {
             let failure = draft::failure_of(&entry.properties)
@@ -215,6 +244,7 @@ impl Log for BrokerLog {
             entry = self.instance.dead_letter(&event, failure, message.origin)?.entry;
             topic = names::dead_letter_topic(self.instance.flow.plan.name());
         }
+
         Ok(Message {
             topic,
             queue: 0,

@@ -1,5 +1,5 @@
-//! The two readers of a flow's outbox: one stores messages in topics of another broker, and one delivers events to a target
-//! outside the cluster.
+//! The two readers of a flow's outbox: one stores messages in topics of another broker, and one
+//! delivers events to a target outside the cluster.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::draft::{self, Choice, Destination, Draft, Envelope};
 use crate::parcel::Parcel;
 use crate::{input, journal, large, names};
 
-/// The number of events between two commits adapts so that delivering them takes about this long. A takeover repeats
-/// only these events.
+/// The number of events between two commits adapts so that delivering them takes about this long. A
+/// takeover repeats only these events.
 const ROUND: Duration = Duration::from_millis(500);
 const ROUND_EVENTS_MAX: usize = 4096;
 /// A batch ends early when its events need this much memory.
@@ -35,7 +35,8 @@ pub(crate) struct TargetReader {
     tag: String,
     deliverer: Deliverer,
     batch: Option<rule::Batch>,
-    /// The events that wait for their batch to fill, their size, and the time at which the first of them was read.
+    /// The events that wait for their batch to fill, their size, and the time at which the first of
+    /// them was read.
     held: Vec<Parcel>,
     held_bytes: usize,
     held_memory: usize,
@@ -46,6 +47,7 @@ pub(crate) struct TargetReader {
 impl Forwarder {
     pub(crate) fn run(&mut self, job: Job) -> worker::Result<Outcome> {
         self.cursor.backlog.extend(job.pulls);
+
         let mut drafts = Vec::new();
         while let Some(bytes) = next(&mut self.cursor, &self.tag) {
             let (Envelope { name, number, origin }, entry) = open(&bytes)?;
@@ -84,12 +86,13 @@ impl TargetReader {
             let offset = self.cursor.work.positions[0].offset;
             large::forget_before(&mut self.cursor.work, offset);
         }
+
         let events_max = self.batch.map_or(self.round_events, |batch| batch.count);
         let bytes_max = self.batch.map_or(usize::MAX, |batch| batch.bytes);
-        let has_room = |it: &Self| {
-            it.held.len() < events_max
-                && it.held_bytes < bytes_max
-                && it.held_memory < HELD_BYTES_MAX
+        let has_room = |reader: &Self| {
+            reader.held.len() < events_max
+                && reader.held_bytes < bytes_max
+                && reader.held_memory < HELD_BYTES_MAX
         };
         while has_room(self)
             && let Some((parcel, memory)) =
@@ -99,6 +102,7 @@ impl TargetReader {
             self.held_memory += memory;
             self.held.push(parcel);
         }
+
         if self.held.is_empty() {
             return Ok(self.cursor.finish(Vec::new(), job.is_last));
         }
@@ -107,25 +111,34 @@ impl TargetReader {
         if self.batch.is_some() && has_room(self) && clock::now_ms() < due_ms {
             return Ok(Outcome { wake_ms: Some(due_ms), ..Outcome::default() });
         }
-        // If a truncation is refused, the user deletes the rows. No attempt may write them again after that.
-        let length = 1 + self.held[1..].iter().take_while(|it| !it.is_truncation()).count();
+
+        // If a truncation is refused, the user deletes the rows. No attempt may write them again
+        // after that.
+        let length = 1 + self.held[1..].iter().take_while(|parcel| !parcel.is_truncation()).count();
         let parcels = Vec::from_iter(self.held.drain(..length));
         let started = clock::instant();
         self.held_bytes = self.held.iter().map(Parcel::bytes).sum();
         self.held_memory = self.held_bytes;
+
         let dead = Box::pin(self.deliverer.deliver(&parcels)).await?;
-        self.round_events = match started.elapsed() < ROUND {
-            true => self.round_events.max(2 * parcels.len()).min(ROUND_EVENTS_MAX),
-            false => parcels.len().div_ceil(2),
+        self.round_events = if started.elapsed() < ROUND {
+            self.round_events.max(2 * parcels.len()).min(ROUND_EVENTS_MAX)
+        } else {
+            parcels.len().div_ceil(2)
         };
+
         count(&mut self.cursor.work, self.deliverer.name(), parcels.len(), dead.len());
         self.cursor.is_dirty = true;
         let mut outcome = self.cursor.finish(dead, true);
+
+        // The committed position must not pass the events that are still held.
         let last = parcels[length - 1].stored.filter(|_| !self.held.is_empty());
         if let (Some(batch), Some((offset, _))) = (&mut outcome.batch, last) {
             let position = &mut batch.work.positions[0];
-            (position.offset, position.last) = (offset + 1, last);
-            (outcome.has_more, outcome.is_barrier) = (true, true);
+            position.offset = offset + 1;
+            position.last = last;
+            outcome.has_more = true;
+            outcome.is_barrier = true;
         }
         Ok(outcome)
     }
@@ -140,7 +153,8 @@ pub(crate) fn count(work: &mut Work, target: &str, events: usize, dead: usize) {
     work.tally.add_target(target, written, dead);
 }
 
-/// Returns the next event for the target with this tag, and an estimate of the memory that it needs.
+/// Returns the next event for the target with this tag, and an estimate of the memory that it
+/// needs.
 pub(crate) async fn next_parcel(
     cursor: &mut Cursor,
     tag: &str,
@@ -165,6 +179,7 @@ pub(crate) async fn next_parcel(
             }
             None => {}
         }
+
         let parcel = Parcel::new(envelope, &entry, position.last);
         if !deliverer.is_excluded(&parcel) {
             return Ok(Some((parcel, memory + size_of::<Parcel>())));
@@ -173,7 +188,8 @@ pub(crate) async fn next_parcel(
     Ok(None)
 }
 
-/// The body of a large event whose last part precedes a position. A skipped event can do with that part.
+/// The body of a large event whose last part precedes a position. For a skipped event, that part is
+/// enough if the others are gone.
 async fn joined(
     deliverer: &Deliverer,
     position: &Position,
@@ -184,19 +200,22 @@ async fn joined(
     let queue = names::parse_queue(&position.queue).ok_or_else(journal::damaged)?;
     let cluster = &deliverer.instance.shared.local;
     let offset = position.offset - 1;
+
     let earlier = match large::earlier(cluster, (&queue, tag), parts, offset).await {
         Err(worker::Error::Invalid(_))
-            if deliverer.skips(offset).any(|it| it.subject.is_none()) =>
+            if deliverer.skips(offset).any(|skip| skip.subject.is_none()) =>
         {
             Vec::new()
         }
         found => found?,
     };
-    let bodies: Vec<&[u8]> = earlier.iter().chain([last]).map(|it| &it.body[..]).collect();
+
+    let bodies: Vec<&[u8]> = earlier.iter().chain([last]).map(|part| &part.body[..]).collect();
     Ok(bodies.concat().into())
 }
 
-/// Returns the next message with this tag. The broker compares only a hash, so it can also return other readers' messages.
+/// Returns the next message with this tag. The broker compares only a hash, so it can also return
+/// other readers' messages.
 fn next(cursor: &mut Cursor, tag: &str) -> Option<Bytes> {
     std::iter::from_fn(|| cursor.next())
         .find(|bytes| properties::get_str(input::record(bytes).properties, name::TAGS) == Some(tag))

@@ -17,10 +17,12 @@ use crate::stream::StreamReader;
 use crate::threads::{Lease, Lost, STUCK_SECONDS};
 use crate::topology::Kind;
 
-/// The number of events of a flow that may become dead letters because a function is stuck. Each costs a thread.
+/// The number of events of a flow that may become dead letters because a function is stuck. Each
+/// costs a thread.
 const STUCK_EVENTS_MAX: usize = 4;
 
-/// The job is boxed because a channel allocates room for 32 requests, and each idle task keeps its channel.
+/// The job is boxed because a channel allocates room for 32 requests, and each idle task keeps its
+/// channel.
 type Request = (Box<Job>, oneshot::Sender<worker::Result<Outcome>>);
 
 #[derive(Debug)]
@@ -38,6 +40,7 @@ impl Processor {
         let spec = task.spec.clone();
         let meter = task.meter.clone();
         let tag = spec.outbox_tag(&instance.flow).unwrap_or_default();
+
         match spec.kind {
             Kind::Forward => {
                 Ok(Self::Forward(Box::new(Forwarder { cursor: Cursor::new(work), tag })))
@@ -55,6 +58,7 @@ impl Processor {
                     state,
                     current: current.clone(),
                 });
+
                 let (requests, receiver) = mpsc::unbounded_channel();
                 let lease = task.instance.shared.threads.spawn(move || serve(setup, receiver))?;
                 Ok(Self::Steps(lease, requests, current))
@@ -73,21 +77,27 @@ impl Processor {
         let home = &task.spec.home;
         let identity = &instance.flow.identity;
         let target = &instance.flow.plan.targets()[index].target;
+
         let mut deliverer = Deliverer::new(instance.clone(), task.meter.clone(), index);
         deliverer.spec = Some(task.spec.clone());
         let mut batch = target.batch;
-        // The other types have no defaults, and a missing API destination matters only when there is an event.
+        // The other types have no defaults, and a missing API destination matters only when there
+        // is an event.
         if !is_built_in(target) {
             let compiled = instance.compile_target(index)?;
-            (batch, deliverer.guarantee) = (compiled.target.batch, compiled.connector.guarantee);
+            batch = compiled.target.batch;
+            deliverer.guarantee = compiled.connector.guarantee;
         }
+
         // A retirement waits until the outbox is empty.
         if let Some(batch) = batch.as_mut().filter(|_| identity.retiring.contains(home)) {
             batch.window_ms = 0;
         }
+
         if deliverer.guarantee == Guarantee::AtLeastOnce {
             return Ok(Self::Deliver(Box::new(TargetReader::new(work, tag, deliverer, batch))));
         }
+
         deliverer.stream = Some(crate::names::stream(&identity.id, &target.name, home));
         let limits = batch.unwrap_or(rule::Batch { count: 1, bytes: usize::MAX, window_ms: 0 });
         Ok(Self::Stream(Box::new(StreamReader::new(work, state, tag, deliverer, limits))))
@@ -101,7 +111,9 @@ impl Processor {
             Self::Stream(reader) => return Box::pin(reader.run(job)).await,
             Self::Steps(lease, requests, current) => (lease, requests, current),
         };
-        // A mirror announces its source's flows before it copies, but this proxy may read the copies first.
+
+        // A mirror announces its source's flows before it copies, but this proxy may read the
+        // copies first.
         let flow = &task.instance.flow;
         let host = &task.instance.shared.host;
         if matches!(task.spec.kind, Kind::Source { .. })
@@ -110,6 +122,7 @@ impl Processor {
         {
             return Err("the flow begins to follow another site".into());
         }
+
         let (sender, answer) = oneshot::channel();
         // If the future has ended, the answer says so.
         let _ = requests.send((Box::new(job), sender));
@@ -122,12 +135,13 @@ impl Processor {
             Err(Lost::Stuck) if matches!(task.spec.kind, Kind::Redrive { .. }) => {
                 Err("a function cannot be interrupted and must be corrected first".into())
             }
-            Err(Lost::Stuck) => match mark_stuck(task, current) {
-                true => {
+            Err(Lost::Stuck) => {
+                if mark_stuck(task, current) {
                     Err("a function cannot be interrupted; its event becomes a dead letter".into())
+                } else {
+                    Box::pin(pause_flow(task)).await
                 }
-                false => Box::pin(pause_flow(task)).await,
-            },
+            }
         }
     }
 }
@@ -144,8 +158,8 @@ async fn serve(setup: Box<Setup>, mut requests: mpsc::UnboundedReceiver<Request>
     }
 }
 
-/// Makes the task's next attempt store the current event as a dead letter. Returns false if the function was not called
-/// for an event, or if too many threads have been lost.
+/// Makes the task's next attempt store the current event as a dead letter. Returns false if the
+/// function was not called for an event, or if too many threads have been lost.
 fn mark_stuck(task: &Task, current: &Current) -> bool {
     let place = *current.lock();
     let mut stuck = task.instance.stuck.lock();
@@ -154,13 +168,15 @@ fn mark_stuck(task: &Task, current: &Current) -> bool {
     true
 }
 
-/// Pauses a flow whose function cannot be interrupted, and never returns. Every further attempt would cost another thread.
+/// Pauses a flow whose function cannot be interrupted, and never returns. Every further attempt
+/// would cost another thread.
 async fn pause_flow(task: &Task) -> worker::Result<Outcome> {
     let reason = format!(
-        "a function has run for {STUCK_SECONDS} seconds in the task `{}` and cannot be interrupted; correct the \
-         function, then resume the flow",
+        "a function has run for {STUCK_SECONDS} seconds in the task `{}` and cannot be \
+         interrupted; correct the function, then resume the flow",
         task.spec.name
     );
+
     let instance = &task.instance;
     let mut retry = task.meter.retry(crate::meter::PAUSE_MAX);
     drop(retry.failed(reason.clone()));

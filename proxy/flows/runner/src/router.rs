@@ -1,4 +1,5 @@
-//! Chooses the queue of each message. A message for another broker group goes to the outbox on the home broker.
+//! Chooses the queue of each message. A message for another broker group goes to the outbox on the
+//! home broker.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -40,7 +41,8 @@ pub(crate) struct Router {
     partitioned: HashMap<String, (Partitions, Arc<PartitionTable>)>,
     /// The lanes of the last checkpoint, and after [`Self::route`] those for the next one.
     pub(crate) lanes: BTreeMap<String, Lanes>,
-    /// A message that has passed an outbox enters no other one, where later messages could overtake it.
+    /// A message that has passed an outbox enters no other one, where later messages could overtake
+    /// it.
     pub(crate) is_forwarder: bool,
 }
 
@@ -64,12 +66,14 @@ impl Router {
         let now = clock::instant();
         let identity = &instance.flow.identity;
         let plan = &instance.flow.plan;
+
         let mut messages = Vec::with_capacity(drafts.len());
         for Draft { to, entry, origin } in drafts {
             let outbox = |tag: String, name, number, entry| {
                 let wrapped = draft::wrap(&tag, &Envelope { name, number, origin }, entry);
                 (names::outbox_topic(identity), 0, wrapped)
             };
+
             let (topic, queue, entry) = match to {
                 Destination::Topic { name, queue, is_bus } => {
                     if self.cached.get(&name).is_none_or(|(_, until)| *until < now) {
@@ -88,6 +92,7 @@ impl Router {
                 }
                 Destination::DeadLetters => (names::dead_letter_topic(plan.name()), 0, entry),
             };
+
             let queue = queue.cast_signed();
             let properties = entry.properties;
             let body = entry.body;
@@ -100,7 +105,8 @@ impl Router {
     fn place(&self, topic: &str, choice: &Choice, entry: &Entry) -> worker::Result<(&str, u32)> {
         let statics = self.statics.get(topic);
         let partition = self.partitioned.get(topic).and_then(|(partitions, table)| match choice {
-            // The task that filled the outbox has chosen the partition. Only a retirement gives it another queue.
+            // The task that filled the outbox has chosen the partition. Only a retirement gives it
+            // another queue.
             Choice::Spread(queue) if self.is_forwarder && statics.is_none() => {
                 let queue = queue.cast_signed();
                 let successor = table.record.successor(&self.home, queue);
@@ -122,7 +128,8 @@ impl Router {
         let (broker, queue) = match (partition, statics) {
             (Some((_, queue)), Some(brokers)) => (&brokers[queue as usize], queue.unsigned_abs()),
             (Some((broker, queue)), None) => {
-                // The forwarder of that broker ends, so the message waits until its partition has a new queue.
+                // The forwarder of that broker ends, so the message waits until its partition has a
+                // new queue.
                 let retiring = &self.instance.flow.identity.retiring;
                 if broker != self.home && retiring.iter().any(|name| name == broker) {
                     let reason = format!("a partition of `{topic}` is moving away from `{broker}`");
@@ -178,6 +185,7 @@ impl Router {
             .survey()
             .await
             .map_err(|failed| format!("cannot list the brokers: {failed}"))?;
+
         let known =
             self.cached.get(topic).map(|(layout, _)| layout).or_else(|| self.stored.get(topic));
         let mut layout = known.cloned().unwrap_or_default();
@@ -185,21 +193,18 @@ impl Router {
             let queues = if holder.writable { holder.write_queues } else { 0 };
             layout.insert(holder.broker.clone(), queues.unsigned_abs());
         }
+
         // A cached route also omits a broker that has just received the topic.
         for broker in survey.capable.iter().filter(|broker| route.holder(broker).is_none()) {
-            if let Ok(Ok(config)) = tokio::time::timeout(
-                ASK_TIMEOUT,
-                worker::topics::config(&brokers.backend, broker, topic),
-            )
-            .await
-            {
-                let config = config.filter(|config| perm::may_write(config.perm));
-                layout.insert(
-                    broker.clone(),
-                    config.map_or(0, |it| it.write_queue_nums.max(0).unsigned_abs()),
-                );
+            let asking = worker::topics::config(&brokers.backend, broker, topic);
+            if let Ok(Ok(config)) = tokio::time::timeout(ASK_TIMEOUT, asking).await {
+                let writable = config.filter(|config| perm::may_write(config.perm));
+                let queues =
+                    writable.map_or(0, |config| config.write_queue_nums.max(0).unsigned_abs());
+                layout.insert(broker.clone(), queues);
             }
         }
+
         let retiring = &self.instance.flow.identity.retiring;
         layout.retain(|broker, queues| {
             *queues > 0 && !survey.stock.contains(broker) && !retiring.contains(broker)
@@ -207,6 +212,7 @@ impl Router {
         if layout.is_empty() {
             return Err(format!("the target topic `{topic}` has no writable queue").into());
         }
+
         self.stored.remove(topic);
         if layout.len() > 1 && self.stored.len() < STORED_MAX {
             self.stored.insert(topic.to_owned(), layout.clone());
@@ -218,23 +224,28 @@ impl Router {
         if route.writable.is_empty() {
             return Err(format!("the target topic `{topic}` has no writable queue").into());
         }
+
         let mut brokers = vec![self.home.clone(); route.leaders.len()];
         if !self.is_forwarder {
             let old = self.lanes.get(topic);
             let new = lanes::switch(&self.instance, &self.home, old, route).await?;
             for (broker, queues) in &new {
-                queues.iter().for_each(|queue| brokers[*queue as usize].clone_from(broker));
+                for queue in queues {
+                    brokers[*queue as usize].clone_from(broker);
+                }
             }
             if self.lanes.remove(topic).is_some() || self.lanes.len() < STORED_MAX {
                 self.lanes.insert(topic.to_owned(), new);
             }
         }
+
         self.statics.insert(topic.to_owned(), brokers);
         Ok(())
     }
 }
 
-/// A task cannot reach the queues on a broker of RocketMQ, so a topic that has any is not placed by partition.
+/// A task cannot reach the queues on a broker of RocketMQ, so a topic that has any is not placed by
+/// partition.
 async fn partition_table(
     brokers: &Brokers,
     topic: &str,
@@ -244,7 +255,8 @@ async fn partition_table(
     Ok(stock.iter().all(|broker| table.route.holder(broker).is_none()).then_some(table))
 }
 
-/// The partitions of an ordinary topic. The layout also has the groups that have left the route while they are down.
+/// The partitions of an ordinary topic. The layout also has the groups that have left the route
+/// while they are down.
 fn with_known_groups(table: &PartitionTable, layout: &Layout) -> Partitions {
     let known = layout.iter().map(|(broker, queues)| (broker.as_str(), queues.cast_signed()));
     let routed = table.route.brokers.iter().map(|holder| (&*holder.broker, holder.read_queues));
@@ -252,7 +264,8 @@ fn with_known_groups(table: &PartitionTable, layout: &Layout) -> Partitions {
     Partitions::of_groups(table.record.clone(), groups)
 }
 
-/// Returns a broker and a queue of a static topic. The queue does not depend on where the queues are.
+/// Returns a broker and a queue of a static topic. The queue does not depend on where the queues
+/// are.
 fn choose_static<'b>(brokers: &'b [String], choice: &Choice) -> (&'b String, u32) {
     let total = brokers.len() as u32;
     let queue = match choice {
@@ -277,6 +290,7 @@ fn choose<'l>(layout: &'l Layout, home: &str, choice: &Choice) -> (&'l String, u
             None => number % total,
         },
     };
+
     for (broker, queues) in layout {
         if index < *queues {
             return (broker, index);

@@ -1,8 +1,9 @@
 //! The watermark of a stateful task, from the reports of the previous stage.
 //!
-//! A silent source task writes nothing. Instead, the stateful task asks the broker for the end of the source queue. If the
-//! source task has reported that offset, the queue is read to its end. A source task that is frozen or dead therefore holds
-//! the watermark back as soon as its queue has a new message, and an idle flow causes no writes.
+//! A silent source task writes nothing. Instead, the stateful task asks the broker for the end of
+//! the source queue. If the source task has reported that offset, the queue is read to its end. A
+//! source task that is frozen or dead therefore holds the watermark back as soon as its queue has a
+//! new message, and an idle flow causes no writes.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -64,6 +65,7 @@ impl Senders {
             probed_ms: now_ms,
             reported_ms: now_ms,
         };
+
         for name in current.iter() {
             let progress = Progress::default();
             senders.report(Sender { name: name.clone(), offset: -1, progress }, None, now_ms);
@@ -74,11 +76,16 @@ impl Senders {
         senders
     }
 
-    /// Stops waiting for the queues of retired groups. A retirement ends only after their events have been received.
+    /// Stops waiting for the queues of retired groups. A retirement ends only after their events
+    /// have been received.
     pub(crate) fn retire(&mut self, brokers: &[String]) {
         self.retired = brokers.to_vec();
-        for (index, known) in self.known.iter().enumerate().filter(|_| !self.current.is_empty()) {
-            if names::parse_queue(&known.name).is_some_and(|it| brokers.contains(&it.broker))
+        if self.current.is_empty() {
+            return;
+        }
+
+        for (index, known) in self.known.iter().enumerate() {
+            if names::parse_queue(&known.name).is_some_and(|queue| brokers.contains(&queue.broker))
                 && !self.current.contains(&known.name)
             {
                 self.watermarks.end(index);
@@ -89,6 +96,7 @@ impl Senders {
     pub(crate) fn report(&mut self, sender: Sender, input: Option<usize>, now_ms: i64) {
         let found = self.known.iter().position(|known| known.name == sender.name);
         let known = Known { name: sender.name, offset: sender.offset, reported_ms: now_ms, input };
+
         self.watermarks.update(found.unwrap_or(self.known.len()), sender.progress);
         match found {
             Some(index) => self.known[index] = known,
@@ -113,7 +121,8 @@ impl Senders {
 
     /// Whether all events before the ends of a census have been received.
     pub(crate) fn have_reached(&self, census: &Census) -> bool {
-        let offsets: HashMap<_, _> = self.known.iter().map(|it| (&it.name, it.offset)).collect();
+        let offsets: HashMap<_, _> =
+            self.known.iter().map(|known| (&known.name, known.offset)).collect();
         census.queues.iter().zip(&census.ends).all(|(queue, end)| offsets.get(queue) >= Some(end))
     }
 
@@ -123,11 +132,18 @@ impl Senders {
         let mut ahead = BTreeSet::new();
         let mut behind = BTreeSet::new();
         for (known, watermark_ms) in self.known.iter().zip(self.watermarks.of_inputs()) {
-            if Some(watermark_ms) > lowest_ms { &mut ahead } else { &mut behind }
-                .insert(known.input);
+            if Some(watermark_ms) > lowest_ms {
+                ahead.insert(known.input);
+            } else {
+                behind.insert(known.input);
+            }
         }
+
         // A sender that has not reported yet can be in any queue.
-        ahead.difference(&behind).flatten().copied().filter(|_| !behind.contains(&None)).collect()
+        if behind.contains(&None) {
+            return Vec::new();
+        }
+        ahead.difference(&behind).flatten().copied().collect()
     }
 
     pub(crate) fn to_store(&self) -> Vec<Sender> {
@@ -140,19 +156,21 @@ impl Senders {
         .collect()
     }
 
-    /// The time of the next round of requests. `needed_ms` is the distance from the watermark to the next deadline, and
-    /// `None` stands for the unknown deadlines of a later stage.
+    /// The time of the next round of requests. `needed_ms` is the distance from the watermark to
+    /// the next deadline, and `None` stands for the unknown deadlines of a later stage.
     pub(crate) fn probe_at(&self, needed_ms: Option<i64>) -> Option<i64> {
         let inputs = self.watermarks.inputs();
         if self.is_probing || inputs.iter().all(|input| input.watermark_ms == i64::MIN) {
             return None;
         }
+
         // While the watermark moves with the clock, the next deadline is exactly that far away.
         let silence_ms = self.probed_ms - self.reported_ms;
         let newest_ms = inputs.iter().map(|input| input.stored_ms).max().unwrap_or(i64::MIN);
         let follows_clock = inputs
             .iter()
             .all(|input| Progress { stored_ms: newest_ms, ..*input }.is_idle(self.idle_ms));
+
         let pause_ms =
             needed_ms.filter(|_| follows_clock && silence_ms > 0).unwrap_or(silence_ms / 10);
         Some(self.probed_ms + pause_ms.clamp(PROBE_MS_MIN, PROBE_MS_MAX))
@@ -160,7 +178,8 @@ impl Senders {
 
     /// Starts a round of requests, and returns the queues to ask about.
     pub(crate) fn probe(&mut self, now_ms: i64) -> Vec<String> {
-        (self.is_probing, self.probed_ms) = (true, now_ms);
+        self.is_probing = true;
+        self.probed_ms = now_ms;
         let is_silent = |known: &&Known| now_ms - known.reported_ms >= PROBE_MS_MIN / 2;
         let silent =
             self.known.iter().filter(is_silent).filter(|known| !self.is_removed(&known.name));
@@ -171,6 +190,7 @@ impl Senders {
     pub(crate) fn probed(&mut self, ends: &[QueueEnd]) {
         self.is_probing = false;
         let latest_ms = ends.iter().map(|end| end.at_ms).max().unwrap_or(self.probed_ms);
+
         for (index, known) in self.known.iter().enumerate() {
             let end = ends.iter().find(|end| end.queue == known.name && end.offset <= known.offset);
             let removed_ms = self.is_removed(&known.name).then_some(latest_ms);
@@ -189,7 +209,7 @@ impl Senders {
         !self.current.iter().any(|current| current == name)
             && (!self.topics.contains(&queue.topic)
                 || self.retired.contains(&queue.broker)
-                || self.current.iter().any(|it| it.starts_with(&siblings)))
+                || self.current.iter().any(|current| current.starts_with(&siblings)))
     }
 }
 

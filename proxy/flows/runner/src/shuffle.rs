@@ -1,5 +1,5 @@
-//! The messages of a shuffle topic. One message carries the records of one commit for one partition, followed by the
-//! progress of the task that sent them.
+//! The messages of a shuffle topic. One message carries the records of one commit for one
+//! partition, followed by the progress of the task that sent them.
 
 use std::collections::BTreeMap;
 
@@ -44,6 +44,7 @@ impl Writer {
         if bodies.last().is_none_or(|last| last.len() + key.len() + payload.len() > MESSAGE_BYTES) {
             bodies.push(Vec::new());
         }
+
         let body = bodies.last_mut().expect("a body was just added");
         self.records += 1;
         body.put_u8(RECORD);
@@ -54,9 +55,12 @@ impl Writer {
 
     /// Adds a report to the partitions that receive records, or to all partitions.
     pub(crate) fn report(&mut self, stage: usize, sender: &Sender, to_all: bool) {
-        for partition in (0..self.partitions).filter(|_| to_all) {
-            self.bodies.entry((stage, partition)).or_insert_with(|| vec![Vec::new()]);
+        if to_all {
+            for partition in 0..self.partitions {
+                self.bodies.entry((stage, partition)).or_insert_with(|| vec![Vec::new()]);
+            }
         }
+
         let Progress { watermark_ms, stored_ms, drained_ms } = sender.progress;
         for body in self.bodies.values_mut().filter_map(|bodies| bodies.last_mut()) {
             body.put_u8(REPORT);

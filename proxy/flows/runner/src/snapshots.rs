@@ -1,4 +1,6 @@
 //! Prepares the requests for new snapshots of tables, and reports their progress.
+//!
+//! The source takes the snapshots. `proxy/connectors/cdc/src/snapshots.rs` describes the protocol.
 
 use std::sync::Arc;
 
@@ -19,30 +21,38 @@ const STORED_BYTES_MAX: usize = 512 << 10;
 /// The copies of at most this many tables are examined for a plan.
 const EXAMINED_MAX: usize = 16;
 
-/// The tables that a flow reads and that match one of the patterns. A pattern without a dot matches in every namespace.
+/// The tables that a flow reads and that match one of the patterns. A pattern without a dot matches
+/// in every namespace.
 pub(crate) async fn tables(
     instance: &Instance,
     patterns: &[String],
 ) -> worker::Result<Vec<TableName>> {
     let listing =
         outside::limited(INSPECTION_TIMEOUT, copies::database(instance)?.tables()).await?;
-    let mut tables = listing.map_err(|it| it.0)?;
+    let mut tables = listing.map_err(|error| error.0)?;
+
     let matches = |pattern: &String, table: &TableName| {
         wildcard::matches(pattern, &table.to_string()) || wildcard::matches(pattern, &table.1)
     };
-    if let Some(pattern) = patterns.iter().find(|it| !tables.iter().any(|table| matches(it, table)))
+    if let Some(pattern) =
+        patterns.iter().find(|pattern| !tables.iter().any(|table| matches(pattern, table)))
     {
         let name = instance.flow.plan.name();
         let pattern = pattern.escape_debug();
         return Err(Error::Invalid(format!(
-            "the flow `{name}` reads no table `{pattern}`; check the name, and the source's `tables` and `exclude`"
+            "the flow `{name}` reads no table `{pattern}`; check the name, and the source's \
+             `tables` and `exclude`"
         )));
     }
-    tables.retain(|table| patterns.is_empty() || patterns.iter().any(|it| matches(it, table)));
+
+    tables.retain(|table| {
+        patterns.is_empty() || patterns.iter().any(|pattern| matches(pattern, table))
+    });
     Ok(tables)
 }
 
-/// Returns the effects of a request, and all unfinished requests of the flow including the new ones.
+/// Returns the effects of a request, and all unfinished requests of the flow including the new
+/// ones.
 pub(crate) async fn plan(
     instance: &Arc<Instance>,
     request: &FlowSnapshotRequest,
@@ -52,30 +62,35 @@ pub(crate) async fn plan(
     if patterns.is_empty() || patterns.len() > 256 {
         return invalid("`tables` must have 1 to 256 names".to_owned());
     }
+
     let tables = tables(instance, patterns).await?;
     if keys.len() > KEYS_MAX || !keys.is_empty() && tables.len() > 1 {
         return invalid(format!("`keys` can have at most {KEYS_MAX} keys, all of one table"));
     }
     if !keys.is_empty() {
-        let mut session = copies::database(instance)?.connect().await.map_err(|it| it.0)?;
-        let key = session.shape(&tables[0]).await.map_err(|it| it.0)?.unwrap_or_default().key;
+        let mut session = copies::database(instance)?.connect().await.map_err(|error| error.0)?;
+        let key = session.shape(&tables[0]).await.map_err(|error| error.0)?.unwrap_or_default().key;
         if key.is_empty() || !keys.iter().all(|text| is_key(text, &key)) {
             return invalid(format!(
                 "each of `keys` must be a JSON object with the members {key:?}"
             ));
         }
     }
+
     let removal = match removal {
         FlowRemoval::Deletes => Removal::Deletes,
         FlowRemoval::Truncation => Removal::Truncation,
         FlowRemoval::None => Removal::None,
     };
-    let finished =
-        status(instance, &source_log::position(instance).await?.unwrap_or_default()).finished;
+    let position = source_log::position(instance).await?.unwrap_or_default();
+    let finished = status(instance, &position).finished;
+
     let mut requests = instance.flow.snapshots.clone();
-    // The numbers follow the clock, so that they stay higher than those of a position from another site.
-    let last = requests.iter().map(|it| it.number).fold(finished.max(clock::now_ms()), i64::max);
-    requests.retain(|it| it.number > finished);
+    // The numbers follow the clock, so that they stay higher than those of a position from another
+    // site.
+    let last =
+        requests.iter().map(|request| request.number).fold(finished.max(clock::now_ms()), i64::max);
+    requests.retain(|request| request.number > finished);
     let new = tables.iter().cloned().zip(last + 1..);
     requests.extend(new.map(|(table, number)| SnapshotRequest {
         is_automatic: false,
@@ -84,12 +99,15 @@ pub(crate) async fn plan(
         keys: keys.clone(),
         removal,
     }));
-    if serde_json::to_vec(&requests).map_or(0, |it| it.len()) > STORED_BYTES_MAX {
+
+    if serde_json::to_vec(&requests).map_or(0, |stored| stored.len()) > STORED_BYTES_MAX {
         return invalid(format!(
-            "the unfinished requests for snapshots would exceed {} KiB; ask again when some have finished",
+            "the unfinished requests for snapshots would exceed {} KiB; ask again when some have \
+             finished",
             STORED_BYTES_MAX >> 10
         ));
     }
+
     let mut plan = FlowSnapshotPlan {
         tables: tables.iter().map(TableName::to_string).collect(),
         ..Default::default()
@@ -112,10 +130,11 @@ pub(crate) async fn plan(
 }
 
 fn is_key(text: &str, columns: &[String]) -> bool {
-    let Ok(json::Value::Object(members)) = json::parse(text.as_bytes()).map(|it| it.value) else {
+    let Ok(json::Value::Object(members)) = json::parse(text.as_bytes()).map(|root| root.value)
+    else {
         return false;
     };
-    members.iter().map(|it| &*it.key).eq(columns)
+    members.iter().map(|member| &*member.key).eq(columns)
 }
 
 async fn describe_deletes(
@@ -123,9 +142,9 @@ async fn describe_deletes(
     tables: &[TableName],
     plan: &mut FlowSnapshotPlan,
 ) -> worker::Result<()> {
-    let mut session = copies::database(instance)?.connect().await.map_err(|it| it.0)?;
+    let mut session = copies::database(instance)?.connect().await.map_err(|error| error.0)?;
     for table in &tables[..tables.len().min(EXAMINED_MAX)] {
-        let key = session.shape(table).await.map_err(|it| it.0)?.unwrap_or_default().key;
+        let key = session.shape(table).await.map_err(|error| error.0)?.unwrap_or_default().key;
         for (target, keys) in copies::find(instance, table, &key).await? {
             let copy = match keys {
                 Keys::Table(copy, _) => copy.table.to_string(),
@@ -139,6 +158,7 @@ async fn describe_deletes(
                 .push(format!("the rows of {copy} at the target `{target}` that {table} lacks"));
         }
     }
+
     if tables.len() > EXAMINED_MAX {
         plan.losses.push(format!(
             "such rows in the copies of {} more tables",
@@ -151,11 +171,12 @@ async fn describe_deletes(
 /// The snapshots that run or wait at a position.
 pub(crate) fn pending(instance: &Instance, position: &str) -> Vec<FlowSnapshot> {
     let SnapshotStatus { finished, mut tables } = status(instance, position);
-    for request in instance.flow.snapshots.iter().filter(|it| it.number > finished) {
+    for request in instance.flow.snapshots.iter().filter(|request| request.number > finished) {
         if tables.iter().all(|(table, _)| *table != request.table) {
             tables.push((request.table.clone(), 0));
         }
     }
+
     tables
         .into_iter()
         .map(|(table, rows)| FlowSnapshot { table: table.to_string(), rows })
@@ -164,5 +185,5 @@ pub(crate) fn pending(instance: &Instance, position: &str) -> Vec<FlowSnapshot> 
 
 fn status(instance: &Instance, position: &str) -> SnapshotStatus {
     let database = copies::database(instance).ok().filter(|_| !position.is_empty());
-    database.map(|it| it.snapshots(position)).unwrap_or_default()
+    database.map(|database| database.snapshots(position)).unwrap_or_default()
 }

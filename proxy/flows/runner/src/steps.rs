@@ -1,6 +1,7 @@
 //! Runs a stage of a flow on the messages of one task. This code runs on a step thread.
 
 mod chunks;
+mod redrive;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,24 +35,21 @@ use crate::threads::STUCK_SECONDS;
 use crate::topology::{Kind, Spec};
 use crate::{draft, input, names, wire};
 
-/// Each commit of shuffle records wakes every partition. So a task whose last pull had this size, which suggests a
-/// backlog, collects records for this long.
+/// Each commit of shuffle records wakes every partition. So a task whose last pull had this size,
+/// which suggests a backlog, collects records for this long.
 const BACKLOG_BYTES_MIN: usize = 128 << 10;
 const COLLECTION_MS: i64 = 100;
 /// After this time, a task lets the other tasks of its thread run.
 const TURN: Duration = Duration::from_millis(2);
 /// After this time, a job ends so that its output can be committed.
 const JOB_TIME: Duration = Duration::from_millis(100);
-/// A task tells all partitions of the next stage its progress at most once in this period, unless its batch is full.
+/// A task tells all partitions of the next stage its progress at most once in this period, unless
+/// its batch is full.
 const REPORT_PERIOD_MS: i64 = 200;
 /// Loading a state record costs one request, so a smaller record counts as this many bytes.
 const RECORD_COST_MIN: u64 = 8 << 10;
 /// No snapshot is written while the state records cost less than this.
 const SNAPSHOT_COST_MIN: u64 = 1 << 20;
-
-/// The beginning of the reason of a dead letter that cannot continue with the current steps.
-const STEPS_CHANGED: &str = "not redriven, because steps were inserted or moved before the step that failed; restore \
-                             their order, and redrive again. The failure was: ";
 
 /// The event that a stage is processing. The task reads it after it has abandoned the thread.
 pub(crate) type Current = Arc<Mutex<Option<Place>>>;
@@ -94,11 +92,14 @@ pub(crate) struct Steps {
     chunks_done: u64,
     /// The size of the output at which a job ends.
     batch_bytes: usize,
-    /// Whether other flows write the source, so that the order within a queue does not show which events are late.
+    /// Whether other flows write the source, so that the order within a queue does not show which
+    /// events are late.
     is_mixed: bool,
-    /// Whether the data of source messages is decoded. A flow that only copies them saves that work.
+    /// Whether the data of source messages is decoded. A flow that only copies them saves that
+    /// work.
     decodes: bool,
-    /// While the source queue has a backlog, the time until which shuffle records are collected for one commit.
+    /// While the source queue has a backlog, the time until which shuffle records are collected for
+    /// one commit.
     collects_until_ms: Option<i64>,
 }
 
@@ -109,7 +110,8 @@ enum Role {
     Redrive {
         selected: Offsets,
         purges: bool,
-        /// The offset of the first dead letter that stays pending. The committed position does not pass it.
+        /// The offset of the first dead letter that stays pending. The committed position does not
+        /// pass it.
         kept: Option<i64>,
     },
 }
@@ -126,14 +128,11 @@ impl Steps {
         let Setup { instance, spec, meter, services, work, state, current } = setup;
         let plan = &instance.flow.plan;
         let queue = &spec.inputs[0];
+
         let (role, number, name) = match &spec.kind {
             Kind::Keyed { stage, partition, senders } => {
-                let topics = plan
-                    .source()
-                    .names
-                    .iter()
-                    .filter_map(|name| instance.source.topic(name))
-                    .collect();
+                let source_names = plan.source().names.iter();
+                let topics = source_names.filter_map(|name| instance.source.topic(name)).collect();
                 let target_ms = work.progress.unwrap_or_default().watermark_ms;
                 let idle_ms = plan.options().idle_ms;
                 let now_ms = clock::now_ms();
@@ -159,11 +158,18 @@ impl Steps {
                 (Role::Redrive { selected, purges, kept: None }, 0, None)
             }
         };
+
         let mut stage = restore(&instance, number, &state)?;
         meter.set_state_bytes(stage.state().map_or(0, |state| state.state_bytes() as u64));
+
         let reporter = name.filter(|_| number + 1 < plan.stages());
         let stuck = instance.stuck.lock().clone();
-        let stuck = stuck.into_iter().filter(|it| it.0 == spec.name).map(|it| it.1).collect();
+        let stuck = stuck
+            .into_iter()
+            .filter(|(task, _)| *task == spec.name)
+            .map(|(_, place)| place)
+            .collect();
+
         Ok(Self {
             source_name: instance.source.name_of(&queue.topic).map(str::to_owned),
             current,
@@ -194,13 +200,15 @@ impl Steps {
         })
     }
 
-    /// Processes input until it ends or a commit is due. After an error, this value must be dropped.
+    /// Processes input until it ends or a commit is due. After an error, this value must be
+    /// dropped.
     pub(crate) async fn run(&mut self, job: Job) -> worker::Result<Outcome> {
         if let Some(reason) = self.failure.take() {
             return Err(reason);
         }
+
         if !job.pulls.is_empty() || !job.chunks.is_empty() {
-            self.received();
+            self.prepare_for_input();
         }
         if let (Role::Source(_), Some(_), Some(pulled)) =
             (&self.role, &self.reporter, job.pulls.last())
@@ -209,34 +217,43 @@ impl Steps {
                 self.collects_until_ms.unwrap_or_else(|| clock::now_ms() + COLLECTION_MS);
             self.collects_until_ms = (pulled.bytes() >= BACKLOG_BYTES_MIN).then_some(until_ms);
         }
+
         self.cursor.backlog.extend(job.pulls);
         self.chunks.extend(job.chunks);
         if let Role::Keyed(keyed) = &mut self.role {
-            job.ends.inspect(|ends| keyed.probed(ends));
-            job.census.into_iter().for_each(|census| keyed.counted(census));
+            if let Some(ends) = job.ends {
+                keyed.probed(&ends);
+            }
+            if let Some(census) = job.census {
+                keyed.counted(census);
+            }
         }
+
         let started = clock::instant();
         self.turn_started = started;
         while self.failure.is_none() && !self.is_full() && self.step().await? {
-            // A chunk that fails discards its whole job. After a failure, the chunks before it get their own commits.
-            let is_careful = !self.chunks.is_empty() && self.meter.waiting().is_some();
-            if self.take_turns().await.duration_since(started) >= JOB_TIME || is_careful {
+            // A chunk that fails discards its whole job. After a failure, the chunks before it get
+            // their own commits.
+            let commits_each_chunk = !self.chunks.is_empty() && self.meter.waiting().is_some();
+            if self.take_turns().await.duration_since(started) >= JOB_TIME || commits_each_chunk {
                 break;
             }
         }
+
         if let Role::Keyed(keyed) = &mut self.role
             && !keyed.is_advancing
         {
-            keyed.aim();
+            keyed.update_target();
             if keyed.is_advancing {
                 self.step().await?;
             }
         }
+
         Ok(self.finish(job.is_last))
     }
 
     /// Prepares for new input, which may depend on anything that has happened before it was read.
-    fn received(&mut self) {
+    fn prepare_for_input(&mut self) {
         self.services.require_current_tables();
         self.emitter.formats = self.services.schemas.renew();
         if let Role::Source(_) = self.role {
@@ -263,6 +280,7 @@ impl Steps {
                 keyed.make_room(deadline_ms);
             }
         }
+
         if let Role::Keyed(keyed) = &mut self.role
             && keyed.is_advancing
         {
@@ -274,29 +292,33 @@ impl Steps {
             self.emitter.emit(self.number, &mut self.outputs, None).await?;
             return Ok(true);
         }
+
         if let Role::Source(queue) = self.role
             && let Some(chunk) = self.chunks.pop_front()
         {
             return Box::pin(self.chunk(queue, chunk)).await.map(|()| true);
         }
+
         let position = &self.cursor.work.positions[0];
-        let before = (position.offset, position.last);
+        let offset_before = position.offset;
+        let last_before = position.last;
         let Some(bytes) = self.cursor.next() else { return Ok(false) };
         let outcome = match self.role {
             Role::Keyed(_) => return self.shuffled(&bytes).await.map(|()| true),
             Role::Source(queue) => self.source(queue, &bytes).await,
             Role::Redrive { .. } => Box::pin(self.settle(&bytes)).await,
         };
+
         // A message that fails is read again, so it does not count yet.
         let entered = self.stage.take_entered();
-        self.emitter
-            .tally
-            .add_entered(entered.map(|count| if outcome.is_ok() { count } else { 0 }));
+        let entered = entered.map(|count| if outcome.is_ok() { count } else { 0 });
+        self.emitter.tally.add_entered(entered);
+
         // These roles have no state, so the messages before the failed one can still be committed.
         if let Err(reason) = outcome {
             let position = &mut self.cursor.work.positions[0];
-            (position.offset, position.last) =
-                (before.0.max(input::record(&bytes).queue_offset), before.1);
+            position.offset = offset_before.max(input::record(&bytes).queue_offset);
+            position.last = last_before;
             self.failure = Some(reason);
         }
         Ok(true)
@@ -307,20 +329,27 @@ impl Steps {
         let offset = record.queue_offset;
         let mut progress = self.cursor.work.progress.unwrap_or_default();
         let place = (record.physical_offset, offset, 0);
+
         let mark = Mark::of(&record).filter(|_| self.instance.flow.reads_own_cluster());
         self.emitter.birthplace = mark.map(|Mark { origin, .. }| {
             let topic = record.topic.to_owned();
             let broker = origin.broker.to_owned();
             (names::queue_number(&Queue { topic, broker, id: origin.queue }), origin.offset)
         });
+
         let inherited = self.cursor.work.inherited.as_ref();
-        // The copies that a switch has left to this flow belong to the windows that they would have had at the source.
-        let is_left = mark.is_some() && inherited.is_some_and(|it| it.precedes_switch(&record));
+        // The copies that a switch has left to this flow belong to the windows that they would have
+        // had at the source.
+        let is_left =
+            mark.is_some() && inherited.is_some_and(|inherited| inherited.precedes_switch(&record));
         let stored_ms = is_left.then(|| mark::stored_ms(&record)).flatten();
         let stored_ms = stored_ms.unwrap_or(record.store_timestamp);
-        let is_skipped = inherited.is_some_and(|it| it.includes(&record, mark.as_ref()))
+        let is_skipped = inherited
+            .is_some_and(|inherited| inherited.includes(&record, mark.as_ref()))
             || mark.is_some() && self.instance.flow.plan.options().copies == Copies::Ignore;
-        match if is_skipped { Ok(None) } else { self.instance.source.event(&record, bytes) } {
+
+        let event = if is_skipped { Ok(None) } else { self.instance.source.event(&record, bytes) };
+        match event {
             Ok(None) => {}
             Ok(Some(mut event)) => {
                 if self.decodes {
@@ -331,14 +360,12 @@ impl Steps {
             Err(reason) => {
                 let event =
                     draft::raw_event(record.topic, record.properties, bytes.slice_ref(record.body));
-                self.emitter.dead_letter(
-                    &event,
-                    Failure::of("source", reason),
-                    Some((queue, offset)),
-                )?;
+                let failure = Failure::of("source", reason);
+                self.emitter.dead_letter(&event, failure, Some((queue, offset)))?;
                 self.emitter.counts.read += 1;
             }
         }
+
         if self.reporter.is_some() {
             progress.drained(stored_ms);
             self.cursor.work.progress = Some(progress);
@@ -351,12 +378,13 @@ impl Steps {
         &mut self,
         mut event: Event,
         stored_ms: i64,
-        (queue, offset): draft::Origin,
+        origin: draft::Origin,
         place: Place,
         progress: &mut Progress,
     ) -> worker::Result<()> {
+        let (queue, offset) = origin;
         if self.stuck.contains(&place) {
-            self.emitter.dead_letter(&event, stuck_failure(), Some((queue, offset)))?;
+            self.emitter.dead_letter(&event, stuck_failure(), Some(origin))?;
         } else {
             let plan = &self.instance.flow.plan;
             let lateness_ms = plan.lateness_ms(self.source_name.as_deref());
@@ -370,8 +398,9 @@ impl Steps {
             if let Some(time_ms) = self.process(input, place).await {
                 progress.observe(time_ms, stored_ms, lateness_ms);
             }
-            self.emitter.emit(0, &mut self.outputs, Some((queue, offset))).await?;
+            self.emitter.emit(0, &mut self.outputs, Some(origin)).await?;
         }
+
         self.emitter.counts.read += 1;
         Ok(())
     }
@@ -390,6 +419,7 @@ impl Steps {
                         self.emitter.dead_letter(&event, failure, None)?;
                         continue;
                     }
+
                     self.process(Input::Shuffle { key, time_ms, payload }, place).await;
                     self.emitter.emit(self.number, &mut self.outputs, None).await?;
                     self.take_turns().await;
@@ -412,92 +442,8 @@ impl Steps {
         time_ms
     }
 
-    /// Redrives or purges a dead letter if it is pending and selected.
-    async fn settle(&mut self, bytes: &Bytes) -> worker::Result<()> {
-        let offset = input::record(bytes).queue_offset;
-        match &mut self.role {
-            _ if self.cursor.work.settled.contains(offset) => {}
-            Role::Redrive { selected, kept, .. } if !selected.contains(offset) => {
-                kept.get_or_insert(offset);
-                return Ok(());
-            }
-            Role::Redrive { purges: true, .. } => {}
-            _ => self.redrive(bytes).await?,
-        }
-        self.cursor.work.settled.insert(offset..offset + 1);
-        Ok(())
-    }
-
-    /// Gives a dead letter to the step or the target that has failed.
-    async fn redrive(&mut self, bytes: &Bytes) -> worker::Result<()> {
-        let record = input::record(bytes);
-        let instance = self.instance.clone();
-        let mut event = draft::event_or_raw(record.topic, &draft::entry_of(&record, bytes));
-        let plan = &instance.flow.plan;
-        let failure = draft::failure_of(record.properties).unwrap_or_default();
-        let origin = instance.origin(failure.position.as_deref());
-        // The result of an `encode` step has an id of this registry, whatever the source is.
-        let is_encoded = failure.target.is_some() && plan.encodings().next().is_some();
-        let topic = instance.source.schema_topic(failure.position.as_deref());
-        if topic.is_some() || is_encoded {
-            self.services.schemas.attach(&topic.unwrap_or_default(), &mut event).await;
-        }
-        let is_named = |target: &flow::Target| Some(&target.target.name) == failure.target.as_ref();
-        if let Some(index) = plan.targets().iter().position(is_named).filter(|_| !failure.truncated)
-        {
-            return self.emitter.target(index, &event, origin).await;
-        }
-        let is_result = [flow_state::TIMER_TYPE, flow_state::FAILED_WINDOW_TYPE]
-            .contains(&event.kind.as_str())
-            && matches!(failure.kind.as_str(), "state" | "window");
-        // Only its task can tell whether an event is late for a table, and the table only gets newer.
-        let is_over = failure.partly_counted || failure.kind == "join" && failure.cause == "late";
-        if failure.truncated || is_over || failure.target.is_some() || is_result {
-            // The event is incomplete, past or not an input, or its target has been removed, so it stays a dead letter.
-            return self.emitter.dead_letter(&event, failure, origin);
-        }
-        if let Some(topic) = failure.topic {
-            return self.emitter.topic(topic, &event);
-        }
-        if let Some(Ok(outside)) = instance.outside.clone().filter(|_| failure.kind == "source") {
-            let rejected = event.clone();
-            let decoding = self
-                .services
-                .runtime
-                .spawn(async move { outside.source.decode_again(rejected).await });
-            match decoding.await.map_err(|stopped| stopped.to_string())? {
-                Ok(decoded) => event = decoded,
-                Err(error) if error.is_retryable => return Err(error.message.into()),
-                Err(error) => {
-                    return self.emitter.dead_letter(
-                        &event,
-                        Failure { reason: error.message, ..failure },
-                        origin,
-                    );
-                }
-            }
-        }
-        let outline = failure.outline.as_deref().unwrap_or_default();
-        let Some(first_step) = plan.outline().resume(outline, failure.resume) else {
-            let reason = failure.reason.strip_prefix(STEPS_CHANGED).unwrap_or(&failure.reason);
-            let reason = format!("{STEPS_CHANGED}{reason}");
-            return self.emitter.dead_letter(&event, Failure { reason, ..failure }, origin);
-        };
-        let number = plan.stage_of(first_step);
-        if number != self.number {
-            (self.stage, self.number) = (restore(&instance, number, &[])?, number);
-        }
-        let (queue, offset) = origin.unwrap_or((u32::MAX, record.queue_offset));
-        let stored_ms = clock::now_ms();
-        let watermark_ms = instance.watermarks.get().and_then(|of_steps| of_steps.get(number));
-        let late_before_ms = watermark_ms.copied().unwrap_or(i64::MIN);
-        instance.source.mark_topic(&mut event, failure.position.as_deref());
-        let input = Input::Event { event, stored_ms, first_step, late_before_ms, queue, offset };
-        self.stage.process(input, &self.services, &mut self.outputs).await;
-        self.emitter.emit(number, &mut self.outputs, origin).await
-    }
-
-    /// Lets the other tasks of the thread run if this one has had its turn. Returns the current time.
+    /// Lets the other tasks of the thread run if this one has had its turn. Returns the current
+    /// time.
     async fn take_turns(&mut self) -> Instant {
         // A single event should not wait for the core.
         if !self.cursor.backlog.is_empty() {
@@ -519,16 +465,18 @@ impl Steps {
         self.stage.state().map_or(0, |state| state.changes_bytes())
     }
 
+    /// Ends a job: builds the batch if a commit is due, and adds the processor's requests.
     fn finish(&mut self, is_last: bool) -> Outcome {
         let now_ms = clock::now_ms();
+
         let is_full = self.is_full();
-        let is_pressing = is_full || is_last || self.failure.is_some();
-        self.collects_until_ms.take_if(|until_ms| {
-            is_pressing || !(1..=COLLECTION_MS).contains(&(*until_ms - now_ms))
-        });
+        let is_urgent = is_full || is_last || self.failure.is_some();
+        self.collects_until_ms
+            .take_if(|until_ms| is_urgent || !(1..=COLLECTION_MS).contains(&(*until_ms - now_ms)));
         if let wake_ms @ Some(_) = self.collects_until_ms {
             return Outcome { wake_ms, ..self.cursor.outcome(None) };
         }
+
         let report_ms = self.report(now_ms, is_full);
         let drafts = self.emitter.finish();
         self.cursor.is_dirty |= self.changes_bytes() > 0;
@@ -537,33 +485,39 @@ impl Steps {
         let must_commit = is_last || is_awaited || self.failure.is_some();
         let is_due = is_full || !drafts.is_empty() || self.cursor.is_due(must_commit);
         let batch = is_due.then(|| self.flush(drafts));
+
         let mut outcome = self.cursor.outcome(batch);
         outcome.has_more |= self.failure.is_some() || !self.chunks.is_empty();
         outcome.chunks = (!self.cursor.is_dirty).then_some(self.chunks_done);
+
         let mut request_ms = None;
         if let (Role::Keyed(keyed), Some(state)) = (&mut self.role, self.stage.state()) {
             self.meter.set_state_bytes(state.state_bytes() as u64);
             outcome.has_more |= keyed.is_advancing;
             let deadline_ms = state.next_deadline();
-            self.meter
-                .set_catching_up(deadline_ms.is_some_and(|it| it <= keyed.senders.highest_ms()));
-            request_ms =
-                keyed.request((deadline_ms, self.reporter.is_none()), now_ms, &mut outcome);
+            let highest_ms = keyed.senders.highest_ms();
+            self.meter.set_catching_up(deadline_ms.is_some_and(|at_ms| at_ms <= highest_ms));
+            let is_last_stage = self.reporter.is_none();
+            request_ms = keyed.request(deadline_ms, is_last_stage, now_ms, &mut outcome);
+
             let is_half_full =
                 self.instance.meter.state_bytes() > self.instance.state_bytes_max() / 2;
             if is_half_full && deadline_ms.is_some() {
                 outcome.ahead = keyed.senders.inputs_ahead();
             }
         }
+
         outcome.wake_ms = [outcome.wake_ms, report_ms, request_ms].into_iter().flatten().min();
         outcome
     }
 
-    /// Adds this task's progress to the shuffle messages. Returns the time at which the other partitions should get it.
+    /// Adds this task's progress to the shuffle messages. Returns the time at which the other
+    /// partitions should get it.
     fn report(&mut self, now_ms: i64, is_full: bool) -> Option<i64> {
         let reporter = self.reporter.as_mut()?;
         let work = &mut self.cursor.work;
         let records = std::mem::take(&mut self.emitter.shuffle.records);
+
         let (offset, progress) = match &self.role {
             Role::Keyed(keyed) if keyed.reached_ms == i64::MIN && records == 0 => return None,
             Role::Keyed(keyed) => {
@@ -572,12 +526,14 @@ impl Steps {
             }
             _ => (work.positions[0].offset, work.progress.unwrap_or_default()),
         };
+
         let sender = Sender { name: reporter.name.clone(), offset, progress };
         let is_new = reporter.last.as_ref() != Some(&sender);
         let to_all = is_new && (is_full || (now_ms - reporter.sent_ms).abs() >= REPORT_PERIOD_MS);
         self.emitter.shuffle.report(self.number + 1, &sender, to_all);
         if to_all {
-            (reporter.last, reporter.sent_ms) = (Some(sender), now_ms);
+            reporter.last = Some(sender);
+            reporter.sent_ms = now_ms;
         }
         (is_new && !to_all).then_some(reporter.sent_ms + REPORT_PERIOD_MS)
     }
@@ -588,20 +544,25 @@ impl Steps {
         self.emitter.tally.add_entered(self.stage.take_entered());
         work.tally.clone_from(&self.emitter.tally);
         self.emitter.record_written(&mut work.written);
+
         let (Role::Keyed(keyed), Some(state)) = (&self.role, self.stage.state()) else {
             let mut batch = self.cursor.flush(StateWrite::Changes(Bytes::new()), drafts);
             if let Role::Redrive { kept, .. } = self.role {
                 let position = &mut batch.work.positions[0];
                 if let Some(offset) = kept {
-                    (position.offset, position.last) = (offset, None);
+                    position.offset = offset;
+                    position.last = None;
                 }
                 batch.work.settled.remove_before(position.offset);
             }
             return batch;
         };
+
         work.progress = Some(Progress::of_stage(keyed.target_ms));
         work.senders = keyed.senders.to_store();
-        (work.state_bytes, work.deadline_ms) = (state.state_bytes() as u64, state.next_deadline());
+        work.state_bytes = state.state_bytes() as u64;
+        work.deadline_ms = state.next_deadline();
+
         let changes = state.take_changes();
         let mut bytes = Vec::new();
         if !changes.is_empty() {
@@ -611,8 +572,12 @@ impl Steps {
         if bytes.is_empty() || work.state_cost <= (2 * work.state_bytes).max(SNAPSHOT_COST_MIN) {
             return self.cursor.flush(StateWrite::Changes(bytes.into()), drafts);
         }
+
+        // Loading the changes would cost more than twice the state, so a snapshot replaces them.
         bytes.clear();
-        state.snapshot(BATCH_BYTES).into_iter().for_each(|part| wire::put(&mut bytes, &part));
+        for part in state.snapshot(BATCH_BYTES) {
+            wire::put(&mut bytes, &part);
+        }
         work.state_cost = (bytes.len() as u64).min(work.state_bytes);
         self.cursor.flush(StateWrite::Snapshot(bytes.into()), drafts)
     }
@@ -633,6 +598,7 @@ pub(crate) fn restore(
     let stage = instance.flow.plan.stage(number);
     let mut stage =
         stage.map_err(|failure| format!("the steps cannot start: {}", failure.reason))?;
+
     while let Some(state) = stage.state().filter(|_| !stored.is_empty()) {
         let record = wire::take(&mut stored).ok_or_else(journal::damaged)?;
         state

@@ -1,4 +1,5 @@
-//! Commits the batches of a task: exactly once through its journal, or at least once through a consumer group.
+//! Commits the batches of a task: exactly once through its journal, or at least once through a
+//! consumer group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +36,8 @@ pub(crate) struct Task {
 #[expect(clippy::large_enum_variant, reason = "values are few, and boxing would add an allocation")]
 pub(crate) enum Store {
     Journal(Box<Journal<BrokerLog>>, Router),
-    /// The brokers lack the conditional group append. Output is sent first, and then the offset is committed.
+    /// The brokers lack the conditional group append. Output is sent first, and then the offset is
+    /// committed.
     Group {
         work: Work,
         deliverers: BTreeMap<usize, Deliverer>,
@@ -60,11 +62,13 @@ impl Task {
         }
     }
 
-    /// Whether a position is in a queue of a retired broker group. It is kept in case the retirement is cancelled.
+    /// Whether a position is in a queue of a retired broker group. It is kept in case the
+    /// retirement is cancelled.
     pub(crate) fn is_retired(&self, position: &Position) -> bool {
         let retired = &self.instance.flow.identity.retired;
         !matches!(self.spec.kind, Kind::Source { .. })
-            && names::parse_queue(&position.queue).is_some_and(|it| retired.contains(&it.broker))
+            && names::parse_queue(&position.queue)
+                .is_some_and(|queue| retired.contains(&queue.broker))
     }
 
     /// The tags by which brokers filter the task's inputs.
@@ -80,6 +84,7 @@ impl Task {
         if self.spec.has_checkpoint {
             return BrokerLog::checkpoint(&self.instance, &self.spec).await;
         }
+
         let cluster = self.cluster();
         let queue = &self.spec.inputs[0];
         let flow = &self.instance.flow;
@@ -91,6 +96,7 @@ impl Task {
         else {
             return Ok(None);
         };
+
         let positions = vec![cluster.position(queue, offset).await.map_err(unavailable)?];
         let work =
             Work { positions, position_resets: flow.identity.position_resets, ..Work::default() };
@@ -124,8 +130,9 @@ impl Task {
         Journal::claim(log, key, owner, revision, journal::LIMITS).await
     }
 
-    /// Moves the position from the checkpoint to the consumer group, if the task has had a checkpoint. When the task uses
-    /// its checkpoint again, it finds no position there and continues from the group.
+    /// Moves the position from the checkpoint to the consumer group, if the task has had a
+    /// checkpoint. When the task uses its checkpoint again, it finds no position there and
+    /// continues from the group.
     async fn leave_checkpoint(&self) -> Result<(), Halt> {
         let Self { instance, spec, .. } = self;
         let survey = instance.shared.brokers.survey().await;
@@ -134,12 +141,15 @@ impl Task {
         if !matches!(spec.kind, Kind::Source { .. }) || !survey.capable.contains(&spec.home) {
             return Ok(());
         }
+
         let stored = BrokerLog::checkpoint(instance, spec).await?;
         if stored.is_none_or(|checkpoint| checkpoint.work.positions.is_empty()) {
             return Ok(());
         }
+
         let mut journal = Box::pin(self.claim()).await?;
         Box::pin(journal.resume()).await?;
+
         let mut work = journal.checkpoint().work.clone();
         let group = self.offset_group();
         if let Some(position) = work.positions.pop()
@@ -149,6 +159,7 @@ impl Task {
                 Halt::Wait(format!("cannot commit an offset of the group `{group}`: {failed}"))
             })?;
         }
+
         Box::pin(journal.commit(work, StateWrite::Changes(Bytes::new()), Vec::new())).await
     }
 }
@@ -162,9 +173,11 @@ impl Store {
             let work = task.stored().await?.unwrap_or_default().work;
             return Ok(Self::Group { work, deliverers: BTreeMap::new() });
         }
+
         if let Some(reason) = Box::pin(BrokerLog::handover(instance, spec)).await? {
             return Err(Halt::Wait(reason));
         }
+
         let journal = task.claim().await?;
         let layouts = journal.checkpoint().work.layouts_after(instance.flow.identity.state_resets);
         let mut router = Router::new(instance.clone(), spec.home.clone(), layouts);
@@ -195,6 +208,7 @@ impl Store {
         let Batch { mut work, state, drafts } = batch;
         let before = self.work().counts;
         work.counts += before;
+
         match self {
             Self::Journal(journal, router) => {
                 router.lanes.clone_from(&journal.checkpoint().work.lanes);
@@ -205,19 +219,21 @@ impl Store {
             }
             Self::Group { work: committed, deliverers } => {
                 Box::pin(send(task, deliverers, drafts, &mut work.counts)).await?;
+
                 let group = task.offset_group();
                 let mut retry = task.meter.retry(BROKER_PAUSE_MAX);
                 let offset = work.positions[0].offset;
                 while offset >= 0
                     && let Err(failed) = Box::pin(task.commit_offset(&group, offset)).await
                 {
-                    retry
-                        .failed(format!("cannot commit an offset of the group `{group}`: {failed}"))
-                        .await;
+                    let reason =
+                        format!("cannot commit an offset of the group `{group}`: {failed}");
+                    retry.failed(reason).await;
                 }
                 *committed = work;
             }
         }
+
         task.instance.meter.count(self.work().counts.since(before));
         Ok(())
     }
@@ -235,37 +251,47 @@ impl Store {
 pub(crate) async fn complete_positions(task: &Task, work: &mut Work) -> worker::Result<()> {
     let identity = &task.instance.flow.identity;
     let is_source = matches!(task.spec.kind, Kind::Source { .. });
+
     if is_source && work.position_resets != identity.position_resets {
         work.positions.clear();
         work.written.clear();
-        (work.partition, work.inherited) = (None, None);
+        work.partition = None;
+        work.inherited = None;
     }
-    work.handover.take_if(|it| it.state_resets != identity.state_resets);
+    work.handover.take_if(|handover| handover.state_resets != identity.state_resets);
     if is_source && work.state_resets != identity.state_resets {
         work.progress = None;
     }
-    (work.position_resets, work.state_resets) = (identity.position_resets, identity.state_resets);
+    work.position_resets = identity.position_resets;
+    work.state_resets = identity.state_resets;
+
     for queue in &task.spec.inputs {
         let name = names::queue_name(queue);
         if work.positions.iter().any(|position| position.queue == name) {
             continue;
         }
-        let position = match is_source {
-            true if task.spec.partition.is_some() => {
-                Position { queue: name, offset: 0, last: None }
-            }
-            true => Box::pin(task.instance.source.start(identity, queue))
+
+        let position = if !is_source {
+            Position { queue: name, offset: OLDEST, last: None }
+        } else if task.spec.partition.is_some() {
+            Position { queue: name, offset: 0, last: None }
+        } else {
+            Box::pin(task.instance.source.start(identity, queue))
                 .await
-                .map_err(|failed| format!("cannot read the queue `{name}`: {failed}"))?,
-            false => Position { queue: name, offset: OLDEST, last: None },
+                .map_err(|failed| format!("cannot read the queue `{name}`: {failed}"))?
         };
         work.positions.push(position);
     }
     Ok(())
 }
 
-/// Messages for one topic, each with its key, and their origins.
-type Outgoing = (Vec<(String, Entry)>, Vec<Option<Origin>>);
+/// The messages for one topic.
+#[derive(Default)]
+struct Outgoing {
+    /// Each message with the key that chooses its queue.
+    messages: Vec<(String, Entry)>,
+    origins: Vec<Option<Origin>>,
+}
 
 /// Sends and delivers the output of a task without a checkpoint.
 async fn send(
@@ -278,6 +304,7 @@ async fn send(
     let mut dead = Vec::new();
     let mut topics: BTreeMap<(String, bool), Outgoing> = BTreeMap::new();
     let mut targets: BTreeMap<usize, Vec<Parcel>> = BTreeMap::new();
+
     for Draft { to, entry, origin } in drafts {
         match to {
             Destination::Topic { name, queue, is_bus } => {
@@ -285,9 +312,9 @@ async fn send(
                     Choice::Key(key) => key,
                     Choice::Spread(_) => task.spec.name.clone(),
                 };
-                let (messages, origins) = topics.entry((name, is_bus)).or_default();
-                messages.push((key, entry));
-                origins.push(origin);
+                let outgoing = topics.entry((name, is_bus)).or_default();
+                outgoing.messages.push((key, entry));
+                outgoing.origins.push(origin);
             }
             Destination::Outside { index, id, spread } => {
                 let envelope = Envelope { name: id, number: spread, origin };
@@ -299,28 +326,30 @@ async fn send(
             }
         }
     }
-    let of_steps = dead.len();
-    for ((topic, is_bus), (messages, origins)) in topics {
+
+    // The dead letters of steps have been counted already.
+    let counted = dead.len();
+    for ((topic, is_bus), Outgoing { messages, origins }) in topics {
         for (index, reason) in send_to(task, &topic, is_bus, &messages).await {
             let event = draft::event_or_raw(&topic, &messages[index].1);
-            dead.push(
-                instance
-                    .dead_letter(&event, Failure::of_topic(&topic, reason), origins[index])?
-                    .entry,
-            );
+            let failure = Failure::of_topic(&topic, reason);
+            dead.push(instance.dead_letter(&event, failure, origins[index])?.entry);
             counts.written = counts.written.saturating_sub(1);
         }
     }
+
     for (index, parcels) in targets {
         let new = || Deliverer::new(instance.clone(), task.meter.clone(), index);
         let refused = deliverers.entry(index).or_insert_with(new).deliver(&parcels).await?;
         counts.written += (parcels.len() - refused.len()) as u64;
         dead.extend(refused.into_iter().map(|draft| draft.entry));
     }
-    counts.dead += (dead.len() - of_steps) as u64;
+    counts.dead += (dead.len() - counted) as u64;
+
     if dead.is_empty() {
         return Ok(());
     }
+
     let dead: Vec<_> = dead.into_iter().map(|entry| (task.spec.name.clone(), entry)).collect();
     let topic = names::dead_letter_topic(instance.flow.plan.name());
     match send_to(task, &topic, true, &dead).await.pop() {
@@ -331,6 +360,7 @@ async fn send(
     }
 }
 
+/// Sends messages to a topic. Returns the index of each invalid message, and the reason.
 async fn send_to(
     task: &Task,
     topic: &str,

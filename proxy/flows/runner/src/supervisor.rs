@@ -1,4 +1,5 @@
-//! Starts and stops this proxy's share of the tasks of one flow, as queues, brokers and proxies come and go.
+//! Starts and stops this proxy's share of the tasks of one flow, as queues, brokers and proxies
+//! come and go.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Sh
     let rounds = Arc::<Rounds>::default();
     let topologies = watch::Sender::new(Topology::default());
     let marking = Box::pin(finished::run(&instance, topologies.subscribe()));
+
     let supervising = async {
         let mut topology = Topology::default();
         let mut specs = Vec::new();
@@ -41,42 +43,50 @@ pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Sh
             if clock::instant() >= discover_at {
                 let before = topology.clone();
                 Box::pin(topology.refresh(&instance)).await;
-                for problem in topology.problems.iter().filter(|it| !before.problems.contains(it)) {
+                for problem in
+                    topology.problems.iter().filter(|problem| !before.problems.contains(problem))
+                {
                     warn!(flow = instance.flow.plan.name(), reason = ?problem, "a flow is waiting");
                 }
+
                 let is_stable = topology == before;
                 if !is_stable {
                     specs = topology.tasks(&instance.flow);
                     topologies.send_replace(topology.clone());
                 }
+
                 instance.meter.set_problems(topology.problems.len());
-                let is_calm = is_stable && topology.problems.is_empty();
-                discover_at =
-                    clock::instant() + if is_calm { DISCOVERY_PERIOD } else { PROBLEM_PERIOD };
+                let is_healthy = is_stable && topology.problems.is_empty();
+                let period = if is_healthy { DISCOVERY_PERIOD } else { PROBLEM_PERIOD };
+                discover_at = clock::instant() + period;
             }
+
             supervisor.assign(&members, specs.iter().map(|spec| shared_task(&instance, spec)));
             supervisor.start(|spec, stop| {
                 Box::pin(task::run(Task::new(&instance, spec.clone()), rounds.clone(), stop))
             });
+
             let pause = async {
-                if tokio::time::timeout_at(discover_at.into(), instance.new_queues.notified())
-                    .await
-                    .is_ok()
-                {
+                let has_new_queues =
+                    tokio::time::timeout_at(discover_at.into(), instance.new_queues.notified())
+                        .await
+                        .is_ok();
+                if has_new_queues {
                     discover_at = clock::instant();
                 }
             };
             supervisor.wait(pause).await;
         }
     };
+
     stop.run_until_cancelled(join(supervising, marking)).await;
     instance.meter.set_problems(0);
     supervisor.finish().await;
 }
 
 fn shared_task<'s>(instance: &Instance, spec: &'s Spec) -> SharedTask<'s, Spec> {
-    // The checkpoint cannot undo a delivery or a plain send, so such a task waits until its previous owner has stopped.
-    // Two readers of an outside source would disconnect each other.
+    // The checkpoint cannot undo a delivery or a plain send, so such a task waits until its
+    // previous owner has stopped. Two readers of an outside source would disconnect each other.
     let is_fenced = spec.has_checkpoint
         && spec.partition.is_none()
         && !matches!(spec.kind, Kind::Deliver { .. });

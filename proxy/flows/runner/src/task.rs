@@ -1,4 +1,5 @@
-//! The loop of a task: take over, read, process and commit. After any failure, the task starts again from its last commit.
+//! The loop of a task: take over, read, process and commit. After any failure, the task starts
+//! again from its last commit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,23 +19,26 @@ use crate::processor::Processor;
 use crate::store::{Store, Task};
 use crate::topology::{Kind, Spec};
 
-/// How long a stopping task may take to finish its job and its commit. A longer job is abandoned, which is always safe.
+/// How long a stopping task may take to finish its job and its commit. A longer job is abandoned,
+/// which is always safe.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// The time that a stopping task gives an outside source to acknowledge the last commit to its server.
+/// The time that a stopping task gives an outside source to acknowledge the last commit to its
+/// server.
 const ACKNOWLEDGE_PAUSE: Duration = Duration::from_millis(100);
-/// The pause after another proxy has taken the task over. This proxy refreshes its list of proxies meanwhile, and then
-/// stops the task instead of taking it back.
+/// The pause after another proxy has taken the task over. This proxy refreshes its list of proxies
+/// meanwhile, and then stops the task instead of taking it back.
 const FENCED_PAUSE: Duration = Members::REFRESH_PERIOD.saturating_add(Duration::from_millis(500));
 /// How often a task that commits nothing checks that the checkpoint still names it as the owner.
 const OWNER_CHECK_PERIOD: Duration = Duration::from_secs(10);
-/// The pause before a task starts again whose checkpoint has disappeared. If the flow was deleted, this proxy learns of it
-/// meanwhile.
+/// The pause before a task starts again whose checkpoint has disappeared. If the flow was deleted,
+/// this proxy learns of it meanwhile.
 const DELETED_PAUSE: Duration = Duration::from_secs(30);
 /// How often a position is copied to the source's consumer group while it moves.
 const COPY_PERIOD: Duration = Duration::from_secs(1);
 /// A reason for waiting is stored only if it lasts this long, and at most once in this period.
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
-/// An attempt that has run this long without a failure counts as a success, even if it has committed nothing.
+/// An attempt that has run this long without a failure counts as a success, even if it has
+/// committed nothing.
 const HEALTHY_AFTER: Duration = Duration::from_secs(5);
 
 /// One ownership of a task.
@@ -53,19 +57,20 @@ struct Session<'t> {
 /// Runs a task until `stop` is cancelled.
 pub(crate) async fn run(task: Task, rounds: Arc<Rounds>, stop: Shutdown) {
     task.instance.meter.register(&task.meter);
+
     let running = async {
         let mut retry = task.meter.retry(BROKER_PAUSE_MAX);
         let mut had_checkpoint = false;
         while !stop.is_cancelled() {
             if had_checkpoint && matches!(Box::pin(task.stored()).await, Ok(None)) {
                 had_checkpoint = false;
-                drop(retry.failed(
-                    "the task's checkpoint was deleted; the task will start again".to_owned(),
-                ));
+                let reason = "the task's checkpoint was deleted; the task will start again";
+                drop(retry.failed(reason.to_owned()));
                 stop.run_until_cancelled(tokio::time::sleep(DELETED_PAUSE)).await;
                 continue;
             }
-            let halt = match Box::pin(Session::open(&task, rounds.clone())).await {
+
+            let outcome = match Box::pin(Session::open(&task, rounds.clone())).await {
                 Ok(session) => {
                     retry.succeeded();
                     had_checkpoint = task.spec.has_checkpoint;
@@ -73,7 +78,8 @@ pub(crate) async fn run(task: Task, rounds: Arc<Rounds>, stop: Shutdown) {
                 }
                 Err(halt) => Err(halt),
             };
-            let pause = match halt {
+
+            let pause = match outcome {
                 Ok(()) => return,
                 Err(Halt::Fenced) => tokio::time::sleep(FENCED_PAUSE),
                 Err(Halt::Wait(reason)) => retry.failed(reason),
@@ -81,6 +87,7 @@ pub(crate) async fn run(task: Task, rounds: Arc<Rounds>, stop: Shutdown) {
             stop.run_until_cancelled(pause).await;
         }
     };
+
     let overdue = async {
         stop.cancelled().await;
         tokio::time::sleep(STOP_TIMEOUT).await;
@@ -123,6 +130,7 @@ impl<'t> Session<'t> {
                 }
             }
         };
+
         tokio::select! {
             biased;
             outcome = attempts => outcome?,
@@ -130,6 +138,7 @@ impl<'t> Session<'t> {
             () = self.wait_until_replaced() => return Err(Halt::Fenced),
             () = self.copy_positions() => {}
         }
+
         // The group of a paused flow then shows its exact position.
         let last = *self.committed.borrow();
         // A needless copy would create the groups of a deleted flow again.
@@ -145,12 +154,14 @@ impl<'t> Session<'t> {
         let (mut feed, mut processor) = Box::pin(self.start()).await?;
         let commits = feed.commits();
         let commit = |batch, chunks| self.commit_chunks(batch, commits.as_ref().zip(chunks));
+
         let working = async {
             let mut batch = None;
             let mut chunks = None;
             let mut has_ended = false;
             while !has_ended {
-                // One commit is in flight while the next batch is computed. A failed job must not interrupt the commit.
+                // One commit is in flight while the next batch is computed. A failed job must not
+                // interrupt the commit.
                 let computing = async {
                     let Some(job) = stop.run_until_cancelled(feed.next()).await else {
                         return Ok(None);
@@ -159,23 +170,28 @@ impl<'t> Session<'t> {
                     Ok(Some((processor.run(task, job).await, is_last)))
                 };
                 let ((), computed) = try_join(commit(batch.take(), chunks), computing).await?;
+
                 let Some((outcome, is_last)) = computed else {
                     if commits.is_some() {
                         tokio::time::sleep(ACKNOWLEDGE_PAUSE).await;
                     }
                     return Ok(());
                 };
+
                 let outcome = outcome?;
                 let is_barrier = outcome.is_barrier;
-                (chunks, batch) = (outcome.chunks, feed.follow(outcome));
+                chunks = outcome.chunks;
+                batch = feed.follow(outcome);
                 if is_barrier {
                     self.commit(batch.take()).await?;
                 }
                 has_ended = is_last && !feed.has_more();
             }
+
             commit(batch, chunks).await?;
             feed.end().map_or(Ok(()), Err)
         };
+
         let recovering = async {
             tokio::time::sleep(HEALTHY_AFTER).await;
             self.retry.lock().succeeded();
@@ -188,17 +204,19 @@ impl<'t> Session<'t> {
         }
     }
 
+    /// Loads the last commit, and opens the inputs at its positions.
     async fn start(&self) -> Result<(Feed<'t>, Processor), Halt> {
         let mut store = self.store.lock().await;
         let (stored, state) = store.resume().await?;
+
         let mut work = stored.clone();
         let feed = Feed::open(self.task, self.rounds.clone(), &mut work).await?;
         if work != stored {
             let state = StateWrite::Changes(Bytes::new());
-            store
-                .commit(self.task, Batch { work: work.clone(), state, drafts: Vec::new() })
-                .await?;
+            let batch = Batch { work: work.clone(), state, drafts: Vec::new() };
+            store.commit(self.task, batch).await?;
         }
+
         self.committed.send_replace(work.positions.first().map(|position| position.offset));
         Ok((feed, Processor::start(self.task, work, state)?))
     }
@@ -220,12 +238,14 @@ impl<'t> Session<'t> {
         let Some(batch) = batch else { return Ok(()) };
         let mut store = self.store.lock().await;
         let has_moved = batch.work.has_moved(store.work());
+
         Box::pin(store.commit(self.task, batch)).await?;
         self.task.instance.commits.notify_one();
+
         if has_moved {
             self.retry.lock().succeeded();
-            self.committed
-                .send_replace(store.work().positions.first().map(|position| position.offset));
+            let offset = store.work().positions.first().map(|position| position.offset);
+            self.committed.send_replace(offset);
         }
         Ok(())
     }
@@ -237,6 +257,7 @@ impl<'t> Session<'t> {
             // The task's meter has the sender, so the channel stays open.
             let _ = reasons.changed().await;
             tokio::time::sleep(REPORT_PERIOD).await;
+
             let mut store = self.store.lock().await;
             reasons.mark_unchanged();
             if let Err(halt) = Box::pin(store.report(self.task.meter.waiting())).await {
@@ -245,8 +266,9 @@ impl<'t> Session<'t> {
         }
     }
 
-    /// Returns when the checkpoint names another owner. A proxy with an outdated list of proxies can claim a task and then
-    /// stop it. An idle task would not notice that, and the flow's status would name the wrong proxy.
+    /// Returns when the checkpoint names another owner. A proxy with an outdated list of proxies
+    /// can claim a task and then stop it. An idle task would not notice that, and the flow's status
+    /// would name the wrong proxy.
     async fn wait_until_replaced(&self) {
         let mut checked_sequence = None;
         loop {
@@ -269,7 +291,8 @@ impl<'t> Session<'t> {
         }
     }
 
-    /// Copies the committed position to the source's consumer group, so that tools show the flow's progress. Never returns.
+    /// Copies the committed position to the source's consumer group, so that tools show the flow's
+    /// progress. Never returns.
     async fn copy_positions(&self) {
         let mut committed = self.committed.subscribe();
         loop {
@@ -278,6 +301,7 @@ impl<'t> Session<'t> {
                 let _ = committed.changed().await;
                 continue;
             }
+
             if Box::pin(self.copy_position(offset)).await {
                 *self.copied.lock() = offset;
             }
@@ -295,13 +319,15 @@ impl<'t> Session<'t> {
         let (Kind::Source { .. }, None, Some(offset)) = (kind, partition, offset) else {
             return true;
         };
+
         let task = self.task;
-        let shown = &self.task.instance.source.group;
-        let mut is_stored = Box::pin(task.commit_offset(shown, offset)).await.is_ok();
+        let visible_group = &self.task.instance.source.group;
+        let mut is_stored = Box::pin(task.commit_offset(visible_group, offset)).await.is_ok();
+
         // The task continues from this group if it cannot use its checkpoint.
         let group = task.offset_group();
         if task.spec.has_checkpoint
-            && group != *shown
+            && group != *visible_group
             && let Err(failed) = Box::pin(task.commit_offset(&group, offset)).await
         {
             is_stored &= task.cluster().is_denied(&failed);

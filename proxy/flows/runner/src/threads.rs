@@ -1,7 +1,7 @@
 //! The threads that run steps, and their watchdog.
 //!
-//! Step threads have a low priority and open no connections, so a thread that is stuck can be abandoned without harm to
-//! other work.
+//! Step threads have a low priority and open no connections, so a thread that is stuck can be
+//! abandoned without harm to other work.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,8 +17,8 @@ use tokio::task::LocalSet;
 use tokio_util::sync::DropGuard;
 use tracing::error;
 
-/// A function that stays in one call for this many seconds has ignored its time limit. The margin is large because a busy
-/// machine gives step threads little time.
+/// A function that stays in one call for this many seconds has ignored its time limit. The margin
+/// is large because a busy machine gives step threads little time.
 pub(crate) const STUCK_SECONDS: u32 = 15;
 const STACK_BYTES: usize = 8 << 20;
 
@@ -67,6 +67,7 @@ impl Threads {
         let thread = self.choose().map_err(|error| format!("cannot start a thread: {error}"))?;
         let cancel = Shutdown::new();
         let is_running = Arc::<AtomicBool>::default();
+
         let cancelled = cancel.clone();
         let flag = is_running.clone();
         let job = move || -> LocalBoxFuture<'static, ()> {
@@ -81,6 +82,7 @@ impl Threads {
                 cancelled.run_until_cancelled(observed).await;
             })
         };
+
         // If the thread has ended, the caller finds that out when it waits for an answer.
         let _ = thread.jobs.send(Box::new(job));
         Ok(Lease { thread, is_running, _cancel: cancel.drop_guard() })
@@ -89,12 +91,14 @@ impl Threads {
     fn choose(&self) -> std::io::Result<Arc<Thread>> {
         let mut threads = self.threads.lock();
         threads.retain(|thread| !thread.ended.is_cancelled());
+
         // Each lease holds one reference to its thread.
         let least = threads.iter().min_by_key(|thread| Arc::strong_count(thread));
         let is_full = threads.len() >= self.threads_max;
         if let Some(thread) = least.filter(|thread| is_full || Arc::strong_count(thread) == 1) {
             return Ok(thread.clone());
         }
+
         let thread = Arc::new(Thread::start()?);
         threads.push(thread.clone());
         Ok(thread)
@@ -107,11 +111,13 @@ impl Thread {
         let ended = Shutdown::new();
         let (jobs, mut queue) = mpsc::unbounded_channel::<Job>();
         let (probe_sender, probe) = oneshot::channel();
+
         let stop = ended.clone();
         let serve = move || {
             let _ends = stop.clone().drop_guard();
             machine::run_in_background();
             let _ = probe_sender.send(Probe::of_this_thread());
+
             let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_time().build()
             else {
                 return;
@@ -123,6 +129,7 @@ impl Thread {
             };
             LocalSet::new().block_on(&runtime, stop.run_until_cancelled(accepting));
         };
+
         std::thread::Builder::new()
             .name("flow-steps".into())
             .stack_size(STACK_BYTES)
@@ -132,9 +139,11 @@ impl Thread {
     }
 }
 
-/// Abandons a thread that is stuck. It counts its own wake-ups, so a process that was frozen causes no false alarm.
+/// Abandons a thread that is stuck. It counts its own wake-ups, so a process that was frozen causes
+/// no false alarm.
 async fn watch(probe: oneshot::Receiver<Probe>, ended: Shutdown) {
     let Ok(probe) = probe.await else { return };
+
     let mut last = None;
     let mut seconds = 0;
     while seconds < STUCK_SECONDS {
@@ -143,8 +152,10 @@ async fn watch(probe: oneshot::Receiver<Probe>, ended: Shutdown) {
         seconds = if call.is_some() && call == last { seconds + 1 } else { 0 };
         last = call;
     }
+
     error!(
-        "a flow's function cannot be interrupted; its thread is abandoned and runs until the function returns"
+        "a flow's function cannot be interrupted; its thread is abandoned and runs until the \
+         function returns"
     );
     ended.cancel();
 }

@@ -1,4 +1,5 @@
-//! The tasks of a flow, with their inputs and their home brokers. All proxies compute the same tasks.
+//! The tasks of a flow, with their inputs and their home brokers. All proxies compute the same
+//! tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +16,8 @@ use crate::meter::Listing;
 use crate::shared::Instance;
 use crate::{home, names};
 
-/// How long requests reuse the partitions that an outside source has listed. A supervisor asks more often.
+/// How long requests reuse the partitions that an outside source has listed. A supervisor asks more
+/// often.
 pub(crate) const LISTING_PERIOD: Duration = Duration::from_secs(25);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,15 +30,18 @@ pub(crate) struct Spec {
     pub(crate) inputs: Vec<Queue>,
     /// False if the task stores its position in a consumer group, and runs at least once.
     pub(crate) has_checkpoint: bool,
-    /// The partition of an outside source that the task reads. Its only input is then not a real queue.
+    /// The partition of an outside source that the task reads. Its only input is then not a real
+    /// queue.
     pub(crate) partition: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// Runs the first stage on one source queue. A stateful flow lists all its source tasks as `peers`.
+    /// Runs the first stage on one source queue. A stateful flow lists all its source tasks as
+    /// `peers`.
     Source { peers: Arc<[Spec]> },
-    /// Runs a stateful stage on one partition, which has a queue on each broker. `senders` names the previous stage's tasks.
+    /// Runs a stateful stage on one partition, which has a queue on each broker. `senders` names
+    /// the previous stage's tasks.
     Keyed { stage: usize, partition: u32, senders: Arc<[String]> },
     /// Copies messages from the outboxes of other brokers to topics of its home broker.
     Forward,
@@ -46,7 +51,8 @@ pub(crate) enum Kind {
     Redrive { end: i64 },
 }
 
-/// The source queues and the brokers that a flow has seen. It remembers those that are down, because routes omit them.
+/// The source queues and the brokers that a flow has seen. It remembers those that are down,
+/// because routes omit them.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Topology {
     /// The queues by the names in the definition.
@@ -63,7 +69,8 @@ pub(crate) struct Topology {
 }
 
 impl Spec {
-    /// The key of the checkpoint. Positions in another cluster are valid only for the same nameservers.
+    /// The key of the checkpoint. Positions in another cluster are valid only for the same
+    /// nameservers.
     pub(crate) fn key(&self, flow: &Flow) -> String {
         match (&self.kind, &flow.plan.source().nameserver) {
             (Kind::Source { .. }, Some(nameservers)) => {
@@ -144,18 +151,8 @@ impl Topology {
 
     async fn load(&mut self, instance: &Instance, listing_age_max: Duration) {
         self.problems.clear();
-        match instance.shared.brokers.survey().await {
-            Ok(survey) => {
-                self.survey.capable.retain(|broker| !survey.stock.contains(broker));
-                self.survey.capable.extend(survey.capable.iter().cloned());
-                self.survey.stock.retain(|broker| !survey.capable.contains(broker));
-                self.survey.stock.extend(survey.stock.iter().cloned());
-                self.survey
-                    .capable
-                    .retain(|broker| !instance.flow.identity.retired.contains(broker));
-            }
-            Err(failed) => self.problems.push(format!("cannot list the brokers: {failed}")),
-        }
+        self.load_brokers(instance).await;
+
         for name in &instance.flow.plan.source().names {
             match instance.source.queues_and_route(name).await {
                 Ok((queues, route)) if !route.leaders.is_empty() => {
@@ -164,7 +161,10 @@ impl Topology {
                 Ok((queues, _)) => {
                     self.incomplete.remove(name);
                     self.homes.retain(|queue, _| queue.topic != queues[0].topic);
-                    queues.iter().for_each(|queue| instance.add_source_queue(queue));
+                    for queue in &queues {
+                        instance.add_source_queue(queue);
+                    }
+
                     let known = self.sources.entry(name.clone()).or_default();
                     known.retain(|old| {
                         old.topic == queues[0].topic
@@ -176,6 +176,7 @@ impl Topology {
                 Err(reason) => self.problems.push(reason.into()),
             }
         }
+
         let plan = &instance.flow.plan;
         if let Some(outside) = &plan.source().outside {
             let listing = list_partitions(instance, listing_age_max).await;
@@ -185,10 +186,31 @@ impl Topology {
             self.partitions = listing.names.into_iter().collect();
             self.problems.extend(listing.failure);
         }
-        self.problems.extend(self.survey.stock.first().and_then(|it| refusal_of_stock(plan, it)));
+
+        self.problems
+            .extend(self.survey.stock.first().and_then(|broker| refusal_of_stock(plan, broker)));
     }
 
-    /// Adds the queues of a static topic, which has `total` of them. They keep their names when they move.
+    async fn load_brokers(&mut self, instance: &Instance) {
+        let survey = match instance.shared.brokers.survey().await {
+            Ok(survey) => survey,
+            Err(failed) => {
+                self.problems.push(format!("cannot list the brokers: {failed}"));
+                return;
+            }
+        };
+
+        // A broker that the survey omits may be down, so it keeps its last classification.
+        let known = &mut self.survey;
+        known.capable.retain(|broker| !survey.stock.contains(broker));
+        known.capable.extend(survey.capable.iter().cloned());
+        known.stock.retain(|broker| !survey.capable.contains(broker));
+        known.stock.extend(survey.stock.iter().cloned());
+        known.capable.retain(|broker| !instance.flow.identity.retired.contains(broker));
+    }
+
+    /// Adds the queues of a static topic, which has `total` of them. They keep their names when
+    /// they move.
     async fn load_static(
         &mut self,
         instance: &Instance,
@@ -196,13 +218,18 @@ impl Topology {
         mut queues: Vec<Queue>,
         total: usize,
     ) {
-        queues.iter().for_each(|queue| instance.add_source_queue(queue));
+        for queue in &queues {
+            instance.add_source_queue(queue);
+        }
         let topic = queues[0].topic.clone();
+
         if !instance.source.cluster.is_remote() {
             let survey = &self.survey;
             let homes = &self.homes;
-            let new: Vec<&Queue> = queues.iter().filter(|it| !homes.contains_key(it)).collect();
-            let finding: Vec<_> = new.iter().map(|it| home::find(instance, survey, it)).collect();
+            let new: Vec<&Queue> =
+                queues.iter().filter(|queue| !homes.contains_key(queue)).collect();
+            let finding: Vec<_> =
+                new.iter().map(|queue| home::find(instance, survey, queue)).collect();
             let found = join_all(finding).await;
             for (queue, home) in new.into_iter().zip(found) {
                 match home {
@@ -213,19 +240,23 @@ impl Topology {
             self.problems.dedup();
             queues.retain(|queue| self.homes.contains_key(queue));
         }
+
         let listed: BTreeSet<i32> = queues.iter().map(|queue| queue.id).collect();
         let known = self.sources.entry(name.to_owned()).or_default();
         known.retain(|old| {
             old.topic == topic && (old.id as usize) < total && !listed.contains(&old.id)
         });
         known.extend(queues);
+
         if known.len() >= total {
             self.incomplete.remove(name);
             return;
         }
+
         self.incomplete.insert(name.to_owned());
         self.problems.push(format!(
-            "only {} of the {total} queues of the static topic `{topic}` can be read; start the other broker groups",
+            "only {} of the {total} queues of the static topic `{topic}` can be read; start the \
+             other broker groups",
             known.len()
         ));
     }
@@ -245,15 +276,31 @@ impl Topology {
         if self.brokers().next().is_none() {
             return Vec::new();
         }
+
         let mut tasks = self.source_tasks(flow);
-        let mut senders: Arc<[String]> =
-            tasks.iter().map(|task| names::queue_name(&task.inputs[0])).collect();
-        let partitions = flow.plan.options().partitions;
-        let homes = &flow.identity.state_homes;
-        // Stateful tasks would take partitions that could not be listed for removed ones, and close their windows.
+        let stateful = self.stateful_tasks(flow, &tasks);
+        tasks.extend(stateful);
+        tasks.extend(self.outbox_tasks(flow));
+        tasks
+    }
+
+    /// One task for each partition of each stateful stage.
+    fn stateful_tasks(&self, flow: &Flow, source_tasks: &[Spec]) -> Vec<Spec> {
+        // Stateful tasks would treat the partitions that could not be listed as removed, and close
+        // their windows.
         let is_unknown = flow.plan.source().outside.is_some() && self.partitions.is_empty()
             || !self.incomplete.is_empty();
-        for stage in (1..flow.plan.stages()).filter(|_| !is_unknown) {
+        if is_unknown {
+            return Vec::new();
+        }
+
+        let partitions = flow.plan.options().partitions;
+        let homes = &flow.identity.state_homes;
+        let mut senders: Arc<[String]> =
+            source_tasks.iter().map(|task| names::queue_name(&task.inputs[0])).collect();
+
+        let mut tasks = Vec::new();
+        for stage in 1..flow.plan.stages() {
             let topic = names::shuffle_topic(&flow.identity, stage);
             tasks.extend((0..partitions).zip(homes.iter().cycle()).map(|(partition, home)| Spec {
                 name: format!("state/{stage}/{partition}"),
@@ -265,8 +312,16 @@ impl Topology {
             }));
             senders = (0..partitions).map(|partition| partition.to_string()).collect();
         }
+        tasks
+    }
+
+    /// On each broker, one task for each outside target, and one that reads the other brokers'
+    /// outboxes.
+    fn outbox_tasks(&self, flow: &Flow) -> Vec<Spec> {
         let outbox = names::outbox_topic(&flow.identity);
         let targets = flow.plan.targets().iter().map(|target| &target.target);
+
+        let mut tasks = Vec::new();
         for queue in self.on_each_broker(&outbox, 0) {
             let home = &queue.broker;
             let task = |name, kind, inputs| Spec {
@@ -277,17 +332,22 @@ impl Topology {
                 has_checkpoint: true,
                 partition: None,
             };
-            for (index, target) in targets.clone().enumerate().filter(|(_, it)| !is_inside(it)) {
+
+            for (index, target) in
+                targets.clone().enumerate().filter(|(_, target)| !is_inside(target))
+            {
                 let name = format!("target/{}/{home}", target.name);
                 tasks.push(task(name, Kind::Deliver { target: index }, vec![queue.clone()]));
             }
+
             let others: Vec<Queue> =
-                self.on_each_broker(&outbox, 0).filter(|it| it.broker != *home).collect();
+                self.on_each_broker(&outbox, 0).filter(|other| other.broker != *home).collect();
             // The outboxes can still hold messages for a target that has been removed.
             if !others.is_empty() {
                 tasks.push(task(format!("forward/{home}"), Kind::Forward, others));
             }
         }
+
         tasks
     }
 
@@ -295,6 +355,7 @@ impl Topology {
         let is_stateful = flow.plan.stages() > 1;
         let homes = &flow.identity.homes;
         let queues: BTreeSet<&Queue> = self.sources.values().flatten().collect();
+
         let task = |queue: &Queue| {
             let name = format!("source/{}", names::queue_name(queue));
             let home = match flow.plan.source().nameserver {
@@ -310,15 +371,19 @@ impl Topology {
                 partition: None,
             }
         };
+
         let mut tasks: Vec<Spec> = queues.into_iter().map(task).collect();
         if let Some(outside) = &flow.plan.source().outside {
             tasks.extend(self.partitions.iter().map(|name| {
                 Spec::of_partition(flow, names::partition_queue(&outside.kind, name), name.clone())
             }));
         }
+
         if is_stateful {
             let peers: Arc<[Spec]> = tasks.as_slice().into();
-            tasks.iter_mut().for_each(|task| task.kind = Kind::Source { peers: peers.clone() });
+            for task in &mut tasks {
+                task.kind = Kind::Source { peers: peers.clone() };
+            }
         }
         tasks
     }
@@ -340,38 +405,46 @@ pub(crate) async fn refresh_routes(instance: &Instance) {
     }
 }
 
-/// Returns the partitions of a flow's outside source, and asks the source unless a recent answer is known.
+/// Returns the partitions of a flow's outside source, and asks the source unless a recent answer is
+/// known.
 pub(crate) async fn list_partitions(instance: &Instance, age_max: Duration) -> Listing {
     let revision = instance.flow.revision;
     let resets = instance.flow.identity.position_resets;
-    let known = instance.meter.partitions.lock().clone().filter(|it| it.resets == resets);
+    let known = instance.meter.partitions.lock().clone().filter(|listing| listing.resets == resets);
+
     let outside = instance.outside.clone().unwrap_or_else(|| Err("".into()));
-    let is_fixed = outside.as_ref().is_ok_and(|it| it.source.has_fixed_partitions());
-    let is_fresh = |it: &&Listing| {
-        it.revision == revision && (it.at.elapsed() < age_max || is_fixed && it.failure.is_none())
+    let is_fixed = outside.as_ref().is_ok_and(|outside| outside.source.has_fixed_partitions());
+    let is_fresh = |listing: &&Listing| {
+        listing.revision == revision
+            && (listing.at.elapsed() < age_max || is_fixed && listing.failure.is_none())
     };
     if let Some(listing) = known.as_ref().filter(is_fresh) {
         return listing.clone();
     }
+
     let listed = match outside {
         Ok(outside) => outside.partitions().await,
         Err(reason) => Err(reason),
     };
     let (names, failure) = match listed {
         Ok(names) => (names, None),
-        Err(reason) => (known.map(|it| it.names).unwrap_or_default(), Some(reason.into())),
+        Err(reason) => {
+            (known.map(|listing| listing.names).unwrap_or_default(), Some(reason.into()))
+        }
     };
+
     let listing = Listing { resets, revision, at: clock::instant(), names, failure };
     *instance.meter.partitions.lock() = Some(listing.clone());
     listing
 }
 
-/// The reason why a plan cannot run while this broker lacks the conditional group append, if it cannot.
+/// The reason why a plan cannot run while this broker lacks the conditional group append, if it
+/// cannot.
 pub(crate) fn refusal_of_stock(plan: &flow::Plan, broker: &str) -> Option<String> {
     match &plan.source().outside {
         Some(outside) => Some(format!(
-            "a source of type `{}` needs the conditional group append, which the broker `{broker}` lacks; run a \
-             current release of FerroMQ on it",
+            "a source of type `{}` needs the conditional group append, which the broker `{broker}` \
+             lacks; run a current release of FerroMQ on it",
             outside.kind
         )),
         None => (plan.stages() > 1).then(|| needs_append(broker)),
@@ -380,7 +453,7 @@ pub(crate) fn refusal_of_stock(plan: &flow::Plan, broker: &str) -> Option<String
 
 pub(crate) fn needs_append(broker: &str) -> String {
     format!(
-        "`dedupe`, `window`, `join` and `state` need the conditional group append, which the broker `{broker}` lacks; \
-         run a current release of FerroMQ on it"
+        "`dedupe`, `window`, `join` and `state` need the conditional group append, which the \
+         broker `{broker}` lacks; run a current release of FerroMQ on it"
     )
 }

@@ -1,7 +1,8 @@
-//! Stores committed output on another broker exactly once, because a queue of a static topic has moved there.
+//! Stores committed output on another broker exactly once, because a queue of a static topic has
+//! moved there.
 //!
-//! The checkpoint first records the transfer. The other broker then stores the messages together with a receipt, on the
-//! condition that the task's previous receipt is still the last one.
+//! The checkpoint first records the transfer. The other broker then stores the messages together
+//! with a receipt, on the condition that the task's previous receipt is still the last one.
 
 use bytes::Bytes;
 
@@ -19,7 +20,8 @@ pub(super) fn begin(broker: String, messages: usize, checkpoint: &Checkpoint) ->
     Transfer { broker, messages, id: format!("{}/{}", checkpoint.owner, checkpoint.sequence) }
 }
 
-/// Stores the messages of a recorded transfer, and notes the receipt in `next`. After an error, call [`settle`].
+/// Stores the messages of a recorded transfer, and records the receipt in `next`. After an error,
+/// call [`settle`].
 pub(super) async fn store(
     log: &impl Log,
     key: &str,
@@ -30,13 +32,14 @@ pub(super) async fn store(
     let Transfer { broker, id, .. } = transfer;
     let expected = next.receipts.get(broker).copied();
     let receipt = Bytes::from(id.clone());
+
     let offset = log.at(broker).append(expected, &[(receipt_key(key), receipt)], messages).await?;
     next.receipts.insert(broker.clone(), offset);
     Ok(())
 }
 
-/// Returns the number of messages that a transfer has stored, and notes the receipt in `next`. A request of the transfer
-/// that is still under way can then no longer succeed.
+/// Returns the number of messages that a transfer has stored, and records the receipt in `next`. A
+/// request of the transfer that is still under way can then no longer succeed.
 pub(super) async fn settle(
     log: &impl Log,
     key: &str,
@@ -46,6 +49,8 @@ pub(super) async fn settle(
     let log = log.at(&transfer.broker);
     let key = receipt_key(key);
     let expected = next.receipts.get(&transfer.broker).copied();
+
+    // A cancellation has the same condition as the transfer, so only one of them can be stored.
     let cancellation = [(key.clone(), Bytes::from_static(CANCELLED))];
     let found = match log.append(expected, &cancellation, &[]).await {
         Ok(offset) => Some((offset, Bytes::new())),
@@ -56,6 +61,7 @@ pub(super) async fn settle(
             | NotAppended::Invalid(_, reason),
         ) => return Err(Halt::Wait(reason)),
     };
+
     let Some((offset, receipt)) = found else {
         next.receipts.remove(&transfer.broker);
         return Ok(0);

@@ -19,7 +19,7 @@ use crate::checkpoint::{Newest, Sender, Work};
 use crate::host::Flow;
 use crate::senders::Senders;
 use crate::topology::Kind;
-use crate::writers::{Observation, limit_of};
+use crate::writers::{Observation, WriterProgress, limit_of};
 
 const START_MS: i64 = 1_800_000_000_000;
 const TRAFFIC_MS: i64 = 40_000;
@@ -247,7 +247,8 @@ impl World {
             if observed.iter().any(|it| !it.is_done) && self.now_ms < *started_ms + 2000 {
                 return;
             }
-            census.limit_ms = limit_of(&self.reader, writer, &(observed, None), self.now_ms);
+            let progress = WriterProgress { tasks: observed, is_upstream_done: None };
+            census.limit_ms = limit_of(&self.reader, writer, &progress, self.now_ms);
             census.ends = self.source.iter().map(|queue| queue.len() as i64).collect();
         }
         census.queues = (0..self.source.len()).map(name).collect();
@@ -270,7 +271,7 @@ impl World {
             }
             self.keyed.senders.report(sender, Some(0), self.now_ms);
         }
-        self.keyed.aim();
+        self.keyed.update_target();
         while self
             .stage
             .advance(self.keyed.target_ms, &NoServices, &mut outputs)
@@ -279,7 +280,7 @@ impl World {
         {}
         let deadline_ms = self.stage.state().unwrap().next_deadline();
         let mut outcome = Outcome::default();
-        self.keyed.request((deadline_ms, true), self.now_ms, &mut outcome);
+        self.keyed.request(deadline_ms, true, self.now_ms, &mut outcome);
         if outcome.census.is_some() {
             self.census = Some((self.now_ms + 200, None));
         }
