@@ -21,10 +21,21 @@ use crate::messages::types::dead_letters::{
 use crate::messages::types::trace::{ConsumerKind, ConsumerName};
 use crate::messages::view::{self, PREVIEW_BYTES};
 
-/// The number of a flow's oldest dead letters from which its reasons are counted, and that can be listed.
+/// The number of a flow's oldest dead letters from which its reasons are counted.
 const SAMPLE: usize = 200;
+/// The number of a flow's oldest dead letters that can be listed.
 const LISTED_MAX: usize = 10_000;
 
+/// The dead letters that a query selects.
+struct Selection {
+    letters: Vec<DeadLetter>,
+    /// The number of matches.
+    total: i64,
+    /// The number of letters examined, if the search stopped early.
+    searched: Option<usize>,
+}
+
+/// Returns the oldest `count` dead letters of a flow, and the number of all of them.
 async fn oldest(flows: &Flows, name: &str, count: usize) -> Result<(Vec<DeadLetter>, u64)> {
     let failed = |reason: String| {
         Error::unavailable(format!("cannot read the dead letters of the flow `{name}`: {reason}"))
@@ -36,28 +47,32 @@ async fn oldest(flows: &Flows, name: &str, count: usize) -> Result<(Vec<DeadLett
 
 pub(super) async fn sources(state: Option<&State>, caller: &Caller) -> Sources {
     let (mut sources, mut warnings) = Sources::default();
-    let Some(flows) = state.and_then(|it| it.flows.as_deref()) else { return (sources, warnings) };
+    let Some(flows) = state.and_then(|state| state.flows.as_deref()) else {
+        return (sources, warnings);
+    };
+
     let mut names: Vec<String> = flows.names().into_iter().map(|(name, _)| name).collect();
     names.retain(|name| caller.may(Kind::Flow, name, VIEW));
     let answers = join_all(names.iter().map(|name| oldest(flows, name, SAMPLE))).await;
+
     for (found, name) in answers.into_iter().zip(names) {
         let Ok((letters, total @ 1..)) = found.map_err(|error| warnings.push(error.message)) else {
             continue;
         };
+
         let mut reasons = BTreeMap::new();
         if caller.may(Kind::Flow, &name, SUBSCRIBE) {
-            letters
-                .iter()
-                .for_each(|it| *reasons.entry(it.failure.reason.clone()).or_default() += 1);
+            for letter in &letters {
+                *reasons.entry(letter.failure.reason.clone()).or_default() += 1;
+            }
         }
+
+        let is_complete = letters.len() as u64 == total;
         sources.push(DeadLetterSource {
             consumer: ConsumerName::new(ConsumerKind::Flow, name),
             count: total.cast_signed(),
-            oldest_ms: letters.first().map(|it| it.stored_ms),
-            newest_ms: letters
-                .last()
-                .filter(|_| letters.len() as u64 == total)
-                .map(|it| it.stored_ms),
+            oldest_ms: letters.first().map(|letter| letter.stored_ms),
+            newest_ms: letters.last().filter(|_| is_complete).map(|letter| letter.stored_ms),
             reasons: item::most_frequent(reasons),
         });
     }
@@ -70,13 +85,16 @@ pub(crate) async fn list(
     call: Call<DeadLetterQuery>,
 ) -> Result<Json<DeadLetterPage>> {
     let query = &call.query;
-    let after = query.after.as_deref().filter(|it| !it.is_empty()).unwrap_or("0");
+    let after = query.after.as_deref().filter(|cursor| !cursor.is_empty()).unwrap_or("0");
     let skipped =
-        after.parse().ok().filter(|it| *it < LISTED_MAX).ok_or_else(item::invalid_cursor)?;
+        after.parse().ok().filter(|count| *count < LISTED_MAX).ok_or_else(item::invalid_cursor)?;
     let end = LISTED_MAX.min(skipped + view::limit(query.limit)?);
-    let (letters, total, searched) = selected(&state, call.param("flow"), query, end + 1).await?;
+
+    let Selection { letters, total, searched } =
+        selected(&state, call.param("flow"), query, end + 1).await?;
     let next = (letters.len() > end && end < LISTED_MAX).then(|| end.to_string());
-    let items = letters.into_iter().take(end).skip(skipped).map(|it| of_letter(it, PREVIEW_BYTES));
+    let items =
+        letters.into_iter().take(end).skip(skipped).map(|letter| of_letter(letter, PREVIEW_BYTES));
     Ok(Json(DeadLetterPage { total, searched, next, items: items.collect(), missing: Vec::new() }))
 }
 
@@ -86,18 +104,23 @@ pub(crate) async fn export(
 ) -> Result<Lines<DeadLetterItem>> {
     let limit = export_limit(&call.query)?;
     let slot = state.transfers.take().await?;
-    let (letters, total, searched) =
+    let Selection { letters, total, searched } =
         selected(&state, call.param("flow"), &call.query, LISTED_MAX).await?;
+
     let count = letters.len();
     let cut = (count < limit && (count as i64) < total).then(|| {
         Err(Error::unavailable(format!(
             "only the oldest {count} of {total} dead letters can be read"
         )))
     });
-    let cut = searched.filter(|_| count < limit).map(|it| Err(item::partly_searched(it))).or(cut);
-    let items = letters.into_iter().take(limit).map(move |it| {
+    let cut = searched
+        .filter(|_| count < limit)
+        .map(|searched| Err(item::partly_searched(searched)))
+        .or(cut);
+
+    let items = letters.into_iter().take(limit).map(move |letter| {
         let _held = &slot;
-        Ok(of_letter(it, usize::MAX))
+        Ok(of_letter(letter, usize::MAX))
     });
     let file_name = format!("{}-dead-letters.jsonl", call.param("flow"));
     Ok(Lines::new(stream::iter(items.chain(cut))).saved_as(file_name))
@@ -111,6 +134,7 @@ pub(crate) async fn settle(
     let flows = state.flows.as_deref().ok_or_else(item::bridge_is_off)?;
     let name = call.param("flow");
     let query = query_of(&call.body)?;
+
     let mut only = None;
     let mut searched = None;
     if !EventSelection::new(&query)?.is_all() {
@@ -118,37 +142,44 @@ pub(crate) async fn settle(
         if query.q.is_some() {
             call.caller.require(Kind::Flow, name, SUBSCRIBE)?;
         }
-        let letters;
-        (letters, _, searched) = selected(&state, name, &query, LISTED_MAX).await?;
+
+        let selection = selected(&state, name, &query, LISTED_MAX).await?;
+        let letters = selection.letters;
+        searched = selection.searched;
         let offsets = only.insert(BTreeMap::<String, Offsets>::new());
-        for Position { broker, offset, .. } in letters.iter().map(|it| position(&it.id)) {
+        for Position { broker, offset, .. } in letters.iter().map(|letter| position(&letter.id)) {
             offsets.entry(broker.to_owned()).or_default().insert(offset..offset + 1);
         }
     }
+
     let done = flows.settle(name, Settlement { only, purges, dry_run: call.dry_run }).await?;
-    let count = done.redriven;
-    let failed = done.failed;
-    let late = done.late;
-    Ok(Json(SettledEvents { count, failed, late, losses: done.losses, searched }))
+    Ok(Json(SettledEvents {
+        count: done.redriven,
+        failed: done.failed,
+        late: done.late,
+        losses: done.losses,
+        searched,
+    }))
 }
 
-/// At least the first `count` selected dead letters, as far as they can be listed; the number of all of them; and the
-/// number of the searched ones unless these are all.
+/// Finds at least the first `count` selected dead letters, as far as they can be listed.
 async fn selected(
     state: &State,
     name: &str,
     query: &DeadLetterQuery,
     count: usize,
-) -> Result<(Vec<DeadLetter>, i64, Option<usize>)> {
+) -> Result<Selection> {
     let flows = state.flows.as_deref().ok_or_else(item::bridge_is_off)?;
     let selection = EventSelection::new(query)?;
     if selection.is_all() {
-        return oldest(flows, name, count)
-            .await
-            .map(|(all, total)| (all, total.cast_signed(), None));
+        let (letters, total) = oldest(flows, name, count).await?;
+        return Ok(Selection { letters, total: total.cast_signed(), searched: None });
     }
+
     let (mut letters, pending) = oldest(flows, name, LISTED_MAX).await?;
-    let searched = Some(letters.len()).filter(|it| (*it as u64) < pending && query.id.is_empty());
+    let is_partial = (letters.len() as u64) < pending && query.id.is_empty();
+    let searched = is_partial.then_some(letters.len());
+
     let select = move || {
         letters.retain(|DeadLetter { id, stored_ms, failure, event }| {
             selection.includes(*stored_ms, topic_of(failure.position.as_deref()))
@@ -156,7 +187,7 @@ async fn selected(
                 && selection.matches(event, &failure.reason)
         });
         let total = letters.len() as i64;
-        (letters, total, searched)
+        Selection { letters, total, searched }
     };
     spawn_blocking(select).await.map_err(|error| Error::unavailable(error.to_string()))
 }
