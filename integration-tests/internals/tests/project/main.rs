@@ -12,4 +12,5 @@ mod inventory;
 mod limits;
 mod manual;
 mod modules;
+mod routes;
 mod shares;
