@@ -1,5 +1,8 @@
 //! Monitoring of this process, whatever roles it has: probes, metrics and traces.
 
+#[cfg(test)]
+mod reference;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -252,8 +255,6 @@ pub(crate) fn all_metrics() -> impl Iterator<Item = &'static telemetry::Metric> 
 
 #[cfg(test)]
 mod tests {
-    use telemetry::{Kind, Metric};
-
     use super::*;
 
     #[test]
@@ -286,21 +287,5 @@ mod tests {
         assert_eq!(value("OTEL_EXPORTER_OTLP_METRICS_HEADERS"), "a=b,c=d");
         assert_eq!(value("OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE"), "delta");
         assert!(collector(&given("metricsGrpcExporterTarget=here:4317")).is_empty());
-    }
-
-    #[test]
-    fn the_docs_list_every_metric() {
-        let docs = include_str!("../../docs/operate/monitoring.md");
-        let row = |metric: &Metric| {
-            let kind = match metric.kind {
-                Kind::Counter => "counter",
-                Kind::Gauge => "gauge",
-                Kind::Histogram(_) => "histogram",
-            };
-            format!("| `{}` | {kind} | {} |", metric.shown(), metric.help)
-        };
-        let rows = all_metrics().map(row);
-        let missing: Vec<String> = rows.filter(|row| !docs.contains(row)).collect();
-        assert!(missing.is_empty(), "docs/operate/monitoring.md lacks\n{}", missing.join("\n"));
     }
 }
