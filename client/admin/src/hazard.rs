@@ -1,6 +1,7 @@
 //! The harmful effects that a plan can have. The command line and the HTTP API only display them.
 //!
-//! A new hazard needs a variant, its row in [`Hazard::summary`], and code in a plan that detects it.
+//! A new hazard needs a variant, its rows in [`Hazard::summary`] and `hazards.tsv`, and code in a
+//! plan that detects it.
 
 use std::collections::BTreeMap;
 
