@@ -1,6 +1,7 @@
 //! Divides tasks evenly among the live proxies, and runs this proxy's share.
 //!
-//! There is no leader: all proxies get the same member list from a queue's broker, and compute the same queue owner.
+//! There is no leader: all proxies get the same member list from a queue's broker, and compute the
+//! same queue owner.
 
 mod liveness;
 mod members;
@@ -27,7 +28,8 @@ const REBALANCE_PERIOD: Duration = Duration::from_secs(1);
 /// Work on a topic. One instance of the task runs for each readable queue of the topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
-    /// The hash of this name selects the proxy that owns the first queue, so it must be equal on all proxies.
+    /// The hash of this name selects the proxy that owns the first queue, so it must be equal on
+    /// all proxies.
     pub name: String,
     pub topic: String,
     /// If set, a missing topic is created with this many queues on each broker.
@@ -36,8 +38,8 @@ pub struct Task {
 
 /// The tasks that an [`Assignment`] distributes, and the code that runs them.
 ///
-/// A task for one queue normally runs on one proxy. It can run on two for a short time, for example when a frozen proxy
-/// resumes, so tasks must tolerate duplicate work.
+/// A task for one queue normally runs on one proxy. It can run on two for a short time, for example
+/// when a frozen proxy resumes, so tasks must tolerate duplicate work.
 pub trait Workload {
     /// Identifies a task. To restart a task whose definition has changed, give it a new key.
     type Key: Clone + Ord + Send + 'static;
@@ -45,11 +47,13 @@ pub trait Workload {
     /// Returns the current tasks of the whole group. Called before every rebalance.
     fn tasks(&mut self) -> Arc<BTreeMap<Self::Key, Task>>;
 
-    /// Resolves when the tasks may have changed. A change made since the last call to `tasks` must not be missed.
+    /// Resolves when the tasks may have changed. A change made since the last call to `tasks` must
+    /// not be missed.
     fn changed(&self) -> impl Future<Output = ()> + Send;
 
-    /// Runs a task for one queue. The future should end within two seconds after `stop` is cancelled, because the next
-    /// owner starts soon afterwards. If it returns early or panics, the next rebalance starts it again.
+    /// Runs a task for one queue. The future should end within two seconds after `stop` is
+    /// cancelled, because the next owner starts soon afterwards. If it returns early or panics, the
+    /// next rebalance starts it again.
     fn run(
         &self,
         key: Self::Key,
@@ -85,8 +89,8 @@ impl<W: Workload> Assignment<W> {
         Self { backend, workload, membership, running, instances, shutdown }
     }
 
-    /// Runs until shutdown. Then waits for the running tasks and leaves the group, so that other proxies take over
-    /// immediately.
+    /// Runs until shutdown. Then waits for the running tasks and leaves the group, so that other
+    /// proxies take over immediately.
     pub async fn run(mut self) {
         loop {
             let tasks = self.workload.tasks();
@@ -99,6 +103,7 @@ impl<W: Workload> Assignment<W> {
                 () = self.shutdown.cancelled() => break,
             }
         }
+
         while self.instances.join_next().await.is_some() {}
         self.membership.leave().await;
     }
@@ -109,19 +114,24 @@ impl<W: Workload> Assignment<W> {
                 self.running.remove(&instance);
             }
         }
+
         if tasks.is_empty() {
-            self.running.values().for_each(Shutdown::cancel);
+            for stop in self.running.values() {
+                stop.cancel();
+            }
             if self.running.is_empty() {
                 self.membership.leave().await;
             }
             return;
         }
+
         let assigned = self.assigned(tasks).await;
         for (instance, stop) in &self.running {
             if !assigned.contains(instance) {
                 stop.cancel();
             }
         }
+
         for instance in assigned {
             if !self.running.contains_key(&instance) {
                 self.start(instance);
@@ -139,11 +149,15 @@ impl<W: Workload> Assignment<W> {
                 assigned.extend(self.running.keys().filter(|(other, _)| other == key).cloned());
                 continue;
             };
+
             // A broker must know all members before it decides about a queue that has moved to it.
             let is_static = !route.leaders.is_empty();
-            for holder in route.brokers.iter().filter(|_| is_static) {
-                self.join(&holder.broker, &mut reachable).await;
+            if is_static {
+                for holder in &route.brokers {
+                    self.join(&holder.broker, &mut reachable).await;
+                }
             }
+
             for (index, queue) in queues.into_iter().enumerate() {
                 let index = if is_static { queue.id.unsigned_abs() as usize } else { index };
                 let leader = route.leader(queue.id);
@@ -151,6 +165,7 @@ impl<W: Workload> Assignment<W> {
                 let broker = leader.unwrap_or(&queue.broker).to_owned();
                 self.join(&broker, &mut reachable).await;
                 let is_owner = self.membership.is_owner(&broker, &task.name, index);
+
                 let instance = (key.clone(), queue);
                 let runs_here = if self.running.contains_key(&instance) {
                     is_owner || !reachable[&broker]
@@ -162,11 +177,13 @@ impl<W: Workload> Assignment<W> {
                 }
             }
         }
+
         self.membership.retain_heartbeats(|broker| reachable.contains_key(broker));
         assigned
     }
 
-    /// Refreshes the member list of a broker once in each rebalance, and notes whether the broker has answered.
+    /// Refreshes the member list of a broker once in each rebalance, and records whether the broker
+    /// has answered.
     async fn join(&mut self, broker: &str, reachable: &mut BTreeMap<String, bool>) {
         if !reachable.contains_key(broker) {
             reachable.insert(broker.to_owned(), self.membership.join_group(broker).await);
@@ -176,11 +193,14 @@ impl<W: Workload> Assignment<W> {
     fn start(&mut self, instance: (W::Key, Queue)) {
         let stop = self.shutdown.child_token();
         self.running.insert(instance.clone(), stop.clone());
-        let work = self.workload.run(instance.0.clone(), instance.1.clone(), stop);
+
+        let (key, queue) = instance.clone();
+        let work = self.workload.run(key, queue, stop);
         self.instances.spawn(async move {
             if AssertUnwindSafe(work).catch_unwind().await.is_err() {
-                let topic = &instance.1.topic;
-                let queue = instance.1.text();
+                let (_, queue) = &instance;
+                let topic = &queue.topic;
+                let queue = queue.text();
                 error!(topic, queue, "a background task panicked and will be restarted");
             }
             instance
@@ -197,6 +217,7 @@ async fn queues(backend: &Backend, task: &Task) -> Option<(Vec<Queue>, Arc<Route
     };
     let route = route.inspect_err(|failed| debug!(topic, %failed, "cannot get a topic's route"));
     let route = route.ok()?.unwrap_or_default();
+
     let queues = topics::named_queues(backend, topic, &route).await;
     let queues = queues.inspect_err(|failed| debug!(topic, %failed, "cannot get a topic's queues"));
     Some((queues.ok()?, route))

@@ -1,4 +1,5 @@
-//! A compacted topic on one broker, in which tasks store their checkpoints together with their output.
+//! A compacted topic on one broker, in which tasks store their checkpoints together with their
+//! output.
 
 use backend::append::{AppendError, Appended, Condition, CopyEntry, GroupEntry, Placement};
 use backend::{Backend, Failed};
@@ -70,8 +71,9 @@ pub enum Outcome {
     Conflict,
     /// The broker has refused the request, and has stored nothing.
     NotStored,
-    /// The write may have been stored, may still be stored, or may be lost in a failover. Repeat the same commit, which
-    /// the condition lets through only once, or start again from the stored key.
+    /// The write may have been stored, may still be stored, or may be lost in a failover. Repeat
+    /// the same commit, which the condition lets through only once, or start again from the stored
+    /// key.
     Unknown,
 }
 
@@ -86,8 +88,10 @@ impl CheckpointTable {
     /// Never returns a write that a failover can remove. A missing topic has no keys.
     pub async fn read(&self, backend: &Backend, key: &str) -> Result<Option<Row>, AppendError> {
         match backend.read_key(&self.broker, &self.topic, key).await {
-            Ok(found) => Ok(found.map(|it| Row { offset: it.offset, value: it.body })),
-            Err(AppendError::Failed(it)) if it.has_code(ReplyCode::TopicNotExist) => Ok(None),
+            Ok(found) => Ok(found.map(|found| Row { offset: found.offset, value: found.body })),
+            Err(AppendError::Failed(failed)) if failed.has_code(ReplyCode::TopicNotExist) => {
+                Ok(None)
+            }
             Err(error) => Err(error),
         }
     }
@@ -121,11 +125,13 @@ impl CheckpointTable {
         output: Output<'_>,
     ) -> Result<Appended, AppendError> {
         let keys: Vec<_> =
-            values.iter().map(|it| properties::encode([(name::KEYS, it.0)])).collect();
+            values.iter().map(|(key, _)| properties::encode([(name::KEYS, *key)])).collect();
         let rows: Vec<_> = (values.iter().zip(&keys))
             .map(|((_, value), key)| GroupEntry::plain(&self.topic, -1, value, key))
             .collect();
-        // The broker recognizes the commit of a flow by its last message, so the keys follow the output.
+
+        // The broker recognizes the commit of a flow by its last message, so the keys follow the
+        // output.
         match output {
             Output::Messages(messages) => {
                 backend.append_group(&self.broker, condition, &[messages, &rows].concat()).await
@@ -149,9 +155,8 @@ impl CommitError {
     /// The broker's refusal, if it has this code and nothing was stored.
     pub fn refusal(&self, code: ReplyCode) -> Option<&Failed> {
         match &self.cause {
-            AppendError::Failed(refusal) | AppendError::Invalid { refusal, .. } => {
-                Some(refusal).filter(|it| self.outcome == Outcome::NotStored && it.has_code(code))
-            }
+            AppendError::Failed(refusal) | AppendError::Invalid { refusal, .. } => Some(refusal)
+                .filter(|refusal| self.outcome == Outcome::NotStored && refusal.has_code(code)),
             _ => None,
         }
     }
@@ -166,12 +171,12 @@ impl From<AppendError> for CommitError {
             AppendError::Failed(failed @ Failed::Refused { .. })
                 if ![SystemBusy, ServiceNotAvailable, BrokerNotExist]
                     .into_iter()
-                    .any(|it| failed.has_code(it)) =>
+                    .any(|code| failed.has_code(code)) =>
             {
                 Outcome::NotStored
             }
-            // A temporary failure counts as unknown, which is always safe. A task can then repeat its commit, and
-            // need not load its state again.
+            // A temporary failure counts as unknown, which is always safe. A task can then repeat
+            // its commit, and need not load its state again.
             AppendError::Failed(_) | AppendError::Unknown(_) => Outcome::Unknown,
         };
         Self { outcome, sentence: cause.to_string(), cause }
@@ -183,6 +188,7 @@ fn confirmed(answer: Result<Appended, AppendError>) -> Result<Appended, CommitEr
     if appended.code == 0 {
         return Ok(appended);
     }
+
     let sentence = "the flush or the replication was not confirmed".to_owned();
     let cause =
         AppendError::Unknown(Failed::Refused { code: appended.code, remark: sentence.clone() });

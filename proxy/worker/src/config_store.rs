@@ -1,10 +1,11 @@
-//! Stores configuration as JSON values with keys and revisions, in a topic with one queue. The last accepted record of a
-//! key holds its value, and that record's offset is its revision.
+//! Stores configuration as JSON values with keys and revisions, in a topic with one queue. The last
+//! accepted record of a key holds its value, and that record's offset is its revision.
 //!
-//! Every change names the revision that it replaces. A FerroMQ broker rejects a change with an outdated revision, and
-//! never deletes the last record of a key (`docs/develop/compacted-topics.md`). Other brokers store the change, and all proxies
-//! then ignore it, because they apply the same records in the same order. On those brokers, old values are rewritten
-//! before retention deletes them.
+//! Every change names the revision that it replaces. A FerroMQ broker rejects a change with an
+//! outdated revision, and never deletes the last record of a key
+//! (`docs/develop/compacted-topics.md`). Other brokers store the change, and all proxies then
+//! ignore it, because they apply the same records in the same order. On those brokers, old values
+//! are rewritten before retention deletes them.
 
 mod table;
 
@@ -40,8 +41,8 @@ const RENEW_AFTER_MS: i64 = 12 * 3_600_000;
 pub struct ConfigNames {
     /// The topic with the records. The first write creates it on one broker.
     pub topic: &'static str,
-    /// An empty topic on all other brokers. While the broker with the records is down, this marker keeps a new proxy
-    /// from creating a second, empty store.
+    /// An empty topic on all other brokers. While the broker with the records is down, this marker
+    /// keeps a new proxy from creating a second, empty store.
     pub marker_topic: &'static str,
     /// The prefix of a temporary topic that tests whether the broker compares revisions.
     pub probe_prefix: &'static str,
@@ -59,8 +60,8 @@ pub enum PutError {
     Failed(#[from] Failed),
 }
 
-/// A key-value store with compare-and-set, shared by all proxies. Lookups use a local copy, which `read`, `read_all` and
-/// `put` bring up to date.
+/// A key-value store with compare-and-set, shared by all proxies. Lookups use a local copy, which
+/// `read`, `read_all` and `put` bring up to date.
 #[derive(Debug)]
 pub struct ConfigStore {
     backend: Arc<Backend>,
@@ -104,13 +105,15 @@ impl ConfigStore {
         table.is_loaded && !table.changed.is_empty()
     }
 
-    /// Returns the keys that changed since the last call, with their current values; `None` means deleted. Returns
-    /// nothing until the topic has been read to its end, so that callers never act on a partial configuration.
+    /// Returns the keys that changed since the last call, with their current values; `None` means
+    /// deleted. Returns nothing until the topic has been read to its end, so that callers never act
+    /// on a partial configuration.
     pub fn changes(&self) -> Vec<(String, Option<Exact>)> {
         let mut table = self.table.lock();
         if !table.is_loaded {
             return Vec::new();
         }
+
         let mut keys = std::mem::take(&mut table.changed);
         keys.sort_unstable();
         keys.dedup();
@@ -123,8 +126,9 @@ impl ConfigStore {
         Ok(self.backend.route(self.names.topic).await?.is_some())
     }
 
-    /// Sets a key, or deletes it if `value` is `None`, provided that its revision is still `expected` (`None` for a new
-    /// key). Returns the new revision. After a success or a conflict, the local copy is up to date.
+    /// Sets a key, or deletes it if `value` is `None`, provided that its revision is still
+    /// `expected` (`None` for a new key). Returns the new revision. After a success or a conflict,
+    /// the local copy is up to date.
     pub async fn put(
         &self,
         key: &str,
@@ -142,14 +146,15 @@ impl ConfigStore {
         value: Option<Exact>,
         expected: Option<i64>,
     ) -> Result<i64, PutError> {
-        let stored = self.table.lock().entries.get(key).map(|it| it.cluster.clone());
+        let stored = self.table.lock().entries.get(key).map(|entry| entry.cluster.clone());
         let cluster = stored.unwrap_or_else(|| cluster.map(str::to_owned));
-        self.write(&Change { key: key.to_owned(), after: expected, renewed: false, cluster, value })
-            .await
+        let change =
+            Change { key: key.to_owned(), after: expected, renewed: false, cluster, value };
+        self.write(&change).await
     }
 
-    /// The cluster of a key, if it is another one at the same nameservers. The keys of a cluster that was renamed,
-    /// removed or restored elsewhere therefore stay usable.
+    /// The cluster of a key, if it is another one at the same nameservers. The keys of a cluster
+    /// that was renamed, removed or restored elsewhere therefore stay usable.
     pub fn other_cluster(&self, key: &str) -> Option<String> {
         let cluster = self.table.lock().entries.get(key)?.cluster.clone()?;
         self.backend.other_clusters().take(&cluster)
@@ -161,29 +166,35 @@ impl ConfigStore {
         Ok(())
     }
 
-    /// Reads the next records, and waits up to `polling` if there are none. Returns false at the end of the topic.
+    /// Reads the next records, and waits up to `polling` if there are none. Returns false at the
+    /// end of the topic.
     pub async fn read(&self, polling: Duration) -> Result<bool, Failed> {
         let ConfigNames { topic, group, .. } = self.names;
         let Some(route) = self.backend.route(topic).await? else { return Ok(false) };
         let broker = holder_in(&route)?;
         let (holder, from) = self.table.lock().position_on(broker);
+
         let request = PullMessage::everything(group, topic, 0, from, PULL_BATCH);
         let pulled = topics::pull(&self.backend, broker, request, polling).await;
         let pulled = pulled.inspect_err(|_| self.table.lock().has_failed = true)?;
         if !self.table.lock().switch(holder.as_ref(), broker) {
             return Ok(true);
         }
+
         let has_failed = std::mem::take(&mut self.table.lock().has_failed);
         if has_failed || !matches!(pulled, PullResult::Nothing { .. }) {
             let checked = Box::pin(self.check_truncation(broker)).await;
             checked.inspect_err(|_| self.table.lock().has_failed = true)?;
         }
+
         let compacted = matches!(pulled, PullResult::Found { .. }) && self.is_compacted().await?;
         let mut table = self.table.lock();
         if table.next < from || table.is_elsewhere(broker) {
-            // The local copy was reset during the pull, so applying this response would leave a gap.
+            // The local copy was reset during the pull, so applying this response would leave a
+            // gap.
             return Ok(true);
         }
+
         match pulled {
             PullResult::Found { records, next_offset } => {
                 table.compacted = compacted;
@@ -212,8 +223,8 @@ impl ConfigStore {
         }
     }
 
-    /// Rewrites old values every hour, so that brokers without compaction do not delete them. Never returns. Every
-    /// proxy that uses the store should run this.
+    /// Rewrites old values every hour, so that brokers without compaction do not delete them. Never
+    /// returns. Every proxy that uses the store should run this.
     pub async fn renew_periodically(&self) {
         loop {
             tokio::time::sleep(RENEW_PERIOD).await;
@@ -221,7 +232,11 @@ impl ConfigStore {
             for change in renewals {
                 // A conflict is harmless, because the other writer has stored a fresh record.
                 if let Err(PutError::Failed(failed)) = self.write(&change).await {
-                    debug!(topic = self.names.topic, %failed, "cannot rewrite old configuration records");
+                    debug!(
+                        topic = self.names.topic,
+                        %failed,
+                        "cannot rewrite old configuration records"
+                    );
                     break;
                 }
             }
@@ -239,17 +254,20 @@ impl ConfigStore {
             self.read_all().await?;
             return Err(PutError::Conflict);
         }
+
         let compacted = self.is_compacted().await?;
         let newest = self.table.lock().newest;
         let offset = match self.send(broker, self.names.topic, change, compacted).await {
             Err(failed) if is_revision_mismatch(&failed) => {
-                // Load the other writer's change, so that the caller can retry with the current revision.
+                // Load the other writer's change, so that the caller can retry with the current
+                // revision.
                 self.read_all().await?;
                 Box::pin(self.check_conflict(broker, change, newest)).await?;
                 return Err(PutError::Conflict);
             }
             outcome => outcome?,
         };
+
         let reading = async {
             while self.table.lock().next <= offset {
                 self.read(Duration::ZERO).await?;
@@ -260,6 +278,7 @@ impl ConfigStore {
         read.map_err(|_| {
             topics::unavailable("the configuration change was written but cannot be read back yet")
         })??;
+
         if self.table.lock().rejected.contains(&offset) {
             return Err(PutError::Conflict);
         }
@@ -282,26 +301,34 @@ impl ConfigStore {
         Ok(stored.first().map_or(-1, |stored| stored.queue_offset))
     }
 
-    /// Creates the empty marker topic on all brokers except `holder`, which stores the records. Each broker gets one
-    /// attempt, so that an unresponsive broker does not delay every change.
+    /// Creates the empty marker topic on all brokers except `holder`, which stores the records.
+    /// Each broker gets one attempt, so that an unresponsive broker does not delay every change.
     async fn create_markers(&self, holder: &str) {
         let topic = self.names.marker_topic;
         let request = CreateTopic::plain(topic, 1);
         for broker in &self.backend.brokers().await.unwrap_or_default() {
             let is_new = broker != holder && self.table.lock().marked.insert(broker.clone());
             if is_new && let Err(failed) = self.backend.ask(broker, &request, Vec::new()).await {
-                warn!(%broker, %failed, topic, "cannot create the marker topic, which records that another broker stores the configuration");
+                warn!(
+                    %broker,
+                    %failed,
+                    topic,
+                    "cannot create the marker topic, which records that another broker stores the \
+                     configuration"
+                );
             }
         }
     }
 
-    /// Resets the local copy if the broker now has different records at offsets that were already read.
+    /// Resets the local copy if the broker now has different records at offsets that were already
+    /// read.
     async fn check_truncation(&self, broker: &str) -> Result<(), Failed> {
         let ConfigNames { topic, group, .. } = self.names;
         let newest = self.table.lock().newest;
         let Some((last, newest_ms)) = newest else { return Ok(()) };
         let queue = Queue { topic: topic.to_owned(), broker: broker.to_owned(), id: 0 };
         let replaced = first_replaced(&self.backend, group, &queue, last + 1, newest_ms).await?;
+
         let mut table = self.table.lock();
         if let Some(offset) = replaced
             && table.newest == newest
@@ -309,15 +336,16 @@ impl ConfigStore {
             warn!(
                 topic,
                 offset,
-                "the broker has lost configuration changes; reloading the configuration from its topic"
+                "the broker has lost configuration changes; reloading the configuration from its \
+                 topic"
             );
             table.reset();
         }
         Ok(())
     }
 
-    /// Reloads the local copy if no record after `newest` explains a conflict. The broker has then lost the revision
-    /// that the copy has, and every further attempt would fail too.
+    /// Reloads the local copy if no record after `newest` explains a conflict. The broker has then
+    /// lost the revision that the copy has, and every further attempt would fail too.
     async fn check_conflict(
         &self,
         broker: &str,
@@ -328,14 +356,18 @@ impl ConfigStore {
         let key = &change.key;
         let is_unexplained = || {
             let table = self.table.lock();
-            table.newest == newest && table.entries.get(key).map(|it| it.revision) == change.after
+            table.newest == newest
+                && table.entries.get(key).map(|entry| entry.revision) == change.after
         };
-        // The response waits until the replicas have confirmed another writer's record, which a pull then returns.
+
+        // The response waits until the replicas have confirmed another writer's record, which a
+        // pull then returns.
         let request = ReadKey {
             broker_name: Some(broker.to_owned()),
             topic: topic.to_owned(),
             key: key.clone(),
         };
+
         if is_unexplained() && self.backend.ask(broker, &request, Vec::new()).await.is_ok() {
             self.read_all().await?;
             if is_unexplained() {
@@ -355,32 +387,36 @@ impl ConfigStore {
         Ok(topic.is_some_and(|topic| topic.is_compacted()))
     }
 
-    /// Creates the topic on the own cluster's first broker by name that is not drained. The topic is compacted if that broker compares
-    /// revisions.
+    /// Creates the topic on the own cluster's first broker by name that is not drained. The topic
+    /// is compacted if that broker compares revisions.
     async fn create_topic(&self) -> Result<Arc<Route>, Failed> {
         let backend = &self.backend;
         let ConfigNames { topic, marker_topic, .. } = self.names;
         let holder = self.table.lock().holder.clone();
         let brokers = backend.brokers().await?;
-        // Only one broker's copy of the topic is read, so creating a second copy would hide the records of one of the
-        // two.
+
+        // Only one broker's copy of the topic is read, so creating a second copy would hide the
+        // records of one of the two.
         if let Some(holder) = holder.filter(|holder| !brokers.contains(holder)) {
             let remark = format!("the broker `{holder}`, which stores the configuration, is down");
             return Err(topics::unavailable(&remark));
         }
+
         if backend.route(marker_topic).await?.is_some() {
             // Another proxy may have just created both topics.
             return backend.route(topic).await?.ok_or_else(|| {
                 topics::unavailable(&format!(
-                    "the broker that stores the configuration is down; if that broker's data is lost permanently, \
-                     delete the topic `{marker_topic}`"
+                    "the broker that stores the configuration is down; if that broker's data is \
+                     lost permanently, delete the topic `{marker_topic}`"
                 ))
             });
         }
+
         let brokers = backend.own_brokers().await?;
         let drained = topics::drained(backend, &brokers).await;
         let broker = brokers.iter().min_by_key(|broker| (drained.contains(broker), *broker));
         let broker = broker.ok_or_else(topics::no_broker)?;
+
         let compares = self.compares_revisions(broker).await?;
         let request = if compares { compacted_topic(topic) } else { CreateTopic::plain(topic, 1) };
         let created = backend.ask(broker, &request, Vec::new()).await;
@@ -388,9 +424,11 @@ impl ConfigStore {
         topics::wait_for_route(backend, topic).await.map_err(|error| created.err().unwrap_or(error))
     }
 
-    /// Tests with a temporary topic whether a broker rejects changes that have an outdated revision.
+    /// Tests with a temporary topic whether a broker rejects changes that have an outdated
+    /// revision.
     async fn compares_revisions(&self, broker: &str) -> Result<bool, Failed> {
-        // The name is random because proxies may probe concurrently, and a compacted topic cannot be created twice.
+        // The name is random because proxies may probe concurrently, and a compacted topic cannot
+        // be created twice.
         let probe = format!("{}_{:08X}", self.names.probe_prefix, rand::random::<u32>());
         match self.backend.ask(broker, &compacted_topic(&probe), Vec::new()).await {
             Ok(_) => {}
@@ -399,9 +437,11 @@ impl ConfigStore {
             {
                 return Ok(false);
             }
-            // Return a temporary failure, so that it does not decide whether the topic is compacted.
+            // Return a temporary failure, so that it does not decide whether the topic is
+            // compacted.
             Err(failed) => return Err(failed),
         }
+
         // The key does not exist, so only a broker that ignores revisions accepts this change.
         let change = Change { key: "x".to_owned(), after: Some(0), ..Change::default() };
         let sent = self.send(broker, &probe, &change, true).await;
@@ -410,7 +450,8 @@ impl ConfigStore {
     }
 }
 
-/// The broker that stores the records. While the topic moves, it is on two brokers and readable on at most one.
+/// The broker that stores the records. While the topic moves, it is on two brokers and readable on
+/// at most one.
 fn holder_in(route: &Route) -> Result<&String, Failed> {
     Ok(&route.readable_first().next().ok_or_else(topics::no_broker)?.broker)
 }
@@ -421,5 +462,5 @@ fn compacted_topic(topic: &str) -> CreateTopic {
 }
 
 fn is_revision_mismatch(failed: &Failed) -> bool {
-    matches!(failed, Failed::Refused { code, .. } if *code == ReplyCode::PreconditionFailed.to_wire())
+    failed.has_code(ReplyCode::PreconditionFailed)
 }

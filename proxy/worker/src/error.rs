@@ -4,7 +4,8 @@ use backend::Failed;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// A sentence for users, with the kind of the failure. A plain sentence converts to [`Self::Unavailable`].
+/// A sentence for users, with the kind of the failure. A plain sentence converts to
+/// [`Self::Unavailable`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The request cannot succeed as it is.
@@ -41,7 +42,8 @@ impl From<&str> for Error {
 }
 
 impl From<Error> for String {
-    fn from((Error::Invalid(sentence) | Error::Unavailable(sentence)): Error) -> Self {
+    fn from(error: Error) -> Self {
+        let (Error::Invalid(sentence) | Error::Unavailable(sentence)) = error;
         sentence
     }
 }

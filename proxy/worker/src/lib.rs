@@ -1,9 +1,11 @@
 //! Background work that the proxies of a cluster share. All durable state is stored in brokers.
 //!
-//! A [`ConfigStore`] holds the definitions of the work. An [`Assignment`] runs each task on one live proxy. A task
-//! usually reads its queue with a [`QueueReader`], so that another proxy can resume from the committed offset.
+//! A [`ConfigStore`] holds the definitions of the work. An [`Assignment`] runs each task on one
+//! live proxy. A task usually reads its queue with a [`QueueReader`], so that another proxy can
+//! resume from the committed offset.
 //!
-//! For exactly-once work, a [`Supervisor`] runs named tasks, which commit their output through a [`CheckpointTable`].
+//! For exactly-once work, a [`Supervisor`] runs named tasks, which commit their output through a
+//! [`CheckpointTable`].
 
 mod assignment;
 mod checkpoints;

@@ -1,7 +1,8 @@
 //! The proxies of a group, and the owner of each named task.
 //!
-//! Proxies register with the home broker of a task, and all of them compute the same owner from that broker's list. The
-//! list is only a hint: if two proxies disagree, a conditional append must let only one of them commit.
+//! Proxies register with the home broker of a task, and all of them compute the same owner from
+//! that broker's list. The list is only a hint: if two proxies disagree, a conditional append must
+//! let only one of them commit.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,7 +28,8 @@ pub struct Members {
     shutdown: Shutdown,
 }
 
-/// This proxy's membership on one broker. The proxy stays registered as long as a caller holds this value.
+/// This proxy's membership on one broker. The proxy stays registered as long as a caller holds this
+/// value.
 #[derive(Debug, Default)]
 pub struct Seat(Mutex<View>);
 
@@ -64,18 +66,22 @@ impl Members {
         if let Some(seat) = seats.get(broker) {
             return seat.clone();
         }
+
         let seat = Arc::<Seat>::default();
         seats.insert(broker.to_owned(), seat.clone());
-        tokio::spawn(self.clone().attend(broker.to_owned(), seat.clone()));
+        tokio::spawn(self.clone().keep_registered(broker.to_owned(), seat.clone()));
         seat
     }
 
-    async fn attend(self: Arc<Self>, broker: String, seat: Arc<Seat>) {
+    /// Refreshes the view of a seat until no caller holds the seat, and then leaves the group.
+    async fn keep_registered(self: Arc<Self>, broker: String, seat: Arc<Seat>) {
         let backend = self.backend.clone();
         let shutdown = self.shutdown.clone();
         let mut membership = Membership::new(backend, self.group, &self.proxy_id, shutdown);
+
         while !self.release_if_unused(&broker, &seat) {
-            // While the broker does not answer, the last view stays valid. Its tasks cannot commit anyway.
+            // While the broker does not answer, the last view stays valid. Its tasks cannot commit
+            // anyway.
             if membership.join_group(&broker).await {
                 let view = View {
                     own_id: membership.id().to_owned(),
@@ -88,6 +94,7 @@ impl Members {
                     self.changed.send_replace(());
                 }
             }
+
             tokio::select! {
                 () = membership.changed() => {}
                 () = tokio::time::sleep(Self::REFRESH_PERIOD) => {}
@@ -111,14 +118,16 @@ impl Seat {
         (owner(&view.ids, task) == Some(&view.own_id)).then_some(is_fenced || view.is_settled)
     }
 
-    /// The id of this proxy, and the ids of all live proxies. Both are empty until the broker has answered.
+    /// The id of this proxy, and the ids of all live proxies. Both are empty until the broker has
+    /// answered.
     pub fn ids(&self) -> (String, Vec<String>) {
         let view = self.0.lock();
         (view.own_id.clone(), view.ids.clone())
     }
 }
 
-/// Rendezvous hashing: a member that joins takes only its own share of the tasks, and no other task moves.
+/// Rendezvous hashing: a member that joins takes only its own share of the tasks, and no other task
+/// moves.
 ///
 /// Do not change this algorithm: proxies of different releases share tasks during an upgrade.
 fn owner<'m>(members: &'m [String], task: &str) -> Option<&'m String> {

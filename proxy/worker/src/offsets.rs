@@ -42,7 +42,8 @@ pub async fn committed(
     }
 }
 
-/// Commits a consumer group's offset. Creates the group if the broker does not create groups automatically.
+/// Commits a consumer group's offset. Creates the group if the broker does not create groups
+/// automatically.
 pub async fn commit(
     backend: &Backend,
     group: &str,
@@ -55,6 +56,7 @@ pub async fn commit(
         queue_id: queue.id,
         commit_offset: offset,
     };
+
     let header = &header;
     let commit = |broker: String| async move {
         match backend.ask(&broker, header, Vec::new()).await {
@@ -106,24 +108,28 @@ pub async fn at_time(backend: &Backend, queue: &Queue, at_ms: i64) -> Result<i64
     Ok(ask(backend, queue, &header).await?.0.offset)
 }
 
-/// Returns the number of messages at some offsets, which can have gaps. If the broker cannot count them, every offset counts.
+/// Returns the number of messages at some offsets, which can have gaps. If the broker cannot count
+/// them, every offset counts.
 pub async fn count(backend: &Backend, queue: &Queue, offsets: Range<i64>) -> Result<i64, Failed> {
     if offsets.is_empty() {
         return Ok(0);
     }
+
     let count_from = Some(offsets.start);
     let count_to = Some(offsets.end);
     let header =
         CountMessages { topic: queue.topic.clone(), queue_id: queue.id, count_from, count_to };
     let request = Command::request(RequestCode::GetMaxOffset.to_wire(), &header);
     let request = &request;
+
     let call = |broker: String| async move { backend.command(&broker, request.clone()).await };
     let reply = backend.at_leader((&queue.topic, queue.id), &queue.broker, call).await?;
     let counted = reply.fields.read::<CountMessagesReply>().ok();
-    Ok(counted.and_then(|it| it.messages).unwrap_or(offsets.end - offsets.start))
+    Ok(counted.and_then(|reply| reply.messages).unwrap_or(offsets.end - offsets.start))
 }
 
-/// Returns the first of the last `wanted` messages at some offsets, or the first offset if there are fewer.
+/// Returns the first of the last `wanted` messages at some offsets, or the first offset if there
+/// are fewer.
 pub async fn before_last(
     backend: &Backend,
     queue: &Queue,
@@ -134,11 +140,13 @@ pub async fn before_last(
     if count(backend, queue, unknown.end..end).await? >= wanted {
         return Ok(unknown.end);
     }
+
     while unknown.end - unknown.start > 1 {
         let middle = unknown.start.midpoint(unknown.end);
-        match count(backend, queue, middle..end).await? >= wanted {
-            true => unknown.start = middle,
-            false => unknown.end = middle,
+        if count(backend, queue, middle..end).await? >= wanted {
+            unknown.start = middle;
+        } else {
+            unknown.end = middle;
         }
     }
     Ok(unknown.start)

@@ -17,6 +17,7 @@ use crate::offsets;
 use crate::topics::{self, Queue};
 use crate::truncation::TruncationDetector;
 pub use progress::Progress;
+use progress::Status;
 
 const PULL_BATCH: i32 = 32;
 /// How long a pull waits for new records.
@@ -36,8 +37,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub struct ReaderOptions {
     /// The consumer group that stores the reader's offset.
     pub group: String,
-    /// The consumer group for the pulls that check for truncation. It must differ from `group`: a broker reports an
-    /// offset reset to only one pull of a group, and that must be the reader's own pull.
+    /// The consumer group for the pulls that check for truncation. It must differ from `group`: a
+    /// broker reports an offset reset to only one pull of a group, and that must be the reader's
+    /// own pull.
     pub probe_group: &'static str,
     /// If set, the reader ends before the first record that was stored at or after this time.
     pub until_ms: Option<i64>,
@@ -45,8 +47,9 @@ pub struct ReaderOptions {
 
 /// Reads one queue with at-least-once semantics.
 ///
-/// The reader retries failed requests, and rewinds if the queue was truncated. It pauses while too many records are
-/// unacknowledged. It commits only during calls to [`next`](Self::next) and [`close`](Self::close).
+/// The reader retries failed requests, and rewinds if the queue was truncated. It pauses while too
+/// many records are unacknowledged. It commits only during calls to [`next`](Self::next) and
+/// [`close`](Self::close).
 #[derive(Debug)]
 pub struct QueueReader {
     backend: Arc<Backend>,
@@ -70,11 +73,11 @@ pub struct Batch<'r> {
 }
 
 impl QueueReader {
-    /// Opens a reader at the group's committed offset. Retries until that succeeds, or returns `None` when `stop` is
-    /// cancelled.
+    /// Opens a reader at the group's committed offset. Retries until that succeeds, or returns
+    /// `None` when `stop` is cancelled.
     ///
-    /// If the group has no offset, the reader starts at the store time that `start_ms` returns, or at the oldest record
-    /// if it returns `None`.
+    /// If the group has no offset, the reader starts at the store time that `start_ms` returns, or
+    /// at the oldest record if it returns `None`.
     pub async fn open(
         backend: Arc<Backend>,
         queue: Queue,
@@ -84,6 +87,7 @@ impl QueueReader {
     ) -> Option<Self> {
         let group = &options.group;
         let mut backoff = 2 * BACKOFF_MIN;
+
         let offset = loop {
             let found = match offsets::committed(&backend, group, &queue).await {
                 Ok(Some(offset)) => Ok(offset),
@@ -96,12 +100,19 @@ impl QueueReader {
             match found {
                 Ok(offset) => break offset,
                 Err(failed) => {
-                    debug!(group, queue = queue.text(), %failed, "cannot get the offset at which to start reading a queue");
+                    debug!(
+                        group,
+                        queue = queue.text(),
+                        %failed,
+                        "cannot get the offset at which to start reading a queue"
+                    );
                 }
             }
+
             stop.run_until_cancelled(tokio::time::sleep(backoff)).await?;
             backoff = (backoff * 2).min(BACKOFF_MAX);
         };
+
         Some(Self {
             detector: TruncationDetector::at(&backend, options.probe_group, &queue, offset).await,
             backend,
@@ -119,32 +130,35 @@ impl QueueReader {
         &self.progress
     }
 
-    /// Waits for records. Returns `None` when the reader is stopped, or when it has reached its end time and all records
-    /// are acknowledged.
+    /// Waits for records. Returns `None` when the reader is stopped, or when it has reached its end
+    /// time and all records are acknowledged.
     pub async fn next(&mut self) -> Option<Batch<'_>> {
         self.next_after(async {}).await
     }
 
-    /// Like [`next`](Self::next), but delays the pull until `ready` resolves. Commits continue during the delay, so a
-    /// caller can use this for backpressure.
+    /// Like [`next`](Self::next), but delays the pull until `ready` resolves. Commits continue
+    /// during the delay, so a caller can use this for backpressure.
     pub async fn next_after(&mut self, ready: impl Future<Output = ()>) -> Option<Batch<'_>> {
         let progress = self.progress.clone();
         let mut backoff = BACKOFF_MIN;
         let mut may_pull = false;
         let mut pulling = Box::pin(self.pull(Some(ready)));
+
         loop {
             if self.end_offset < i64::MAX && progress.next_offset() >= self.end_offset {
                 return None;
             }
-            let (has_room, offset, pending) = progress.snapshot();
+            let Status { has_room, commit_offset, pending } = progress.status();
             if self.reached_end && pending == 0 {
                 self.commit().await;
                 return None;
             }
-            // Continue a started pull even if too many records are unacknowledged, because `ready` may have acquired a
-            // permit that the processing of a pending record needs.
+
+            // Continue a started pull even if too many records are unacknowledged, because `ready`
+            // may have acquired a permit that the processing of a pending record needs.
             may_pull |= has_room && !self.reached_end;
-            let may_advance = offset != self.committed || pending > 0;
+            let may_advance = commit_offset != self.committed || pending > 0;
+
             tokio::select! {
                 biased;
                 () = progress.stop.cancelled() => return None,
@@ -178,27 +192,31 @@ impl QueueReader {
         }
     }
 
-    /// Makes [`next`](Self::next) return `None` as soon as all records before `offset` have been read.
+    /// Makes [`next`](Self::next) return `None` as soon as all records before `offset` have been
+    /// read.
     pub fn end_at(&mut self, offset: i64) {
         self.end_offset = offset;
     }
 
-    /// Reads no more, and commits until all records are acknowledged. Returns false if the reader is stopped first.
+    /// Reads no more, and commits until all records are acknowledged. Returns false if the reader
+    /// is stopped first.
     pub async fn wait_for_acknowledgements(&mut self) -> bool {
-        (self.reached_end, self.end_offset) = (true, i64::MAX);
+        self.reached_end = true;
+        self.end_offset = i64::MAX;
         drop(self.next().await);
         !self.progress.stop.is_cancelled()
     }
 
-    /// Waits briefly for outstanding acknowledgements, then commits. Returns true if the reader reached its end time.
+    /// Waits briefly for outstanding acknowledgements, then commits. Returns true if the reader
+    /// reached its end time.
     pub async fn close(mut self) -> bool {
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, self.progress.drained()).await;
         self.commit().await;
         self.reached_end
     }
 
-    /// Returns a future that yields the next pull response and the time of its request. The future does not borrow the
-    /// reader, so that the reader can commit while the pull waits.
+    /// Returns a future that yields the next pull response and the time of its request. The future
+    /// does not borrow the reader, so that the reader can commit while the pull waits.
     fn pull<R: Future<Output = ()>>(
         &self,
         ready: Option<R>,
@@ -208,13 +226,16 @@ impl QueueReader {
         let detector = self.detector;
         let polling = self.polling();
         let next = progress.next_offset();
+
         let Queue { topic, id, .. } = &progress.queue;
         let request = PullMessage::everything(&self.options.group, topic, *id, next, PULL_BATCH);
         let request = request.with_replaced();
+
         async move {
             if let Some(ready) = ready {
                 ready.await;
             }
+
             let queue = &progress.queue;
             let asked_ms = clock::now_ms();
             let pulled = match detector.check(&backend, queue, next).await? {
@@ -229,7 +250,8 @@ impl QueueReader {
         if self.options.until_ms.is_some() { POLLING_WITH_END } else { POLLING }
     }
 
-    /// Estimates when the broker responded. The current time would be wrong if this process has been frozen since.
+    /// Estimates when the broker responded. The current time would be wrong if this process has
+    /// been frozen since.
     async fn update_detector(&mut self, pulled: &PullResult, asked_ms: i64) {
         let at_ms = match pulled {
             PullResult::Found { records, .. } => {
@@ -250,17 +272,20 @@ impl QueueReader {
         self.detector.answered_ms = at_ms.map(|at_ms| at_ms.min(clock::now_ms()));
     }
 
-    /// Returns the records of a response and the offset after them. A response without records moves the read offset.
+    /// Returns the records of a response and the offset after them. A response without records
+    /// moves the read offset.
     fn apply(&mut self, pulled: PullResult) -> Option<(Bytes, i64)> {
         match pulled {
             PullResult::Found { records, next_offset } => return Some((records, next_offset)),
             PullResult::Nothing { next_offset } => {
                 self.progress.advance(next_offset);
-                // The end time may already have passed, in which case all future records are stored after it.
+                // The end time may already have passed, in which case all future records are stored
+                // after it.
                 self.reached_end = self.options.until_ms.is_some_and(|ms| ms <= clock::now_ms());
             }
             PullResult::Moved { next_offset } => {
-                // The offset moves back if the topic was created again, or if a new master has fewer records.
+                // The offset moves back if the topic was created again, or if a new master has
+                // fewer records.
                 let skipped = next_offset - self.progress.seek(next_offset);
                 if skipped >= 0 {
                     let group = &self.options.group;
@@ -273,10 +298,11 @@ impl QueueReader {
     }
 
     async fn commit(&mut self) {
-        let (_, offset, _) = self.progress.snapshot();
+        let offset = self.progress.status().commit_offset;
         if offset == self.committed {
             return;
         }
+
         let backend = &self.backend;
         let group = &self.options.group;
         let queue = &self.progress.queue;
@@ -296,22 +322,27 @@ impl Batch<'_> {
         &self.records
     }
 
-    /// Calls `each` for every record, in order, and returns the number of records. The second argument is the buffer
-    /// that contains the record; use it with `Bytes::slice_ref` to keep a body without copying.
+    /// Calls `each` for every record, in order, and returns the number of records. The second
+    /// argument is the buffer that contains the record; use it with `Bytes::slice_ref` to keep a
+    /// body without copying.
     ///
-    /// A record counts as acknowledged when `each` returns, unless `each` has called [`Progress::hold`] for it.
+    /// A record counts as acknowledged when `each` returns, unless `each` has called
+    /// [`Progress::hold`] for it.
     pub fn for_each(self, mut each: impl FnMut(&Record<'_>, &Bytes)) -> usize {
         let Self { reader, records, mut next_offset } = self;
         let mut count = 0;
+
         for record in topics::decode(&records) {
             if reader.options.until_ms.is_some_and(|ms| record.store_timestamp >= ms) {
-                (reader.reached_end, next_offset) = (true, record.queue_offset);
+                reader.reached_end = true;
+                next_offset = record.queue_offset;
                 break;
             }
             reader.detector.newest_ms = reader.detector.newest_ms.max(record.store_timestamp);
             each(&record, &records);
             count += 1;
         }
+
         reader.progress.advance(next_offset);
         count
     }

@@ -14,10 +14,11 @@ use crate::members::{Members, Seat};
 
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs at most one task for each name. `S` describes a task, which starts again if its description changes.
+/// Runs at most one task for each name. `S` describes a task, which starts again if its description
+/// changes.
 ///
-/// Call [`Self::assign`] or [`Self::set`], then [`Self::start`] and [`Self::wait`], in a loop. Dropping the supervisor
-/// aborts its tasks.
+/// Call [`Self::assign`] or [`Self::set`], then [`Self::start`] and [`Self::wait`], in a loop.
+/// Dropping the supervisor aborts its tasks.
 #[derive(Debug)]
 pub struct Supervisor<S> {
     /// The owner of the tasks in the log, such as "the flow `orders`".
@@ -25,11 +26,25 @@ pub struct Supervisor<S> {
     stop: Stop,
     seats: HashMap<String, Arc<Seat>>,
     members_changed: Option<watch::Receiver<()>>,
-    /// The tasks of this proxy, and whether each may start.
-    wanted: BTreeMap<String, (S, bool)>,
-    running: HashMap<String, (S, Shutdown, AbortHandle)>,
+    /// The tasks of this proxy.
+    wanted: BTreeMap<String, WantedTask<S>>,
+    running: HashMap<String, RunningTask<S>>,
     names: HashMap<Id, String>,
     tasks: JoinSet<()>,
+}
+
+#[derive(Debug)]
+struct WantedTask<S> {
+    spec: S,
+    /// False while the task waits for its previous owner to stop.
+    may_start: bool,
+}
+
+#[derive(Debug)]
+struct RunningTask<S> {
+    spec: S,
+    token: Shutdown,
+    handle: AbortHandle,
 }
 
 /// The way in which a supervisor stops a task. Its successor starts only after it has ended.
@@ -48,7 +63,8 @@ pub struct SharedTask<'a, S> {
     pub name: String,
     /// The broker on which the candidates register.
     pub home: &'a str,
-    /// Whether a conditional append keeps the previous owner from doing harm. Otherwise the task waits for the handover.
+    /// Whether a conditional append keeps the previous owner from doing harm. Otherwise the task
+    /// waits for the handover.
     pub is_fenced: bool,
     pub spec: S,
 }
@@ -59,18 +75,20 @@ impl<S: Clone + PartialEq> Supervisor<S> {
         Self { subject, stop, seats, members_changed, wanted, running, names, tasks }
     }
 
-    /// Selects the tasks that this proxy owns, and stops its other tasks. Returns those that it has stopped.
+    /// Selects the tasks that this proxy owns, and stops its other tasks. Returns those that it has
+    /// stopped.
     pub fn assign<'a>(
         &mut self,
         members: &Arc<Members>,
         tasks: impl Iterator<Item = SharedTask<'a, S>>,
     ) -> Vec<S> {
         self.members_changed.get_or_insert_with(|| members.changed.subscribe());
+
         self.wanted.clear();
         for SharedTask { name, home, is_fenced, spec } in tasks {
             let seat = self.seats.entry(home.to_owned()).or_insert_with(|| members.seat(home));
             if let Some(may_start) = seat.claim(&name, is_fenced) {
-                self.wanted.insert(name, (spec, may_start));
+                self.wanted.insert(name, WantedTask { spec, may_start });
             }
         }
         self.stop_unwanted()
@@ -78,23 +96,27 @@ impl<S: Clone + PartialEq> Supervisor<S> {
 
     /// Like [`Self::assign`], for tasks that run in every proxy.
     pub fn set(&mut self, tasks: impl IntoIterator<Item = (String, S)>) {
-        self.wanted = tasks.into_iter().map(|(name, spec)| (name, (spec, true))).collect();
+        self.wanted = tasks
+            .into_iter()
+            .map(|(name, spec)| (name, WantedTask { spec, may_start: true }))
+            .collect();
         self.stop_unwanted();
     }
 
     /// The tasks of this proxy, including those that wait for the handover.
     pub fn owned(&self) -> impl Iterator<Item = &S> {
-        self.wanted.values().map(|(spec, _)| spec)
+        self.wanted.values().map(|task| &task.spec)
     }
 
     /// Starts the tasks that may start and do not run.
     pub fn start(&mut self, run: impl Fn(&S, Shutdown) -> BoxFuture<'static, ()>) {
-        for (name, (spec, may_start)) in &self.wanted {
+        for (name, WantedTask { spec, may_start }) in &self.wanted {
             if *may_start && !self.running.contains_key(name) {
                 let token = Shutdown::new();
                 let handle = self.tasks.spawn(run(spec, token.clone()));
                 self.names.insert(handle.id(), name.clone());
-                self.running.insert(name.clone(), (spec.clone(), token, handle));
+                self.running
+                    .insert(name.clone(), RunningTask { spec: spec.clone(), token, handle });
             }
         }
     }
@@ -105,17 +127,20 @@ impl<S: Clone + PartialEq> Supervisor<S> {
         let mut is_needed = false;
         let mut has_panicked = false;
         while !is_needed {
-            let members = OptionFuture::from(self.members_changed.as_mut().map(|it| it.changed()));
+            let members =
+                OptionFuture::from(self.members_changed.as_mut().map(|changes| changes.changed()));
             let mut next = tokio::select! {
                 _ = &mut event => break,
                 Some(Ok(())) = members => break,
                 Some(ended) = self.tasks.join_next_with_id() => Some(ended),
             };
+
             while let Some(ended) = next {
                 let id = ended.as_ref().map_or_else(|error| error.id(), |(id, ())| *id);
                 let name = self.names.remove(&id).expect("each task has a name");
                 self.running.remove(&name);
                 is_needed |= self.wanted.contains_key(&name);
+
                 if ended.is_err_and(|error| error.is_panic()) {
                     error!(
                         task = name,
@@ -126,6 +151,7 @@ impl<S: Clone + PartialEq> Supervisor<S> {
                 next = self.tasks.try_join_next_with_id();
             }
         }
+
         if has_panicked {
             tokio::time::sleep(PANIC_PAUSE).await;
         }
@@ -139,8 +165,10 @@ impl<S: Clone + PartialEq> Supervisor<S> {
 
     fn stop_unwanted(&self) -> Vec<S> {
         let mut stopped = Vec::new();
-        for (name, (spec, token, handle)) in &self.running {
-            if !token.is_cancelled() && self.wanted.get(name).is_none_or(|it| it.0 != *spec) {
+        for (name, RunningTask { spec, token, handle }) in &self.running {
+            if !token.is_cancelled()
+                && self.wanted.get(name).is_none_or(|wanted| wanted.spec != *spec)
+            {
                 token.cancel();
                 if self.stop == Stop::Abort {
                     handle.abort();

@@ -31,8 +31,8 @@ pub const BATCH_BYTES_MAX: usize = 1024 * 1024;
 /// The flag that turns a pull into a long poll.
 const SUSPEND: i32 = 2;
 
-/// A queue of a topic. For a static topic, `broker` only names the queue: the functions of this crate send their
-/// requests to the queue's current leader.
+/// A queue of a topic. For a static topic, `broker` only names the queue: the functions of this
+/// crate send their requests to the queue's current leader.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Queue {
     pub topic: String,
@@ -41,7 +41,8 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Returns `broker/id`. Callers store this text and derive ids from it, so the format must not change.
+    /// Returns `broker/id`. Callers store this text and derive ids from it, so the format must not
+    /// change.
     pub fn text(&self) -> String {
         format!("{}/{}", self.broker, self.id)
     }
@@ -57,7 +58,8 @@ pub fn unavailable(remark: &str) -> Failed {
     refused(ReplyCode::SystemError, remark)
 }
 
-/// The stored name of the topic that a Kafka client finds under this name. The topic need not exist.
+/// The stored name of the topic that a Kafka client finds under this name. The topic need not
+/// exist.
 pub async fn resolve(backend: &Backend, name: &Name) -> Result<String, Failed> {
     let exists =
         |topic: String| async move { backend.route(&topic).await.map(|route| route.is_some()) };
@@ -69,7 +71,8 @@ pub async fn ensure_named(backend: &Backend, name: &Name, queues: i32) -> Result
     ensure_with(backend, name.stored(), name.topic_attribute().as_deref(), queues).await.map(drop)
 }
 
-/// Returns a topic's route. If the topic does not exist, creates it with `queues` queues on each broker of the own cluster.
+/// Returns a topic's route. If the topic does not exist, creates it with `queues` queues on each
+/// broker of the own cluster.
 pub async fn ensure(backend: &Backend, topic: &str, queues: i32) -> Result<Arc<Route>, Failed> {
     ensure_with(backend, topic, None, queues).await
 }
@@ -91,8 +94,8 @@ async fn ensure_with(
     wait_for_route(backend, topic).await
 }
 
-/// Leaves out only an attribute that the broker does not accept. Without its Kafka name, a topic places keys
-/// differently, so a temporary failure must not drop the name.
+/// Leaves out only an attribute that the broker does not accept. Without its Kafka name, a topic
+/// places keys differently, so a temporary failure must not drop the name.
 async fn create_with_attributes(
     backend: &Backend,
     broker: &str,
@@ -133,14 +136,15 @@ pub async fn config(
 ) -> Result<Option<TopicConfig>, Failed> {
     match backend.ask(broker, &GetTopicConfig { topic: topic.to_owned() }, Vec::new()).await {
         Ok((_, reply)) => {
-            json::read(&reply.body).map(Some).map_err(|it| Failed::Unreadable(it.to_string()))
+            json::read(&reply.body).map(Some).map_err(|error| Failed::Unreadable(error.to_string()))
         }
         Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => Ok(None),
         Err(failed) => Err(failed),
     }
 }
 
-/// The size of the unfinished work that one broker keeps in a topic. It is 0 if the broker does not keep such work.
+/// The size of the unfinished work that one broker keeps in a topic. It is 0 if the broker does not
+/// keep such work.
 pub async fn work_bytes(backend: &Backend, broker: &str, topic: &str) -> Result<u64, Failed> {
     let header = GetWorkSize { topic: topic.to_owned(), work: true };
     let request = Command::request(RequestCode::GetTopicSize.to_wire(), &header);
@@ -162,10 +166,12 @@ pub async fn create_on(
     request: &CreateTopic,
 ) -> Result<(), Failed> {
     let exists = async || match config(backend, broker, &request.topic).await {
-        // A user of another cluster may be allowed to create a topic, but not to read its configuration.
+        // A user of another cluster may be allowed to create a topic, but not to read its
+        // configuration.
         Err(failed) if failed.has_code(ReplyCode::NoPermission) => Ok(false),
-        found => found.map(|it| it.is_some()),
+        found => found.map(|config| config.is_some()),
     };
+
     if !exists().await?
         && let Err(failed) = backend.ask(broker, request, Vec::new()).await
         // A compacted topic cannot be created twice, and another proxy may have been faster.
@@ -185,6 +191,7 @@ pub async fn delete(
     for broker in brokers {
         backend.ask(broker.as_ref(), &DeleteTopic { topic: topic.to_owned() }, Vec::new()).await?;
     }
+
     let request = DeleteTopicFromNamesrv { topic: topic.to_owned(), cluster_name: None };
     let command = Command::request(DeleteTopicFromNamesrv::CODE.to_wire(), &request);
     // A route that stays behind does no harm, and a standalone broker may have no nameserver.
@@ -192,7 +199,8 @@ pub async fn delete(
     Ok(())
 }
 
-/// Returns those of `brokers` that are drained. Each group has a topic with its own name, which is then read-only.
+/// Returns those of `brokers` that are drained. Each group has a topic with its own name, which is
+/// then read-only.
 pub async fn drained<'b>(backend: &Backend, brokers: &'b [String]) -> Vec<&'b String> {
     let mut drained = Vec::new();
     for broker in brokers {
@@ -215,27 +223,32 @@ pub(crate) async fn wait_for_route(backend: &Backend, topic: &str) -> Result<Arc
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
+
     let route = tokio::time::timeout(ROUTE_TIMEOUT, polling).await;
     route.unwrap_or_else(|_| {
         Err(unavailable("the nameservers do not have the new topic yet; try again"))
     })
 }
 
-/// Like [`queues`], for readers that store the names of queues or derive ids from them. A queue of a static topic is
-/// named after the broker group on which it was created, so a move does not change its name.
+/// Like [`queues`], for readers that store the names of queues or derive ids from them. A queue of
+/// a static topic is named after the broker group on which it was created, so a move does not
+/// change its name.
 pub async fn named_queues(
     backend: &Backend,
     topic: &str,
     route: &Arc<Route>,
 ) -> Result<Vec<Queue>, Failed> {
-    if route.leaders.is_empty() || route.brokers.iter().all(|it| !it.readable) {
+    if route.leaders.is_empty() || route.brokers.iter().all(|holder| !holder.readable) {
         return Ok(queues(topic, route));
     }
+
     let origins = match Box::pin(backend.origins(topic, route)).await {
-        // Another cluster may hide the settings of a topic. If it has all queues on one broker, they keep their names.
+        // Another cluster may hide the settings of a topic. If it has all queues on one broker,
+        // they keep their names.
         Err(failed) if !route.is_static && is_denied(&failed) => return Ok(queues(topic, route)),
         origins => origins?,
     };
+
     let queue = |(id, origin): (&i32, &String)| Queue {
         topic: topic.to_owned(),
         broker: origin.clone(),
@@ -246,10 +259,10 @@ pub async fn named_queues(
 
 /// The name that [`named_queues`] gives to a queue, whichever broker group `queue` names.
 pub async fn name_of(backend: &Backend, queue: &Queue) -> Result<Queue, Failed> {
-    let route = backend.route(&queue.topic).await?.filter(|it| !it.leaders.is_empty());
+    let route = backend.route(&queue.topic).await?.filter(|route| !route.leaders.is_empty());
     let Some(route) = route else { return Ok(queue.clone()) };
     let all = named_queues(backend, &queue.topic, &route).await?;
-    Ok(all.into_iter().find(|it| it.id == queue.id).unwrap_or_else(|| queue.clone()))
+    Ok(all.into_iter().find(|named| named.id == queue.id).unwrap_or_else(|| queue.clone()))
 }
 
 fn is_denied(failed: &Failed) -> bool {
@@ -259,15 +272,18 @@ fn is_denied(failed: &Failed) -> bool {
 /// Returns the readable queues of a topic. The order is the same on all proxies.
 pub fn queues(topic: &str, route: &Route) -> Vec<Queue> {
     if !route.leaders.is_empty() {
-        // A queue without a leader is listed too, so that its readers fail instead of leaving it out.
+        // A queue without a leader is listed too, so that its readers fail instead of leaving it
+        // out.
         let queue = |(id, leader): (i32, &Option<String>)| {
-            let holder = leader.as_deref().and_then(|it| route.holder(it));
-            let holder = holder.or_else(|| route.brokers.first()).filter(|it| it.readable)?;
+            let holder = leader.as_deref().and_then(|leader| route.holder(leader));
+            let holder =
+                holder.or_else(|| route.brokers.first()).filter(|holder| holder.readable)?;
             Some(Queue { topic: topic.to_owned(), broker: holder.broker.clone(), id })
         };
         return (0..).zip(&route.leaders).filter_map(queue).collect();
     }
-    let of = |holder: &Holder| {
+
+    let queues_of = |holder: &Holder| {
         let broker = holder.broker.clone();
         (0..holder.read_queues).map(move |id| Queue {
             topic: topic.to_owned(),
@@ -275,11 +291,11 @@ pub fn queues(topic: &str, route: &Route) -> Vec<Queue> {
             id,
         })
     };
-    route.brokers.iter().filter(|holder| holder.readable).flat_map(of).collect()
+    route.brokers.iter().filter(|holder| holder.readable).flat_map(queues_of).collect()
 }
 
-/// Pulls from a queue, and waits up to `polling` for messages. Creates the consumer group if the broker does not create
-/// groups automatically.
+/// Pulls from a queue, and waits up to `polling` for messages. Creates the consumer group if the
+/// broker does not create groups automatically.
 pub async fn pull(
     backend: &Backend,
     broker: &str,
@@ -290,6 +306,7 @@ pub async fn pull(
         request.sys_flag |= SUSPEND;
         request.suspend_timeout_millis = i64::try_from(polling.as_millis()).unwrap_or(i64::MAX);
     }
+
     let request = &request;
     let pull = |broker: String| async move {
         match backend.pull(&broker, request, polling).await {
@@ -334,7 +351,8 @@ pub struct Placement {
     pub broker: String,
     pub queue_id: i32,
     pub offset: i64,
-    /// The broker's response code. It is not 0 if the flush or the replication was not confirmed in time.
+    /// The broker's response code. It is not 0 if the flush or the replication was not confirmed in
+    /// time.
     code: i32,
 }
 
@@ -363,8 +381,16 @@ struct SendBatch {
     bytes: usize,
 }
 
-/// Like [`store`], for a topic that a user has named. If the topic has Kafka's placement, a message with a key goes to
-/// the partition of that key, and fails while the partition is down.
+/// A batch that a broker has stored.
+struct StoredBatch {
+    broker: String,
+    queue_id: i32,
+    /// One result for each message.
+    results: Vec<SendResult>,
+}
+
+/// Like [`store`], for a topic that a user has named. If the topic has Kafka's placement, a message
+/// with a key goes to the partition of that key, and fails while the partition is down.
 pub async fn produce(
     backend: &Backend,
     topic: &str,
@@ -384,8 +410,8 @@ pub async fn produce(
     Ok(store_placed(backend, topic, route, messages.into_iter().map(place).collect()).await)
 }
 
-/// Stores messages in a topic, and returns one result per message. Messages with the same key go to the same queue, in
-/// order. Messages without a key go to any queue.
+/// Stores messages in a topic, and returns one result per message. Messages with the same key go to
+/// the same queue, in order. Messages without a key go to any queue.
 pub async fn store(
     backend: &Backend,
     topic: &str,
@@ -398,7 +424,8 @@ pub async fn store(
     store_placed(backend, topic, route, messages.into_iter().map(place).collect()).await
 }
 
-/// Stores messages whose queues are chosen. A message whose queue is unavailable has the reason instead.
+/// Stores messages whose queues are chosen. A message whose queue is unavailable has the reason
+/// instead.
 async fn store_placed(
     backend: &Backend,
     topic: &str,
@@ -408,14 +435,23 @@ async fn store_placed(
     static TURN: AtomicUsize = AtomicUsize::new(0);
     let mut outcomes = vec![Err(no_broker()); messages.len()];
     let turn = TURN.fetch_add(1, Ordering::Relaxed);
+
     let mut batches: Vec<SendBatch> = Vec::new();
     for (at, (queue, entry)) in messages.into_iter().enumerate() {
-        let Ok(queue) = queue.map_err(|failed| outcomes[at] = Err(failed)) else { continue };
+        let queue = match queue {
+            Ok(queue) => queue,
+            Err(failed) => {
+                outcomes[at] = Err(failed);
+                continue;
+            }
+        };
+
         // The flags of a request apply to all its messages, so a message with flags fills a batch.
         let bytes = match send_flags(&entry.properties, &entry.body) {
             0 => entry.body.len() + entry.properties.len(),
             _ => BATCH_BYTES_MAX,
         };
+
         // Only the queue's last batch may grow. Otherwise messages would be reordered.
         let last = batches.iter_mut().rev().find(|batch| batch.queue == queue);
         match last.filter(|batch| batch.bytes + bytes <= BATCH_BYTES_MAX) {
@@ -429,10 +465,13 @@ async fn store_placed(
             }
         }
     }
+
     // After a broker has failed to respond, its other queues fail without another timeout.
     let mut down: BTreeMap<usize, Failed> = BTreeMap::new();
-    // After a queue has failed, it gets no later messages, which would overtake those that the caller sends again.
+    // After a queue has failed, it gets no later messages, which would overtake those that the
+    // caller sends again.
     let mut stopped: BTreeMap<QueueIndex, Failed> = BTreeMap::new();
+
     for SendBatch { queue, indexes, entries, .. } in batches {
         let holder = queue.map(|(holder, _)| holder);
         let earlier = holder.and_then(|holder| down.get(&holder));
@@ -441,26 +480,30 @@ async fn store_placed(
             Some(failed) => Err(failed),
             None => send_batch(backend, topic, route, queue, turn, &entries).await,
         };
+
         if let (Some(holder), Err(failed)) = (holder, &mut outcome)
             && is_down(failed)
         {
             down.insert(holder, failed.clone());
             let broker = &route.brokers[holder].broker;
             *failed = unavailable(&format!(
-                "messages with this key must go to the broker `{broker}`, which does not respond; try again: {failed}"
+                "messages with this key must go to the broker `{broker}`, which does not respond; \
+                 try again: {failed}"
             ));
         }
+
         if let (Some(queue), Err(failed)) = (queue, &outcome) {
             let remark = format!("an earlier message for the same queue was not stored: {failed}");
             stopped.entry(queue).or_insert_with(|| unavailable(&remark));
         }
+
         for (nth, index) in indexes.into_iter().enumerate() {
             outcomes[index] = match &outcome {
-                Ok((broker, queue_id, stored)) => Ok(Placement {
+                Ok(StoredBatch { broker, queue_id, results }) => Ok(Placement {
                     broker: broker.clone(),
                     queue_id: *queue_id,
-                    offset: stored[nth].queue_offset,
-                    code: stored[nth].code,
+                    offset: results[nth].queue_offset,
+                    code: results[nth].code,
                 }),
                 Err(failed) => Err(failed.clone()),
             };
@@ -473,7 +516,8 @@ fn is_down(failed: &Failed) -> bool {
     matches!(failed, Failed::Call(_)) || failed.has_code(ReplyCode::BrokerNotExist)
 }
 
-/// Sends one batch. A batch without a fixed queue is offered to each broker in turn until one stores it.
+/// Sends one batch. A batch without a fixed queue is offered to each broker in turn until one
+/// stores it.
 async fn send_batch(
     backend: &Backend,
     topic: &str,
@@ -481,7 +525,7 @@ async fn send_batch(
     queue: Option<QueueIndex>,
     turn: usize,
     entries: &[Entry],
-) -> Result<(String, i32, Vec<SendResult>), Failed> {
+) -> Result<StoredBatch, Failed> {
     // A broker applies `BORN_TIMESTAMP` only to the messages of a batch.
     let (sys_flag, own_born_ms) = match entries {
         [Entry { properties: stored, body, .. }] => {
@@ -499,12 +543,13 @@ async fn send_batch(
             continue;
         }
         tried.push(holder);
+
         let broker = &route.brokers[holder].broker;
         let born_ms = own_born_ms.unwrap_or_else(clock::now_ms);
         let send = |broker: String| async move {
             let outgoing = SendRequest { topic, queue_id, sys_flag, born_ms, messages: entries };
-            let stored = backend.send(&broker, outgoing).await?;
-            Ok((broker, queue_id, stored))
+            let results = backend.send(&broker, outgoing).await?;
+            Ok(StoredBatch { broker, queue_id, results })
         };
         match backend.at_leader((topic, queue_id), broker, send).await {
             Ok(placed) => return Ok(placed),

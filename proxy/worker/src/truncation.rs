@@ -1,7 +1,8 @@
 //! Detects new messages at offsets that a reader has already read.
 //!
-//! This happens when a queue is truncated in a failover, or deleted and created again, and then grows. Pull responses do
-//! not report it. The new messages are recognized by their store time, which is later than that of every message read.
+//! This happens when a queue is truncated in a failover, or deleted and created again, and then
+//! grows. Pull responses do not report it. The new messages are recognized by their store time,
+//! which is later than that of every message read.
 
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use remoting::clock;
 use crate::offsets;
 use crate::topics::{self, Queue};
 
-/// A queue is assumed to be unchanged for this long after a response. A truncation during a pull makes that pull fail.
+/// A queue is assumed to be unchanged for this long after a response. A truncation during a pull
+/// makes that pull fail.
 const TRUSTED_MS: i64 = 1000;
 
 /// Checks one reader's queue for truncation, but only after a failed pull or a pause.
@@ -23,7 +25,8 @@ pub(crate) struct TruncationDetector {
     group: &'static str,
     /// The latest store time of the messages that were read or skipped.
     pub(crate) newest_ms: i64,
-    /// A lower bound for the time of the broker's last response. `None` forces a check for truncation.
+    /// A lower bound for the time of the broker's last response. `None` forces a check for
+    /// truncation.
     pub(crate) answered_ms: Option<i64>,
 }
 
@@ -71,13 +74,16 @@ pub async fn first_replaced(
     if offset >= next {
         return Ok(None);
     }
-    // The segments of a moved queue have the times of different clocks, so an earlier message can seem newer.
+
+    // The segments of a moved queue have the times of different clocks, so an earlier message can
+    // seem newer.
     let last = read(backend, group, queue, next - 1, 1).await?;
     let is_unchanged = topics::decode(&last)
         .any(|record| record.queue_offset == next - 1 && record.store_timestamp <= newest_ms);
     if is_unchanged {
         return Ok(None);
     }
+
     // Old brokers return the offset nearest to the time, which can be one too low.
     let records = read(backend, group, queue, offset, 2).await?;
     let replaced = topics::decode(&records)

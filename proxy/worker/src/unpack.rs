@@ -1,4 +1,5 @@
-//! Splits the batches of a topic with `queue.type=BatchCQ`, which stores a whole batch as one record.
+//! Splits the batches of a topic with `queue.type=BatchCQ`, which stores a whole batch as one
+//! record.
 
 use std::borrow::Cow;
 
@@ -9,12 +10,13 @@ use protocol::record::{Record, body_crc, sys_flag};
 
 use crate::topics;
 
-/// Returns the records of a pull with one record for each message. A pull can begin inside a batch, so the messages before
-/// the offset `from` are removed.
+/// Returns the records of a pull with one record for each message. A pull can begin inside a batch,
+/// so the messages before the offset `from` are removed.
 pub fn unpack(records: Bytes, from: i64) -> Result<Bytes, String> {
     if topics::decode(&records).all(|record| record.sys_flag & sys_flag::INNER_BATCH == 0) {
         return Ok(records);
     }
+
     let mut rest = &records[..];
     let mut unpacked = Vec::with_capacity(records.len());
     let whole_batch = sys_flag::INNER_BATCH | sys_flag::NEED_UNWRAP;
@@ -38,23 +40,24 @@ fn split(batch: &Record<'_>, from: i64, out: &mut Vec<u8>) -> Result<(), String>
         let plain = protocol::compression::decompress(batch.body);
         body = Cow::Owned(plain.map_err(|error| error.to_string())?);
     }
+
     let first = properties::get_number::<i64>(batch.properties, name::INNER_BASE);
     let id = protocol::id::encode_offset_id(batch.store_host, batch.physical_offset);
     let batch_flags = sys_flag::INNER_BATCH | sys_flag::NEED_UNWRAP | sys_flag::COMPRESSED;
+
     for (entry, queue_offset) in batch_entries(&body).zip(first.unwrap_or(batch.queue_offset)..) {
         let entry = entry.map_err(|error| error.to_string())?;
         if queue_offset < from {
             continue;
         }
+
         let mut stored = entry.properties.to_vec();
         // The messages share their place in the log, so that place alone cannot serve as an id.
         if !properties::contains(&stored, name::UNIQ_KEY) {
-            properties::append(
-                &mut stored,
-                name::UNIQ_KEY,
-                format!("{id}-{queue_offset}").as_bytes(),
-            );
+            let own_id = format!("{id}-{queue_offset}");
+            properties::append(&mut stored, name::UNIQ_KEY, own_id.as_bytes());
         }
+
         let record = Record {
             body_crc: body_crc(entry.body),
             flag: entry.flag,

@@ -1,8 +1,10 @@
-//! Detects dead proxies whose connections are still open: after a freeze, a network partition or a power failure.
+//! Detects dead proxies whose connections are still open: after a freeze, a network partition or a
+//! power failure.
 //!
-//! A broker lists a dead proxy as a member for minutes. Proxies that share a broker therefore write one heartbeat message
-//! per second to it, and read the heartbeats of the others. Silence is measured by the store times of these messages.
-//! Proxy clocks do not matter, and no member is declared dead while the broker accepts no messages.
+//! A broker lists a dead proxy as a member for minutes. Proxies that share a broker therefore write
+//! one heartbeat message per second to it, and read the heartbeats of the others. Silence is
+//! measured by the store times of these messages. Proxy clocks do not matter, and no member is
+//! declared dead while the broker accepts no messages.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,19 +23,23 @@ use tracing::debug;
 use crate::offsets;
 use crate::topics::{self, Queue};
 
-/// The id suffix of every proxy that writes heartbeats. Proxies of older releases lack it and always count as live.
+/// The id suffix of every proxy that writes heartbeats. Proxies of older releases lack it and
+/// always count as live.
 pub(super) const HEARTBEAT_SUFFIX: &str = "@pulse";
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
-/// A proxy counts as dead when the other proxies have written heartbeats for this long and it has not.
+/// A proxy counts as dead when the other proxies have written heartbeats for this long and it has
+/// not.
 const SILENCE_MS_MAX: i64 = 2900;
 const PULL_BATCH: i32 = 32;
 
-/// The names that identify a group of workers. All members of a group must have the same [`Workload`](crate::Workload).
+/// The names that identify a group of workers. All members of a group must have the same
+/// [`Workload`](crate::Workload).
 #[derive(Debug, Clone, Copy)]
 pub struct WorkerGroup {
     /// The consumer group in which the workers register.
     pub name: &'static str,
-    /// The topic for heartbeats. It is created on each broker where the group has more than one member.
+    /// The topic for heartbeats. It is created on each broker where the group has more than one
+    /// member.
     pub heartbeat_topic: &'static str,
 }
 
@@ -60,13 +66,19 @@ impl Heartbeat {
         let silences = Arc::<Mutex<Silences>>::default();
         let stop = member.shutdown.child_token();
         let heartbeat = Self { silences: silences.clone(), _running: stop.clone().drop_guard() };
+
         let topic = member.group.heartbeat_topic.to_owned();
         let member = member.clone();
         let queue = Queue { topic, broker: broker.to_owned(), id: 0 };
+
         tokio::spawn(stop.run_until_cancelled_owned(async move {
             loop {
                 if let Err(failed) = exchange(&member, &queue, &silences).await {
-                    debug!(broker = queue.broker, %failed, "cannot exchange heartbeats with other proxies");
+                    debug!(
+                        broker = queue.broker,
+                        %failed,
+                        "cannot exchange heartbeats with other proxies"
+                    );
                 }
                 *silences.lock() = Silences::default();
                 tokio::time::sleep(HEARTBEAT_PERIOD).await;
@@ -93,14 +105,16 @@ async fn exchange(
     if backend.route(topic).await?.is_none_or(|route| route.holder(broker).is_none()) {
         backend.ask(broker, &CreateTopic::plain(topic, 1), Vec::new()).await?;
     }
+
     let mut next = offsets::max(backend, queue).await?;
     let messages =
         &[Entry { body: member.id.clone().into(), properties: Vec::new(), reconsume_times: 0 }];
+
     loop {
         let born_ms = clock::now_ms();
-        backend
-            .send(broker, SendRequest { topic, queue_id: 0, sys_flag: 0, born_ms, messages })
-            .await?;
+        let request = SendRequest { topic, queue_id: 0, sys_flag: 0, born_ms, messages };
+        backend.send(broker, request).await?;
+
         loop {
             let request = PullMessage::everything(member.group.name, topic, 0, next, PULL_BATCH);
             let (records, next_offset) =
@@ -117,6 +131,7 @@ async fn exchange(
                 }
             }
         }
+
         tokio::time::sleep(HEARTBEAT_PERIOD).await;
     }
 }
@@ -131,9 +146,11 @@ struct Silences {
 impl Silences {
     /// Records a heartbeat. Returns true if any member changed from live to dead or back.
     fn observe(&mut self, sender: &str, stored_ms: i64) -> bool {
-        // A long gap between any two heartbeats means that the broker paused or its clock jumped, so the gap is capped.
+        // A long gap between any two heartbeats means that the broker paused or its clock jumped,
+        // so the gap is capped.
         let before_ms = self.newest_ms.replace(stored_ms).unwrap_or(stored_ms);
         let passed_ms = (stored_ms - before_ms).clamp(0, SILENCE_MS_MAX / 2);
+
         let mut changed = false;
         for (member, silence_ms) in &mut self.silence_ms {
             let was_dead = *silence_ms > SILENCE_MS_MAX;

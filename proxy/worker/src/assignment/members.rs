@@ -1,6 +1,8 @@
-//! Registers this proxy in a consumer group on each broker, and selects the member that owns a queue.
+//! Registers this proxy in a consumer group on each broker, and selects the member that owns a
+//! queue.
 //!
-//! A broker removes a member when its connection closes, so the other members notice a crashed proxy immediately.
+//! A broker removes a member when its connection closes, so the other members notice a crashed
+//! proxy immediately.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -23,7 +25,8 @@ use super::liveness::{HEARTBEAT_SUFFIX, Heartbeat, Member, WorkerGroup};
 
 /// How often the registration with a broker is repeated.
 const REGISTER_PERIOD: Duration = Duration::from_secs(10);
-/// The time that other proxies get to stop their tasks for reassigned queues after a proxy has joined the group.
+/// The time that other proxies get to stop their tasks for reassigned queues after a proxy has
+/// joined the group.
 const HANDOVER: Duration = Duration::from_millis(2500);
 
 /// This proxy's view of its group. All maps are keyed by broker name.
@@ -35,7 +38,8 @@ pub struct Membership {
     /// The earliest time at which this proxy may start work on a queue that was reassigned to it.
     takeover_at: HashMap<String, Instant>,
     registered_at: BTreeMap<String, Instant>,
-    /// The heartbeat exchanges. One exists only for a broker on which the group has more than one proxy.
+    /// The heartbeat exchanges. One exists only for a broker on which the group has more than one
+    /// proxy.
     heartbeats: HashMap<String, Heartbeat>,
 }
 
@@ -56,7 +60,8 @@ impl Membership {
         }
     }
 
-    /// Registers with a broker and refreshes its member list. Returns false if the list cannot be fetched.
+    /// Registers with a broker and refreshes its member list. Returns false if the list cannot be
+    /// fetched.
     pub async fn join_group(&mut self, broker: &str) -> bool {
         let member = &self.member;
         let now = clock::instant();
@@ -66,6 +71,7 @@ impl Membership {
         if (!is_listed || !is_recent) && register(member, broker).await.is_ok() {
             self.registered_at.insert(broker.to_owned(), now);
         }
+
         let mut ids = match fetch_members(member, broker).await {
             Ok(ids) => ids,
             Err(failed) => {
@@ -73,12 +79,14 @@ impl Membership {
                 return false;
             }
         };
+
         if ids.len() > 1 {
             let heartbeat = self.heartbeats.entry(broker.to_owned());
             heartbeat.or_insert_with(|| Heartbeat::start(member, broker)).retain_live(&mut ids);
         } else {
             self.heartbeats.remove(broker);
         }
+
         let before = self.members.insert(broker.to_owned(), ids.clone()).unwrap_or_default();
         // A new member changes the owners of queues, and the previous owners must stop first.
         if ids.len() > 1 && ids.iter().any(|id| !before.contains(id)) {
@@ -97,7 +105,8 @@ impl Membership {
         self.members.get(broker).map_or(&[], Vec::as_slice)
     }
 
-    /// Whether this proxy owns the queue at `index` in the topic of `task`. The queue is on `broker`.
+    /// Whether this proxy owns the queue at `index` in the topic of `task`. The queue is on
+    /// `broker`.
     pub(super) fn is_owner(&self, broker: &str, task: &str, index: usize) -> bool {
         self.members.get(broker).and_then(|ids| owner(ids, task, index)) == Some(&self.member.id)
     }
@@ -124,6 +133,7 @@ impl Membership {
             producer_group: None,
             consumer_group: Some(self.member.group.name.to_owned()),
         };
+
         for broker in std::mem::take(&mut self.registered_at).into_keys() {
             // If the request fails, the broker removes the member when the connection closes.
             let _ = self.member.backend.ask(&broker, &request, Vec::new()).await;
@@ -145,12 +155,14 @@ async fn register(member: &Member, broker: &str) -> Result<(), Failed> {
         consumer_data_set: vec![consumer],
         ..HeartbeatData::default()
     };
+
     let command = Command::request(RequestCode::Heartbeat.to_wire(), &protocol::header::Empty {});
     let command = command.with_body(json::write(&body, Dialect::Standard));
     member.backend.command(broker, command).await.map(|_| ())
 }
 
-/// Returns the ids of the group's members on a broker, sorted so that all proxies see the same order.
+/// Returns the ids of the group's members on a broker, sorted so that all proxies see the same
+/// order.
 async fn fetch_members(member: &Member, broker: &str) -> Result<Vec<String>, Failed> {
     let request = GetConsumerListByGroup { consumer_group: member.group.name.to_owned() };
     let (_, reply) = member.backend.ask(broker, &request, Vec::new()).await?;
@@ -162,7 +174,8 @@ async fn fetch_members(member: &Member, broker: &str) -> Result<Vec<String>, Fai
     Ok(ids)
 }
 
-/// Assigns a task's queues round-robin, starting at a member that the FNV-1a hash of the task's name selects.
+/// Assigns a task's queues round-robin, starting at a member that the FNV-1a hash of the task's
+/// name selects.
 ///
 /// Do not change this algorithm: proxies of different releases share tasks during an upgrade.
 fn owner<'m>(members: &'m [String], task: &str, index: usize) -> Option<&'m String> {

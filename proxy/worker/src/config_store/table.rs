@@ -24,10 +24,12 @@ pub(super) struct Change {
     /// True if the record only repeats the current value to protect it from retention.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) renewed: bool,
-    /// The cluster that has created the key. Without one, all clusters of the nameservers share the key.
+    /// The cluster that has created the key. Without one, all clusters of the nameservers share the
+    /// key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cluster: Option<String>,
-    /// The new value; `None` deletes the key. Long numbers are stored with every digit, and older releases round them.
+    /// The new value; `None` deletes the key. Long numbers are stored with every digit, and older
+    /// releases round them.
     pub(super) value: Option<Exact>,
 }
 
@@ -35,11 +37,13 @@ impl Change {
     pub(super) fn encode(&self, compacted: bool) -> Entry {
         let mut stored = Vec::new();
         properties::append(&mut stored, name::KEYS, self.key.as_bytes());
+
         let body = match &self.value {
             // On a compacted topic, an empty body deletes the key.
             None if compacted => Vec::new(),
             _ => serde_json::to_vec(self).unwrap_or_default(),
         };
+
         if compacted {
             let after = self.after.map_or_else(|| "none".to_owned(), |after| after.to_string());
             properties::append(&mut stored, name::EXPECTED_KEY_OFFSET, after.as_bytes());
@@ -101,11 +105,14 @@ impl Table {
         from.map_while(move |(key, entry)| Some((key.strip_prefix(prefix)?, &entry.value)))
     }
 
-    /// Discards all entries so that the topic is read again. No change is reported until the reload is complete.
+    /// Discards all entries so that the topic is read again. No change is reported until the reload
+    /// is complete.
     pub(super) fn reset(&mut self) {
         self.changed.extend(std::mem::take(&mut self.entries).into_keys());
         self.rejected.clear();
-        (self.next, self.newest, self.is_loaded) = (0, None, false);
+        self.next = 0;
+        self.newest = None;
+        self.is_loaded = false;
     }
 
     /// Whether the entries were read from another broker than this one.
@@ -118,8 +125,8 @@ impl Table {
         (self.holder.clone(), if self.is_elsewhere(broker) { 0 } else { self.next })
     }
 
-    /// Starts again if `broker`, which has answered a pull, is a new holder. Returns false if the answer is outdated,
-    /// because the holder was still `before` when the pull began.
+    /// Starts again if `broker`, which has answered a pull, is a new holder. Returns false if the
+    /// answer is outdated, because the holder was still `before` when the pull began.
     pub(super) fn switch(&mut self, before: Option<&String>, broker: &str) -> bool {
         if !self.is_elsewhere(broker) {
             return true;
@@ -132,9 +139,11 @@ impl Table {
         true
     }
 
-    /// Returns the changes that rewrite all values stored before `before_ms`. A compacted topic needs none.
+    /// Returns the changes that rewrite all values stored before `before_ms`. A compacted topic
+    /// needs none.
     pub(super) fn renewals(&self, before_ms: i64) -> Vec<Change> {
-        let old = self.entries.iter().filter(|(_, it)| !self.compacted && it.stored_ms < before_ms);
+        let old =
+            self.entries.iter().filter(|(_, entry)| !self.compacted && entry.stored_ms < before_ms);
         old.map(|(key, entry)| Change {
             key: key.clone(),
             after: Some(entry.revision),
@@ -158,6 +167,7 @@ impl Table {
             return;
         }
         self.next = offset + 1;
+
         let current = self.entries.get(&change.key).map(|entry| entry.revision);
         // Retention may have deleted the record that this rewrite of an unchanged value replaces.
         let follows = current == change.after || change.renewed && current.is_none();
@@ -168,6 +178,7 @@ impl Table {
             self.rejected.push_back(offset);
             return;
         }
+
         match change.value {
             Some(value) => {
                 let entry =
@@ -178,6 +189,7 @@ impl Table {
                 self.entries.remove(&change.key);
             }
         }
+
         if !change.renewed || current.is_none() {
             self.changed.push(change.key);
         }

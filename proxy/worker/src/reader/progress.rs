@@ -11,19 +11,30 @@ use crate::topics::Queue;
 /// A reader pauses when this many records, or this many bytes, are held in memory.
 const HELD_MAX: usize = 4096;
 const HELD_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A reader pauses this far beyond its oldest unacknowledged record. That limits the duplicates after a crash.
+/// A reader pauses this far beyond its oldest unacknowledged record. That limits the duplicates
+/// after a crash.
 const SPAN_MAX: i64 = 1_000_000;
 
 /// The state that a reader shares with the tasks that process its records.
 #[derive(Debug)]
 pub struct Progress {
     pub queue: Queue,
-    /// Stops the reader. Start no new work after it is cancelled: the queue's next owner reads unacknowledged records
-    /// again.
+    /// Stops the reader. Start no new work after it is cancelled: the queue's next owner reads
+    /// unacknowledged records again.
     pub stop: Shutdown,
     window: Mutex<Window>,
     /// Wakes the reader when all records are acknowledged, or when a paused reader may pull again.
     changed: Notify,
+}
+
+/// The state of a reader's unacknowledged records at one moment.
+pub(super) struct Status {
+    /// Whether the reader may pull.
+    pub(super) has_room: bool,
+    /// The offset that the reader may commit.
+    pub(super) commit_offset: i64,
+    /// The number of unacknowledged records.
+    pub(super) pending: usize,
 }
 
 impl Progress {
@@ -31,8 +42,9 @@ impl Progress {
         Self { queue, stop, window: Mutex::new(Window::new(offset)), changed: Notify::new() }
     }
 
-    /// Keeps the record at `offset` from being committed until [`ack`](Self::ack) was called `acks` times. `bytes` is
-    /// the memory that the caller uses for the record. Call this before passing the record to another task.
+    /// Keeps the record at `offset` from being committed until [`ack`](Self::ack) was called `acks`
+    /// times. `bytes` is the memory that the caller uses for the record. Call this before passing
+    /// the record to another task.
     pub fn hold(&self, offset: i64, acks: usize, bytes: usize) {
         self.window.lock().hold(offset, acks, bytes);
     }
@@ -42,8 +54,9 @@ impl Progress {
         self.update(|window| window.ack(offset));
     }
 
-    /// Declares that one processing task has dropped the record from memory and will fetch it again. The record still
-    /// blocks the commit, but this task's copy no longer counts against the reader's limits.
+    /// Declares that one processing task has dropped the record from memory and will fetch it
+    /// again. The record still blocks the commit, but this task's copy no longer counts against the
+    /// reader's limits.
     pub fn defer(&self, offset: i64) {
         self.update(|window| window.defer(offset));
     }
@@ -58,18 +71,22 @@ impl Progress {
         self.window.lock().next
     }
 
-    /// Returns whether the reader may pull, the offset that it may commit, and the number of unacknowledged records.
-    pub(super) fn snapshot(&self) -> (bool, i64, usize) {
+    pub(super) fn status(&self) -> Status {
         let window = self.window.lock();
-        (window.has_room(), window.commit_offset(), window.pending())
+        Status {
+            has_room: window.has_room(),
+            commit_offset: window.commit_offset(),
+            pending: window.pending(),
+        }
     }
 
     pub(super) fn advance(&self, offset: i64) {
         self.window.lock().advance(offset);
     }
 
-    /// Sets the read offset and returns the previous one. Unacknowledged records stay tracked after a rewind. Otherwise a
-    /// late acknowledgement of a lost record would count for the new record at the same offset.
+    /// Sets the read offset and returns the previous one. Unacknowledged records stay tracked after
+    /// a rewind. Otherwise a late acknowledgement of a lost record would count for the new record
+    /// at the same offset.
     pub(super) fn seek(&self, offset: i64) -> i64 {
         std::mem::replace(&mut self.window.lock().next, offset)
     }
@@ -98,12 +115,19 @@ impl Progress {
 /// The records that were read and are not acknowledged yet.
 #[derive(Debug)]
 struct Window {
-    /// The number of missing acknowledgements and the size of each record in memory, by offset.
-    held: BTreeMap<i64, (usize, usize)>,
-    /// For each offset, the number of tasks that dropped the record from memory and will fetch it again.
+    /// The records in memory, by offset.
+    held: BTreeMap<i64, HeldRecord>,
+    /// For each offset, the number of tasks that dropped the record from memory and will fetch it
+    /// again.
     deferred: BTreeMap<i64, u32>,
     bytes: usize,
     next: i64,
+}
+
+#[derive(Debug)]
+struct HeldRecord {
+    missing_acks: usize,
+    bytes: usize,
 }
 
 impl Window {
@@ -119,11 +143,11 @@ impl Window {
     }
 
     fn add(&mut self, offset: i64, acks: usize, bytes: usize) {
-        let (left, _) = self.held.entry(offset).or_insert_with(|| {
+        let record = self.held.entry(offset).or_insert_with(|| {
             self.bytes += bytes;
-            (0, bytes)
+            HeldRecord { missing_acks: 0, bytes }
         });
-        *left += acks;
+        record.missing_acks += acks;
     }
 
     fn defer(&mut self, offset: i64) {
@@ -146,10 +170,10 @@ impl Window {
     }
 
     fn ack(&mut self, offset: i64) {
-        let Some((left, bytes)) = self.held.get_mut(&offset) else { return };
-        *left -= 1;
-        if *left == 0 {
-            self.bytes -= *bytes;
+        let Some(record) = self.held.get_mut(&offset) else { return };
+        record.missing_acks -= 1;
+        if record.missing_acks == 0 {
+            self.bytes -= record.bytes;
             self.held.remove(&offset);
         }
     }
