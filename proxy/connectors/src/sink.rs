@@ -11,49 +11,57 @@ use crate::tables::{Asked, ColumnShape, KeyPage, TableName, Tables};
 /// Writes events to the receiver of one target.
 ///
 /// Every sink follows these rules:
-/// - A call of `write` is one attempt. The sink does not retry; the runtime decides whether and when to call it again.
-/// - `Ok` means that the receiver has accepted the whole batch, except the events in [`Receipt::failures`]. After an
-///   error, it may have accepted part of the batch.
-/// - [`SinkError::refused`] means that an event is at fault. If it is the result of the whole batch, no event may have
-///   been written, and the runtime halves the batch until it has found the event.
-/// - An error that every event would get, such as a wrong password or a missing table, is retryable.
+/// - A call of `write` is one attempt. The sink does not retry; the runtime decides whether and
+///   when to call it again.
+/// - `Ok` means that the receiver has accepted the whole batch, except the events in
+///   [`Receipt::failures`]. After an error, it may have accepted part of the batch.
+/// - [`SinkError::refused`] means that an event is at fault. If it is the result of the whole
+///   batch, no event may have been written, and the runtime halves the batch until it has found the
+///   event.
+/// - An error that every event would get, such as a wrong password or a missing table, is
+///   retryable.
 /// - The events of a batch are written in order, after the target's edits are applied.
 /// - An event for which a parameter cannot be computed is refused. An unavailable receiver causes a
 ///   retryable error.
 ///
-/// The runtime never passes an empty batch. It calls `write` concurrently, and drops the future at the target's timeout.
+/// The runtime never passes an empty batch. It calls `write` concurrently, and drops the future at
+/// the target's timeout.
 pub trait Sink: Send + Sync {
     fn write<'a>(&'a self, batch: &'a [Delivery<'a>]) -> BoxFuture<'a, Result<Receipt, SinkError>>;
 
-    /// Builds what `write` would send for one event, without credentials and without I/O. The default shows the event.
+    /// Builds what `write` would send for one event, without credentials and without I/O. The
+    /// default shows the event.
     fn preview(&self, delivery: &Delivery<'_>) -> Result<Outgoing, SinkError> {
         Ok(Outgoing { body: delivery.event.to_json().into(), ..Outgoing::default() })
     }
 
-    /// Connects to the receiver and reports missing rights and settings. It writes nothing. `None` means that this
-    /// type of target has no such test.
+    /// Connects to the receiver and reports missing rights and settings. It writes nothing. `None`
+    /// means that this type of target has no such test.
     fn check(&self) -> BoxFuture<'_, Option<Vec<Finding>>> {
         Box::pin(async { None })
     }
 
-    /// Reports what keeps the receiver from holding a correct copy of these tables. It writes nothing.
+    /// Reports what keeps the receiver from holding a correct copy of these tables. It writes
+    /// nothing.
     fn check_copies<'a>(&'a self, _tables: &'a [SourceTable]) -> BoxFuture<'a, Vec<Finding>> {
         Box::pin(async { Vec::new() })
     }
 
-    /// The table of a SQL target to which each of these events goes, or `None` if it has no such table, and a session in
-    /// which the tables can be read. Other types of targets return `None`.
+    /// The table of a SQL target to which each of these events goes, or `None` if it has no such
+    /// table, and a session in which the tables can be read. Other types of targets return `None`.
     fn tables<'a>(&'a self, _probes: &'a [Event]) -> Asked<'a, Option<TargetTables>> {
         Box::pin(async { Ok(None) })
     }
 
-    /// Whether [`Self::keys`] can list a copy by these columns of its source. `place` is the name of the table or the
-    /// index, or the prefix of the keys. SQL targets have [`Self::tables`] instead.
+    /// Whether [`Self::keys`] can list a copy by these columns of its source. `place` is the name
+    /// of the table or the index, or the prefix of the keys. SQL targets have [`Self::tables`]
+    /// instead.
     fn lists_keys<'a>(&'a self, _place: &'a str, _key: &'a [ColumnShape]) -> Asked<'a, bool> {
         Box::pin(async { Ok(false) })
     }
 
-    /// The next keys of such a copy, as JSON objects in which numbers can be strings. A cursor is used only once.
+    /// The next keys of such a copy, as JSON objects in which numbers can be strings. A cursor is
+    /// used only once.
     fn keys<'a>(
         &'a self,
         _place: &'a str,
@@ -63,13 +71,15 @@ pub trait Sink: Send + Sync {
         Box::pin(async { Ok(KeyPage::default()) })
     }
 
-    /// Whether the table to which this event goes has changes from streams whose names begin with none of `own`.
+    /// Whether the table to which this event goes has changes from streams whose names begin with
+    /// none of `own`.
     fn is_shared<'a>(&'a self, _probe: &'a Event, _own: &'a [&str]) -> Asked<'a, bool> {
         Box::pin(async { Ok(false) })
     }
 
-    /// Deletes what the sink has stored at the receiver about the streams whose names begin with `prefix`. The runtime
-    /// calls this when their flow is deleted. It never deletes delivered events.
+    /// Deletes what the sink has stored at the receiver about the streams whose names begin with
+    /// `prefix`. The runtime calls this when their flow is deleted. It never deletes delivered
+    /// events.
     fn forget<'a>(&'a self, _prefix: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async { Ok(()) })
     }
@@ -78,24 +88,27 @@ pub trait Sink: Send + Sync {
 /// See [`Sink::tables`].
 pub type TargetTables = (Vec<Option<TableName>>, Box<dyn Tables>);
 
-/// The way in which a sink avoids duplicates when a flow repeats a delivery. Rules always deliver at least once.
+/// The way in which a sink avoids duplicates when a flow repeats a delivery. Rules always deliver
+/// at least once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guarantee {
     AtLeastOnce,
-    /// The sink stores the last [`Place`] of each stream in the transaction that writes the batch, and skips events at
-    /// or before the stored place. It writes a batch wholly or not at all, and reports no [`Receipt::failures`]. The
-    /// runtime writes the batches of a stream one at a time and in order, and stores the dead letter of a refused event
-    /// before it writes a later event.
+    /// The sink stores the last [`Place`] of each stream in the transaction that writes the batch,
+    /// and skips events at or before the stored place. It writes a batch wholly or not at all, and
+    /// reports no [`Receipt::failures`]. The runtime writes the batches of a stream one at a time
+    /// and in order, and stores the dead letter of a refused event before it writes a later event.
     Positions,
-    /// The runtime stores the range of a batch before it writes the batch, and always repeats exactly that batch. The
-    /// sink derives a name or a token from the first and the last [`Place`].
+    /// The runtime stores the range of a batch before it writes the batch, and always repeats
+    /// exactly that batch. The sink derives a name or a token from the first and the last
+    /// [`Place`].
     Ranges,
 }
 
 /// The place of an event in an ordered stream of deliveries to one target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Place<'a> {
-    /// Begins with the flow's id. It has at most 190 characters, all of them letters, digits, `.`, `_` or `-`.
+    /// Begins with the flow's id. It has at most 190 characters, all of them letters, digits, `.`,
+    /// `_` or `-`.
     pub stream: &'a str,
     /// Increases within the stream, possibly with gaps. It is never used for another event.
     pub offset: i64,
@@ -132,11 +145,11 @@ pub struct Delivery<'a> {
     pub traceparent: Option<&'a str>,
     /// Set if a flow delivers exactly once. All events of a batch then belong to the same stream.
     pub place: Option<Place<'a>>,
-    /// The offset of an earlier event of the stream that the sink has accepted. If its stored place is lower, the
-    /// receiver has lost events.
+    /// The offset of an earlier event of the stream that the sink has accepted. If its stored place
+    /// is lower, the receiver has lost events.
     pub accepted: Option<i64>,
-    /// A number from [`Delivery::version_of`] that is higher for later events of a queue, and the same in every attempt.
-    /// A receiver can use it to ignore a repeated or delayed write.
+    /// A number from [`Delivery::version_of`] that is higher for later events of a queue, and the
+    /// same in every attempt. A receiver can use it to ignore a repeated or delayed write.
     pub version: Option<i64>,
 }
 
@@ -155,8 +168,9 @@ impl<'a> Delivery<'a> {
         }
     }
 
-    /// The version of a message with this store time and queue offset. The time dominates, so versions keep increasing
-    /// when a flow is created again and its offsets restart. Receivers store versions, so the formula must never change.
+    /// The version of a message with this store time and queue offset. The time dominates, so
+    /// versions keep increasing when a flow is created again and its offsets restart. Receivers
+    /// store versions, so the formula must never change.
     pub fn version_of(stored_ms: i64, offset: i64) -> i64 {
         stored_ms.saturating_mul(1 << 20).saturating_add(offset)
     }
@@ -167,8 +181,9 @@ impl<'a> Delivery<'a> {
 pub struct Receipt {
     /// The receiver's status code, if its protocol has one. The delivery history shows it.
     pub status: Option<u16>,
-    /// The events that the receiver has not accepted, by their index in the batch and in ascending order. A refused
-    /// event becomes a dead letter, and an event with a retryable error is written again.
+    /// The events that the receiver has not accepted, by their index in the batch and in ascending
+    /// order. A refused event becomes a dead letter, and an event with a retryable error is written
+    /// again.
     pub failures: Vec<(usize, SinkError)>,
 }
 
@@ -176,13 +191,15 @@ pub struct Receipt {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SinkError {
-    /// Users see this text in the delivery history and in dead letters, so it must not contain secrets.
+    /// Users see this text in the delivery history and in dead letters, so it must not contain
+    /// secrets.
     pub message: String,
     /// Whether a later attempt can succeed. If not, the event becomes a dead letter immediately.
     pub is_retryable: bool,
     /// Whether the sink knows that the contents of an event caused the error.
     pub is_refusal: bool,
-    /// The pause that the receiver requested. If the error is retryable, all deliveries to the target wait for it.
+    /// The pause that the receiver requested. If the error is retryable, all deliveries to the
+    /// target wait for it.
     pub retry_after_ms: Option<i64>,
     /// The receiver's status code, if its protocol has one.
     pub status: Option<u16>,

@@ -32,7 +32,8 @@ pub struct CompiledTarget {
     pub connector: &'static Connector,
     /// Whether the filter of the rule is `expr`, which can fail for an event.
     pub has_expr: bool,
-    /// Whether the target is an API destination in a rule of Amazon's dialect, which follows Amazon's rules for retries.
+    /// Whether the target is an API destination in a rule of Amazon's dialect, which follows
+    /// Amazon's rules for retries.
     pub(crate) is_amazon_destination: bool,
     edits: Edits,
     rule_arn: String,
@@ -49,7 +50,8 @@ impl CompiledTarget {
         Self::compile(connector, rule, target)
     }
 
-    /// Parses a target without validating it. Use this after filling in a valid target from its API destination.
+    /// Parses a target without validating it. Use this after filling in a valid target from its API
+    /// destination.
     pub fn compile(
         connector: &'static Connector,
         rule: &Rule,
@@ -61,6 +63,7 @@ impl CompiledTarget {
         if target.timeout_ms == DEFAULT_TIMEOUT_MS {
             target.timeout_ms = connector.timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS);
         }
+
         let mut parameters = Vec::with_capacity(target.config.len());
         for (key, parameter) in &target.config {
             let transform = parameter.transform(rule.dialect);
@@ -68,13 +71,17 @@ impl CompiledTarget {
             let transform = if key == "body" { transform.for_body() } else { transform };
             parameters.push((key.clone(), transform));
         }
-        for parameter in
-            connector.parameters.iter().filter(|it| !target.config.contains_key(it.name))
-        {
-            let default = parameter.default.filter(|_| parameter.prefix().is_none());
-            parameters
-                .extend(default.map(|it| (parameter.name.to_owned(), Transform::constant(it))));
+
+        let unset = connector
+            .parameters
+            .iter()
+            .filter(|parameter| !target.config.contains_key(parameter.name));
+        for parameter in unset {
+            if let Some(default) = parameter.default.filter(|_| parameter.prefix().is_none()) {
+                parameters.push((parameter.name.to_owned(), Transform::constant(default)));
+            }
         }
+
         Ok(Self {
             bus: rule.bus.clone(),
             rule: rule.name.clone(),
@@ -90,7 +97,8 @@ impl CompiledTarget {
         })
     }
 
-    /// The limits of a batch: the target's own, or those of its type. With `None`, the target gets single events.
+    /// The limits of a batch: the target's own, or those of its type. With `None`, the target gets
+    /// single events.
     pub fn batch(&self) -> Option<Batch> {
         self.target.batch
     }
@@ -105,7 +113,8 @@ impl CompiledTarget {
         Settings::new(self.connector.parameters, &self.target.config)
     }
 
-    /// The parameter `body` if it is set, or else the event's data. `event` comes from [`Self::outgoing`].
+    /// The parameter `body` if it is set, or else the event's data. `event` comes from
+    /// [`Self::outgoing`].
     pub fn payload(&self, event: &Event) -> Result<Bytes, SinkError> {
         Ok(match self.body(event)? {
             Some(body) => body.into(),
@@ -121,7 +130,8 @@ impl CompiledTarget {
         }
     }
 
-    /// The parameter `body`, encoded for the content type that the target sets in a header or a property.
+    /// The parameter `body`, encoded for the content type that the target sets in a header or a
+    /// property.
     pub fn body(&self, event: &Event) -> Result<Option<String>, SinkError> {
         let key = self.content_type_key.as_deref();
         let content_type = key.map(|key| self.text(key, event)).transpose()?.flatten();
@@ -137,7 +147,8 @@ impl CompiledTarget {
         event: &Event,
     ) -> Result<Option<Output>, SinkError> {
         let found = self.parameters.iter().find(|(known, _)| known == key);
-        let output = found.map(|(_, it)| it.apply_for(place, event, &self.context(event)));
+        let output =
+            found.map(|(_, transform)| transform.apply_for(place, event, &self.context(event)));
         output.transpose().map_err(|error| SinkError::refused(format!("{key}: {error}")))
     }
 
@@ -146,7 +157,8 @@ impl CompiledTarget {
         self.parameters.iter().flat_map(|(_, transform)| transform.fields())
     }
 
-    /// The event that the receiver gets: the target's edits are applied, and a replayed event is marked.
+    /// The event that the receiver gets: the target's edits are applied, and a replayed event is
+    /// marked.
     pub fn outgoing<'e>(&self, delivery: &Delivery<'e>) -> Result<Cow<'e, Event>, SinkError> {
         let mut event = self.edits.apply(delivery.event).map_err(SinkError::refused)?;
         if let Some(replay) = delivery.replay {
@@ -155,16 +167,17 @@ impl CompiledTarget {
         Ok(event)
     }
 
-    /// Like [`Self::outgoing`], but also increments the hop count. Use this for bus and topic targets, from which rules
-    /// can read the event again.
+    /// Like [`Self::outgoing`], but also increments the hop count. Use this for bus and topic
+    /// targets, from which rules can read the event again.
     pub fn forwarded(&self, delivery: &Delivery<'_>) -> Result<Event, SinkError> {
         let hops = delivery.event.attribute(HOPS).and_then(|hops| hops.parse().ok()).unwrap_or(0);
         if hops >= HOPS_MAX {
             return Err(SinkError::permanent(format!(
-                "the event was forwarded {hops} times and the limit is {HOPS_MAX}; check whether rules forward it \
-                 in a circle"
+                "the event was forwarded {hops} times and the limit is {HOPS_MAX}; check whether \
+                 rules forward it in a circle"
             )));
         }
+
         let mut event = self.outgoing(delivery)?.into_owned();
         event.set(HOPS, &(hops + 1).to_string()).map_err(SinkError::permanent)?;
         Ok(event)
@@ -187,26 +200,31 @@ impl CompiledTarget {
         self.text(key, event)?.filter(|text| !text.is_empty()).ok_or_else(empty)
     }
 
-    /// Like [`Self::text`], for a key under which a target overwrites data. An event for which a placeholder is absent,
-    /// empty or null is refused, because all such events would overwrite each other.
+    /// Like [`Self::text`], for a key under which a target overwrites data. An event for which a
+    /// placeholder is absent, empty or null is refused, because all such events would overwrite
+    /// each other.
     pub fn identifier(&self, key: &str, event: &Event) -> Result<Option<String>, SinkError> {
-        let is_blank =
-            |it: &Segment| matches!(it, Segment::Value(text) if text.is_empty() || text == "null");
+        let is_blank = |segment: &Segment| match segment {
+            Segment::Value(text) => text.is_empty() || text == "null",
+            Segment::Literal(_) => false,
+        };
         let segments = self.segments(key, event)?;
         if segments.iter().any(is_blank) {
             return Err(SinkError::refused(format!(
                 "{key}: a field in the template is absent, empty or null in this event"
             )));
         }
+
         let texts =
             segments.into_iter().map(|(Segment::Literal(text) | Segment::Value(text))| text);
         Ok(self.parameters.iter().any(|(known, _)| known == key).then(|| texts.collect()))
     }
 
-    /// The parameter `topic`. An event that lacks a value in it is refused, because the rest of the name, such as
-    /// `orders-`, could be created as a topic.
+    /// The parameter `topic`. An event that lacks a value in it is refused, because the rest of the
+    /// name, such as `orders-`, could be created as a topic.
     pub fn topic(&self, event: &Event) -> Result<String, SinkError> {
-        if self.target.config.get("topic").is_some_and(|it| matches!(it, Parameter::Made(_))) {
+        if self.target.config.get("topic").is_some_and(|topic| matches!(topic, Parameter::Made(_)))
+        {
             let topic = self.identifier("topic", event)?;
             if topic.as_deref() == Some("null") {
                 return Err(SinkError::refused("topic: the field is null in this event"));
@@ -215,7 +233,8 @@ impl CompiledTarget {
         self.required("topic", event)
     }
 
-    /// A copy in which the parameters with these `keys`, and those that read the data, have the values for `event`.
+    /// A copy in which the parameters with these `keys`, and those that read the data, have the
+    /// values for `event`.
     pub(crate) fn with_values_of(&self, event: &Event, keys: &[&str]) -> Result<Self, SinkError> {
         let mut copy = self.clone();
         for (key, transform) in &mut copy.parameters {
@@ -234,7 +253,8 @@ impl CompiledTarget {
         segments.map_err(|error| SinkError::refused(format!("{key}: {error}")))
     }
 
-    /// Computes all parameters whose keys begin with `prefix`. The returned keys do not include the prefix.
+    /// Computes all parameters whose keys begin with `prefix`. The returned keys do not include the
+    /// prefix.
     pub fn prefixed(&self, prefix: &str, event: &Event) -> Result<Vec<(&str, String)>, SinkError> {
         let values = self.parameters.iter().filter_map(|(key, transform)| {
             let name = key.strip_prefix(prefix)?;
@@ -243,8 +263,8 @@ impl CompiledTarget {
         values.collect()
     }
 
-    /// One line of text for each event: the parameter `body` if it is set, otherwise the event as JSON. Line breaks
-    /// within a line become spaces.
+    /// One line of text for each event: the parameter `body` if it is set, otherwise the event as
+    /// JSON. Line breaks within a line become spaces.
     pub fn lines(&self, batch: &[Delivery<'_>]) -> Result<Vec<u8>, SinkError> {
         let mut lines = Vec::new();
         for delivery in batch {
@@ -262,22 +282,31 @@ impl CompiledTarget {
         config.filter(|(_, value)| matches!(value, Parameter::Made(_))).map(|(key, _)| key.as_str())
     }
 
-    /// Splits a batch into groups that can share one request or one file. All events of a group have the same value
-    /// for each parameter that is marked `splits_batch`.
+    /// Splits a batch into groups that can share one request or one file. All events of a group
+    /// have the same value for each parameter that is marked `splits_batch`.
     pub fn split<T>(&self, batch: Vec<T>, delivery: impl Fn(&T) -> Delivery<'_>) -> Vec<Vec<T>> {
-        let splits = |key: &&str| self.connector.parameter(key).is_some_and(|it| it.splits_batch);
+        let splits = |key: &&str| {
+            self.connector.parameter(key).is_some_and(|parameter| parameter.splits_batch)
+        };
         let keys: Vec<&str> = self.computed_keys().filter(splits).collect();
         if keys.is_empty() {
             return vec![batch];
         }
-        // Two URLs or headers with the same text differ after encoding if their values divide the text differently.
-        let value = |key: &str, event: &Event| match key == "url" || key.starts_with("header.") {
-            true => self.segments(key, event).ok(),
-            false => self.text(key, event).ok().flatten().map(|text| vec![Segment::Literal(text)]),
+
+        // Two URLs or headers with the same text differ after encoding if their values divide the
+        // text differently.
+        let value = |key: &str, event: &Event| {
+            if key == "url" || key.starts_with("header.") {
+                self.segments(key, event).ok()
+            } else {
+                self.text(key, event).ok().flatten().map(|text| vec![Segment::Literal(text)])
+            }
         };
+
         let mut groups: BTreeMap<Option<Vec<Vec<Segment>>>, Vec<T>> = BTreeMap::new();
         for item in batch {
-            // Events whose parameters cannot be computed form one group. Its delivery attempt reports the error.
+            // Events whose parameters cannot be computed form one group. Its delivery attempt
+            // reports the error.
             let values = self
                 .outgoing(&delivery(&item))
                 .ok()
@@ -301,8 +330,8 @@ impl CompiledTarget {
     }
 }
 
-/// Message protocols have no single name for the content type. This accepts `Content-Type`, `contentType`,
-/// `content_type`, and the names that CloudEvents use.
+/// Message protocols have no single name for the content type. This accepts `Content-Type`,
+/// `contentType`, `content_type`, and the names that CloudEvents use.
 fn is_content_type(key: &str) -> bool {
     let name = key.split_once('.').map_or(key, |(_, name)| name);
     let name = name.replace(['-', '_'], "").to_ascii_lowercase();

@@ -1,5 +1,5 @@
-//! The rules of delivery: retries, circuit breaker, rate limit, batches, ordering and delivery ids. Nothing here reads
-//! the clock; callers pass the time.
+//! The rules of delivery: retries, circuit breaker, rate limit, batches, ordering and delivery ids.
+//! Nothing here reads the clock; callers pass the time.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
@@ -23,8 +23,8 @@ pub struct Retry {
     pub attempts: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_seconds: Option<u64>,
-    /// HTTP statuses that are retried in addition to 408, 425, 429 and 5xx. An empty list is not stored, because older
-    /// proxies ignore a rule that has this field.
+    /// HTTP statuses that are retried in addition to 408, 425, 429 and 5xx. An empty list is not
+    /// stored, because older proxies ignore a rule that has this field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub statuses: BTreeSet<u16>,
 }
@@ -60,8 +60,10 @@ pub enum DeadReason {
     Refused,
 }
 
+/// The delays before the first retries.
 const QUICK_MS: [i64; 2] = [50, 500];
-const LONGEST_SHIFT: u32 = 9;
+/// The later delays start at one second, and double at most this many times.
+const DOUBLINGS_MAX: u32 = 9;
 
 impl Retry {
     pub fn check(&self) -> Result<(), String> {
@@ -84,9 +86,9 @@ impl Retry {
         })
     }
 
-    /// Decides the next step for a delivery that started at `first_ms` and has failed `failures` times.
-    /// `retry_after_ms` is the delay that the target requested. `jitter` is a random number from 0 to 1, which spreads
-    /// the retries of deliveries that failed together.
+    /// Decides the next step for a delivery that started at `first_ms` and has failed `failures`
+    /// times. `retry_after_ms` is the delay that the target requested. `jitter` is a random number
+    /// from 0 to 1, which spreads the retries of deliveries that failed together.
     pub fn next(
         &self,
         failures: u32,
@@ -102,6 +104,7 @@ impl Retry {
         if now_ms >= last_ms {
             return NextStep::Dead(DeadReason::Age);
         }
+
         let pause_ms = self.pause_ms(failures, jitter).max(retry_after_ms.unwrap_or(0));
         // If the delay would exceed the age limit, the last attempt is made exactly at that limit.
         NextStep::Retry { at_ms: now_ms.saturating_add(pause_ms).min(last_ms) }
@@ -113,8 +116,9 @@ impl Retry {
         first_ms.saturating_add(age_ms)
     }
 
-    /// The time of the last attempt if no attempt is postponed. After this time the delivery bypasses the circuit
-    /// breaker; otherwise the events of a target that stays down would never become dead letters.
+    /// The time of the last attempt if no attempt is postponed. After this time the delivery
+    /// bypasses the circuit breaker; otherwise the events of a target that stays down would never
+    /// become dead letters.
     pub fn overdue_ms(&self, first_ms: i64) -> i64 {
         let pauses_ms = (1..self.attempts()).map(|failures| self.pause_ms(failures, 0.5)).sum();
         first_ms.saturating_add(pauses_ms).min(self.expires_ms(first_ms))
@@ -126,7 +130,7 @@ impl Retry {
             (Profile::BackoffRetry, _) => 10_000 + (10_000.0 * jitter) as i64,
             (Profile::ExponentialDecayRetry, Some(quick)) => *quick,
             (Profile::ExponentialDecayRetry, None) => {
-                let shift = failures.saturating_sub(1 + QUICK_MS.len() as u32).min(LONGEST_SHIFT);
+                let shift = failures.saturating_sub(1 + QUICK_MS.len() as u32).min(DOUBLINGS_MAX);
                 let whole = 1000_i64 << shift;
                 (whole as f64 * (0.8 + 0.4 * jitter)) as i64
             }
@@ -134,8 +138,9 @@ impl Retry {
     }
 }
 
-/// The delay for a delivery whose target is at its limit. The delay grows with the time already waited, so that a large
-/// backlog is not rewritten every second. `jitter` is a random number from 0 to 1.
+/// The delay for a delivery whose target is at its limit. The delay grows with the time already
+/// waited, so that a large backlog is not rewritten every second. `jitter` is a random number from
+/// 0 to 1.
 pub fn postponement_ms(waited_ms: i64, jitter: f64) -> i64 {
     1000 + ((waited_ms / 4).clamp(0, 120_000) as f64 * jitter) as i64
 }
@@ -157,8 +162,8 @@ pub fn retry_after_ms(header: &str, now_ms: i64) -> Option<i64> {
 #[derive(Debug, Default)]
 pub struct CircuitBreaker {
     failures: u32,
-    /// Set while the breaker is open. First attempts and retries have separate probes, so that events that always fail
-    /// do not use up the probes of new events.
+    /// Set while the breaker is open. First attempts and retries have separate probes, so that
+    /// events that always fail do not use up the probes of new events.
     open: Option<[ProbeSchedule; 2]>,
     /// The end of a pause that the target has requested.
     paused_until_ms: i64,
@@ -184,11 +189,13 @@ const FIRST_PAUSE_MS: i64 = 1_000;
 const LONGEST_PAUSE_MS: i64 = 30_000;
 /// If a probe reports no result within this time, another probe is allowed.
 const PROBE_MS_MAX: i64 = 300_000;
-/// The longest pause that one response can request, so that a wrong header cannot stop a target for days.
+/// The longest pause that one response can request, so that a wrong header cannot stop a target for
+/// days.
 const REQUESTED_PAUSE_MS_MAX: i64 = 3_600_000;
 
 impl CircuitBreaker {
-    /// Decides whether a request may start. The caller must report the result of an allowed request to [`Self::record`].
+    /// Decides whether a request may start. The caller must report the result of an allowed request
+    /// to [`Self::record`].
     pub fn admit(&mut self, is_retry: bool, now_ms: i64) -> Admission {
         let Some(open) = &mut self.open else { return Admission::Allowed };
         let open = &mut open[usize::from(is_retry)];
@@ -198,6 +205,7 @@ impl CircuitBreaker {
                 until_ms: if open.probing { soon_ms } else { open.until_ms },
             };
         }
+
         open.probing = true;
         open.until_ms = now_ms + PROBE_MS_MAX;
         Admission::Allowed
@@ -206,14 +214,17 @@ impl CircuitBreaker {
     pub fn record(&mut self, is_retry: bool, is_healthy: bool, now_ms: i64) {
         if is_healthy {
             // A request that started before a requested pause does not end the pause.
-            (self.failures, self.open) = (0, None);
+            self.failures = 0;
+            self.open = None;
             return;
         }
+
         let paused =
             |pause_ms| ProbeSchedule { until_ms: now_ms + pause_ms, pause_ms, probing: false };
         if let Some(open) = &mut self.open {
             let open = &mut open[usize::from(is_retry)];
-            // Only a failed probe extends the pause. Other requests started before the breaker opened.
+            // Only a failed probe extends the pause. Other requests started before the breaker
+            // opened.
             if open.probing {
                 *open = paused((open.pause_ms * 2).min(LONGEST_PAUSE_MS));
             }
@@ -256,8 +267,8 @@ impl RateLimiter {
         Self { per_second: per_second.max(1), next_us: 0 }
     }
 
-    /// Reserves the next slot and returns the time to wait for it. If that time exceeds `wait_ms_max`, nothing is
-    /// reserved, and the time is returned as the error.
+    /// Reserves the next slot and returns the time to wait for it. If that time exceeds
+    /// `wait_ms_max`, nothing is reserved, and the time is returned as the error.
     pub fn reserve(&mut self, now_ms: i64, wait_ms_max: i64) -> Result<i64, i64> {
         let now_us = now_ms.saturating_mul(1000);
         let at_us = self.next_us.max(now_us - BURST_US);
@@ -265,6 +276,7 @@ impl RateLimiter {
         if wait_ms > wait_ms_max {
             return Err(wait_ms);
         }
+
         self.next_us = at_us + 1_000_000 / i64::from(self.per_second);
         Ok(wait_ms)
     }
@@ -286,18 +298,20 @@ impl<T> BatchCollector<T> {
         Self { count_max, bytes_max, window_ms, items: Vec::new(), bytes: 0, since_ms: 0 }
     }
 
-    /// Adds an item and returns the batches that are complete: the previous batch if the item does not fit into it, and
-    /// the batch with the item if that is now full.
+    /// Adds an item and returns the batches that are complete: the previous batch if the item does
+    /// not fit into it, and the batch with the item if that is now full.
     pub fn add(&mut self, item: T, bytes: usize, now_ms: i64) -> Vec<Vec<T>> {
         let mut full = Vec::new();
         if !self.items.is_empty() && self.bytes + bytes > self.bytes_max {
             full.push(self.take());
         }
+
         if self.items.is_empty() {
             self.since_ms = now_ms;
         }
         self.items.push(item);
         self.bytes += bytes;
+
         if self.items.len() >= self.count_max || self.bytes >= self.bytes_max {
             full.push(self.take());
         }
@@ -350,7 +364,8 @@ impl<T> KeyedQueue<T> {
         next
     }
 
-    /// Marks a key as blocked because its active item has failed. The first call applies `change` to the queued items.
+    /// Marks a key as blocked because its active item has failed. The first call applies `change`
+    /// to the queued items.
     pub fn block(&mut self, key: &str, change: impl FnMut(&mut T)) {
         if let Some(waiting) = self.busy.get_mut(key)
             && self.blocked.insert(key.to_owned())
@@ -364,12 +379,14 @@ impl<T> KeyedQueue<T> {
     }
 }
 
-/// Distinguishes messages that had the same offset, which happens after a queue is truncated or recreated.
+/// Distinguishes messages that had the same offset, which happens after a queue is truncated or
+/// recreated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// Uses only fields that are equal on every replica. The store time alone is not enough, because brokers' clocks differ.
+    /// Uses only fields that are equal on every replica. The store time alone is not enough,
+    /// because brokers' clocks differ.
     pub fn new(stored_ms: i64, message_id: &str, body_crc: u32) -> Self {
         Self(hash(&[&stored_ms.to_string(), message_id, &body_crc.to_string()]))
     }

@@ -94,8 +94,9 @@ impl<Id: Clone + Eq + Hash> Matcher<Id> {
         self.len() == 0
     }
 
-    /// The number of combinations that no value of an event selects, such as those with only `anything-but`, `exists`
-    /// or regular expressions. Each is evaluated for many events, so a bus may limit them.
+    /// The number of combinations that no value of an event selects, such as those with only
+    /// `anything-but`, `exists` or regular expressions. Each is evaluated for many events, so a bus
+    /// may limit them.
     pub fn unselective(&self) -> usize {
         [&self.ferro, &self.aws].iter().map(|set| set.always.len() + set.index.by_path()).sum()
     }
@@ -105,7 +106,9 @@ impl<Id: Clone + Eq + Hash> Matcher<Id> {
         self.remove(&id);
         let filter = filter.into();
         match &filter {
-            Filter::Pattern(it) if it.dialect() == Dialect::Aws => self.aws.insert(id, filter),
+            Filter::Pattern(pattern) if pattern.dialect() == Dialect::Aws => {
+                self.aws.insert(id, filter)
+            }
             _ => self.ferro.insert(id, filter),
         }
     }
@@ -148,7 +151,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
         let combinations = match filter {
             Filter::Pattern(pattern) => {
                 let combinations = pattern.combinations().into_iter();
-                combinations.map(|terms| self.enter(rule, terms)).collect()
+                combinations.map(|terms| self.add_combination(rule, terms)).collect()
             }
             filter => {
                 let body = Body::Filter(Arc::new(filter));
@@ -157,6 +160,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
                 SmallVec::from_slice(&[at])
             }
         };
+
         let shard = self.shard(&id);
         self.ids[shard].insert(id.clone(), rule);
         self.rules.put(Rule { id, combinations });
@@ -167,7 +171,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
         let Some(rule) = self.ids[shard].remove(id) else { return false };
         if let Some(rule) = self.rules.take(rule) {
             for combination in &rule.combinations {
-                self.leave(*combination);
+                self.remove_combination(*combination);
             }
         }
         true
@@ -176,12 +180,14 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
     fn add_matches(&self, event: &Event, ids: &mut Vec<Id>) {
         let leaves = scan::scan(event, self.dialect, &self.paths);
         let values = EventValues::new(event, self.dialect, leaves);
+
         let mut candidates: SmallVec<[u32; 32]> = SmallVec::from_slice(&self.always);
         self.index.find(values.leaves(), &mut candidates);
         if candidates.len() > 1 {
             candidates.sort_unstable();
             candidates.dedup();
         }
+
         let mut rules: SmallVec<[u32; 32]> = candidates
             .iter()
             .filter_map(|at| self.combinations.get(*at))
@@ -192,6 +198,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
             rules.sort_unstable();
             rules.dedup();
         }
+
         ids.extend(rules.iter().filter_map(|rule| Some(self.rules.get(*rule)?.id.clone())));
     }
 
@@ -199,7 +206,8 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
         self.hasher.hash_one(id) as usize % SHARDS
     }
 
-    fn enter(&mut self, rule: u32, terms: Vec<Term>) -> u32 {
+    /// Indexes one combination of a rule, and returns its number.
+    fn add_combination(&mut self, rule: u32, terms: Vec<Term>) -> u32 {
         let terms: Box<[(u32, Term)]> = terms
             .into_iter()
             .map(|term| match &term {
@@ -208,6 +216,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
             })
             .collect();
         let body = Texts::of(&terms).map_or(Body::Terms(terms), Body::Texts);
+
         let at = self.combinations.next();
         let ways = body.ways();
         let access = self.index.best(&ways);
@@ -218,14 +227,19 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
         self.combinations.put(Combination { rule, access, body })
     }
 
-    fn leave(&mut self, at: u32) {
+    fn remove_combination(&mut self, at: u32) {
         let Some(combination) = self.combinations.take(at) else { return };
         match combination.access {
             Some(by) => self.index.remove(&combination.body.ways(), by, at),
             None => self.always.retain(|other| *other != at),
         }
+
         match &combination.body {
-            Body::Texts(texts) => texts.iter().for_each(|(node, _)| self.paths.release(node)),
+            Body::Texts(texts) => {
+                for (node, _) in texts.iter() {
+                    self.paths.release(node);
+                }
+            }
             Body::Terms(terms) => {
                 for (node, _) in terms.iter().filter(|(_, term)| !matches!(term, Term::Not(..))) {
                     self.paths.release(*node);
@@ -249,6 +263,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
                 if !together.unsure {
                     return true;
                 }
+
                 let term = |(node, text)| Term::text(self.paths.keys(node), text);
                 values.satisfies(&texts.iter().map(term).collect::<Vec<_>>())
             }
@@ -256,9 +271,9 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
                 for (number, (node, term)) in terms.iter().enumerate() {
                     match term {
                         Term::Is(field) => {
-                            let is =
+                            let is_match =
                                 |value: Scalar<'_>| field.any.iter().any(|one| one.holds(value));
-                            if !together.add(values.find(*node, is)) {
+                            if !together.add(values.find(*node, is_match)) {
                                 return false;
                             }
                         }
@@ -272,6 +287,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
                     // Two terms on the same path must hold for the same value.
                     together.unsure |= terms[..number].iter().any(|(other, _)| other == node);
                 }
+
                 if !together.unsure {
                     return true;
                 }
@@ -314,6 +330,7 @@ impl Texts {
             if terms[..number].iter().any(|(other, _)| other == node) {
                 return None;
             }
+
             bytes.extend_from_slice(&node.to_le_bytes());
             bytes.extend_from_slice(&u16::try_from(text.len()).ok()?.to_le_bytes());
             bytes.extend_from_slice(text.as_bytes());
@@ -337,16 +354,16 @@ impl Texts {
 /// size, so growth never copies them.
 #[derive(Debug, Clone)]
 struct Slots<T> {
-    pieces: Vec<Vec<Option<T>>>,
+    chunks: Vec<Vec<Option<T>>>,
     free: Vec<u32>,
     length: u32,
 }
 
-const PIECE: usize = 1024;
+const CHUNK: usize = 1024;
 
 impl<T> Default for Slots<T> {
     fn default() -> Self {
-        Self { pieces: Vec::new(), free: Vec::new(), length: 0 }
+        Self { chunks: Vec::new(), free: Vec::new(), length: 0 }
     }
 }
 
@@ -363,24 +380,25 @@ impl<T> Slots<T> {
     fn put(&mut self, item: T) -> u32 {
         let at = self.next();
         if self.free.pop().is_some() {
-            self.pieces[at as usize / PIECE][at as usize % PIECE] = Some(item);
+            self.chunks[at as usize / CHUNK][at as usize % CHUNK] = Some(item);
             return at;
         }
-        if (self.length as usize).is_multiple_of(PIECE) {
-            self.pieces.push(Vec::with_capacity(PIECE));
+
+        if (self.length as usize).is_multiple_of(CHUNK) {
+            self.chunks.push(Vec::with_capacity(CHUNK));
         }
-        self.pieces[at as usize / PIECE].push(Some(item));
+        self.chunks[at as usize / CHUNK].push(Some(item));
         self.length = at.checked_add(1).expect("fewer than 4 billion");
         at
     }
 
     fn get(&self, at: u32) -> Option<&T> {
-        self.pieces.get(at as usize / PIECE)?.get(at as usize % PIECE)?.as_ref()
+        self.chunks.get(at as usize / CHUNK)?.get(at as usize % CHUNK)?.as_ref()
     }
 
     fn take(&mut self, at: u32) -> Option<T> {
-        let piece = self.pieces.get_mut(at as usize / PIECE)?;
-        let item = piece.get_mut(at as usize % PIECE)?.take()?;
+        let chunk = self.chunks.get_mut(at as usize / CHUNK)?;
+        let item = chunk.get_mut(at as usize % CHUNK)?.take()?;
         self.free.push(at);
         Some(item)
     }

@@ -1,18 +1,19 @@
-//! The index that finds candidate rules by the values of an event. Each combination of a pattern is indexed under one of its
-//! fields, the one that few others share; the matcher then evaluates each candidate in full.
+//! The index that finds candidate rules by the values of an event. Each combination of a pattern is
+//! indexed under one of its fields, the one that few others share; the matcher then evaluates each
+//! candidate in full.
+
+mod ranges;
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;
 
-use json::decimal::Decimal;
 use smallvec::SmallVec;
 
 use super::scan::Leaf;
 use crate::hash::{self, AsIsBuild};
 use crate::pattern::fold::folded;
-use crate::pattern::predicate::{
-    Anchor, Predicate, Relation, Scalar, Wildcard, address, network_key,
-};
+use crate::pattern::predicate::{Anchor, Predicate, Scalar, Wildcard, address, network_key};
+use ranges::{Range, Ranges};
 
 /// The maximum number of bytes in the key of a prefix or suffix, and of a substring. The remaining
 /// bytes are compared when the candidate is evaluated.
@@ -67,20 +68,6 @@ impl Key {
     fn is_part(&self) -> bool {
         matches!(self.kind, Kind::Part(_))
     }
-}
-
-/// A numeric range that includes both bounds. A `from` of `None` means no lower bound, and sorts
-/// first.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Range {
-    from: Option<Decimal>,
-    to: End,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
-    At(Decimal),
-    Open,
 }
 
 /// The index lookups that can find one term of a combination.
@@ -193,9 +180,8 @@ impl Index {
 
     #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
-        let empty = |node: &Node| {
-            node.kinds.is_empty() && node.ranges.sorted.is_empty() && node.all.is_empty()
-        };
+        let empty =
+            |node: &Node| node.kinds.is_empty() && node.ranges.is_empty() && node.all.is_empty();
         self.shards.iter().all(HashMap::is_empty) && self.nodes.iter().all(empty)
     }
 
@@ -222,6 +208,7 @@ impl Index {
             Access::Range(_) => 10_000,
             Access::Path => 1_000_000,
         };
+
         accesses.iter().map(one).fold(0, usize::saturating_add)
     }
 
@@ -229,14 +216,15 @@ impl Index {
     pub(super) fn insert(&mut self, ways: &[Way], by: u16, id: u32) {
         let second = second(ways, by);
         if let Some((node, key)) = second {
-            self.node(node).watch(key.kind);
+            self.node(node).acquire_kind(key.kind);
         }
+
         let entry = Entry { second: second.map_or(NONE, |(_, key)| short(key.hash)), id };
         let Way { node, accesses, .. } = &ways[usize::from(by)];
         for access in accesses {
             match access {
                 Access::Key(key) => {
-                    self.node(*node).watch(key.kind);
+                    self.node(*node).acquire_kind(key.kind);
                     match self.shards[shard(key.hash)].entry(key.hash) {
                         Slot::Occupied(mut entries) => entries.get_mut().insert(entry),
                         Slot::Vacant(slot) => drop(slot.insert(Entries::One(entry))),
@@ -254,14 +242,15 @@ impl Index {
     pub(super) fn remove(&mut self, ways: &[Way], by: u16, id: u32) {
         let second = second(ways, by);
         if let Some((node, key)) = second {
-            self.node(node).unwatch(key.kind);
+            self.node(node).release_kind(key.kind);
         }
+
         let entry = Entry { second: second.map_or(NONE, |(_, key)| short(key.hash)), id };
         let Way { node, accesses, .. } = &ways[usize::from(by)];
         for access in accesses {
             match access {
                 Access::Key(key) => {
-                    self.node(*node).unwatch(key.kind);
+                    self.node(*node).release_kind(key.kind);
                     if let Slot::Occupied(mut entries) =
                         self.shards[shard(key.hash)].entry(key.hash)
                         && entries.get_mut().remove(entry)
@@ -295,6 +284,7 @@ impl Index {
         for leaf in leaves {
             self.collect_keys(leaf, &mut keys, found);
         }
+
         let mut seconds: SmallVec<[u32; 32]> = SmallVec::new();
         seconds.push(NONE);
         seconds.extend(keys.iter().map(|key| short(*key)));
@@ -302,6 +292,7 @@ impl Index {
             seconds.sort_unstable();
             seconds.dedup();
         }
+
         for key in &keys {
             if let Some(entries) = self.shards[shard(*key)].get(key) {
                 entries.select(&seconds, found);
@@ -319,6 +310,7 @@ impl Index {
     ) {
         let Some(node) = self.nodes.get(leaf.node as usize) else { return };
         found.extend(node.all.iter().copied());
+
         let exact = node.kinds.iter().any(|(kind, _)| *kind == Kind::Exact);
         let plain = |bytes: &[u8]| exact.then(|| key(leaf.node, Kind::Exact, bytes).hash);
         match leaf.scalar() {
@@ -352,14 +344,14 @@ impl Index {
 }
 
 impl Node {
-    fn watch(&mut self, kind: Kind) {
+    fn acquire_kind(&mut self, kind: Kind) {
         match self.kinds.iter_mut().find(|(known, _)| *known == kind) {
             Some((_, count)) => *count += 1,
             None => self.kinds.push((kind, 1)),
         }
     }
 
-    fn unwatch(&mut self, kind: Kind) {
+    fn release_kind(&mut self, kind: Kind) {
         if let Some(at) = self.kinds.iter().position(|(known, _)| *known == kind) {
             self.kinds[at].1 -= 1;
             if self.kinds[at].1 == 0 {
@@ -447,6 +439,7 @@ fn key(node: u32, kind: Kind, bytes: &[u8]) -> Key {
         Kind::Network4(bits) => (7, bits),
         Kind::Network6(bits) => (8, bits),
     };
+
     let space = u64::from(node) << 16 | kind_number << 8 | u64::from(size);
     Key { kind, hash: hash::bytes(space, bytes) }
 }
@@ -490,7 +483,7 @@ fn access(node: u32, predicate: &Predicate) -> Access {
             folded_access(node, *anchor, &text.to_ascii_lowercase())
         }
         Predicate::Wildcard(wildcard) => first(&wildcard_keys(node, wildcard)),
-        Predicate::Numeric(bounds) => range(bounds).map_or(Access::Path, Access::Range),
+        Predicate::Numeric(bounds) => Range::of(bounds).map_or(Access::Path, Access::Range),
         Predicate::Cidr(network) => {
             let bits = network.prefix_len();
             let kind =
@@ -540,6 +533,7 @@ fn wildcard_keys(node: u32, Wildcard(parts): &Wildcard) -> Vec<Key> {
     if parts.len() == 1 {
         return vec![key(node, Kind::Exact, start.as_bytes())];
     }
+
     let middle = parts[1..parts.len() - 1].iter().max_by_key(|part| part.len());
     let middle = middle.map_or("", |part| &**part);
     let mut keys = vec![
@@ -547,6 +541,7 @@ fn wildcard_keys(node: u32, Wildcard(parts): &Wildcard) -> Vec<Key> {
         (end.len(), edge(node, Kind::Suffix, end, false)),
         (middle.len().min(PART_BYTES), part(node, middle)),
     ];
+
     keys.sort_by_key(|(length, _)| std::cmp::Reverse(*length));
     keys.into_iter().filter_map(|(_, access)| access.key()).collect()
 }
@@ -557,74 +552,4 @@ fn all_keys(node: u32, all: &[Predicate]) -> Vec<Key> {
 
 fn first(keys: &[Key]) -> Access {
     keys.first().map_or(Access::Path, |key| Access::Key(*key))
-}
-
-/// An inclusive range that contains all numbers that satisfy the bounds, or `None` if it would be
-/// unbounded at both ends.
-fn range(bounds: &[(Relation, Decimal)]) -> Option<Range> {
-    let mut range = Range { from: None, to: End::Open };
-    for (relation, bound) in bounds {
-        match relation {
-            Relation::Unequal => {}
-            Relation::Equal => (range.from, range.to) = (Some(*bound), End::At(*bound)),
-            Relation::Less | Relation::LessOrEqual => range.to = range.to.min(End::At(*bound)),
-            Relation::Greater | Relation::GreaterOrEqual => {
-                range.from = range.from.max(Some(*bound));
-            }
-        }
-    }
-    (range.from.is_some() || range.to != End::Open).then_some(range)
-}
-
-/// Numeric ranges, sorted by lower bound. `highest` has the highest upper bound of each block of
-/// ranges, so a search skips a block without a match in one step.
-#[derive(Debug, Clone, Default)]
-struct Ranges {
-    sorted: Vec<(Range, u32)>,
-    highest: Vec<End>,
-    /// The running maximum of `highest`. A search starts at the first block whose value reaches the
-    /// number.
-    reach: Vec<End>,
-}
-
-const BLOCK: usize = 16;
-
-impl Ranges {
-    fn insert(&mut self, range: Range, id: u32) {
-        let at = self.sorted.partition_point(|(other, _)| other.from < range.from);
-        self.sorted.insert(at, (range, id));
-        self.measure(at);
-    }
-
-    fn remove(&mut self, range: &Range, id: u32) {
-        let start = self.sorted.partition_point(|(other, _)| other.from < range.from);
-        let found = self.sorted[start..].iter().position(|(_, other)| *other == id);
-        if let Some(at) = found {
-            self.sorted.remove(start + at);
-            self.measure(start + at);
-        }
-    }
-
-    fn measure(&mut self, from: usize) {
-        let block = from / BLOCK;
-        self.highest.truncate(block);
-        self.reach.truncate(block);
-        for block in self.sorted[(block * BLOCK).min(self.sorted.len())..].chunks(BLOCK) {
-            self.highest.extend(block.iter().map(|(range, _)| range.to).max());
-            self.reach.extend(self.reach.last().max(self.highest.last()).copied());
-        }
-    }
-
-    fn find(&self, number: &Decimal, found: &mut impl Extend<u32>) {
-        let end = self.sorted.partition_point(|(range, _)| range.from <= Some(*number));
-        let number = End::At(*number);
-        let first = self.reach.partition_point(|reach| *reach < number);
-        let blocks = self.sorted[..end].chunks(BLOCK).skip(first);
-        for (block, highest) in blocks.zip(&self.highest[first..]) {
-            if *highest >= number {
-                let within = block.iter().filter(|(range, _)| range.to >= number);
-                found.extend(within.map(|(_, id)| *id));
-            }
-        }
-    }
 }

@@ -1,4 +1,5 @@
-//! The tree of paths that rules refer to. The scan of an event follows it and skips everything else.
+//! The tree of paths that rules refer to. The scan of an event follows it and skips everything
+//! else.
 
 use crate::hash;
 
@@ -41,16 +42,17 @@ impl Paths {
     }
 
     pub(super) fn child(&self, node: u32, key: &[u8]) -> Option<u32> {
-        let of = self.node(node);
-        if of.lengths & length_bit(key.len()) == 0 {
+        let parent_node = self.node(node);
+        if parent_node.lengths & length_bit(key.len()) == 0 {
             return None;
         }
+
         let wanted = hash::bytes(0, key);
-        let start = match &of.children[..] {
+        let start = match &parent_node.children[..] {
             few if few.len() <= 8 => few.iter().position(|(hash, _)| *hash == wanted)?,
             many => many.partition_point(|(hash, _)| *hash < wanted),
         };
-        let same = of.children[start..].iter().take_while(|(hash, _)| *hash == wanted);
+        let same = parent_node.children[start..].iter().take_while(|(hash, _)| *hash == wanted);
         same.map(|(_, child)| *child).find(|child| self.node(*child).key.as_bytes() == key)
     }
 
@@ -60,6 +62,7 @@ impl Paths {
         for key in path {
             at = self.child(at, key.as_bytes()).unwrap_or_else(|| self.add(at, key));
         }
+
         self.node_mut(at).own += 1;
         let ends = u32::from(self.node(at).own == 1);
         self.upwards(at, |node| {
@@ -77,11 +80,12 @@ impl Paths {
             node.uses -= 1;
             node.ends -= ends;
         });
+
         let mut at = node;
         while at != ROOT && self.node(at).uses == 0 {
             let parent = self.node(at).parent;
-            let of = self.node_mut(parent);
-            of.children.retain(|(_, child)| *child != at);
+            let parent_node = self.node_mut(parent);
+            parent_node.children.retain(|(_, child)| *child != at);
             *self.node_mut(at) = Node::default();
             self.free.push(at);
             at = parent;
@@ -111,10 +115,13 @@ impl Paths {
                 u32::try_from(self.nodes.len() - 1).expect("fewer paths than 4 billion")
             }
         };
+
         let hash = hash::bytes(0, key.as_bytes());
-        let of = self.node_mut(parent);
-        of.lengths |= length_bit(key.len());
-        of.children.insert(of.children.partition_point(|(other, _)| *other < hash), (hash, at));
+        let parent_node = self.node_mut(parent);
+        parent_node.lengths |= length_bit(key.len());
+        parent_node
+            .children
+            .insert(parent_node.children.partition_point(|(other, _)| *other < hash), (hash, at));
         at
     }
 

@@ -73,10 +73,12 @@ pub(super) fn scan<'e>(event: &'e Event, dialect: Dialect, paths: &Paths) -> Lea
         dots_are_paths: dialect == Dialect::Aws,
         saw_dotted_path: false,
     };
+
     let root = paths.node(ROOT);
     if !root.has_children() {
         return scanner.leaves;
     }
+
     if dialect == Dialect::Aws {
         for (name, value) in view::aws_attributes(event) {
             if let Some(node) = paths.child(ROOT, name.as_bytes()) {
@@ -93,14 +95,17 @@ pub(super) fn scan<'e>(event: &'e Event, dialect: Dialect, paths: &Paths) -> Lea
             }
         }
     }
+
     let Some(node) = paths.child(ROOT, b"data") else { return scanner.leaves };
     if let Some(data) = event.json_data() {
         scanner.text = data;
         let twins = !data.has_unique_keys();
-        // The scan cannot stop early if a path can occur again, as a duplicate key or as a key with dots.
+        // The scan cannot stop early if a path can occur again, as a duplicate key or as a key with
+        // dots.
         let can_repeat = twins || scanner.dots_are_paths;
         scanner.left = if can_repeat { UNLIMITED } else { paths.node(node).ends() };
         scanner.value(node, if twins { ANYWHERE } else { OUTSIDE });
+
         if scanner.saw_dotted_path {
             scanner.leaves.clear();
             scanner.tree(&dialect.view(event).value, ROOT, ANYWHERE);
@@ -116,13 +121,15 @@ struct Scanner<'e, 'p> {
     at: usize,
     paths: &'p Paths,
     leaves: Leaves<'e>,
-    /// The number of paths that the scan has yet to pass. It is [`UNLIMITED`] where paths can repeat.
+    /// The number of paths that the scan has yet to pass. It is [`UNLIMITED`] where paths can
+    /// repeat.
     left: u32,
     /// The number of elements of outermost arrays that the scan has seen.
     elements: u32,
     /// Whether the key `a.b` means `b` inside `a`, as it does for Amazon's patterns.
     dots_are_paths: bool,
-    /// Whether such a key leads to a path that a rule uses. The values are then taken from the parsed event.
+    /// Whether such a key leads to a path that a rule uses. The values are then taken from the
+    /// parsed event.
     saw_dotted_path: bool,
 }
 
@@ -188,6 +195,7 @@ impl<'e> Scanner<'e, '_> {
                 }
             }
         }
+
         self.left = after;
     }
 

@@ -1,4 +1,5 @@
-//! The values read from an event so far, and the check that the matching ones satisfy a pattern together.
+//! The values read from an event so far, and the check that the matching ones satisfy a pattern
+//! together.
 
 use std::cell::OnceCell;
 
@@ -57,6 +58,7 @@ impl<'e> EventValues<'e> {
         if self.leaves.len() <= FEW {
             return self.find(node, |value| value == Scalar::Text(text));
         }
+
         let texts = self.texts.get_or_init(|| {
             let hash = |(at, leaf): (usize, &Leaf<'_>)| match leaf.scalar() {
                 Scalar::Text(text) => Some((index::hash(leaf.node, text), at as u32)),
@@ -66,6 +68,7 @@ impl<'e> EventValues<'e> {
             texts.sort_unstable();
             texts
         });
+
         let wanted = index::hash(node, text);
         let start = texts.partition_point(|(hash, _)| *hash < wanted);
         let same = texts[start..].iter().take_while(|(hash, _)| *hash == wanted);
@@ -107,11 +110,13 @@ impl Together {
             Found::Outside => return true,
             Found::Within(elements) => elements,
         };
+
         let same = self.arrays.iter_mut().find(|other| other[0].array == elements[0].array);
         let Some(other) = same else {
             self.arrays.push(elements);
             return true;
         };
+
         // Both lists are in the order of the event, so a binary search works.
         let element =
             |element: u32| elements.binary_search_by_key(&element, |within| within.element);
