@@ -1,10 +1,40 @@
-//! Snapshots that run beside the stream of changes, one chunk of rows at a time.
+//! Incremental snapshots: they run beside the stream of changes, one chunk of rows at a time, and
+//! need no write access to the database.
 //!
-//! A source asks for the [`Snapshots::next`] step, reads its rows in a transaction that sees every commit which the
-//! stream has passed on, and gives their events to [`Snapshots::hold`]. It then reads the stream up to the place at which
-//! the server's log ended after that transaction, and shows each event to [`Snapshots::observe`]. A change replaces the
-//! held event of its row, so it must have all columns. The events that [`Snapshots::release`] returns are then the rows
-//! as they are at that place of the stream. The source needs no write access for this.
+//! A job is the snapshot of one table. Jobs run one after another, and each consists of steps.
+//! [`Snapshots`] decides the steps; the source of each database reads their rows and the stream.
+//!
+//! # States
+//!
+//! | state of a step | the source | next state |
+//! | --- | --- | --- |
+//! | idle | asks [`Snapshots::table`] and [`Snapshots::next`] | reading |
+//! | reading | reads the rows, and gives their events to [`Snapshots::hold`] | holding |
+//! | holding | shows each event of the stream to [`Snapshots::observe`] | holding |
+//! | holding, at the mark | passes on the events of [`Snapshots::release`] | idle |
+//!
+//! The rows are read in a transaction that sees every commit which the stream has passed on. The
+//! mark is the end of the server's log after that transaction. A truncation or a new definition of
+//! the table discards the held events, and the step is repeated.
+//!
+//! A job first reads its table in pages, in the order of the key. A job that sweeps then lists the
+//! keys of each target's copy, and writes a delete for each key that the table lacks. A request for
+//! single keys has only one step.
+//!
+//! # Invariant
+//!
+//! A released event never follows a newer change of its row. A change that the stream passes on
+//! before the mark replaces the held event of that row, so such a change must have all columns. The
+//! released events are therefore the rows as they are at the mark.
+//!
+//! Where [`Snapshots::observe`] could miss a change, as with MySQL's cascades and collations, the
+//! source releases the events before it reads the stream any further.
+//!
+//! # After a crash
+//!
+//! [`Progress`] is part of the source's position, and is committed in one chunk with the released
+//! events. Held events exist only in memory. The source therefore resumes the stream at the
+//! committed position, and reads the unfinished step again from the last committed key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -42,8 +72,8 @@ pub struct Progress {
         deserialize_with = "unpack"
     )]
     shapes: BTreeMap<u32, u32>,
-    /// The hashes of the columns that PostgreSQL tables have lost, and whose values a copy can still have. The hash of a
-    /// table stands for any of its columns, and 0 for any table.
+    /// The hashes of the columns that PostgreSQL tables have lost, and whose values a copy can
+    /// still have. The hash of a table stands for any of its columns, and 0 for any table.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     lost: BTreeSet<u32>,
     /// The hashes of the tables that have lost rows without events.
@@ -52,7 +82,8 @@ pub struct Progress {
     /// The hashes of the tables after whose loss of rows the user has asked for deletes.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     confirmed: BTreeSet<u32>,
-    /// After a reset, the copies of the tables behind this one can have rows that were deleted before it.
+    /// After a reset, the copies of the tables behind this one can have rows that were deleted
+    /// before it.
     #[serde(skip_serializing_if = "Option::is_none")]
     swept: Option<TableName>,
 }
@@ -78,10 +109,11 @@ struct Job {
 /// The rows that a source must read next. Keys have the form that [`connector::Tables`] uses.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// One chunk of rows behind a key. Without a key, the snapshot begins: the source at once writes the table's
-    /// definition if it publishes those, and a truncation if `truncates` is set.
+    /// One chunk of rows behind a key. Without a key, the snapshot begins: the source at once
+    /// writes the table's definition if it publishes those, and a truncation if `truncates` is set.
     Page { after: Option<String>, truncates: bool },
-    /// A delete for each key that the table lacks, and with `writes_rows` the row for each other key.
+    /// A delete for each key that the table lacks, and with `writes_rows` the row for each other
+    /// key.
     Keys { keys: Vec<String>, writes_rows: bool },
 }
 
@@ -114,17 +146,22 @@ impl Progress {
         SnapshotStatus { finished: self.finished, tables }
     }
 
-    /// Notes the columns that a table has lost, and returns whether a new column can have the name of an earlier one.
+    /// Records the columns that a table has lost, and returns whether a new column can have the
+    /// name of an earlier one.
     fn regains_column(&mut self, table: &TableName, old: Option<&Shape>, new: &Shape) -> bool {
         let whole = hash([&table.0, &table.1]);
         let lost = &mut self.lost;
         let only_in = |one: &Shape, other: &Shape| -> Vec<u32> {
-            let own = one.columns.iter().filter(|it| other.column(&it.name).is_none());
-            own.map(|it| hash([&table.0, &table.1, &it.name.to_ascii_lowercase()])).collect()
+            let own = one.columns.iter().filter(|column| other.column(&column.name).is_none());
+            own.map(|column| hash([&table.0, &table.1, &column.name.to_ascii_lowercase()]))
+                .collect()
         };
+
         let added = old.map(|old| only_in(new, old)).unwrap_or_default();
-        let is_regained = added.iter().any(|it| [*it, whole, 0].iter().any(|it| lost.contains(it)));
-        lost.retain(|it| !added.contains(it));
+        let is_regained =
+            added.iter().any(|column| [*column, whole, 0].iter().any(|entry| lost.contains(entry)));
+
+        lost.retain(|column| !added.contains(column));
         lost.extend(old.map_or_else(|| vec![whole], |old| only_in(old, new)));
         if lost.len() > LOST_MAX {
             *lost = BTreeSet::from([0]);
@@ -142,18 +179,21 @@ impl Snapshots {
         Self { progress, requests, copies, has_copies, shapes, advanced: None, held: None }
     }
 
-    /// The source stores this in the position of every chunk. It includes a step once its events are released.
+    /// The source stores this in the position of every chunk. It includes a step once its events
+    /// are released.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }
 
-    /// Begins the snapshot of a table, or begins it again. With `sweeps`, it also removes rows from the table's copies.
+    /// Begins the snapshot of a table, or begins it again. With `sweeps`, it also removes rows from
+    /// the table's copies.
     pub fn add(&mut self, table: &TableName, sweeps: bool) {
         if self.progress.jobs.front().is_some_and(|job| job.table == *table) {
             self.held = None;
         }
+
         let mut job = Job::new(table.clone(), 0, sweeps);
-        match self.progress.jobs.iter_mut().find(|it| it.table == *table && it.request == 0) {
+        match self.progress.jobs.iter_mut().find(|job| job.table == *table && job.request == 0) {
             Some(known) => {
                 job.sweeps |= known.sweeps;
                 *known = job;
@@ -170,14 +210,15 @@ impl Snapshots {
         self.progress.jobs.push_back(Job { target, ..Job::new(table.clone(), 0, true) });
     }
 
-    /// Asks for that in all tables. The position has no room for all their names, so [`Self::sweep_next`] takes them in turn.
+    /// Like [`Self::sweep`], for all tables. The position has no room for all their names, so
+    /// [`Self::sweep_next`] takes them in turn.
     pub fn sweep_all(&mut self) {
         self.progress.swept = self.has_copies.then(|| TableName(String::new(), String::new()));
     }
 
     pub fn sweep_next(&mut self, tables: impl Iterator<Item = TableName>) {
         if let Some(last) = self.progress.swept.take_if(|_| self.progress.jobs.is_empty()) {
-            self.progress.swept = tables.filter(|it| *it > last).min();
+            self.progress.swept = tables.filter(|table| *table > last).min();
             if let Some(table) = self.progress.swept.clone() {
                 self.note_loss(&table);
                 self.sweep(&table);
@@ -185,7 +226,8 @@ impl Snapshots {
         }
     }
 
-    /// Notes that rows have left a table without events. Its next snapshot waits if it cannot remove them from a copy.
+    /// Records that rows have left a table without events. Its next snapshot waits if it cannot
+    /// remove them from a copy.
     pub fn note_loss(&mut self, table: &TableName) {
         self.progress.shrunk.extend(self.has_copies.then(|| hash([&table.0, &table.1])));
     }
@@ -199,9 +241,11 @@ impl Snapshots {
         if self.progress.jobs.front().is_some_and(|job| job.table == *table) {
             self.held = None;
         }
+
         let removed = self.progress.jobs.iter().filter(|job| job.table == *table);
         self.progress.finished =
             removed.map(|job| job.request).fold(self.progress.finished, i64::max);
+
         self.progress.jobs.retain(|job| job.table != *table);
         self.progress.shapes.remove(&hash([&table.0, &table.1]));
         self.progress.shrunk.remove(&hash([&table.0, &table.1]));
@@ -210,24 +254,24 @@ impl Snapshots {
 
     /// Forgets the definitions of all tables but these.
     pub fn retain<'t>(&mut self, tables: impl IntoIterator<Item = &'t TableName>) {
-        let names: HashSet<u32> = tables.into_iter().map(|it| hash([&it.0, &it.1])).collect();
+        let names: HashSet<u32> =
+            tables.into_iter().map(|table| hash([&table.0, &table.1])).collect();
         self.progress.shapes.retain(|name, _| names.contains(name));
-        self.shapes.retain(|it, _| names.contains(&hash([&it.0, &it.1])));
+        self.shapes.retain(|table, _| names.contains(&hash([&table.0, &table.1])));
     }
 
-    /// Whether a copy may still lack rows of a table. An update of such a table must have all columns.
+    /// Whether a copy may still lack rows of a table. An update of such a table must have all
+    /// columns.
     pub fn is_pending(&self, table: &TableName) -> bool {
-        let requested = self.requests.iter().filter(|it| it.number > self.progress.finished);
-        self.progress
-            .jobs
-            .iter()
-            .map(|job| &job.table)
-            .chain(requested.map(|it| &it.table))
-            .any(|it| it == table)
+        let requested =
+            self.requests.iter().filter(|request| request.number > self.progress.finished);
+        let running = self.progress.jobs.iter().map(|job| &job.table);
+        running.chain(requested.map(|request| &request.table)).any(|pending| pending == table)
     }
 
-    /// Notes the definition of a table at the current place of the stream, and returns how it differs from the last one.
-    /// If the change can have altered rows, the copies get a new snapshot.
+    /// Records the definition of a table at the current place of the stream, and returns how it
+    /// differs from the last one. If the change can have altered rows, the copies get a new
+    /// snapshot.
     pub fn describe(&mut self, table: &TableName, shape: &Shape) -> Option<SchemaChange> {
         let old = self.shapes.insert(table.clone(), shape.clone());
         let digest = digest(shape);
@@ -239,12 +283,14 @@ impl Snapshots {
                     // The held rows can have the old columns.
                     self.held = None;
                 }
+
                 // MySQL's source learns the names from the logged statements.
                 let is_regained = self.has_copies
                     && shape.engine == "postgresql"
                     && self.progress.regains_column(table, old.as_ref(), shape);
                 if is_regained || old.is_none_or(|old| schema::changes_rows(&old, shape)) {
-                    // The last key that was read can have other columns, or another place in the order.
+                    // The last key that was read can have other columns, or another place in the
+                    // order.
                     for job in self.progress.jobs.iter_mut().filter(|job| job.table == *table) {
                         *job = Job::new(table.clone(), job.request, job.sweeps);
                     }
@@ -257,8 +303,9 @@ impl Snapshots {
         }
     }
 
-    /// Remembers the server's current definition of a table if it is the last one that was noted. After a restart, that
-    /// lets [`Self::describe`] tell a harmless change from another one.
+    /// Remembers the server's current definition of a table if it is the last one that was
+    /// recorded. After a restart, that lets [`Self::describe`] tell a harmless change from another
+    /// one.
     pub fn recall(&mut self, table: &TableName, shape: &Shape) {
         if self.progress.shapes.get(&hash([&table.0, &table.1])) == Some(&digest(shape)) {
             self.shapes.insert(table.clone(), shape.clone());
@@ -269,48 +316,52 @@ impl Snapshots {
     pub fn table(&mut self) -> Option<TableName> {
         let Progress { finished, jobs, .. } = &mut self.progress;
         if jobs.is_empty() {
-            let request = self.requests.iter().find(|it| it.number > *finished)?;
+            let request = self.requests.iter().find(|request| request.number > *finished)?;
             let sweeps = request.removal == Removal::Deletes;
             jobs.push_back(Job::new(request.table.clone(), request.number, sweeps));
         }
         jobs.front().filter(|_| self.held.is_none()).map(|job| job.table.clone())
     }
 
-    /// The next step for [`Self::table`], which has the columns `key`. `None` means that the progress has changed without
-    /// one. After an error, which means that a copy cannot be read, the source goes on and asks again later.
+    /// The next step for [`Self::table`], which has the columns `key`. `None` means that the
+    /// progress has changed without one. After an error, which means that a copy cannot be read,
+    /// the source goes on and asks again later.
     pub async fn next(&mut self, key: &[String]) -> Result<Option<Step>, SourceError> {
         let Some(mut job) = self.progress.jobs.front().cloned() else { return Ok(None) };
-        let request = self.requests.iter().find(|it| it.number == job.request);
-        if let Some(request) = request.filter(|it| !it.keys.is_empty()) {
+        let request = self.requests.iter().find(|request| request.number == job.request);
+        if let Some(request) = request.filter(|request| !request.keys.is_empty()) {
             self.advanced = None;
             return Ok(Some(Step::Keys { keys: request.keys.clone(), writes_rows: true }));
         }
+
         self.copies.await_room().await?;
         let Some(target) = job.target.clone() else {
             let after = job.after.clone();
-            let truncates =
-                after.is_none() && request.is_some_and(|it| it.removal == Removal::Truncation);
+            let truncates = after.is_none()
+                && request.is_some_and(|request| request.removal == Removal::Truncation);
             self.advanced = Some(job);
             return Ok(Some(Step::Page { after, truncates }));
         };
+
         if target == BEHIND_TARGETS {
             return self.end_sweep(&job.table, key).await.map(|()| None);
         }
+
         let mut targets =
             self.copies.targets(&job.table, key, self.is_confirmed(&job.table)).await?;
-        let (keys, after) = match targets.contains(&target) {
-            true => {
-                self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?
-            }
-            false => (Vec::new(), None),
+        let (keys, after) = if targets.contains(&target) {
+            self.copies.keys(&target, &job.table, key, job.after.as_deref(), KEYS_MAX).await?
+        } else {
+            (Vec::new(), None)
         };
         job.after = after;
         if !keys.is_empty() {
             self.advanced = Some(job);
             return Ok(Some(Step::Keys { keys, writes_rows: false }));
         }
+
         if job.after.is_none() {
-            targets.retain(|it| *it > target);
+            targets.retain(|other| *other > target);
             job.target =
                 Some(targets.into_iter().min().unwrap_or_else(|| BEHIND_TARGETS.to_owned()));
         }
@@ -320,22 +371,26 @@ impl Snapshots {
 
     /// The user's choices in the unfinished requests for this whole table.
     fn removals(&self, table: &TableName) -> impl Iterator<Item = Removal> {
-        let open = self.requests.iter().filter(|it| it.number > self.progress.finished);
-        open.filter(move |it| it.table == *table && it.keys.is_empty() && !it.is_automatic)
-            .map(|it| it.removal)
+        let open = self.requests.iter().filter(|request| request.number > self.progress.finished);
+        open.filter(move |request| {
+            request.table == *table && request.keys.is_empty() && !request.is_automatic
+        })
+        .map(|request| request.removal)
     }
 
-    /// Whether the user has agreed, by a snapshot or a reset, that the copies lose all rows that this table lacks.
+    /// Whether the user has agreed, by a snapshot or a reset, that the copies lose all rows that
+    /// this table lacks.
     fn is_confirmed(&self, table: &TableName) -> bool {
         self.progress.confirmed.contains(&hash([&table.0, &table.1]))
             || self.progress.swept.as_ref() == Some(table)
-            || self.removals(table).any(|it| it == Removal::Deletes)
+            || self.removals(table).any(|removal| removal == Removal::Deletes)
     }
 
-    /// Ends the first job, unless a copy still has rows that the table has lost, and the user has not taken care of them.
+    /// Ends the first job, unless a copy still has rows that the table has lost, and the user has
+    /// not taken care of them.
     async fn end_sweep(&mut self, table: &TableName, key: &[String]) -> Result<(), SourceError> {
         let name = hash([&table.0, &table.1]);
-        let is_accepted = self.removals(table).any(|it| it != Removal::Deletes);
+        let is_accepted = self.removals(table).any(|removal| removal != Removal::Deletes);
         if self.progress.shrunk.contains(&name)
             && !is_accepted
             && let Some(reason) = self.copies.unlisted(table, key, self.is_confirmed(table)).await?
@@ -344,8 +399,9 @@ impl Snapshots {
                 "rows can have left the table without events, and {reason}"
             )));
         }
+
         if self.progress.shrunk.remove(&name)
-            && self.removals(table).any(|it| it == Removal::Deletes)
+            && self.removals(table).any(|removal| removal == Removal::Deletes)
         {
             self.progress.confirmed.insert(name);
         }
@@ -353,11 +409,12 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Takes the events of the current step. `last_key` is that of the last row of a page, or `None` if the table has no
-    /// more rows.
+    /// Takes the events of the current step. `last_key` is that of the last row of a page, or
+    /// `None` if the table has no more rows.
     pub fn hold(&mut self, events: Vec<Event>, last_key: Option<String>) {
         if let Some(job) = self.advanced.as_mut().filter(|job| job.target.is_none()) {
-            (job.rows, job.after) = (job.rows + events.len() as u64, last_key);
+            job.rows += events.len() as u64;
+            job.after = last_key;
             match job.after {
                 Some(_) => {}
                 // No target has an empty name, so the first one is looked for next.
@@ -365,6 +422,7 @@ impl Snapshots {
                 None => self.advanced = None,
             }
         }
+
         let key =
             |(at, event): (usize, &Event)| Some((event.attribute(PARTITION_KEY)?.to_owned(), at));
         self.held = Some(Held {
@@ -374,7 +432,8 @@ impl Snapshots {
         });
     }
 
-    /// Whether events are held. A change of their table can discard them, and the step is then repeated.
+    /// Whether events are held. A change of their table can discard them, and the step is then
+    /// repeated.
     pub fn is_holding(&self) -> bool {
         self.held.is_some()
     }
@@ -384,19 +443,22 @@ impl Snapshots {
         self.held = None;
     }
 
-    /// Notes an event that the stream passes on.
+    /// Drops the held event that an event of the stream replaces.
     pub fn observe(&mut self, event: &Event) {
-        let Some(held) = self.held.as_mut().filter(|it| it.subject == event.subject) else {
+        let Some(held) = self.held.as_mut().filter(|held| held.subject == event.subject) else {
             return;
         };
+
         if event.kind.ends_with(".truncate") {
             self.held = None;
-        } else if let Some(at) = event.attribute(PARTITION_KEY).and_then(|it| held.by_key.get(it)) {
+        } else if let Some(at) = event.attribute(PARTITION_KEY).and_then(|key| held.by_key.get(key))
+        {
             held.events[*at] = None;
         }
     }
 
-    /// Returns the held events. They must be committed in one chunk with the new [`Self::progress`].
+    /// Returns the held events. They must be committed in one chunk with the new
+    /// [`Self::progress`].
     pub fn release(&mut self) -> Vec<Event> {
         let Some(held) = self.held.take() else { return Vec::new() };
         let advanced = self.advanced.take();
@@ -411,7 +473,7 @@ impl Snapshots {
             Some(job) => self.progress.jobs.push_front(job),
             None => {
                 self.progress.finished =
-                    self.progress.finished.max(first.map_or(0, |it| it.request))
+                    self.progress.finished.max(first.map_or(0, |job| job.request))
             }
         }
     }
@@ -430,19 +492,21 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
 /// Eight bytes for each table, in Base64, because a position has a size limit.
 fn pack<S: Serializer>(shapes: &BTreeMap<u32, u32>, out: S) -> Result<S::Ok, S::Error> {
     let numbers = shapes.iter().flat_map(|(name, digest)| [name, digest]);
-    let bytes: Vec<u8> = numbers.flat_map(|it| it.to_be_bytes()).collect();
+    let bytes: Vec<u8> = numbers.flat_map(|number| number.to_be_bytes()).collect();
     out.serialize_str(&BASE64_STANDARD.encode(bytes))
 }
 
 fn unpack<'de, D: Deserializer<'de>>(input: D) -> Result<BTreeMap<u32, u32>, D::Error> {
     let bytes =
         BASE64_STANDARD.decode(String::deserialize(input)?).map_err(serde::de::Error::custom)?;
-    let pairs = bytes.as_chunks::<8>().0.iter().map(|it| u64::from_be_bytes(*it));
-    Ok(pairs.map(|it| ((it >> 32) as u32, it as u32)).collect())
+    let pairs = bytes.as_chunks::<8>().0.iter().map(|pair| u64::from_be_bytes(*pair));
+    Ok(pairs.map(|pair| ((pair >> 32) as u32, pair as u32)).collect())
 }
 
 fn digest(shape: &Shape) -> u32 {
-    hash(shape.columns.iter().flat_map(|it| [&it.name, &it.type_name]).chain(&shape.key))
+    hash(
+        shape.columns.iter().flat_map(|column| [&column.name, &column.type_name]).chain(&shape.key),
+    )
 }
 
 /// FNV-1a. Positions store it, so it must be the same in every release.

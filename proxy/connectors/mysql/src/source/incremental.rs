@@ -1,4 +1,5 @@
-//! Reads the chunks of the snapshots that run beside the stream. The stream pauses only while one chunk is read.
+//! Reads the chunks of the snapshots that run beside the stream. The stream pauses only while one
+//! chunk is read. `cdc/src/snapshots.rs` describes the protocol.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};

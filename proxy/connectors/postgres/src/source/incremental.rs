@@ -2,6 +2,8 @@
 //!
 //! Each piece of work reads the database as it is now, and notes the end of the log as its mark. Its result takes effect
 //! when the stream arrives at that mark. The stream therefore catches up between any two pieces.
+//!
+//! `cdc/src/snapshots.rs` describes the protocol of the snapshots that are read in steps.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
