@@ -44,7 +44,8 @@ pub(crate) struct Buses {
     ids: Mutex<UniqueIds>,
     /// The event counters by bus name. Only existing buses are counted, so this map stays small.
     counts: Mutex<BTreeMap<String, BusCounts>>,
-    /// Admits one redrive at a time, because a redrive records its progress only after it has sent the copies.
+    /// Admits one redrive at a time, because a redrive records its progress only after it has sent
+    /// the copies.
     pub(crate) redrives: Semaphore,
 }
 
@@ -88,9 +89,10 @@ impl From<Failed> for PublishError {
 impl From<Rejection> for PublishError {
     fn from(rejection: Rejection) -> Self {
         match rejection {
-            Rejection::Violation(it) => {
-                Self::Schema(SchemaViolation { message: it.to_string(), faults: it.faults })
-            }
+            Rejection::Violation(violation) => Self::Schema(SchemaViolation {
+                message: violation.to_string(),
+                faults: violation.faults,
+            }),
             Rejection::Unreadable(_) => Self::Invalid(rejection.to_string()),
             Rejection::Unavailable(failed) => Self::Broker(failed),
         }
@@ -130,7 +132,8 @@ impl Buses {
         self.ids.lock().next(clock::now_ms()).encode()
     }
 
-    /// Validates events and stores them on a bus. Returns one result for each event, in the same order.
+    /// Validates events and stores them on a bus. Returns one result for each event, in the same
+    /// order.
     pub(crate) async fn publish(
         &self,
         name: &str,
@@ -139,11 +142,13 @@ impl Buses {
         let Self { backend, configuration, .. } = self;
         configuration.catch_up_for(name).await;
         let bus = configuration.bus(name)?;
+
         let validator = configuration.validator(name);
         let mut validated = match validator {
             Some(validator) => validator.validate_all(&mut events).await.into_iter(),
             None => Vec::new().into_iter(),
         };
+
         let route = match backend.route(bus.topic()).await? {
             Some(route) => route,
             None => {
@@ -152,6 +157,7 @@ impl Buses {
                 created?
             }
         };
+
         let mut outcomes: Vec<Result<Placement, PublishError>> = Vec::with_capacity(events.len());
         let mut indexes = Vec::new();
         let mut messages = Vec::with_capacity(events.len());
@@ -159,18 +165,13 @@ impl Buses {
         for event in &events {
             let valid = validated.next().unwrap_or(Ok(())).map_err(PublishError::Schema);
             let mut entry = valid.and_then(|()| self.entry(event));
-            if let (Some(check), Ok(it)) = (&mut check, &entry)
-                && let Err(rejection) = check
-                    .message(
-                        bus.topic(),
-                        send_flags(&it.properties, &it.body),
-                        &it.properties,
-                        &it.body,
-                    )
-                    .await
+            if let (Some(check), Ok(Entry { properties: stored, body, .. })) = (&mut check, &entry)
+                && let Err(rejection) =
+                    check.message(bus.topic(), send_flags(stored, body), stored, body).await
             {
                 entry = Err(rejection.into());
             }
+
             match entry {
                 Ok(entry) => {
                     indexes.push(outcomes.len());
@@ -181,10 +182,12 @@ impl Buses {
                 Err(error) => outcomes.push(Err(error)),
             }
         }
+
         let stored = topics::store(backend, bus.topic(), &route, messages).await;
         for (index, stored) in indexes.into_iter().zip(stored) {
             outcomes[index] = stored.and_then(Placement::confirmed).map_err(PublishError::from);
         }
+
         let received = outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         self.count(name, |counts| counts.received += received as u64);
         Ok(outcomes)
@@ -195,6 +198,7 @@ impl Buses {
         let (mut stored, body) = event.to_message();
         properties::append(&mut stored, name::UNIQ_KEY, self.message_id().as_bytes());
         properties::append(&mut stored, CHECKED, stored::IDS_BY_FINGERPRINT);
+
         for (part, bytes, max) in [
             ("data has", body.len(), self.body_bytes_max),
             ("attributes have", stored.len(), protocol::record::PROPERTIES_BYTES_MAX - 256),

@@ -1,4 +1,5 @@
-//! Delivers events to targets: ordering, batching, rate limits, retries, dead letters and the delivery history.
+//! Delivers events to targets: ordering, batching, rate limits, retries, dead letters and the
+//! delivery history.
 
 mod attempts;
 pub(crate) mod backlog;

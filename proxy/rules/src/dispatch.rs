@@ -1,4 +1,5 @@
-//! Runs this proxy's share of the readers and schedules. They select the targets of events and create the deliveries.
+//! Runs this proxy's share of the readers and schedules. They select the targets of events and
+//! create the deliveries.
 
 mod reader;
 mod replays;
@@ -45,7 +46,8 @@ impl Workload for Dispatcher {
                 let task = Task { name: reader.group(), topic, create_queues };
                 ((reader, task.topic.clone()), task)
             });
-            (self.generation, self.tasks) = (plan.generation, Arc::new(tasks.collect()));
+            self.generation = plan.generation;
+            self.tasks = Arc::new(tasks.collect());
         }
         self.tasks.clone()
     }

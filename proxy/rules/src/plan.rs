@@ -1,4 +1,5 @@
-//! The delivery plan, compiled from the configuration records: the rules of each bus, and the readers of each topic.
+//! The delivery plan, compiled from the configuration records: the rules of each bus, and the
+//! readers of each topic.
 
 pub(crate) mod compiled;
 pub(crate) mod configuration;
@@ -40,7 +41,8 @@ pub(crate) struct Plan {
     connectors: &'static [Connector],
     vault: Arc<Vault>,
     buses: BTreeMap<String, BusEntry>,
-    /// The decrypted connections by name, or an error message for a connection that cannot be decrypted or parsed.
+    /// The decrypted connections by name, or an error message for a connection that cannot be
+    /// decrypted or parsed.
     connections: HashMap<String, Result<Arc<Connection>, String>>,
     destinations: BTreeMap<String, Destination>,
     replays: BTreeMap<(String, String), CompiledReplay>,
@@ -65,7 +67,8 @@ struct BusEntry {
     rules: BTreeMap<String, Arc<CompiledRule>>,
     /// Matches an event against all rules that share the reader of this bus.
     matcher: Matcher<String>,
-    /// The number of enabled rules that use each bus reader. Keeping the count avoids a scan of all rules on each change.
+    /// The number of enabled rules that use each bus reader. Keeping the count avoids a scan of all
+    /// rules on each change.
     readers: BTreeMap<Reader, usize>,
     /// The enabled rules that have a schedule.
     scheduled: BTreeSet<String>,
@@ -110,13 +113,15 @@ impl Plan {
         self.vault.clone()
     }
 
-    /// Applies one changed record (`None` if it was deleted). Returns the targets that were created or changed.
+    /// Applies one changed record (`None` if it was deleted). Returns the targets that were created
+    /// or changed.
     pub(crate) fn change(&mut self, key: &str, value: Option<Exact>) -> Vec<Arc<CompiledTarget>> {
         let parts: Vec<&str> = key.split('/').collect();
         // The time at which a schedule last fired does not affect the plan.
         if parts[0] == CLAIM {
             return Vec::new();
         }
+
         self.generation += 1;
         let outcome = match parts[..] {
             ["bus", name] => read(value).map(|bus| self.change_bus(name, bus)),
@@ -125,19 +130,9 @@ impl Plan {
             ["destination", name] => read(value).map(|destination| {
                 self.change_destination(name, destination);
             }),
-            ["replay", bus, name] => read(value).and_then(|replay: Option<Replay>| {
-                let key = (bus.to_owned(), name.to_owned());
-                match replay {
-                    Some(replay) => {
-                        let filter = filter_of(&replay).map_err(|invalid| invalid.to_string())?;
-                        self.replays.insert(key, CompiledReplay { replay, filter });
-                    }
-                    None => {
-                        self.replays.remove(&key);
-                    }
-                }
-                Ok(())
-            }),
+            ["replay", bus, name] => {
+                read(value).and_then(|replay| self.change_replay(bus, name, replay))
+            }
             [ARCHIVE, name] => self.change_archive(name, value),
             [SOURCE | TAKEOVER | HANDOVER, _] => self.standby.change(key, value),
             ["source", _, _] => {
@@ -147,16 +142,18 @@ impl Plan {
             // Ignore other keys: they belong to the Amazon or Apache API, or to a newer release.
             _ => Ok(()),
         };
+
         if let Err(error) = outcome {
             warn!(key, error, "ignoring an invalid record in the event bridge's configuration");
         }
+
         match parts[..] {
             ["destination", name] => {
                 let rules = self.buses.values().flat_map(|entry| entry.rules.values());
                 let rules = rules.filter(|compiled| compiled.refers_to(name));
                 let targets = rules.flat_map(|compiled| compiled.targets.iter());
                 targets
-                    .filter(|it| it.target.destination.as_deref() == Some(name))
+                    .filter(|compiled| compiled.target.destination.as_deref() == Some(name))
                     .cloned()
                     .collect()
             }
@@ -190,6 +187,23 @@ impl Plan {
         let archive = Archive::from_record(value.rounded).map_err(|error| error.to_string())?;
         let compiled = CompiledArchive::new(archive).map_err(|invalid| invalid.to_string())?;
         self.archives.insert(name.to_owned(), Arc::new(compiled));
+        Ok(())
+    }
+
+    fn change_replay(
+        &mut self,
+        bus: &str,
+        name: &str,
+        replay: Option<Replay>,
+    ) -> Result<(), String> {
+        let key = (bus.to_owned(), name.to_owned());
+        let Some(replay) = replay else {
+            self.replays.remove(&key);
+            return Ok(());
+        };
+
+        let filter = filter_of(&replay).map_err(|invalid| invalid.to_string())?;
+        self.replays.insert(key, CompiledReplay { replay, filter });
         Ok(())
     }
 
@@ -288,7 +302,10 @@ impl Plan {
 
     /// The archives that have a retention.
     pub(crate) fn retaining_archives(&self) -> impl Iterator<Item = &Archive> {
-        self.archives.values().map(|it| &it.archive).filter(|it| it.retention_days > 0)
+        self.archives
+            .values()
+            .map(|compiled| &compiled.archive)
+            .filter(|archive| archive.retention_days > 0)
     }
 
     /// The topic that stores the events of an archive; `None` if its bus has been deleted.
@@ -302,19 +319,23 @@ impl Plan {
         let Some(name) = &replay.archive else {
             return self.bus(&replay.bus).map(|bus| bus.topic().to_owned());
         };
-        let compiled = self.archives.get(name).filter(|it| it.archive.bus == replay.bus)?;
+        let compiled =
+            self.archives.get(name).filter(|compiled| compiled.archive.bus == replay.bus)?;
         self.archive_topic(&compiled.archive)
     }
 
-    /// Finds the target of a stored retry, and the state of its rule. Returns `None` if the target was deleted or the
-    /// rule no longer matches the event.
+    /// Finds the target of a stored retry, and the state of its rule. Returns `None` if the target
+    /// was deleted or the rule no longer matches the event.
     pub(crate) fn retry_target(
         &self,
-        (bus, rule, target): (&str, &str, &str),
+        bus: &str,
+        rule: &str,
+        target: &str,
         event: &Event,
     ) -> Option<(Arc<CompiledTarget>, State)> {
         let compiled = self.buses.get(bus)?.rules.get(rule)?;
-        let compiled_target = compiled.targets.iter().find(|it| it.target.name == target)?;
+        let compiled_target =
+            compiled.targets.iter().find(|compiled| compiled.target.name == target)?;
         compiled.wants(event).then(|| (compiled_target.clone(), compiled.rule.state))
     }
 
@@ -330,11 +351,12 @@ impl Plan {
                 self.buses.get(bus).is_some_and(|entry| entry.readers.contains_key(reader))
             }
             Reader::Replay { bus, replay } => {
-                self.replay(bus, replay).is_some_and(|it| !it.ended())
+                self.replay(bus, replay).is_some_and(|replay| !replay.ended())
             }
-            Reader::Archive { archive, copy_topic } => {
-                self.archives.get(archive).is_some_and(|it| it.archive.copy_topic == *copy_topic)
-            }
+            Reader::Archive { archive, copy_topic } => self
+                .archives
+                .get(archive)
+                .is_some_and(|compiled| compiled.archive.copy_topic == *copy_topic),
             Reader::Retries | Reader::Schedules => true,
         }
     }
@@ -342,7 +364,8 @@ impl Plan {
     /// The enabled rules whose schedule this cluster fires.
     pub(crate) fn scheduled(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
         let buses = self.buses.values();
-        let all = buses.flat_map(|it| it.scheduled.iter().filter_map(|name| it.rules.get(name)));
+        let all =
+            buses.flat_map(|entry| entry.scheduled.iter().filter_map(|name| entry.rules.get(name)));
         all.filter(|compiled| self.standby.firing_site(&compiled.rule).is_none())
     }
 
@@ -354,21 +377,26 @@ impl Plan {
             let Some(topic) = topic(name) else { continue };
             readers.extend(entry.readers.keys().map(|reader| (reader.clone(), topic.clone())));
         }
+
         for ((bus, name), compiled) in &self.replays {
             let topic = self.replay_topic(&compiled.replay);
             let Some(topic) = topic.filter(|_| !compiled.replay.ended()) else { continue };
             readers.insert(Reader::Replay { bus: bus.clone(), replay: name.clone() }, topic);
         }
+
         if !readers.is_empty() || self.buses.values().any(|entry| !entry.rules.is_empty()) {
             readers.insert(Reader::Retries, RETRY_TOPIC.to_owned());
         }
+
         for Archive { name, bus, copy_topic, .. } in self.retaining_archives() {
             let reader = Reader::Archive { archive: name.clone(), copy_topic: copy_topic.clone() };
             readers.extend(topic(bus).map(|topic| (reader, topic)));
         }
+
         if self.scheduled().next().is_some() {
             readers.insert(Reader::Schedules, CONFIG.topic.to_owned());
         }
+
         readers.retain(|reader, _| !self.standby.stops(reader));
         readers
     }
@@ -376,10 +404,12 @@ impl Plan {
     /// The readers of running replays, each with the topic of a moved part of its archive.
     pub(crate) fn readers_of_parts(&self) -> Vec<(Reader, String)> {
         let mut readers = Vec::new();
-        for ((bus, name), compiled) in self.replays.iter().filter(|it| !it.1.replay.ended()) {
+        for ((bus, name), compiled) in
+            self.replays.iter().filter(|(_, compiled)| !compiled.replay.ended())
+        {
             let reader = Reader::Replay { bus: bus.clone(), replay: name.clone() };
-            readers
-                .extend(compiled.replay.moved.iter().map(|it| (reader.clone(), it.topic.clone())));
+            let parts = compiled.replay.moved.iter();
+            readers.extend(parts.map(|part| (reader.clone(), part.topic.clone())));
         }
         readers
     }
@@ -389,8 +419,9 @@ impl Plan {
         Some(&self.buses.get(&target.bus)?.rules.get(&target.rule)?.rule)
     }
 
-    /// The reason why the `expr` of a target's rule, or of the replay that `reader` runs, fails for an event. Such an event
-    /// is among the matches, and must become a dead letter. `replay` is the name with which the target would get it.
+    /// The reason why the `expr` of a target's rule, or of the replay that `reader` runs, fails for
+    /// an event. Such an event is among the matches, and must become a dead letter. `replay` is the
+    /// name with which the target would get it.
     pub(crate) fn failure(
         &self,
         reader: &Reader,
@@ -422,17 +453,17 @@ impl Plan {
                 let names = entry.matcher.matches(event);
                 let rules = names.iter().filter_map(|name| entry.rules.get(name));
                 let targets = rules.flat_map(|compiled| &compiled.targets);
-                targets.filter(|it| !it.target.has_own_reader()).cloned().collect()
+                targets.filter(|compiled| !compiled.target.has_own_reader()).cloned().collect()
             }
             Reader::Rule { bus, rule } => {
                 let compiled = self.rule(bus, rule).filter(|compiled| compiled.matches(event));
                 let targets = compiled.iter().flat_map(|compiled| &compiled.targets);
-                targets.filter(|it| !it.target.has_own_reader()).cloned().collect()
+                targets.filter(|compiled| !compiled.target.has_own_reader()).cloned().collect()
             }
             Reader::Target { bus, rule, target } => {
                 let compiled = self.rule(bus, rule).filter(|compiled| compiled.matches(event));
                 let targets = compiled.iter().flat_map(|compiled| &compiled.targets);
-                targets.filter(|it| it.target.name == *target).cloned().collect()
+                targets.filter(|compiled| compiled.target.name == *target).cloned().collect()
             }
             Reader::Replay { bus, replay } => {
                 let compiled = self.replays.get(&(bus.clone(), replay.clone()));
@@ -442,10 +473,12 @@ impl Plan {
                 let Some(CompiledReplay { replay, .. }) = compiled.filter(wanted) else {
                     return Vec::new();
                 };
+
                 let wanted = |compiled: &&Arc<CompiledRule>| {
                     compiled.rule.state == State::Enabled
                         && (replay.rules.is_empty() || replay.rules.contains(&compiled.rule.name))
                 };
+
                 let rules = self.rules(bus);
                 let event = replayed(event, &replay.name);
                 let rules = rules.iter().filter(wanted).filter(|compiled| compiled.matches(&event));
@@ -456,7 +489,8 @@ impl Plan {
     }
 }
 
-/// A copy of an event with the name of a replay. Rules are matched against this copy, because targets receive it.
+/// A copy of an event with the name of a replay. Rules are matched against this copy, because
+/// targets receive it.
 pub(crate) fn replayed(event: &Event, replay: &str) -> Event {
     let mut event = event.clone();
     event.unset(REPLAY);
@@ -544,11 +578,8 @@ mod tests {
         );
         let alone = plan.rule("default", "alone").unwrap();
         let fired = events::schedule::event(&alone.rule, 86_400_000);
-        let names = |rule| ("default", rule, "t");
-        assert!(
-            plan.retry_target(names("alone"), &fired).is_some()
-                && plan.retry_target(names("both"), &fired).is_none()
-        );
+        let retry_target = |rule| plan.retry_target("default", rule, "t", &fired);
+        assert!(retry_target("alone").is_some() && retry_target("both").is_none());
         assert!(
             alone.explain(&fired).matched && !alone.explain(&Event::new("1", "/s", "a")).matched
         );

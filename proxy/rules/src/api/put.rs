@@ -100,17 +100,20 @@ pub(super) fn received(request: &Request) -> Result<Vec<Result<Event, EventError
         Ok(forms::Received::Batch(events)) => events,
         Err(error) => return Err(Error::invalid(error.to_string())),
     };
+
     if events.len() > EVENTS_MAX {
         let message = format!("the request has {} events; the limit is {EVENTS_MAX}", events.len());
         return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, message));
     }
+
     for event in events.iter_mut().flatten() {
         keep_trace(request, event);
     }
     Ok(events)
 }
 
-/// Copies the trace context of a request to an event that has none of its own. Invalid headers are ignored.
+/// Copies the trace context of a request to an event that has none of its own. Invalid headers are
+/// ignored.
 pub(super) fn keep_trace(request: &Request, event: &mut Event) {
     let Some(parent) = request.header(TRACEPARENT).and_then(trace::Context::parse) else { return };
     if event.attribute(TRACEPARENT).is_some()
@@ -118,7 +121,8 @@ pub(super) fn keep_trace(request: &Request, event: &mut Event) {
     {
         return;
     }
-    let states = request.headers.get_all(TRACESTATE).iter().filter_map(|it| it.to_str().ok());
+
+    let states = request.headers.get_all(TRACESTATE).iter().filter_map(|value| value.to_str().ok());
     let state = states.collect::<Vec<_>>().join(",");
     if (1..=TRACESTATE_BYTES_MAX).contains(&state.len()) {
         let _ = event.set(TRACESTATE, &state);
@@ -140,6 +144,7 @@ pub(super) async fn put_all(
     let valid: Vec<Event> =
         events.iter().filter_map(|event| event.as_ref().ok()).cloned().collect();
     let mut stored = bridge.buses.publish(bus, valid).await?.into_iter();
+
     let each = events.into_iter().map(|event| match event {
         Ok(event) => {
             let outcome =
@@ -156,9 +161,10 @@ pub(super) async fn put_all(
 
 /// The status of a request that stored no event: 503 if a retry may succeed, otherwise 400.
 fn status_of<'a>(mut errors: impl Iterator<Item = &'a PublishError>) -> StatusCode {
-    match errors.any(PublishError::is_retryable) {
-        true => StatusCode::SERVICE_UNAVAILABLE,
-        false => StatusCode::BAD_REQUEST,
+    if errors.any(PublishError::is_retryable) {
+        StatusCode::SERVICE_UNAVAILABLE
+    } else {
+        StatusCode::BAD_REQUEST
     }
 }
 
@@ -170,6 +176,7 @@ async fn try_events(
 ) -> Result<Reply> {
     let events: Result<Vec<Event>, _> = events.into_iter().collect();
     let mut events = events.map_err(|error| Error::invalid(error.to_string()))?;
+
     bridge.configuration.catch_up_for(bus).await;
     let stored = bridge.configuration.bus(bus)?;
     let mut check = bridge.send_check(true);
@@ -179,6 +186,7 @@ async fn try_events(
             validator.validate_all(&mut events).await.into_iter().collect();
         validated.map_err(|violation| Error::invalid(violation.to_string()))?;
     }
+
     let mut accepted = Vec::new();
     for event in events {
         let entry =
@@ -196,13 +204,15 @@ async fn put_events(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     if is_dry_run(&request) {
         return try_events(&bridge, request.param("bus"), events).await;
     }
-    let all = put_all(&bridge, request.param("bus"), events).await?;
-    let failed = all.iter().filter(|put| put.outcome.is_err()).count();
+
+    let results = put_all(&bridge, request.param("bus"), events).await?;
+    let failed = results.iter().filter(|put| put.outcome.is_err()).count();
     let status = match failed {
         0 => StatusCode::ACCEPTED,
-        _ if failed < all.len() => StatusCode::MULTI_STATUS,
-        _ => status_of(all.iter().filter_map(|put| put.outcome.as_ref().err())),
+        _ if failed < results.len() => StatusCode::MULTI_STATUS,
+        _ => status_of(results.iter().filter_map(|put| put.outcome.as_ref().err())),
     };
+
     let describe = |PublishResult { id, outcome }| match outcome {
         Ok(placed) => {
             let queue = Some(format!("{}/{}", placed.broker, placed.queue_id));
@@ -215,14 +225,16 @@ async fn put_events(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
         }
         Err(error) => PutEvent { id, error: Some(error.to_string()), ..PutEvent::default() },
     };
-    let events: Vec<PutEvent> = all.into_iter().map(describe).collect();
+
+    let events: Vec<PutEvent> = results.into_iter().map(describe).collect();
     let error =
         events.first().and_then(|first| first.error.clone()).filter(|_| !status.is_success());
     let error = error.map(|message| Error::new(status, message));
     Ok(Reply::json(status, &PutResult { failed, events, error }))
 }
 
-/// Wraps an arbitrary HTTP request in an event whose data holds the method, path, query, headers and body.
+/// Wraps an arbitrary HTTP request in an event whose data holds the method, path, query, headers
+/// and body.
 pub(super) fn webhook_event(request: &Request, source: String, id: String) -> Event {
     let mut event = webhook_request(request).to_event(id, source, "webhook".to_owned());
     keep_trace(request, &mut event);
@@ -245,11 +257,12 @@ pub(super) fn webhook_request(request: &Request) -> webhook::Request {
     }
 }
 
-/// Answers the validation request that webhook senders make first (CloudEvents HTTP Webhook specification, section 4).
+/// Answers the validation request that webhook senders make first (CloudEvents HTTP Webhook
+/// specification, section 4).
 pub(super) async fn allow(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     bridge.configuration.bus(request.param("bus"))?;
-    let any = !request.path.starts_with("/v1/buses/");
-    let methods = if any { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
+    let is_webhook = !request.path.starts_with("/v1/buses/");
+    let methods = if is_webhook { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
     let mut reply = Reply::empty(StatusCode::OK).with_header(header::ALLOW, methods);
     if let Some(origin) = request.header("webhook-request-origin") {
         let name = header::HeaderName::from_static;
@@ -264,6 +277,7 @@ async fn webhook(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     let id = webhook::delivery_id(&webhook_request(&request));
     let id = id.unwrap_or_else(|| bridge.buses.message_id());
     put_one(&bridge, bus, webhook_event(&request, format!("/webhooks/{bus}"), id.clone())).await?;
+
     let challenge = webhook::challenge(&request.body);
     let status = if challenge.is_some() { StatusCode::OK } else { StatusCode::ACCEPTED };
     Ok(Reply::json(status, &WebhookReceipt { challenge, id }))

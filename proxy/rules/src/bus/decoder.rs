@@ -25,11 +25,12 @@ pub(crate) struct Decoder {
 impl Decoder {
     /// The caller must not hold the plan.
     pub(crate) fn new(configuration: &Configuration, bus: &str) -> Self {
-        let topic = configuration.bus(bus).map(|it| it.topic().to_owned()).unwrap_or_default();
+        let topic = configuration.bus(bus).map(|bus| bus.topic().to_owned()).unwrap_or_default();
         Self { formats: configuration.formats(), topic }
     }
 
-    /// For use after `catch_up`. If that has failed, this waits while a record may need a schema that is not known yet.
+    /// For use after `catch_up`. If that has failed, this waits while a record may need a schema
+    /// that is not known yet.
     pub(crate) async fn for_records(
         configuration: &Configuration,
         bus: &str,
@@ -38,8 +39,8 @@ impl Decoder {
         loop {
             let is_current = configuration.is_current();
             let decoder = Self::new(configuration, bus);
-            let fails = |it: Record<'_>| {
-                decoder.read(&it, records).is_ok_and(|it| it.decode_error().is_some())
+            let fails = |record: Record<'_>| {
+                decoder.read(&record, records).is_ok_and(|event| event.decode_error().is_some())
             };
             if is_current || !topics::decode(records).any(fails) {
                 return decoder;
@@ -55,6 +56,6 @@ impl Decoder {
 
     /// Reads the event in `record`, which must borrow from the buffer `records`.
     pub(crate) fn read(&self, record: &Record<'_>, records: &Bytes) -> Result<Event, String> {
-        read_event(record.topic, record, records).map(|it| self.attach(it))
+        read_event(record.topic, record, records).map(|event| self.attach(event))
     }
 }

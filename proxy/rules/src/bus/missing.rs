@@ -15,13 +15,14 @@ pub(crate) async fn with_silent(
     mut silent: Vec<MissingBroker>,
 ) -> Result<Vec<MissingBroker>> {
     let mut missing = groups(buses, topic).await?;
-    silent.retain(|it| missing.iter().all(|known| known.broker != it.broker));
+    silent.retain(|group| missing.iter().all(|known| known.broker != group.broker));
     if let Some(cluster) = buses.cluster.as_ref().filter(|_| !silent.is_empty())
         && let Ok(info) = cluster.info().await
     {
         let former = cluster.former_groups(&info).await;
-        silent.retain(|it| !former.contains(&it.broker));
+        silent.retain(|group| !former.contains(&group.broker));
     }
+
     missing.extend(silent);
     Ok(missing)
 }
@@ -33,7 +34,8 @@ pub(crate) async fn has_left(buses: &Buses, broker: &str) -> bool {
     cluster.former_groups(&info).await.contains(broker)
 }
 
-/// The groups that may have messages of `topic`, but have no master or are not in this proxy's routes yet.
+/// The groups that may have messages of `topic`, but have no master or are not in this proxy's
+/// routes yet.
 pub(crate) async fn groups(buses: &Buses, topic: &str) -> Result<Vec<MissingBroker>> {
     let Some(cluster) = &buses.cluster else { return Ok(Vec::new()) };
     let failed = |error| Error::unavailable(format!("cannot read the cluster: {error}"));
@@ -43,10 +45,11 @@ pub(crate) async fn groups(buses: &Buses, topic: &str) -> Result<Vec<MissingBrok
     let masters = buses.backend.brokers().await?;
     let cached = queues_of(&buses.backend, topic).await?;
     let readable = queues(topic, &route, perm::READ);
+
     for group in &route.broker_datas {
         let name = &group.broker_name;
-        let is_in_route = cached.iter().any(|it| it.broker == *name)
-            || readable.iter().all(|it| it.queue.broker_name != *name);
+        let is_in_route = cached.iter().any(|queue| queue.broker == *name)
+            || readable.iter().all(|readable| readable.queue.broker_name != *name);
         if !(group.broker_addrs.contains_key(&0) && masters.contains(name) && is_in_route) {
             let error = "this proxy knows no master of it".to_owned();
             missing.push(MissingBroker { broker: name.clone(), error });

@@ -1,4 +1,5 @@
-//! Reads the stored events of a bus: listings, event types, dry runs of rules, and schema inference.
+//! Reads the stored events of a bus: listings, event types, dry runs of rules, and schema
+//! inference.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -127,8 +128,8 @@ impl StoredEvent {
 }
 
 impl Buses {
-    /// Calls `each` for the messages stored in a time range, one queue after another, until `each` breaks. Returns
-    /// false if the scan stopped early at its message or time limit.
+    /// Calls `each` for the messages stored in a time range, one queue after another, until `each`
+    /// breaks. Returns false if the scan stopped early at its message or time limit.
     pub(crate) async fn scan(
         &self,
         queues: &[Queue],
@@ -197,9 +198,12 @@ impl Buses {
             // A stock broker can return the offset of the last earlier message.
             end = end.min(offsets::at_time(&self.backend, queue, until_ms).await? + 1);
         }
+
         let mut reader = search::reader(&self.backend, queue, start..end, scan.direction);
         while let Some(chunk) = reader.next_chunk().await.map_err(search::failed)? {
-            for stored in chunk.records.iter().filter(|it| chunk.offsets.contains(&it.offset)) {
+            for stored in
+                chunk.records.iter().filter(|stored| chunk.offsets.contains(&stored.offset))
+            {
                 let record = stored.record();
                 if record.store_timestamp >= until_ms && scan.direction == Direction::Forward {
                     return Ok(Continue(()));
@@ -208,11 +212,13 @@ impl Buses {
                     return Ok(Break(false));
                 }
                 scan.messages -= 1;
+
                 let is_wanted = (from_ms..until_ms).contains(&record.store_timestamp);
                 if is_wanted && each(queue, &record, stored.bytes()).is_break() {
                     return Ok(Break(true));
                 }
             }
+
             if clock::instant() >= scan.deadline {
                 return Ok(Break(false));
             }
@@ -225,7 +231,8 @@ impl Buses {
         Ok(queues_of(&self.backend, self.configuration.bus(bus)?.topic()).await?)
     }
 
-    /// Converts the oldest or the newest records that `pick` accepts, in the order of their store times.
+    /// Converts the oldest or the newest records that `pick` accepts, in the order of their store
+    /// times.
     pub(crate) async fn select<T: Send>(
         &self,
         queues: &[Queue],
@@ -237,9 +244,12 @@ impl Buses {
         for queue in queues {
             let enough = all.len() + limit;
             let mut add = |queue: &Queue, record: &Record<'_>, records: &Bytes| {
-                all.extend(pick(queue, record, records).map(|it| (record.store_timestamp, it)));
+                all.extend(
+                    pick(queue, record, records).map(|found| (record.store_timestamp, found)),
+                );
                 if all.len() < enough { Continue(()) } else { Break(()) }
             };
+
             if !newest_first {
                 self.scan(std::slice::from_ref(queue), range, add).await?;
                 all.sort_by_key(|(stored_ms, _)| *stored_ms);
@@ -252,6 +262,7 @@ impl Buses {
             } else {
                 all.sort_by_key(|(stored_ms, _)| Reverse(*stored_ms));
             }
+
             all.truncate(limit);
         }
         Ok(all.into_iter().map(|(_, found)| found).collect())
@@ -298,7 +309,8 @@ impl Buses {
         Ok(all)
     }
 
-    /// Counts the stored events that a rule would have matched, and returns up to `samples` of them.
+    /// Counts the stored events that a rule would have matched, and returns up to `samples` of
+    /// them.
     pub(crate) async fn dry_run(
         &self,
         compiled: &CompiledRule,
@@ -310,9 +322,10 @@ impl Buses {
         let mut matched = 0u64;
         let mut failed = 0u64;
         let mut error = None;
-        let mut some = Vec::new();
+        let mut sampled = Vec::new();
+
         let queues = self.queues(&compiled.rule.bus).await?;
-        let whole = self
+        let is_complete = self
             .scan(&queues, range, |queue, record, records| {
                 if let Ok(event) = decoder.read(record, records) {
                     events += 1;
@@ -321,19 +334,29 @@ impl Buses {
                         error.get_or_insert(failure.reason);
                     } else if compiled.matches(&event) {
                         matched += 1;
-                        if some.len() < samples {
-                            some.push(StoredEvent::new(record, &queue.broker, &event));
+                        if sampled.len() < samples {
+                            sampled.push(StoredEvent::new(record, &queue.broker, &event));
                         }
                     }
                 }
                 Continue(())
             })
             .await?;
+
         let warnings = Vec::new();
-        Ok(RuleDryRun { events, matched, failed, error, complete: whole, samples: some, warnings })
+        Ok(RuleDryRun {
+            events,
+            matched,
+            failed,
+            error,
+            complete: is_complete,
+            samples: sampled,
+            warnings,
+        })
     }
 
-    /// Infers a schema from up to `events` stored events of one type, sampled evenly from all queues.
+    /// Infers a schema from up to `events` stored events of one type, sampled evenly from all
+    /// queues.
     pub(crate) async fn infer_schema(
         &self,
         bus: &str,
@@ -345,6 +368,7 @@ impl Buses {
         let mut sample = Sample::default();
         let mut skipped = 0u64;
         let mut left = events;
+
         let queues = self.queues(bus).await?;
         for (at, queue) in queues.iter().enumerate() {
             let mut wanted = left.div_ceil(queues.len() - at);
@@ -358,15 +382,18 @@ impl Buses {
                         Some(data) => sample.add(&data),
                         None => skipped += 1,
                     }
-                    (wanted, left) = (wanted - 1, left - 1);
+                    wanted -= 1;
+                    left -= 1;
                 }
                 Continue(())
             })
             .await?;
         }
+
         if sample.events() == 0 {
             let message = format!(
-                "the bus `{bus}` has no events of the type `{kind}` with JSON data in this time range"
+                "the bus `{bus}` has no events of the type `{kind}` with JSON data in this time \
+                 range"
             );
             return Err(Error::not_found(message));
         }

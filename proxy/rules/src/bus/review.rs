@@ -1,4 +1,5 @@
-//! The likely mistakes in the filter of a rule, an archive or a replay, and in the values of a rule's targets.
+//! The likely mistakes in the filter of a rule, an archive or a replay, and in the values of a
+//! rule's targets.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -16,7 +17,8 @@ use crate::bus::Buses;
 use crate::bus::past::{Selection, TimeRange};
 use crate::bus::stored::read_event;
 
-/// The time that one request may spend on reading events, and the number of the newest events that it reads of a bus.
+/// The time that one request may spend on reading events, and the number of the newest events that
+/// it reads of a bus.
 const SAMPLING_TIME: Duration = Duration::from_secs(2);
 const SAMPLED_EVENTS: usize = 100;
 
@@ -100,7 +102,11 @@ fn of_json(definition: &Value) -> Review {
         }
     }
 
-    AWS_FIELDS.into_iter().filter(|_| is_aws).for_each(|name| review.provide(name));
+    if is_aws {
+        for name in AWS_FIELDS {
+            review.provide(name);
+        }
+    }
     for (index, target) in definition["targets"].as_array().into_iter().flatten().enumerate() {
         of_target(&mut review, &format!("targets[{index}]"), target);
     }
@@ -132,7 +138,9 @@ fn of_target(review: &mut Review, field: &str, target: &Value) {
             (Some("TEMPLATE"), Some(variables)) => {
                 let paths: BTreeMap<String, String> =
                     serde_json::from_str(variables).unwrap_or_default();
-                paths.values().for_each(|path| review.path(&field, path));
+                for path in paths.values() {
+                    review.path(&field, path);
+                }
             }
             (Some(_), _) => {}
             (None, _) => of_value(review, &field, parameter),
@@ -143,7 +151,11 @@ fn of_target(review: &mut Review, field: &str, target: &Value) {
 fn of_value(review: &mut Review, field: &str, value: &Value) {
     match value {
         Value::String(text) => review.value(field, text),
-        Value::Array(items) => items.iter().for_each(|item| of_value(review, field, item)),
+        Value::Array(items) => {
+            for item in items {
+                of_value(review, field, item);
+            }
+        }
         Value::Object(members) if value["form"] != "CONSTANT" => {
             for (key, member) in members {
                 of_value(review, &format!("{field}.{key}"), member);

@@ -15,7 +15,8 @@ use worker::topics::{self, Queue};
 
 use crate::names::GROUP;
 
-/// The offset from which messages were stored at or after `at_ms`. For a copy, the time of the original counts.
+/// The offset from which messages were stored at or after `at_ms`. For a copy, the time of the
+/// original counts.
 pub(crate) async fn offset_at(backend: &Backend, queue: &Queue, at_ms: i64) -> Result<i64, Failed> {
     let offsets = 0..offsets::max(backend, queue).await?;
     scan::offset_at(&source(backend, queue), offsets, at_ms).await.map_err(failed)
@@ -86,7 +87,7 @@ impl<B: Deref<Target = Backend> + Send + Sync> Source for BackendQueue<B> {
             request.subscription = Some(tags.to_owned());
             let pulled = topics::pull(&self.backend, broker, request, Duration::ZERO).await;
             let (records, next, is_deleted) =
-                match pulled.map_err(|it| admin::Error::of(broker, 0, it))? {
+                match pulled.map_err(|failed| admin::Error::of(broker, 0, failed))? {
                     PullResult::Found { records, next_offset } => (records, next_offset, false),
                     PullResult::Nothing { next_offset } => (Bytes::new(), next_offset, false),
                     PullResult::Moved { next_offset } => {

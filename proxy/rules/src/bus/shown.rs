@@ -1,4 +1,5 @@
-//! Events in the bodies of the HTTP API. They stay JSON text, which keeps their numbers and the order of their keys.
+//! Events in the bodies of the HTTP API. They stay JSON text, which keeps their numbers and the
+//! order of their keys.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -55,7 +56,8 @@ impl JsonSchema for CloudEvent {
     }
 }
 
-/// Parses an event that a user wrote for a test, and fills in the required attributes that it omits.
+/// Parses an event that a user wrote for a test, and fills in the required attributes that it
+/// omits.
 pub fn sample_event(json: &str) -> Result<Event, String> {
     let complete = || {
         let mut event: BTreeMap<String, Box<RawValue>> = serde_json::from_str(json)?;

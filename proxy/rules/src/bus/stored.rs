@@ -14,10 +14,12 @@ use protocol::record::{Record, sys_flag};
 
 use crate::plan::validator::CHECKED;
 
-/// The values of the message property [`CHECKED`]. Earlier releases wrote `1`, and only test for its presence.
+/// The values of the message property [`CHECKED`]. Earlier releases wrote `1`, and only test for
+/// its presence.
 const IDS_BY_OFFSET: &[u8] = b"1";
 pub(crate) const IDS_BY_FINGERPRINT: &[u8] = b"2";
-/// The extension attribute that names the compression of data that is delivered without being decompressed.
+/// The extension attribute that names the compression of data that is delivered without being
+/// decompressed.
 const ENCODING: &str = "contentencoding";
 
 /// Decodes the event in `record`, which must borrow from the buffer `records`.
@@ -33,34 +35,39 @@ pub(crate) fn read_event(
         Ok(None) => (records.slice_ref(value), None),
         Err(encoding) => (records.slice_ref(value), Some(encoding)),
     };
+
     let mut has_id = false;
     let mut is_packed = false;
     for (key, _) in properties::pairs(record.properties) {
         has_id |= key == name::UNIQ_KEY.as_bytes();
         if key == PACKED.as_bytes() {
-            let unpacked = unpack(record.properties, &body)
+            let (inner_properties, inner_body) = unpack(record.properties, &body)
                 .ok_or("the message that contains the events cannot be decompressed")?;
-            (stored, body) = (unpacked.0.into(), unpacked.1);
+            stored = inner_properties.into();
+            body = inner_body;
             is_packed = true;
         }
     }
+
     if !has_id {
         let id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
         properties::append(stored.to_mut(), name::UNIQ_KEY, id.as_bytes());
     }
+
     // The source of a plain message is its topic.
     let topic = protocol::archives::original_topic(record).unwrap_or(topic);
-    let event = match is_packed {
-        true => Event::from_message(topic, &stored, body),
-        false => Event::from_record(topic, &Record { properties: &stored, ..*record }, body),
+    let event = if is_packed {
+        Event::from_message(topic, &stored, body)
+    } else {
+        Event::from_record(topic, &Record { properties: &stored, ..*record }, body)
     };
     let mut event = event.map_err(|error| error.to_string())?.in_kafka_binding();
     event.extensions.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
     Ok(event)
 }
 
-/// The event fingerprint that goes into delivery ids. `None` if an earlier release published the event: a receiver may
-/// already have seen the delivery id that is derived from the offset alone.
+/// The event fingerprint that goes into delivery ids. `None` if an earlier release published the
+/// event: a receiver may already have seen the delivery id that is derived from the offset alone.
 pub(crate) fn fingerprint(record: &Record<'_>, stored_ms: i64) -> Option<Fingerprint> {
     // The offsets of moved events also occur in the other topics of their archive.
     let is_moved = protocol::archives::is_moved(record.topic);
@@ -71,8 +78,8 @@ pub(crate) fn fingerprint(record: &Record<'_>, stored_ms: i64) -> Option<Fingerp
     Some(Fingerprint::new(stored_ms, message_id, record.body_crc))
 }
 
-/// Decompresses a body that the producer compressed; `None` if the body is not compressed. If decompression fails, the
-/// error is the name of the compression format.
+/// Decompresses a body that the producer compressed; `None` if the body is not compressed. If
+/// decompression fails, the error is the name of the compression format.
 fn decompressed(record: &Record<'_>, value: &[u8]) -> Result<Option<Bytes>, &'static str> {
     if record.sys_flag & sys_flag::COMPRESSED == 0 {
         return Ok(None);
@@ -87,6 +94,7 @@ fn decompressed(record: &Record<'_>, value: &[u8]) -> Result<Option<Bytes>, &'st
     })
 }
 
+/// Returns the properties and the body of the event in a packed message.
 fn unpack(stored: &[u8], body: &[u8]) -> Option<(Vec<u8>, Bytes)> {
     let bytes: usize = properties::get_number(stored, PACKED)?;
     let both = Bytes::from(decompress(body).ok()?);

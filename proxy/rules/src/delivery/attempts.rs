@@ -1,5 +1,5 @@
-//! The steps of a delivery: ordering and batching, waiting for the target's limits, the attempt, and the handling of its
-//! result.
+//! The steps of a delivery: ordering and batching, waiting for the target's limits, the attempt,
+//! and the handling of its result.
 
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
@@ -25,12 +25,14 @@ use super::job::Job;
 use super::queue::{DeliveryQueue, TargetState};
 use crate::names::Reader;
 
-/// The maximum number of deliveries that wait for one target's concurrency limit. Further deliveries are stored for a
-/// retry.
+/// The maximum number of deliveries that wait for one target's concurrency limit. Further
+/// deliveries are stored for a retry.
 const WAITING_MAX: usize = 16_384;
-/// A delivery that waits this long for the concurrency limit is stored for a retry, so that it does not block reading.
+/// A delivery that waits this long for the concurrency limit is stored for a retry, so that it does
+/// not block reading.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A delivery that must wait less than this stays in memory. One that must wait longer is stored in the retry topic.
+/// A delivery that must wait less than this stays in memory. One that must wait longer is stored in
+/// the retry topic.
 const STORED_DELAY_MS_MIN: i64 = 1000;
 
 /// The result of waiting for the concurrency limit, the rate limit and the circuit breaker.
@@ -39,7 +41,8 @@ enum Turn {
     Granted(OwnedSemaphorePermit),
     /// The delivery must be stored and retried at this time or later.
     Postponed { at_ms: i64 },
-    /// The target may have changed during the wait, so the delivery must wait again under the new limits.
+    /// The target may have changed during the wait, so the delivery must wait again under the new
+    /// limits.
     Outdated,
     /// The queue reader that produced this delivery has stopped.
     Stopped,
@@ -52,7 +55,8 @@ impl DeliveryQueue {
         self.submit(deliveries, job);
     }
 
-    /// Stores a dead letter for an event for which the filter has failed. The target is not contacted.
+    /// Stores a dead letter for an event for which the filter has failed. The target is not
+    /// contacted.
     pub(crate) fn reject(
         self: &Arc<Self>,
         deliveries: &Arc<Deliveries>,
@@ -71,10 +75,12 @@ impl DeliveryQueue {
         });
     }
 
-    /// Starts a delivery, queues it behind the deliveries with the same ordering key, or adds it to a batch.
+    /// Starts a delivery, queues it behind the deliveries with the same ordering key, or adds it to
+    /// a batch.
     pub(super) fn submit(self: &Arc<Self>, deliveries: &Arc<Deliveries>, job: Job) {
         let state = self.target_state();
         let order = state.target.target.order;
+
         if order != Order::None {
             let key = job.ordering_key(order);
             let mut queued = QueuedJob::InMemory(Box::new(job));
@@ -87,10 +93,12 @@ impl DeliveryQueue {
             }
             return;
         }
+
         let Some(batch) = &state.batch else {
             tokio::spawn(self.clone().deliver(deliveries.clone(), vec![job], false));
             return;
         };
+
         let bytes = job.event.data.as_ref().map_or(0, |data| data.len()) + 256;
         let now_ms = clock::now_ms();
         let (full, new_due_ms) = {
@@ -100,6 +108,7 @@ impl DeliveryQueue {
             let new_due_ms = batch.due_ms().filter(|_| was_empty || !full.is_empty());
             (full, new_due_ms)
         };
+
         for jobs in full {
             tokio::spawn(self.clone().deliver(deliveries.clone(), jobs, false));
         }
@@ -127,8 +136,8 @@ impl DeliveryQueue {
         }
     }
 
-    /// Keeps the deliveries that can share one request, and starts the others separately. This runs before each attempt,
-    /// because the target may have changed.
+    /// Keeps the deliveries that can share one request, and starts the others separately. This runs
+    /// before each attempt, because the target may have changed.
     fn split(
         self: &Arc<Self>,
         deliveries: &Arc<Deliveries>,
@@ -162,17 +171,18 @@ impl DeliveryQueue {
         }
     }
 
-    /// Drops the events that wait behind a failed delivery from memory, so that the reader has room for other keys. If
-    /// the circuit breaker is open, all keys are failing, and reading further would not help.
+    /// Drops the events that wait behind a failed delivery from memory, so that the reader has room
+    /// for other keys. If the circuit breaker is open, all keys are failing, and reading further
+    /// would not help.
     fn block_key(&self, state: &TargetState, failed: &Job) {
         if state.target.target.order == Order::Key && state.is_available() {
             self.ordered.lock().block(&failed.ordering_key(Order::Key), QueuedJob::defer);
         }
     }
 
-    /// Makes attempts until the events are delivered, stored for a retry or dead-lettered. Ordered deliveries always
-    /// wait in memory, because later events would overtake a stored one. So do new deliveries while too many retries
-    /// are stored, which pauses their reader.
+    /// Makes attempts until the events are delivered, stored for a retry or dead-lettered. Ordered
+    /// deliveries always wait in memory, because later events would overtake a stored one. So do
+    /// new deliveries while too many retries are stored, which pauses their reader.
     async fn deliver(
         self: Arc<Self>,
         deliveries: Arc<Deliveries>,
@@ -185,6 +195,7 @@ impl DeliveryQueue {
             self.split(&deliveries, target, &mut jobs);
             let retry_in_place = is_ordered
                 || deliveries.backlog.is_full() && jobs[0].in_flight.reader != Reader::Retries;
+
             let permit = match self.wait_for_turn(&state, &jobs[0], retry_in_place).await {
                 Turn::Granted(permit) => permit,
                 Turn::Postponed { at_ms } => {
@@ -194,20 +205,30 @@ impl DeliveryQueue {
                 Turn::Stopped if retain_active(&mut jobs) => continue,
                 Turn::Stopped => return,
             };
+
             let started_ms = clock::now_ms();
             count(&self.counts.attempts, 1);
-            // Large futures are boxed to keep this task small, because thousands of these tasks can be waiting.
+            // Large futures are boxed to keep this task small, because thousands of these tasks can
+            // be waiting.
             let result = Box::pin(attempt(&deliveries, &state, &jobs)).await;
             let now_ms = clock::now_ms();
-            // The permit is released afterwards, so that the next delivery already sees a requested pause.
+            // The permit is released afterwards, so that the next delivery already sees a requested
+            // pause.
             state.record(jobs[0].failures > 0, failure_of_all(&result, jobs.len()), now_ms);
             drop(permit);
+
             let error = match result {
                 Ok(Receipt { status, failures }) if failures.is_empty() => {
                     return self.complete(&deliveries, target, jobs, status, started_ms);
                 }
                 Ok(receipt) => {
-                    let rest = self.settle(&deliveries, target, &mut jobs, receipt, started_ms);
+                    let rest = self.handle_partial_success(
+                        &deliveries,
+                        target,
+                        &mut jobs,
+                        receipt,
+                        started_ms,
+                    );
                     let Some(error) = Box::pin(rest).await else { return };
                     error
                 }
@@ -216,9 +237,11 @@ impl DeliveryQueue {
                     error
                 }
             };
+
             if !error.is_retryable && jobs.len() > 1 {
                 return self.deliver_parts(deliveries, jobs, error.is_refusal).await;
             }
+
             match record_failure(&deliveries, target, &mut jobs, &error, started_ms, now_ms) {
                 NextStep::Retry { at_ms }
                     if retry_in_place || at_ms - now_ms < STORED_DELAY_MS_MIN =>
@@ -252,9 +275,10 @@ impl DeliveryQueue {
         }
     }
 
-    /// Handles a batch that the target has accepted in part. Refused events become dead letters. The events that must
-    /// be retried stay in `jobs`, and the result is the error with which they are retried.
-    async fn settle(
+    /// Handles a batch that the target has accepted in part. Refused events become dead letters.
+    /// The events that must be retried stay in `jobs`, and the result is the error with which they
+    /// are retried.
+    async fn handle_partial_success(
         &self,
         deliveries: &Deliveries,
         target: &CompiledTarget,
@@ -266,19 +290,22 @@ impl DeliveryQueue {
         let mut accepted = Vec::new();
         let mut refused = Vec::new();
         let mut retry = None::<SinkError>;
+
         for (index, job) in std::mem::take(jobs).into_iter().enumerate() {
             match failures.remove(&index) {
                 None => accepted.push(job),
                 Some(error) if error.is_retryable => {
                     jobs.push(job);
-                    let longer = retry.filter(|it| it.retry_after_ms >= error.retry_after_ms);
+                    let longer = retry.filter(|known| known.retry_after_ms >= error.retry_after_ms);
                     retry = longer.or(Some(error));
                 }
                 Some(error) => refused.push((job, error)),
             }
         }
+
         count(&self.counts.failed, jobs.len() + refused.len());
         self.complete(deliveries, target, accepted, receipt.status, started_ms);
+
         for (job, error) in refused {
             let mut one = vec![job];
             let now_ms = clock::now_ms();
@@ -288,9 +315,10 @@ impl DeliveryQueue {
         retry
     }
 
-    /// Delivers a rejected batch in parts, so that one invalid event does not turn all of it into dead letters. After a
-    /// refusal nothing was written, and the parts are halves. After another error they are single events, because each
-    /// further attempt could repeat events. The future is boxed because `deliver` calls itself through this function.
+    /// Delivers a rejected batch in parts, so that one invalid event does not turn all of it into
+    /// dead letters. After a refusal nothing was written, and the parts are halves. After another
+    /// error they are single events, because each further attempt could repeat events. The future
+    /// is boxed because `deliver` calls itself through this function.
     fn deliver_parts(
         self: Arc<Self>,
         deliveries: Arc<Deliveries>,
@@ -307,7 +335,8 @@ impl DeliveryQueue {
         })
     }
 
-    /// Waits until `at_ms` or until the target changes. Returns false if the job's reader stops first.
+    /// Waits until `at_ms` or until the target changes. Returns false if the job's reader stops
+    /// first.
     async fn pause(&self, at_ms: i64, stop: &Shutdown) -> bool {
         tokio::select! {
             () = sleep_until(at_ms) => true,
@@ -331,10 +360,12 @@ impl DeliveryQueue {
         if state.permits.is_closed() {
             return Turn::Outdated;
         }
+
         let now_ms = clock::now_ms();
         let Some(permit) = permit else {
             return Turn::Postponed { at_ms: now_ms + STORED_DELAY_MS_MIN };
         };
+
         let wait_ms_max = if may_block { i64::MAX } else { STORED_DELAY_MS_MIN };
         match state.rate.as_ref().map_or(Ok(0), |rate| rate.lock().reserve(now_ms, wait_ms_max)) {
             Ok(0) => {}
@@ -345,11 +376,13 @@ impl DeliveryQueue {
             },
             Err(wait_ms) => return Turn::Postponed { at_ms: now_ms + wait_ms },
         }
+
         let now_ms = clock::now_ms();
         let retry = &state.target.target.retry;
         let paused_until_ms = state.breaker.lock().paused_until_ms(now_ms);
         let at_ms = if let Some(until_ms) = paused_until_ms {
-            // Not even an overdue delivery may interrupt a requested pause. It becomes a dead letter at its age limit.
+            // Not even an overdue delivery may interrupt a requested pause. It becomes a dead
+            // letter at its age limit.
             let expires_ms = retry.expires_ms(job.first_ms);
             if expires_ms <= now_ms {
                 return Turn::Postponed { at_ms: now_ms };
@@ -360,6 +393,7 @@ impl DeliveryQueue {
             let Admission::Wait { until_ms } = admission else { return Turn::Granted(permit) };
             until_ms.min(retry.overdue_ms(job.first_ms))
         };
+
         if at_ms <= now_ms {
             return Turn::Granted(permit);
         }
@@ -370,7 +404,8 @@ impl DeliveryQueue {
         if self.pause(at_ms, stop).await { Turn::Outdated } else { Turn::Stopped }
     }
 
-    /// Acquires a concurrency permit. Unless `may_block` is set, [`WAITING_MAX`] and [`PERMIT_TIMEOUT`] limit the wait.
+    /// Acquires a concurrency permit. Unless `may_block` is set, [`WAITING_MAX`] and
+    /// [`PERMIT_TIMEOUT`] limit the wait.
     async fn acquire_permit(
         &self,
         state: &TargetState,
@@ -386,7 +421,8 @@ impl DeliveryQueue {
         tokio::time::timeout(PERMIT_TIMEOUT, state.permits.clone().acquire_owned()).await.ok()?.ok()
     }
 
-    /// Stores deliveries that were not attempted because the target is busy or down. Expired ones become dead letters.
+    /// Stores deliveries that were not attempted because the target is busy or down. Expired ones
+    /// become dead letters.
     async fn postpone(
         &self,
         deliveries: &Deliveries,
@@ -398,6 +434,7 @@ impl DeliveryQueue {
         let error = SinkError::retryable(
             "the target is at its rate or concurrency limit, or its circuit breaker is open",
         );
+
         for job in jobs {
             let expires_ms = target.target.retry.expires_ms(job.first_ms);
             let (outcome, next) = if now_ms >= expires_ms {
@@ -407,14 +444,15 @@ impl DeliveryQueue {
                 let at_ms = earliest_ms.max(now_ms + delay_ms).min(expires_ms);
                 (Outcome::Postponed, NextStep::Retry { at_ms })
             };
-            deliveries
-                .history
-                .add(HistoryEntry::new(target, &job, outcome, now_ms).with_error(&error));
+
+            let entry = HistoryEntry::new(target, &job, outcome, now_ms).with_error(&error);
+            deliveries.history.add(entry);
             self.store(deliveries, target, vec![job], next, &error).await;
         }
     }
 
-    /// Stores deliveries as retries or dead letters. If the target has dead letters disabled, those events are discarded.
+    /// Stores deliveries as retries or dead letters. If the target has dead letters disabled, those
+    /// events are discarded.
     async fn store(
         &self,
         deliveries: &Deliveries,
@@ -440,7 +478,8 @@ impl DeliveryQueue {
     }
 }
 
-/// Makes one delivery attempt. A panic in the sink becomes a permanent error, so that it does not block later events.
+/// Makes one delivery attempt. A panic in the sink becomes a permanent error, so that it does not
+/// block later events.
 async fn attempt(
     deliveries: &Deliveries,
     state: &TargetState,
@@ -448,16 +487,23 @@ async fn attempt(
 ) -> Result<Receipt, SinkError> {
     let write = AssertUnwindSafe(state.write(&deliveries.context, jobs));
     write.catch_unwind().await.unwrap_or_else(|_| {
-        error!(rule = %state.target.rule, target = %state.target.target.name, "a delivery panicked");
+        error!(
+            rule = %state.target.rule,
+            target = %state.target.target.name,
+            "a delivery panicked"
+        );
         Err(SinkError::permanent("the delivery failed with an internal error; see the proxy's log"))
     })
 }
 
-/// The error of an attempt in which the target accepted none of `events` events. A retryable error is preferred.
+/// The error of an attempt in which the target accepted none of `events` events. A retryable error
+/// is preferred.
 fn failure_of_all(result: &Result<Receipt, SinkError>, events: usize) -> Option<&SinkError> {
     match result {
         Ok(receipt) if receipt.failures.len() < events => None,
-        Ok(receipt) => receipt.failures.iter().map(|(_, it)| it).max_by_key(|it| it.is_retryable),
+        Ok(receipt) => {
+            receipt.failures.iter().map(|(_, error)| error).max_by_key(|error| error.is_retryable)
+        }
         Err(error) => Some(error),
     }
 }
@@ -474,16 +520,17 @@ fn record_failure(
     let retry = &target.target.retry;
     let failures = jobs[0].failures + 1;
     let first_ms = jobs[0].first_ms;
-    let next = match error.is_retryable {
-        true => retry.next(failures, first_ms, now_ms, error.retry_after_ms, rand::random()),
-        false => NextStep::Dead(DeadReason::Refused),
+    let next = if error.is_retryable {
+        retry.next(failures, first_ms, now_ms, error.retry_after_ms, rand::random())
+    } else {
+        NextStep::Dead(DeadReason::Refused)
     };
+
     let outcome = if matches!(next, NextStep::Dead(_)) { Outcome::Dead } else { Outcome::Failed };
     for job in jobs {
         job.failures += 1;
-        deliveries
-            .history
-            .add(HistoryEntry::new(target, job, outcome, started_ms).with_error(error));
+        let entry = HistoryEntry::new(target, job, outcome, started_ms).with_error(error);
+        deliveries.history.add(entry);
     }
     next
 }
@@ -510,8 +557,9 @@ async fn sleep_until(at_ms: i64) {
     tokio::time::sleep(Duration::from_millis(left_ms)).await;
 }
 
-/// Removes the jobs whose readers have stopped; the next reader of their queue reads them again. Returns whether any
-/// jobs remain. A batch can mix jobs of several readers, and the running readers still wait for acknowledgements.
+/// Removes the jobs whose readers have stopped; the next reader of their queue reads them again.
+/// Returns whether any jobs remain. A batch can mix jobs of several readers, and the running
+/// readers still wait for acknowledgements.
 fn retain_active(jobs: &mut Vec<Job>) -> bool {
     jobs.retain(|job| !job.in_flight.stop.is_cancelled());
     !jobs.is_empty()

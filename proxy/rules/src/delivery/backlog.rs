@@ -74,7 +74,7 @@ impl Backlog {
     }
 }
 
-/// Passes the retries of deleted rules. Their reader does that while any rule is left.
+/// Skips the retries of deleted rules. Their reader does that while any rule is left.
 async fn discard(buses: &Buses) -> Result<(), Failed> {
     let configuration = &buses.configuration;
     let has_no_reader = || {

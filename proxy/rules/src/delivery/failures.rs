@@ -2,10 +2,12 @@
 
 use connector::SinkError;
 
-/// A target is failing after this many failed attempts, or if a retryable failure has lasted for this long.
+/// A target is failing after this many failed attempts, or if a retryable failure has lasted for
+/// this long.
 const ATTEMPTS_MIN: u32 = 3;
 const DURATION_MIN_MS: i64 = 10_000;
-/// Without further attempts the failures expire, because another proxy may have taken over the deliveries.
+/// Without further attempts the failures expire, because another proxy may have taken over the
+/// deliveries.
 const EXPIRY_MS: i64 = 600_000;
 const ERROR_CHARS_MAX: usize = 300;
 /// The failures of one target are logged at most this often.
@@ -36,11 +38,14 @@ impl Failures {
             self.attempts = 0;
             return;
         };
+
         if self.attempts == 0 || now_ms - self.last_ms > EXPIRY_MS {
-            (self.attempts, self.first_ms) = (0, now_ms);
+            self.attempts = 0;
+            self.first_ms = now_ms;
         }
         self.attempts = self.attempts.saturating_add(1);
-        (self.last_ms, self.is_retryable) = (now_ms, error.is_retryable);
+        self.last_ms = now_ms;
+        self.is_retryable = error.is_retryable;
         self.error = error.message.chars().take(ERROR_CHARS_MAX).collect();
     }
 
@@ -52,7 +57,9 @@ impl Failures {
         if self.logged_ms.is_some_and(|at| (0..LOG_PERIOD_MS).contains(&(now_ms - at))) {
             return None;
         }
-        (self.logged_ms, self.is_logged) = (Some(now_ms), true);
+
+        self.logged_ms = Some(now_ms);
+        self.is_logged = true;
         Some(Report::Failing { attempts: self.attempts, error: self.error.clone() })
     }
 

@@ -42,7 +42,8 @@ pub(crate) enum Outcome {
     Delivered,
     /// The attempt failed, and the delivery will be retried.
     Failed,
-    /// No attempt was made, because the target was at its rate or concurrency limit or its circuit breaker was open.
+    /// No attempt was made, because the target was at its rate or concurrency limit or its circuit
+    /// breaker was open.
     #[serde(rename = "waits")]
     Postponed,
     /// The delivery was abandoned, and the event became a dead letter.
@@ -75,7 +76,8 @@ pub(crate) struct HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// Describes an attempt that has just ended. A failed attempt must already be counted in `job.failures`.
+    /// Describes an attempt that has just ended. A failed attempt must already be counted in
+    /// `job.failures`.
     pub(super) fn new(
         target: &CompiledTarget,
         job: &Job,
@@ -129,12 +131,18 @@ impl History {
                 () = self.has_entries.notified() => {}
                 () = shutdown.cancelled() => {}
             }
+
             if !shutdown.is_cancelled() {
                 tokio::time::sleep(FLUSH_DELAY).await;
             }
+
             let entries = std::mem::take(&mut *self.waiting.lock());
             if let Err(failed) = write(backend, &entries).await {
-                debug!(%failed, entries = entries.len(), "cannot write the delivery history; the entries are dropped");
+                debug!(
+                    %failed,
+                    entries = entries.len(),
+                    "cannot write the delivery history; the entries are dropped"
+                );
             }
             if shutdown.is_cancelled() {
                 return;
@@ -148,6 +156,7 @@ async fn write(backend: &Backend, entries: &[HistoryEntry]) -> Result<(), Failed
         return Ok(());
     }
     let route = topics::ensure(backend, TOPIC, 4).await?;
+
     let mut rest = entries;
     while !rest.is_empty() {
         let mut keys = HashSet::with_capacity(ENTRIES_MAX);
@@ -163,12 +172,14 @@ async fn write(backend: &Backend, entries: &[HistoryEntry]) -> Result<(), Failed
                 }
                 keys.insert(key);
             }
+
             serde_json::to_writer(&mut body, entry)
-                .map_err(|e| Failed::Unreadable(e.to_string()))?;
+                .map_err(|error| Failed::Unreadable(error.to_string()))?;
             body.push(b'\n');
             count += 1;
         }
         rest = &rest[count..];
+
         let mut stored = Vec::new();
         properties::append(&mut stored, name::KEYS, Vec::from_iter(keys).join(" ").as_bytes());
         let entry = Entry { body: body.into(), properties: stored, reconsume_times: 0 };
@@ -179,13 +190,15 @@ async fn write(backend: &Backend, entries: &[HistoryEntry]) -> Result<(), Failed
     Ok(())
 }
 
-/// The index key for an event id: its first word, up to 256 characters. Brokers split keys at spaces.
+/// The index key for an event id: its first word, up to 256 characters. Brokers split keys at
+/// spaces.
 pub(crate) fn key(id: &str) -> &str {
     let word = id.split_whitespace().next().unwrap_or_default();
     word.char_indices().nth(256).map_or(word, |(end, _)| &word[..end])
 }
 
-/// Returns the history entries of an event on a bus, oldest first. An id is unique only within its source.
+/// Returns the history entries of an event on a bus, oldest first. An id is unique only within its
+/// source.
 pub(crate) async fn of(
     backend: &Backend,
     bus: &str,
@@ -225,6 +238,7 @@ pub(crate) async fn find(
             index_type: None,
             last_key: None,
         };
+
         let command = Command::request(RequestCode::QueryMessage.to_wire(), &header);
         let reply = match backend.command(&holder.broker, command).await {
             Ok(reply) => reply,
@@ -233,6 +247,7 @@ pub(crate) async fn find(
             }
             Err(failed) => return Err(failed),
         };
+
         let mut rest = &reply.body[..];
         while let Ok((record, bytes)) = Record::decode(rest) {
             each(&record);

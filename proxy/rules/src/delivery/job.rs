@@ -16,12 +16,14 @@ use worker::Progress;
 use crate::bus::stored::{fingerprint, partition_key};
 use crate::names::Reader;
 
-/// The reader that a job came from. The job's record is acknowledged through this reader's [`Progress`].
+/// The reader that a job came from. The job's record is acknowledged through this reader's
+/// [`Progress`].
 #[derive(Debug)]
 pub(crate) struct InFlight {
     pub(crate) reader: Reader,
     pub(crate) progress: Arc<Progress>,
-    /// Whether the reader continues the work of a mirror's source, whose deliveries it must repeat with the same ids.
+    /// Whether the reader continues the work of a mirror's source, whose deliveries it must repeat
+    /// with the same ids.
     pub(crate) is_takeover: bool,
 }
 
@@ -47,6 +49,7 @@ impl InFlight {
                 ),
             };
         };
+
         Origin {
             place: Some((format!("{}/{}", origin.broker, origin.queue), origin.offset)),
             fingerprint: fingerprint(record, stored_ms),
@@ -81,7 +84,8 @@ pub(crate) struct Job {
     /// The queue reader that waits for this delivery to acknowledge `offset`.
     pub(crate) in_flight: Arc<InFlight>,
     pub(crate) offset: i64,
-    /// Whether the queue reader serves only this target. If so, this delivery can wait without delaying other targets.
+    /// Whether the queue reader serves only this target. If so, this delivery can wait without
+    /// delaying other targets.
     pub(crate) has_own_reader: bool,
 }
 
@@ -99,18 +103,27 @@ impl Job {
         let bus = &compiled_target.bus;
         let rule = &compiled_target.rule;
         let target = &compiled_target.target.name;
-        let place = origin.place.as_ref().map_or((&queue, offset), |it| (&it.0, it.1));
-        let id = match origin.fingerprint {
-            Some(fingerprint) => fingerprint.delivery_id(bus, place.0, place.1, rule, target),
-            None => delivery_id(bus, place.0, place.1, rule, target),
+
+        let (origin_queue, origin_offset) = match &origin.place {
+            Some((origin_queue, origin_offset)) => (origin_queue, *origin_offset),
+            None => (&queue, offset),
         };
+        let id = match origin.fingerprint {
+            Some(fingerprint) => {
+                fingerprint.delivery_id(bus, origin_queue, origin_offset, rule, target)
+            }
+            None => delivery_id(bus, origin_queue, origin_offset, rule, target),
+        };
+
         let (id, replay) = match &in_flight.reader {
-            // A replay gets new delivery ids, so that receivers that deduplicate by id do not skip it.
+            // A replay gets new delivery ids, so that receivers that deduplicate by id do not skip
+            // it.
             Reader::Replay { replay, .. } => {
                 (delivery_id(&id, replay, offset, "", ""), Some(replay.clone()))
             }
             _ => (id, None),
         };
+
         Self {
             event,
             id,
@@ -133,7 +146,8 @@ impl Job {
         Delivery { attempt, replay, version, ..Delivery::new(&self.event, &self.id) }
     }
 
-    /// Reports to the queue reader that this delivery is complete, so that the event's offset can be committed.
+    /// Reports to the queue reader that this delivery is complete, so that the event's offset can
+    /// be committed.
     pub(crate) fn ack(self) {
         self.in_flight.ack(self.offset);
     }

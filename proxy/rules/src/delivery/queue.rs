@@ -19,11 +19,12 @@ use super::job::Job;
 use super::span::AttemptSpan;
 use crate::plan::configuration::TargetObserver;
 
-/// The limits of a type's default batch in a rule. A reader holds only about 4,096 events of a queue, so a larger batch
-/// would always wait for the end of its window.
+/// The limits of a type's default batch in a rule. A reader holds only about 4,096 events of a
+/// queue, so a larger batch would always wait for the end of its window.
 const DEFAULT_BATCH_MAX: Batch = Batch { count: 4000, ..Batch::MAX };
 
-/// The delivery queues of this proxy, by the path of their target. A queue is created for a target's first event.
+/// The delivery queues of this proxy, by the path of their target. A queue is created for a
+/// target's first event.
 #[derive(Debug, Default)]
 pub(crate) struct DeliveryQueues(Mutex<HashMap<String, Arc<DeliveryQueue>>>);
 
@@ -32,7 +33,8 @@ pub(crate) struct DeliveryQueues(Mutex<HashMap<String, Arc<DeliveryQueue>>>);
 pub(crate) struct DeliveryQueue {
     state: RwLock<Arc<TargetState>>,
     pub(crate) counts: Counts,
-    /// The number of deliveries that are waiting, with a timeout, for the target's concurrency limit.
+    /// The number of deliveries that are waiting, with a timeout, for the target's concurrency
+    /// limit.
     pub(super) waiting: AtomicUsize,
     /// The deliveries of an ordered target, by ordering key.
     pub(super) ordered: Mutex<KeyedQueue<QueuedJob>>,
@@ -40,11 +42,13 @@ pub(crate) struct DeliveryQueue {
     pub(super) changed: Notify,
 }
 
-/// One version of a target with its sink and limits. The whole state is replaced when the target changes.
+/// One version of a target with its sink and limits. The whole state is replaced when the target
+/// changes.
 #[derive(Debug)]
 pub(crate) struct TargetState {
     pub(crate) target: Arc<CompiledTarget>,
-    /// The sink is opened in the first attempt, so that a connector never runs while the plan is locked.
+    /// The sink is opened in the first attempt, so that a connector never runs while the plan is
+    /// locked.
     sink: OnceLock<Result<Box<dyn Sink>, SinkError>>,
     /// One permit for each concurrent attempt. The semaphore is closed when the target changes.
     pub(super) permits: Arc<Semaphore>,
@@ -67,12 +71,14 @@ pub(crate) struct Counts {
 }
 
 impl DeliveryQueues {
-    /// The caller must hold the plan's lock. Otherwise a new queue could start with an outdated target.
+    /// The caller must hold the plan's lock. Otherwise a new queue could start with an outdated
+    /// target.
     pub(crate) fn get_or_create(&self, target: &Arc<CompiledTarget>) -> Arc<DeliveryQueue> {
         let mut queues = self.0.lock();
         if let Some(queue) = queues.get(&target.path) {
             return queue.clone();
         }
+
         let queue = Arc::new(DeliveryQueue {
             state: RwLock::new(TargetState::new(target.clone())),
             counts: Counts::default(),
@@ -146,26 +152,32 @@ impl TargetState {
         let open = || (target.connector.open)(target.clone(), context.clone());
         let sink = self.sink.get_or_init(|| open().map_err(SinkError::permanent));
         let sink = sink.as_ref().map_err(SinkError::clone)?;
+
         let start = |job: &Job| AttemptSpan::start(&job.event, &target.path, job.failures + 1);
         let spans: Vec<_> = jobs.iter().map(start).collect();
         let mut batch: Vec<_> = jobs.iter().map(Job::delivery).collect();
         for (delivery, span) in batch.iter_mut().zip(&spans) {
             delivery.traceparent = span.as_ref().map(|span| span.traceparent.as_str());
         }
+
         let timeout_ms = target.target.timeout_ms;
         let result =
             tokio::time::timeout(Duration::from_millis(timeout_ms), sink.write(&batch)).await;
         let result = result.unwrap_or_else(|_| {
             Err(SinkError::retryable(format!("the target did not respond within {timeout_ms} ms")))
         });
-        for (index, span) in spans.into_iter().enumerate().filter_map(|(at, it)| Some((at, it?))) {
-            span.end(&result, index);
+
+        for (index, span) in spans.into_iter().enumerate() {
+            if let Some(span) = span {
+                span.end(&result, index);
+            }
         }
         result
     }
 
-    /// Waits until all deliveries that are now waiting for the concurrency limit have started. For a target with batches,
-    /// this returns immediately, because a batch fills only if the reader continues.
+    /// Waits until all deliveries that are now waiting for the concurrency limit have started. For
+    /// a target with batches, this returns immediately, because a batch fills only if the reader
+    /// continues.
     pub(crate) async fn caught_up(&self) {
         if self.batch.is_none() {
             // An error means that the target has changed, which also ends the wait.
@@ -180,6 +192,7 @@ impl TargetState {
             failures.record(error, now_ms);
             failures.report(now_ms)
         };
+
         let path = &self.target.path;
         match report {
             Some(Report::Failing { attempts, error }) => {
@@ -188,6 +201,7 @@ impl TargetState {
             Some(Report::Recovered) => info!(%path, "a target accepts events again"),
             None => {}
         }
+
         // A permanent error concerns the event, so it does not count against the target.
         let failure = error.filter(|error| error.is_retryable);
         let mut breaker = self.breaker.lock();

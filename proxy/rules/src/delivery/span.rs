@@ -6,7 +6,8 @@ use telemetry::trace::{Context, DeliverySpan, tracer};
 
 /// The part of an event's trace that belongs to one attempt.
 pub(super) struct AttemptSpan {
-    /// The trace context for the receiver: that of the new span, or the event's own if no span is recorded.
+    /// The trace context for the receiver: that of the new span, or the event's own if no span is
+    /// recorded.
     pub(super) traceparent: String,
     span: Option<Box<dyn DeliverySpan>>,
 }

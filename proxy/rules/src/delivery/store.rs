@@ -17,15 +17,16 @@ use super::stored::{self, StoredDelivery};
 use crate::bus::Buses;
 use crate::names::{QUEUES, RETRY_TOPIC, dead_letter_topic};
 
-/// After a broker rejects a message with an exact delay, retries use fixed delay levels for this long. Exact delays are
-/// then tried again, because the broker may only have been busy.
+/// After a broker rejects a message with an exact delay, retries use fixed delay levels for this
+/// long. Exact delays are then tried again, because the broker may only have been busy.
 const DELAY_LEVELS_MS: i64 = 60_000;
 
 /// Stores deliveries on the brokers. A job is acknowledged to its reader only after it is stored.
 #[derive(Debug)]
 pub(super) struct DeliveryStore {
     buses: Arc<Buses>,
-    /// Until this time, retries use the broker's fixed delay levels instead of exact delivery times.
+    /// Until this time, retries use the broker's fixed delay levels instead of exact delivery
+    /// times.
     delay_levels_until_ms: AtomicI64,
 }
 
@@ -78,8 +79,9 @@ impl DeliveryStore {
         clock::now_ms() < self.delay_levels_until_ms.load(Ordering::Relaxed)
     }
 
-    /// Retries until the delivery is stored, and then acknowledges the job. If the job's reader stops first, the job
-    /// stays unacknowledged, and the next reader of the queue reads its event again.
+    /// Retries until the delivery is stored, and then acknowledges the job. If the job's reader
+    /// stops first, the job stays unacknowledged, and the next reader of the queue reads its event
+    /// again.
     async fn store(
         &self,
         topic: &str,
@@ -99,6 +101,7 @@ impl DeliveryStore {
                 let mut outcomes = topics::store(backend, topic, &route, vec![(None, entry)]).await;
                 outcomes.pop().unwrap_or_else(|| Err(topics::no_broker()))
             };
+
             match outcome.await {
                 Ok(_) => return job.ack(),
                 // A broker that lacks timers, or has them disabled, still supports delay levels.
@@ -110,9 +113,15 @@ impl DeliveryStore {
                     continue;
                 }
                 Err(failed) => {
-                    warn!(topic, delivery = %job.id, %failed, "cannot store an undelivered event; retrying")
+                    warn!(
+                        topic,
+                        delivery = %job.id,
+                        %failed,
+                        "cannot store an undelivered event; retrying"
+                    );
                 }
             }
+
             tokio::select! {
                 () = tokio::time::sleep(delay) => delay = (delay * 2).min(Duration::from_secs(5)),
                 () = job.in_flight.stop.cancelled() => return,

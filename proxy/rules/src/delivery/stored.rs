@@ -1,5 +1,5 @@
-//! The message format of stored retries and dead letters. The message holds the unchanged event, and additional
-//! properties describe the delivery.
+//! The message format of stored retries and dead letters. The message holds the unchanged event,
+//! and additional properties describe the delivery.
 
 use connector::CompiledTarget;
 use events::event::Event;
@@ -43,8 +43,8 @@ pub(crate) const WHY: &str = "EB_WHY";
 pub(crate) const STATUS: &str = "EB_STATUS";
 /// A longer error message is truncated to this many bytes.
 const ERROR_BYTES_MAX: usize = 1024;
-/// An event that exceeds one of these limits is compressed into the body. The delivery's and the broker's properties
-/// need room, and brokers limit the size of a body.
+/// An event that exceeds one of these limits is compressed into the body. The delivery's and the
+/// broker's properties need room, and brokers limit the size of a body.
 const PROPERTIES_BYTES_MAX: usize = protocol::record::PROPERTIES_BYTES_MAX - 4096;
 const BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 
@@ -89,9 +89,11 @@ impl StoredDelivery {
         {
             properties::append(&mut stored, SOURCE_BORN_MS, born_ms.to_string().as_bytes());
         }
+
         if stored.len() > PROPERTIES_BYTES_MAX || body.len() > BODY_BYTES_MAX {
             (stored, body) = pack(&stored, &body);
         }
+
         let failures = self.failures.to_string();
         let first_ms = self.first_ms.to_string();
         let error = self.error.as_deref().map(sanitize);
@@ -108,6 +110,7 @@ impl StoredDelivery {
             (VERSION, version.as_deref()),
             (ERROR, error.as_deref()),
         ];
+
         for (name, value) in pairs {
             if let Some(value) = value.filter(|value| !value.is_empty()) {
                 properties::append(&mut stored, name, value.as_bytes());
@@ -127,7 +130,8 @@ fn sanitize(error: &str) -> String {
     text
 }
 
-/// Adds the property that makes the broker delay a message. With `use_levels`, the delay is rounded up to a delay level.
+/// Adds the property that makes the broker delay a message. With `use_levels`, the delay is rounded
+/// up to a delay level.
 pub(crate) fn add_delay(stored: &mut Vec<u8>, delay_ms: i64, use_levels: bool) {
     if delay_ms <= 0 {
         return;

@@ -1,4 +1,5 @@
-//! Turns the records of one queue into deliveries: new events of a bus or a replay, or stored retries.
+//! Turns the records of one queue into deliveries: new events of a bus or a replay, or stored
+//! retries.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,8 @@ use crate::plan::{Plan, replayed};
 const CLOCK_SKEW_MS: i64 = 60_000;
 const COMMIT_PAUSE: Duration = Duration::from_millis(500);
 
-/// Reads a queue until `stop` is cancelled, the plan no longer has the reader, or a replay reaches its end.
+/// Reads a queue until `stop` is cancelled, the plan no longer has the reader, or a replay reaches
+/// its end.
 pub(super) async fn run(
     buses: &Arc<Buses>,
     deliveries: &Arc<Deliveries>,
@@ -44,7 +46,8 @@ pub(super) async fn run(
             let ending = stop.run_until_cancelled(replays::until_ms(buses, bus, replay, &queue));
             let Some(found) = ending.await else { return };
             let Some(until_ms) = found else {
-                // The queue may be on a group that has left, and no other queue may be in the cached route.
+                // The queue may be on a group that has left, and no other queue may be in the
+                // cached route.
                 stop.run_until_cancelled(Box::pin(replays::finish_if_complete(buses, bus, replay)))
                     .await;
                 return;
@@ -58,27 +61,32 @@ pub(super) async fn run(
     }
 
     let options = ReaderOptions { group: reader.group(), probe_group: GROUP, until_ms };
-    // Saving a rule commits its start offsets. An offset is missing only if the queue is newer or its broker was down.
+    // Saving a rule commits its start offsets. An offset is missing only if the queue is newer or
+    // its broker was down.
     let start_ms = || oldest_ms(&configuration.plan(), &reader);
     let opening =
         QueueReader::open(buses.backend.clone(), queue.clone(), options, start_ms, stop.clone());
     let Some(mut source) = opening.await else { return };
+
     let progress = source.progress().clone();
     let in_flight = Arc::new(InFlight { reader, progress, is_takeover: false });
     let mut router =
         Router { buses, deliveries, in_flight: &in_flight, only_queue: None, share: None };
     let mut takeovers = Takeovers::new(buses, &in_flight.reader, &queue);
     let mut switches = configuration.sources.subscribe();
+
     loop {
         while let Some(share) = takeovers.next().filter(|_| !stop.is_cancelled()) {
             Box::pin(router.take_over(&mut takeovers, share, &stop)).await;
         }
+
         let batch = tokio::select! {
             biased;
             batch = source.next_after(caught_up(router.only_queue.take())) => batch,
             _ = switches.changed() => continue,
         };
         let Some(batch) = batch else { break };
+
         // The events must be matched against every rule that was saved before they were published.
         configuration.catch_up().await;
         let Some(decoder) = router.decoder(batch.records(), &stop).await else { break };
@@ -86,25 +94,30 @@ pub(super) async fn run(
             let plan = configuration.plan();
             plan.is_wanted(&in_flight.reader) && !plan.standby.stops(&in_flight.reader)
         };
+
         if !is_wanted {
             in_flight.stop.cancel();
             break;
         }
+
         if takeovers.next().is_some() {
             continue;
         }
+
         let count = batch.for_each(|record, records| router.route(&decoder, record, records));
         if let Reader::Bus(bus) = &in_flight.reader {
             buses.count_compared(bus, count);
         }
     }
+
     let (has_ended, ()) = tokio::join!(source.close(), takeovers.close());
     if has_ended && let Reader::Replay { bus, replay } = &in_flight.reader {
         replays::finish_if_complete(buses, bus, replay).await;
     }
 }
 
-/// Commits the first offset in a queue of retries, because a broker keeps them only for a reader that it knows.
+/// Commits the first offset in a queue of retries, because a broker keeps them only for a reader
+/// that it knows.
 async fn keep_retries(buses: &Buses, queue: &Queue) {
     let backend = &buses.backend;
     let commit = async || {
@@ -118,15 +131,17 @@ async fn keep_retries(buses: &Buses, queue: &Queue) {
     }
 }
 
-/// Waits until a reader's only target has started its queued deliveries. The backlog of a slow target stays on the
-/// bus, because in memory it would only evict the current deliveries from the CPU caches.
+/// Waits until a reader's only target has started its queued deliveries. The backlog of a slow
+/// target stays on the bus, because in memory it would only evict the current deliveries from the
+/// CPU caches.
 async fn caught_up(only_queue: Option<Arc<DeliveryQueue>>) {
     if let Some(queue) = only_queue {
         queue.target_state().caught_up().await;
     }
 }
 
-/// Returns the store time of the oldest event that a reader needs, or `None` if it needs all events.
+/// Returns the store time of the oldest event that a reader needs, or `None` if it needs all
+/// events.
 fn oldest_ms(plan: &Plan, reader: &Reader) -> Option<i64> {
     match reader {
         Reader::Bus(bus) => {
@@ -138,7 +153,9 @@ fn oldest_ms(plan: &Plan, reader: &Reader) -> Option<i64> {
             let compiled = plan.rule(bus, rule)?;
             start_ms(compiled.rule.start, compiled.rule.created_ms)
         }
-        Reader::Replay { bus, replay } => plan.replay(bus, replay).map(|it| it.stored_ms().start),
+        Reader::Replay { bus, replay } => {
+            plan.replay(bus, replay).map(|replay| replay.stored_ms().start)
+        }
         Reader::Archive { .. } | Reader::Retries | Reader::Schedules => None,
     }
 }
@@ -152,14 +169,16 @@ fn start_ms(start: Start, created_ms: i64) -> Option<i64> {
     }
 }
 
-/// Passes the records of one reader to the delivery queues of their targets. Records without a target are skipped.
+/// Passes the records of one reader to the delivery queues of their targets. Records without a
+/// target are skipped.
 struct Router<'a> {
     buses: &'a Buses,
     deliveries: &'a Arc<Deliveries>,
     in_flight: &'a Arc<InFlight>,
     /// The delivery queue of the last matching event, if this reader serves only one target.
     only_queue: Option<Arc<DeliveryQueue>>,
-    /// The takeover whose copies are routed, in place of the events that this cluster processes itself.
+    /// The takeover whose copies are routed, in place of the events that this cluster processes
+    /// itself.
     share: Option<&'a Share>,
 }
 
@@ -171,11 +190,13 @@ impl Router<'_> {
         let progress = source.progress().clone();
         let in_flight = &Arc::new(InFlight { reader, progress, is_takeover: true });
         let mut router = Router { in_flight, only_queue: None, share: Some(&share), ..*self };
+
         source.end_at(end);
         while let Some(batch) = source.next_after(caught_up(router.only_queue.take())).await {
             let Some(decoder) = self.decoder(batch.records(), stop).await else { return };
             batch.for_each(|record, records| router.route(&decoder, record, records));
         }
+
         takeovers.finish(share, source);
     }
 
@@ -188,7 +209,7 @@ impl Router<'_> {
 
     fn route(&mut self, decoder: &Decoder, record: &Record<'_>, records: &Bytes) {
         match self.in_flight.reader {
-            _ if self.share.is_some_and(|it| !it.includes(record)) => {}
+            _ if self.share.is_some_and(|share| !share.includes(record)) => {}
             Reader::Retries => self.route_retry(record, records),
             _ => self.route_event(decoder, record, records),
         }
@@ -201,8 +222,12 @@ impl Router<'_> {
         match (self.share, &self.in_flight.reader) {
             (Some(share), _) => share.targets.contains(&target.path),
             (None, Reader::Replay { .. }) => true,
-            (None, Reader::Retries) => !rule().is_some_and(|it| standby.skips_retry(it, record)),
-            _ => !rule().is_some_and(|it| standby.skips_event(it, &self.in_flight.queue, record)),
+            (None, Reader::Retries) => {
+                !rule().is_some_and(|rule| standby.skips_retry(rule, record))
+            }
+            _ => {
+                !rule().is_some_and(|rule| standby.skips_event(rule, &self.in_flight.queue, record))
+            }
         }
     }
 
@@ -217,13 +242,16 @@ impl Router<'_> {
         {
             warn!(bus, id = event.id, error, "patterns cannot read the data of an event");
         }
-        // Keep the plan locked until this function returns, or a new delivery queue could start with an outdated target.
+
+        // Keep the plan locked until this function returns, or a new delivery queue could start
+        // with an outdated target.
         let plan = self.buses.configuration.plan();
         let mut targets = plan.matching(&in_flight.reader, &event);
         targets.retain(|target| self.is_ours(&plan, target, record));
         if targets.is_empty() || !replays::includes(&plan, in_flight, record, &event) {
             return;
         }
+
         in_flight.hold(offset, targets.len(), bytes(record, &event));
         let event = Arc::new(event);
         let origin = in_flight.origin(record);
@@ -232,6 +260,7 @@ impl Router<'_> {
             Reader::Rule { .. } => targets.len() == 1,
             _ => true,
         };
+
         for target in targets {
             let job = Job::new(
                 &target,
@@ -250,8 +279,8 @@ impl Router<'_> {
         }
     }
 
-    /// Decodes the event in a record. An event that a client wrote directly to the topic has not been validated yet, so
-    /// it is validated against the bus's schemas here.
+    /// Decodes the event in a record. An event that a client wrote directly to the topic has not
+    /// been validated yet, so it is validated against the bus's schemas here.
     fn valid_event(&self, record: &Record<'_>, records: &Bytes) -> Option<Event> {
         let queue = &self.in_flight.queue;
         let offset = record.queue_offset;
@@ -259,7 +288,8 @@ impl Router<'_> {
         let mut event = match read_event(&queue.topic, record, records) {
             Ok(event) => event,
             Err(error) => {
-                // Log only the 1st, 2nd, 4th, ... occurrence, so that a faulty producer cannot flood the log.
+                // Log only the 1st, 2nd, 4th, ... occurrence, so that a faulty producer cannot
+                // flood the log.
                 if self.buses.count_invalid(bus).is_power_of_two() {
                     warn!(
                         bus,
@@ -272,11 +302,18 @@ impl Router<'_> {
                 return None;
             }
         };
+
         if properties::get(record.properties, CHECKED).is_none() {
             let validator = self.buses.configuration.validator(bus);
             if let Some(Err(violation)) = validator.map(|validator| validator.validate(&mut event))
             {
-                debug!(bus, queue = queue.text(), offset, %violation, "skipping an event that violates a schema");
+                debug!(
+                    bus,
+                    queue = queue.text(),
+                    offset,
+                    %violation,
+                    "skipping an event that violates a schema"
+                );
                 self.buses.count_invalid(bus);
                 return None;
             }
@@ -284,7 +321,8 @@ impl Router<'_> {
         Some(event)
     }
 
-    /// Resumes the delivery in a record of the retry topic. The broker delays such a record until the retry is due.
+    /// Resumes the delivery in a record of the retry topic. The broker delays such a record until
+    /// the retry is due.
     fn route_retry(&self, record: &Record<'_>, records: &Bytes) {
         let in_flight = self.in_flight;
         let offset = record.queue_offset;
@@ -297,15 +335,19 @@ impl Router<'_> {
             );
             return;
         };
+
         let event = Decoder::new(&self.buses.configuration, &retry.bus).attach(event);
-        let names = (retry.bus.as_str(), retry.rule.as_str(), retry.target.as_str());
         let plan = self.buses.configuration.plan();
-        // The retry is dropped if its target was deleted, or if the rule no longer matches the event.
+        // The retry is dropped if its target was deleted, or if the rule no longer matches the
+        // event.
         let marked = retry.replay.as_deref().map(|replay| replayed(&event, replay));
-        let found = plan.retry_target(names, marked.as_ref().unwrap_or(&event));
-        let Some((target, state)) = found.filter(|it| self.is_ours(&plan, &it.0, record)) else {
+        let matched = marked.as_ref().unwrap_or(&event);
+        let found = plan.retry_target(&retry.bus, &retry.rule, &retry.target, matched);
+        let Some((target, state)) = found.filter(|(target, _)| self.is_ours(&plan, target, record))
+        else {
             return;
         };
+
         in_flight.hold(offset, 1, bytes(record, &event));
         let job = Job {
             event: Arc::new(event),
@@ -319,6 +361,7 @@ impl Router<'_> {
             in_flight: in_flight.clone(),
             offset,
         };
+
         match plan.failure(&in_flight.reader, &target, &job.event, job.replay.as_deref()) {
             Some(failure) => {
                 self.deliveries.queues.get_or_create(&target).reject(self.deliveries, job, &failure)

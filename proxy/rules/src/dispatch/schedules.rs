@@ -1,7 +1,8 @@
 //! Fires scheduled rules. One proxy fires all of them, and another takes over if it fails.
 //!
-//! The proxy first claims a fire time with a compare-and-set in the configuration store. It then writes the deliveries
-//! to the retry topic, from which any proxy can deliver them, and finally marks the claim as done.
+//! The proxy first claims a fire time with a compare-and-set in the configuration store. It then
+//! writes the deliveries to the retry topic, from which any proxy can deliver them, and finally
+//! marks the claim as done.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -33,34 +34,43 @@ const CONCURRENCY_MAX: usize = 32;
 const CONFLICT_DELAY_MS: i64 = 5000;
 /// The delay before a rule is tried again after an error.
 const RETRY_DELAY_MS: i64 = 1000;
-/// The queue name recorded in the deliveries of scheduled rules, whose events do not come from a queue of the bus.
+/// The queue name recorded in the deliveries of scheduled rules, whose events do not come from a
+/// queue of the bus.
 const QUEUE: &str = "schedule";
+
+struct ScheduledRule {
+    compiled: Arc<CompiledRule>,
+    /// The time of the next check whether the rule is due.
+    check_ms: i64,
+}
 
 /// Fires due rules until `stop` is cancelled.
 pub(super) async fn run(buses: &Buses, stop: &Shutdown) {
     let mut generation = 0;
-    // Each scheduled rule with the time of its next check.
-    let mut rules: Vec<(Arc<CompiledRule>, i64)> = Vec::new();
+    let mut rules: Vec<ScheduledRule> = Vec::new();
     while !stop.is_cancelled() {
         {
             let plan = buses.configuration.plan();
             if plan.generation != generation {
                 generation = plan.generation;
-                rules = plan.scheduled().map(|compiled| (compiled.clone(), 0)).collect();
+                rules = plan
+                    .scheduled()
+                    .map(|compiled| ScheduledRule { compiled: compiled.clone(), check_ms: 0 })
+                    .collect();
             }
         }
+
         let now_ms = clock::now_ms();
-        let due = rules.iter_mut().filter(|(_, at_ms)| *at_ms <= now_ms);
-        let firing = stream::iter(due).for_each_concurrent(
-            CONCURRENCY_MAX,
-            |(compiled, at_ms)| async move {
-                if !stop.is_cancelled() {
-                    *at_ms = fire_due(buses, compiled).await;
-                }
-            },
-        );
+        let due = rules.iter_mut().filter(|rule| rule.check_ms <= now_ms);
+        let firing = stream::iter(due).for_each_concurrent(CONCURRENCY_MAX, |rule| async move {
+            if !stop.is_cancelled() {
+                rule.check_ms = fire_due(buses, &rule.compiled).await;
+            }
+        });
         firing.await;
-        let next_ms = rules.iter().map(|(_, at_ms)| *at_ms).min().unwrap_or(i64::MAX);
+
+        let next_ms = rules.iter().map(|rule| rule.check_ms).min().unwrap_or(i64::MAX);
+
         let pause_ms = u64::try_from(next_ms.saturating_sub(clock::now_ms())).unwrap_or(0);
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(pause_ms).min(CHECK_PERIOD)) => {}
@@ -100,14 +110,15 @@ async fn claim_and_fire(buses: &Buses, compiled: &CompiledRule) -> Result<i64> {
                 Claim { done: true, ..claim }
             }
         };
+
         if !buses.configuration.replace(&record, Some(claim), revision).await? {
             return Ok(clock::now_ms() + CONFLICT_DELAY_MS);
         }
     }
 }
 
-/// Stores the deliveries for one fire time. Unless the claim `is_new`, an earlier attempt may have stored some of them,
-/// and those are skipped.
+/// Stores the deliveries for one fire time. Unless the claim `is_new`, an earlier attempt may have
+/// stored some of them, and those are skipped.
 async fn store_deliveries(
     buses: &Buses,
     compiled: &CompiledRule,
@@ -116,6 +127,7 @@ async fn store_deliveries(
 ) -> Result<()> {
     let backend = &buses.backend;
     let event = schedule::event(&compiled.rule, at_ms);
+
     let mut stored_ids = HashSet::new();
     if !is_new {
         history::find(backend, RETRY_TOPIC, &event.id, |record| {
@@ -123,6 +135,7 @@ async fn store_deliveries(
         })
         .await?;
     }
+
     let mut messages = Vec::new();
     for target in &compiled.targets {
         let bus = target.bus.clone();
@@ -132,6 +145,7 @@ async fn store_deliveries(
         if stored_ids.contains(&id) {
             continue;
         }
+
         let queue = QUEUE.to_owned();
         let first_ms = clock::now_ms();
         let delivery =
@@ -142,9 +156,11 @@ async fn store_deliveries(
         plan.standby.stamp_retry(plan.bus(&delivery.bus).as_ref(), &mut stored);
         messages.push((None, Entry { body, properties: stored, reconsume_times: 0 }));
     }
+
     if messages.is_empty() {
         return Ok(());
     }
+
     let route = topics::ensure(backend, RETRY_TOPIC, QUEUES).await?;
     for outcome in topics::store(backend, RETRY_TOPIC, &route, messages).await {
         outcome?;

@@ -1,7 +1,37 @@
 //! Delivers the copies that the source of a mirror had not processed at a switch.
 //!
-//! The reader of a queue has skipped these copies. It reads them again with a temporary consumer group, and submits them
-//! before any newer event, so that ordered targets keep their order.
+//! While this cluster follows a rule of the source, the rule's reader skips the mirror's copies. A
+//! switch stores a [`Takeover`] in the configuration for the copies that the source has left in a
+//! queue. It names their offsets at the source, and the targets that need them.
+//!
+//! Each reader of that queue takes the [`Share`] of its own targets. It reads the copies again with
+//! a temporary consumer group, which stores the progress.
+//!
+//! # States
+//!
+//! | state of a share | stored | next step |
+//! | --- | --- | --- |
+//! | announced | the takeover, whose switch is not complete | nothing until the switch is |
+//! | due | the takeover of a completed switch | [`Takeovers::open`] |
+//! | reading | also the group's offset | submit the copies; [`Takeovers::finish`] |
+//! | submitted | the same | read newer events; wait for the deliveries |
+//! | done | the takeover without the share's targets | delete the group |
+//!
+//! The takeover is deleted together with its last target.
+//!
+//! # Invariant
+//!
+//! A target stays in the takeover until each of its copies is acknowledged: delivered, stored for a
+//! retry, or given up. The group's offset never passes an unacknowledged copy.
+//!
+//! While a share is due, its reader submits no other event, so ordered targets keep their order. A
+//! copy gets the delivery id that it had at the source.
+//!
+//! # After a crash
+//!
+//! Only memory records that a share is submitted, so the queue's next owner finds the share due
+//! again. It continues from the group's offset, and repeats the deliveries after that offset with
+//! the same ids. A crash between the last two steps leaves an unused consumer group behind.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -62,6 +92,7 @@ impl<'a> Takeovers<'a> {
             if self.submitted.contains(key) {
                 return None;
             }
+
             let targets = targets_of(&plan, self.reader, takeover);
             let id = delivery_id(key, &self.reader.group(), 0, "", "");
             (!targets.is_empty()).then(|| Share {
@@ -84,6 +115,7 @@ impl<'a> Takeovers<'a> {
             }
             stop.run_until_cancelled(tokio::time::sleep(RETRY_DELAY)).await?;
         };
+
         let options =
             ReaderOptions { group: share.group.clone(), probe_group: GROUP, until_ms: None };
         let opening =
@@ -91,7 +123,8 @@ impl<'a> Takeovers<'a> {
         Some((opening.await?, end))
     }
 
-    /// Waits in the background for the deliveries of a share, and then removes its targets from the record.
+    /// Waits in the background for the deliveries of a share, and then removes its targets from the
+    /// record.
     pub(super) fn finish(&mut self, share: Share, mut source: QueueReader) {
         self.submitted.insert(share.key.clone());
         let buses = self.buses.clone();
@@ -101,6 +134,7 @@ impl<'a> Takeovers<'a> {
             let stop = source.progress().stop.clone();
             let is_delivered = source.wait_for_acknowledgements().await;
             source.close().await;
+
             while is_delivered && let Err(error) = share.remove(&buses, &reader, &queue).await {
                 warn!(key = share.key, error = error.message, "cannot finish a takeover");
                 if stop.run_until_cancelled(tokio::time::sleep(RETRY_DELAY)).await.is_none() {
@@ -119,9 +153,11 @@ impl<'a> Takeovers<'a> {
 impl Share {
     /// Whether a record is one of the copies to deliver.
     pub(super) fn includes(&self, record: &Record<'_>) -> bool {
-        self.source_offset(record).is_some_and(|it| self.takeover.span.offsets.contains(&it))
+        self.source_offset(record)
+            .is_some_and(|offset| self.takeover.span.offsets.contains(&offset))
     }
 
+    /// The offset of a copy at the source, if it comes from the takeover's queue.
     fn source_offset(&self, record: &Record<'_>) -> Option<i64> {
         let from = Mark::of(record)?.from;
         let is_of_queue = from.site == self.site
@@ -130,38 +166,47 @@ impl Share {
         is_of_queue.then_some(from.offset)
     }
 
-    /// Gives the consumer group an offset before the first copy, unless it has one. Returns the end of the queue.
+    /// Gives the consumer group an offset before the first copy, unless it has one. Returns the end
+    /// of the queue.
     async fn prepare(&self, backend: &Arc<Backend>, queue: &Queue) -> Result<i64, Failed> {
         let end = offsets::max(backend, queue).await?;
         if offsets::committed(backend, &self.group, queue).await?.is_some() {
             return Ok(end);
         }
+
         let mut start = offsets::min(backend, queue).await?;
         let mut reader = search::reader(backend, queue, start..end, Direction::Backward);
-        let is_first = |record: &Record<'_>| {
-            self.source_offset(record).is_some_and(|it| it <= self.takeover.span.offsets.start)
+        let is_at_or_before_start = |record: &Record<'_>| {
+            self.source_offset(record)
+                .is_some_and(|offset| offset <= self.takeover.span.offsets.start)
         };
         while let Some(chunk) = reader.next_chunk().await.map_err(search::failed)? {
-            let found = chunk.records.iter().filter(|it| is_first(&it.record()));
-            if let Some(offset) = found.map(|it| it.offset).max() {
+            let found =
+                chunk.records.iter().filter(|stored| is_at_or_before_start(&stored.record()));
+            if let Some(offset) = found.map(|stored| stored.offset).max() {
                 start = offset;
                 break;
             }
         }
+
         offsets::commit(backend, &self.group, queue, start).await.map(|()| end)
     }
 
+    /// Removes the delivered targets from the takeover, and deletes the consumer group.
     async fn remove(&self, buses: &Buses, reader: &Reader, queue: &Queue) -> api::Result<()> {
         let configuration = &buses.configuration;
-        // A rule that was paused meanwhile has missed some copies, and gets them through its own reader.
+        // A rule that was paused meanwhile has missed some copies, and gets them through its own
+        // reader.
         let mut done = targets_of(&configuration.plan(), reader, &self.takeover);
-        done.retain(|it| self.targets.contains(it));
+        done.retain(|path| self.targets.contains(path));
+
         let remove = |stored: Option<Takeover>| {
             let mut stored = stored.unwrap_or_default();
-            stored.targets.retain(|it| !done.contains(it));
-            Ok(Some(stored).filter(|it| !it.targets.is_empty()))
+            stored.targets.retain(|path| !done.contains(path));
+            Ok(Some(stored).filter(|takeover| !takeover.targets.is_empty()))
         };
         configuration.update(&self.key, remove).await?;
+
         let request =
             DeleteSubscriptionGroup { group_name: self.group.clone(), clean_offset: true };
         Ok(buses.backend.ask(&queue.broker, &request, Vec::new()).await.map(drop)?)
@@ -176,10 +221,14 @@ fn targets_of(plan: &Plan, reader: &Reader, takeover: &Takeover) -> BTreeSet<Str
         let bus = names.next()?;
         let rule = names.next()?;
         let target = names.next()?;
+
         let rule = &plan.rule(bus, rule)?.rule;
-        let target = rule.targets.iter().find(|it| it.name == target)?;
+        let target = rule.targets.iter().find(|known| known.name == target)?;
         Some(rule.state == State::Enabled && rule.group(target) == group)
     };
+
     let all = takeover.targets.iter();
-    all.filter(|it| *reader == Reader::Retries || is_served(it) == Some(true)).cloned().collect()
+    all.filter(|path| *reader == Reader::Retries || is_served(path) == Some(true))
+        .cloned()
+        .collect()
 }

@@ -1,4 +1,5 @@
-//! Compiled rules and targets: their filters, schedules and parameters are parsed once and reused for every event.
+//! Compiled rules and targets: their filters, schedules and parameters are parsed once and reused
+//! for every event.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,6 +29,7 @@ impl CompiledRule {
     pub(crate) fn new(table: &'static [Connector], rule: Rule) -> Result<Self, Invalid> {
         rule.check()?;
         let schedule = rule.schedule()?;
+
         let invalid = |field: &str, reason: String| Invalid { field: field.to_owned(), reason };
         let (field, text, language) = match &rule {
             Rule { expr: Some(text), .. } => ("expr", text.clone(), Language::Expr),
@@ -45,8 +47,10 @@ impl CompiledRule {
             _ if schedule.is_some() => ("schedule", "FALSE".to_owned(), Language::Cesql),
             _ => ("tags", "*".to_owned(), Language::Tag),
         };
+
         let filter = Filter::parse(&text, language);
         let filter = filter.map_err(|error| invalid(field, error.to_string()))?;
+
         let mut targets = Vec::with_capacity(rule.targets.len());
         for (at, target) in rule.targets.iter().enumerate() {
             let compiled = CompiledTarget::new(table, &rule, target.clone());
@@ -55,7 +59,8 @@ impl CompiledRule {
         Ok(Self { rule, filter, schedule, targets })
     }
 
-    /// Fills in the URL, method, connection and rate of each target that refers to an API destination.
+    /// Fills in the URL, method, connection and rate of each target that refers to an API
+    /// destination.
     pub(crate) fn complete(&mut self, destinations: &BTreeMap<String, Destination>) {
         for (compiled_target, target) in self.targets.iter_mut().zip(&self.rule.targets) {
             let Some(name) = &target.destination else { continue };
@@ -81,7 +86,7 @@ impl CompiledRule {
     pub(crate) fn wants(&self, event: &Event) -> bool {
         self.matches(event)
             || self.has_fired(event)
-            || matches!(&self.filter, Filter::Pattern(it) if it.is_undecided(event))
+            || matches!(&self.filter, Filter::Pattern(pattern) if pattern.is_undecided(event))
     }
 
     /// Whether this rule's schedule generated the event.
@@ -104,6 +109,7 @@ impl CompiledRule {
                 "The rule has only a schedule and does not match published events.",
             );
         }
+
         self.filter.explain(event)
     }
 
@@ -111,7 +117,8 @@ impl CompiledRule {
         self.rule.state == State::Enabled && !self.rule.own_position && self.rule.sees_events()
     }
 
-    /// The filter and the event fields that this rule depends on, for checking a schema change against the rule.
+    /// The filter and the event fields that this rule depends on, for checking a schema change
+    /// against the rule.
     pub(crate) fn asks(&self) -> Asks<'_> {
         let fields = self.targets.iter().flat_map(|target| target.fields()).collect();
         Asks { filter: &self.filter, fields }
@@ -125,12 +132,15 @@ impl CompiledRule {
         if !self.rule.sees_events() {
             return readers;
         }
+
         if self.rule.targets.iter().any(|target| !target.has_own_reader()) {
-            readers.push(match self.rule.own_position {
-                true => Reader::Rule { bus: bus.clone(), rule: rule.clone() },
-                false => Reader::Bus(bus.clone()),
+            readers.push(if self.rule.own_position {
+                Reader::Rule { bus: bus.clone(), rule: rule.clone() }
+            } else {
+                Reader::Bus(bus.clone())
             });
         }
+
         for target in self.rule.targets.iter().filter(|target| target.has_own_reader()) {
             let bus = bus.clone();
             let rule = rule.clone();

@@ -1,4 +1,5 @@
-//! This proxy's copy of the configuration: the stored records, and the plan that is compiled from them.
+//! This proxy's copy of the configuration: the stored records, and the plan that is compiled from
+//! them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -41,8 +42,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest time for which the promotion of a mirror can stop readers.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(120);
-/// The maximum number of attempts to write a record that other requests change concurrently. The limit is high because a
-/// client may save all targets of one rule in parallel.
+/// The maximum number of attempts to write a record that other requests change concurrently. The
+/// limit is high because a client may save all targets of one rule in parallel.
 pub(crate) const WRITE_ATTEMPTS_MAX: usize = 128;
 /// The value of `Configuration::enforces_topics` that is neither false nor true.
 const UNKNOWN: u8 = 2;
@@ -50,8 +51,9 @@ const UNKNOWN: u8 = 2;
 /// The stored records of one kind, by name.
 pub type Snapshot = BTreeMap<String, Arc<serde_json::Value>>;
 
-/// Receives changes of targets. The methods are called while the plan is locked for writing, so a caller that holds
-/// [`Configuration::plan`] never sees the plan and the observer disagree. They must not lock the plan.
+/// Receives changes of targets. The methods are called while the plan is locked for writing, so a
+/// caller that holds [`Configuration::plan`] never sees the plan and the observer disagree. They
+/// must not lock the plan.
 pub(crate) trait TargetObserver: Send + Sync {
     /// A target was created, or its rule or API destination was changed.
     fn target_saved(&self, target: &Arc<CompiledTarget>);
@@ -85,18 +87,20 @@ pub(crate) struct Configuration {
     pub(crate) format_source: OnceLock<Weak<dyn FormatSource>>,
     /// Wakes the task that assigns readers when the plan changes or the topic of a bus is created.
     pub(crate) changed: Notify,
-    /// The plan's sources of mirrors. It also changes with every change of the plan while a takeover is unfinished.
+    /// The plan's sources of mirrors. It also changes with every change of the plan while a
+    /// takeover is unfinished.
     pub(crate) sources: watch::Sender<Sources>,
     /// The kinds of records that belong to other crates, each with its snapshot once it is watched.
     other_kinds: Mutex<BTreeMap<&'static str, Option<watch::Sender<Snapshot>>>>,
     /// Counts the changed records, except the times at which schedules fired.
     pub(crate) changes: AtomicU64,
-    /// All changes written before this time have been read. The lock lets concurrent callers share one read.
+    /// All changes written before this time have been read. The lock lets concurrent callers share
+    /// one read.
     read_until: tokio::sync::Mutex<Option<Instant>>,
     /// Whether the configuration topic has been read to its end, or is known not to exist.
     is_loaded: AtomicBool,
-    /// Whether the last configuration read failed. Until a read succeeds, `catch_up` returns without waiting for the
-    /// broker.
+    /// Whether the last configuration read failed. Until a read succeeds, `catch_up` returns
+    /// without waiting for the broker.
     is_failing: AtomicBool,
 }
 
@@ -126,19 +130,21 @@ impl Configuration {
         }
     }
 
-    /// The compiled plan. Configuration changes are blocked while the guard is held, so do not hold it across `.await`.
+    /// The compiled plan. Configuration changes are blocked while the guard is held, so do not hold
+    /// it across `.await`.
     pub(crate) fn plan(&self) -> RwLockReadGuard<'_, Plan> {
         self.plan.read()
     }
 
-    /// The schema registry. A change copies it while the result is held, so do not keep it for long.
+    /// The schema registry. A change copies it while the result is held, so do not keep it for
+    /// long.
     pub(crate) fn registry(&self) -> Arc<Registry> {
         self.plan().registry.clone()
     }
 
     /// The revision of a record, and a registry that is at least as new.
     pub(crate) fn registry_at(&self, key: &str) -> (Arc<Registry>, Option<i64>) {
-        let revision = self.records.get(key).map(|it| it.revision);
+        let revision = self.records.get(key).map(|record| record.revision);
         self.apply_changes();
         (self.registry(), revision)
     }
@@ -154,7 +160,10 @@ impl Configuration {
     /// The validator for the events of a bus; `None` if the bus has no enforced schema.
     pub(crate) fn validator(&self, bus: &str) -> Option<SchemaValidator> {
         let is_enforced = self.plan().registry.enforces(Owner::Bus(bus));
-        is_enforced.then(|| Some(SchemaValidator::new(&self.bus(bus).ok()?, &self.formats())))?
+        if !is_enforced {
+            return None;
+        }
+        Some(SchemaValidator::new(&self.bus(bus).ok()?, &self.formats()))
     }
 
     pub(crate) fn bus(&self, name: &str) -> Result<Bus> {
@@ -166,7 +175,8 @@ impl Configuration {
         self.plan().rule(bus, name).ok_or_else(|| no_rule(bus, name))
     }
 
-    /// Prepares a rule that a user has written for compiling and storing. See [`written::interpret`].
+    /// Prepares a rule that a user has written for compiling and storing. See
+    /// [`written::interpret`].
     pub(crate) fn interpreted(&self, mut rule: Rule) -> Rule {
         for target in &mut rule.targets {
             self.interpret_target(&rule.bus, &rule.name, target);
@@ -210,7 +220,8 @@ impl Configuration {
         found.ok_or_else(|| Error::not_found(format!("there is no archive `{name}`")))
     }
 
-    /// Marks a running replay as finished or cancelled. A replay that has already ended keeps its state.
+    /// Marks a running replay as finished or cancelled. A replay that has already ended keeps its
+    /// state.
     pub(crate) async fn end_replay(
         &self,
         bus: &str,
@@ -258,18 +269,20 @@ impl Configuration {
         values.filter_map(|value| value.read().ok()).collect()
     }
 
-    /// Writes a record (`None` deletes it) if its revision is still `revision`. Returns false on a conflict.
+    /// Writes a record (`None` deletes it) if its revision is still `revision`. Returns false on a
+    /// conflict.
     pub(crate) async fn replace<T: Serialize>(
         &self,
         key: &str,
         value: Option<T>,
         revision: Option<i64>,
     ) -> Result<bool> {
-        let value = value.map(|it| Exact::of(&it)).transpose();
+        let value = value.map(|value| Exact::of(&value)).transpose();
         let value = value.map_err(|error| malformed(key, &error))?;
         if value.is_none() && revision.is_none() {
             return Ok(true);
         }
+
         let (kind, name) = key.split_once('/').unwrap_or_default();
         // Every cluster has the default bus.
         let is_owned =
@@ -277,6 +290,7 @@ impl Configuration {
         if is_owned && let Some(cluster) = self.records.other_cluster(key) {
             return Err(owners::refusal(kind, name, &cluster));
         }
+
         let cluster = self.backend.own_cluster().filter(|_| is_owned);
         let outcome = self.records.put_for(cluster, key, value, revision).await;
         self.apply_changes();
@@ -287,7 +301,8 @@ impl Configuration {
         }
     }
 
-    /// Updates one record. `change` computes the new value from the current one, and is called again after a conflict.
+    /// Updates one record. `change` computes the new value from the current one, and is called
+    /// again after a conflict.
     pub(crate) async fn update<T: Serialize + DeserializeOwned>(
         &self,
         key: &str,
@@ -321,8 +336,8 @@ impl Configuration {
         }
     }
 
-    /// Starts the readers again that a promotion has stopped for too long, because its cluster may have failed. `seen` has
-    /// the time at which this proxy first saw each such record.
+    /// Starts the readers again that a promotion has stopped for too long, because its cluster may
+    /// have failed. `seen` has the time at which this proxy first saw each such record.
     async fn end_abandoned_handovers(&self, seen: &mut BTreeMap<String, Instant>) {
         let stopping = self.plan().standby.stopping();
         seen.retain(|key, _| stopping.contains(key));
@@ -330,7 +345,9 @@ impl Configuration {
             if seen.entry(key.clone()).or_insert_with(clock::instant).elapsed() < HANDOVER_TIMEOUT {
                 continue;
             }
-            let resume = |it: Handover| Handover { stopped_buses: BTreeSet::new(), ..it };
+
+            let resume =
+                |handover: Handover| Handover { stopped_buses: BTreeSet::new(), ..handover };
             if Box::pin(self.update(&key, |before| Ok(before.map(resume)))).await.is_ok() {
                 warn!(key, "a promotion has not ended in time; starting the rules that it stopped");
             }
@@ -353,6 +370,7 @@ impl Configuration {
             self.records.read_all().await?;
         }
         self.apply_changes();
+
         // The topic also has no route while its broker is down.
         let is_loaded = exists
             || (self.has_brokers().await
@@ -363,7 +381,7 @@ impl Configuration {
     }
 
     pub(crate) async fn has_brokers(&self) -> bool {
-        self.backend.brokers().await.is_ok_and(|it| !it.is_empty())
+        self.backend.brokers().await.is_ok_and(|brokers| !brokers.is_empty())
     }
 
     /// Whether any topic has an enforced subject; `None` until this proxy has found out.
@@ -389,14 +407,15 @@ impl Configuration {
         ))
     }
 
-    /// Reads every change that any proxy has acknowledged so far. Otherwise a rule that was just saved through another
-    /// proxy could miss an event that is published right afterwards.
+    /// Reads every change that any proxy has acknowledged so far. Otherwise a rule that was just
+    /// saved through another proxy could miss an event that is published right afterwards.
     pub(crate) async fn catch_up(&self) {
         let called = clock::instant();
         let mut read_until = self.read_until.lock().await;
         if *read_until > Some(called) || self.is_failing.load(Ordering::Relaxed) {
             return;
         }
+
         let started = clock::instant();
         match tokio::time::timeout(CATCH_UP_TIMEOUT, Box::pin(self.read_all())).await {
             Ok(Ok(_)) => *read_until = Some(started),
@@ -404,7 +423,8 @@ impl Configuration {
         }
     }
 
-    /// The cheaper form of `catch_up` for publishing: reads only if the bus is unknown or this proxy has just started.
+    /// The cheaper form of `catch_up` for publishing: reads only if the bus is unknown or this
+    /// proxy has just started.
     pub(crate) async fn catch_up_for(&self, bus: &str) {
         let is_known = self.plan().bus(bus).is_some();
         if !is_known || !self.is_loaded.load(Ordering::Relaxed) {
@@ -412,12 +432,14 @@ impl Configuration {
         }
     }
 
-    /// Looks up something that another proxy may have saved a moment ago. Fails instead of returning `None` if this copy
-    /// is incomplete, because webhook senders do not retry after a client error, and some disable the webhook.
+    /// Looks up something that another proxy may have saved a moment ago. Fails instead of
+    /// returning `None` if this copy is incomplete, because webhook senders do not retry after a
+    /// client error, and some disable the webhook.
     pub(crate) async fn find_current<T>(&self, find: impl Fn() -> Option<T>) -> Result<Option<T>> {
         if let Some(found) = find() {
             return Ok(Some(found));
         }
+
         self.catch_up().await;
         let found = find();
         if found.is_none() && !self.is_current() {
@@ -438,19 +460,23 @@ impl Configuration {
         if !self.records.has_changes() {
             return;
         }
-        // Lock before taking the changes, or a concurrent call could apply an older change after a newer one.
+
+        // Lock before taking the changes, or a concurrent call could apply an older change after a
+        // newer one.
         let mut plan = self.plan.write();
         let generation = plan.generation;
         let mut has_new_sources = false;
         for (key, value) in self.records.changes() {
             let (kind, name) = key.split_once('/').unwrap_or((&key, ""));
             self.changes.fetch_add(u64::from(kind != CLAIM), Ordering::Relaxed);
+
             if Registry::has_key(&key) {
                 if let Err(error) = Arc::make_mut(&mut plan.registry).change(&key, value.as_ref()) {
                     warn!(key, %error, "ignoring an invalid record of the schema registry");
                 }
                 continue;
             }
+
             if let Some(snapshot) = self.other_kinds.lock().get(kind) {
                 if let Some(snapshot) = snapshot {
                     snapshot.send_modify(|records| match value {
@@ -462,6 +488,7 @@ impl Configuration {
                 }
                 continue;
             }
+
             has_new_sources |= kind == standby::SOURCE;
             let before = plan.targets_of(&key);
             let after = plan.change(&key, value);
@@ -472,8 +499,10 @@ impl Configuration {
                 self.observer.target_removed(old);
             }
         }
-        self.enforces_topics
-            .store(plan.registry.enforces(Owner::Cluster).into(), Ordering::Relaxed);
+
+        let enforces_topics = plan.registry.enforces(Owner::Cluster);
+        self.enforces_topics.store(enforces_topics.into(), Ordering::Relaxed);
+
         let has_changed = plan.generation != generation;
         if has_new_sources || (has_changed && plan.standby.has_takeovers()) {
             self.sources.send_replace(plan.standby.sources.clone());

@@ -18,8 +18,8 @@ pub(crate) fn decode_part(part: &str) -> String {
     percent_encoding::percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
 
-/// The key of the record with the fields of a replay that only Amazon's API has. Older proxies reject unknown fields in
-/// the replay's own record.
+/// The key of the record with the fields of a replay that only Amazon's API has. Older proxies
+/// reject unknown fields in the replay's own record.
 pub(crate) fn replay_details(bus: &str, replay: &str) -> String {
     key("replay-details", &[bus, replay])
 }
@@ -28,5 +28,5 @@ pub(crate) fn replay_details(bus: &str, replay: &str) -> String {
 pub(super) fn read<T: serde::de::DeserializeOwned>(
     value: Option<Exact>,
 ) -> Result<Option<T>, String> {
-    value.map(|it| it.read()).transpose().map_err(|error| error.to_string())
+    value.map(|value| value.read()).transpose().map_err(|error| error.to_string())
 }

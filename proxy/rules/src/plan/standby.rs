@@ -1,4 +1,5 @@
-//! The part of the plan that says whether this cluster or the other side of a mirror does the work of a rule.
+//! The part of the plan that says whether this cluster or the other side of a mirror does the work
+//! of a rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,6 +39,7 @@ impl Standby {
                 None => all.remove(key),
             };
         }
+
         match key.split_once('/') {
             Some((SOURCE, id)) => set(&mut self.sources, id, read(value)?.map(Arc::new)),
             Some((TAKEOVER, _)) => set(&mut self.takeovers, key, read(value)?.map(Arc::new)),
@@ -47,7 +49,8 @@ impl Standby {
         Ok(())
     }
 
-    /// Whether a rule leaves an event of its bus to another cluster. A switch may give a copy back as a [`Takeover`].
+    /// Whether a rule leaves an event of its bus to another cluster. A switch may give a copy back
+    /// as a [`Takeover`].
     pub(crate) fn skips_event(&self, rule: &Rule, queue: &Queue, record: &Record<'_>) -> bool {
         if rule.copies == Copies::Auto && self.sources.is_empty() && self.handovers.is_empty() {
             return false;
@@ -55,30 +58,32 @@ impl Standby {
         if let Some(mark) = Mark::of(record) {
             return rule.copies == Copies::Ignore || self.follows(rule, mark.from.site);
         }
-        let mut spans = self.handovers_of(rule).flat_map(|it| &it.spans);
-        spans.any(|it| {
-            it.offsets.contains(&record.queue_offset)
-                && record.store_timestamp <= it.last_ms
-                && (&it.topic, &it.queue) == (&queue.topic, &queue.text())
+
+        let mut spans = self.handovers_of(rule).flat_map(|handover| &handover.spans);
+        spans.any(|span| {
+            span.offsets.contains(&record.queue_offset)
+                && record.store_timestamp <= span.last_ms
+                && (&span.topic, &span.queue) == (&queue.topic, &queue.text())
         })
     }
 
-    /// Whether a due retry is left to another cluster. Of the source's retries, a follower delivers those that a switch has
-    /// scheduled. The copies of the others were due at the source.
+    /// Whether a due retry is left to another cluster. Of the source's retries, a follower delivers
+    /// those that a switch has scheduled. The copies of the others were due at the source.
     pub(crate) fn skips_retry(&self, rule: &Rule, record: &Record<'_>) -> bool {
         if let Some(Mark { from, .. }) = Mark::of(record) {
             return from.queue != SCHEDULED_QUEUE || !self.follows(rule, from.site);
         }
         let stamp = properties::get_number(record.properties, HANDOVERS).unwrap_or(0);
-        self.handovers_of(rule).any(|it| stamp < it.number)
+        self.handovers_of(rule).any(|handover| stamp < handover.number)
     }
 
-    /// Adds the properties by which a mirror and [`Self::skips_retry`] tell which cluster delivers a new retry.
+    /// Adds the properties by which a mirror and [`Self::skips_retry`] tell which cluster delivers
+    /// a new retry.
     pub(crate) fn stamp_retry(&self, bus: Option<&Bus>, stored: &mut Vec<u8>) {
-        if let Some(bus) = bus.filter(|it| it.topic() != it.name) {
+        if let Some(bus) = bus.filter(|bus| bus.topic() != bus.name) {
             properties::append(stored, mirror::rewrite::BUS_TOPIC, bus.topic().as_bytes());
         }
-        if let Some(number @ 1..) = self.handovers.values().map(|it| it.number).max() {
+        if let Some(number @ 1..) = self.handovers.values().map(|handover| handover.number).max() {
             properties::append(stored, HANDOVERS, number.to_string().as_bytes());
         }
     }
@@ -86,18 +91,25 @@ impl Standby {
     /// The site that fires the schedule of a rule in place of this cluster.
     pub(crate) fn firing_site(&self, rule: &Rule) -> Option<&str> {
         let path = rule_path(&rule.bus, &rule.name);
-        let mut sources = self.sources.values().filter(|it| it.is_following && !it.leads);
-        let source = sources.find(|it| it.rules.contains_key(&path)).map(|it| &*it.site);
-        let target = || self.handovers_of(rule).find(|it| it.is_away).map(|it| &*it.site);
+        let mut sources =
+            self.sources.values().filter(|source| source.is_following && !source.leads);
+        let source =
+            sources.find(|source| source.rules.contains_key(&path)).map(|source| &*source.site);
+        let target = || {
+            self.handovers_of(rule)
+                .find(|handover| handover.is_away)
+                .map(|handover| &*handover.site)
+        };
         source.or_else(target).filter(|_| rule.copies == Copies::Auto)
     }
 
     /// Whether a promotion has stopped a reader in order to take its position.
     pub(crate) fn stops(&self, reader: &Reader) -> bool {
-        let mut stopping = self.handovers.values().filter(|it| !it.stopped_buses.is_empty());
+        let mut stopping =
+            self.handovers.values().filter(|handover| !handover.stopped_buses.is_empty());
         match reader {
             Reader::Bus(bus) | Reader::Rule { bus, .. } | Reader::Target { bus, .. } => {
-                stopping.any(|it| it.stopped_buses.contains(bus))
+                stopping.any(|handover| handover.stopped_buses.contains(bus))
             }
             Reader::Retries | Reader::Schedules => stopping.next().is_some(),
             Reader::Replay { .. } | Reader::Archive { .. } => false,
@@ -106,21 +118,23 @@ impl Standby {
 
     /// The keys of the handovers that stop readers.
     pub(crate) fn stopping(&self) -> BTreeSet<String> {
-        let stopping = self.handovers.iter().filter(|it| !it.1.stopped_buses.is_empty());
-        stopping.map(|it| it.0.clone()).collect()
+        let stopping =
+            self.handovers.iter().filter(|(_, handover)| !handover.stopped_buses.is_empty());
+        stopping.map(|(key, _)| key.clone()).collect()
     }
 
     pub(crate) fn has_takeovers(&self) -> bool {
         !self.takeovers.is_empty()
     }
 
-    /// The unfinished takeovers of completed switches in a queue, each with its key and the site of its copies.
+    /// The unfinished takeovers of completed switches in a queue, each with its key and the site of
+    /// its copies.
     pub(crate) fn takeovers<'a>(
         &'a self,
         queue: &'a Queue,
     ) -> impl Iterator<Item = (&'a String, &'a Arc<Takeover>, &'a str)> {
-        let here = self.takeovers.iter().filter(|it| it.1.span.topic == queue.topic);
-        here.filter(|it| it.1.queue == queue.text()).filter_map(|(key, takeover)| {
+        let here = self.takeovers.iter().filter(|(_, takeover)| takeover.span.topic == queue.topic);
+        here.filter(|(_, takeover)| takeover.queue == queue.text()).filter_map(|(key, takeover)| {
             let source = self.sources.get(&takeover.mirror_id)?;
             (source.switches >= takeover.switch).then_some((key, takeover, &*source.site))
         })
@@ -129,10 +143,15 @@ impl Standby {
     fn follows(&self, rule: &Rule, site: &str) -> bool {
         let path = rule_path(&rule.bus, &rule.name);
         rule.copies == Copies::Auto
-            && self.sources.values().any(|it| it.site == site && it.rules.contains_key(&path))
+            && self
+                .sources
+                .values()
+                .any(|source| source.site == site && source.rules.contains_key(&path))
     }
 
     fn handovers_of(&self, rule: &Rule) -> impl Iterator<Item = &Handover> {
-        self.handovers.values().filter(|it| it.rules.contains(&rule_path(&rule.bus, &rule.name)))
+        self.handovers
+            .values()
+            .filter(|handover| handover.rules.contains(&rule_path(&rule.bus, &rule.name)))
     }
 }

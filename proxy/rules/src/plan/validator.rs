@@ -9,8 +9,9 @@ use registry::{Formats, Registry, Subject, TopicFormats, Version, check_body, na
 
 use crate::plan::keys::decode_part;
 
-/// The message property that marks an event as validated when it was published. Messages that clients send directly to
-/// the topic do not have it. Its value selects the format of the event's delivery ids.
+/// The message property that marks an event as validated when it was published. Messages that
+/// clients send directly to the topic do not have it. Its value selects the format of the event's
+/// delivery ids.
 pub(crate) const CHECKED: &str = "EB_CHECKED";
 /// Validation yields to other tasks after this many bytes of event data.
 const YIELD_AFTER_BYTES: usize = 256 * 1024;
@@ -32,50 +33,53 @@ impl SchemaValidator {
         }
     }
 
-    /// Whether a URI refers to this version: it ends with `/BUS/schemas/TYPE/versions/N` or with the schema's hash.
+    /// Whether a URI refers to this version: it ends with `/BUS/schemas/TYPE/versions/N` or with
+    /// the schema's hash.
     fn refers_to(&self, uri: &str, kind: &str, version: &Version) -> bool {
         let path = uri.split(['?', '#']).next().unwrap_or_default();
         let number = version.version.to_string();
         let suffix = [number.as_str(), "versions", kind, "schemas", &self.bus];
-        self.registry.schema_of(version).is_ok_and(|it| path.ends_with(&it.hash))
+        self.registry.schema_of(version).is_ok_and(|schema| path.ends_with(&schema.hash))
             || path.rsplit('/').map(decode_part).take(suffix.len()).eq(suffix)
     }
 
-    /// The faults of an event, under the version that its data or `dataschema` names, or else the newest.
+    /// The faults of an event, under the version that its data or `dataschema` names, or else the
+    /// newest.
     fn faults(&self, subject: &Subject, event: &Event) -> Option<(u32, Vec<Fault>)> {
-        let named = event
-            .dataschema
-            .as_deref()
-            .and_then(|uri| subject.live().rfind(|it| self.refers_to(uri, &event.kind, it)));
+        let named = event.dataschema.as_deref().and_then(|uri| {
+            subject.live().rfind(|version| self.refers_to(uri, &event.kind, version))
+        });
         let version = named.or_else(|| subject.newest())?;
+
         let decode = || Some(self.formats.decode_event(event)?.json);
-        if let Some(checker) = self.registry.codec_of(version).ok().and_then(|it| it.checker()) {
-            let faults = Some(checker.check(event)).filter(|it| !it.is_empty())?;
+        if let Some(checker) =
+            self.registry.codec_of(version).ok().and_then(|codec| codec.checker())
+        {
+            let faults = Some(checker.check(event)).filter(|faults| !faults.is_empty())?;
             if decode().is_none() {
                 return Some((version.version, faults));
             }
         }
-        let checked = check_body(
-            &self.registry,
-            subject,
-            named,
-            event.data.as_deref().unwrap_or_default(),
-            &decode,
-        );
-        checked.err().map(|it| (it.version, it.faults))
+
+        let body = event.data.as_deref().unwrap_or_default();
+        let checked = check_body(&self.registry, subject, named, body, &decode);
+        checked.err().map(|violation| (violation.version, violation.faults))
     }
 
-    /// Validates an event. Depending on the schema's `enforce` setting, an invalid event is rejected or gets an error
-    /// attribute.
+    /// Validates an event. Depending on the schema's `enforce` setting, an invalid event is
+    /// rejected or gets an error attribute.
     pub(crate) fn validate(&self, event: &mut Event) -> Result<(), SchemaViolation> {
         let subject = self.registry.subject(&name::of_type(&self.bus, &event.kind));
-        let Some(enforced) = subject.filter(|it| it.enforce != Enforce::Off && !it.of_topic) else {
+        let Some(enforced) =
+            subject.filter(|subject| subject.enforce != Enforce::Off && !subject.of_topic)
+        else {
             return Ok(());
         };
         let Some((version, faults)) = self.faults(enforced, event) else {
             event.unset(ERROR_ATTRIBUTE);
             return Ok(());
         };
+
         let message = if enforced.enforce == Enforce::Reject {
             let kind = &event.kind;
             let faults = list(&faults);

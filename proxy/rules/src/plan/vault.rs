@@ -1,4 +1,5 @@
-//! Encrypts the credentials of stored connections and webhook sources. Each proxy reads the key from a file; brokers never see it.
+//! Encrypts the credentials of stored connections and webhook sources. Each proxy reads the key
+//! from a file; brokers never see it.
 
 use std::path::Path;
 
@@ -15,11 +16,12 @@ use serde_json::Value;
 const KEYS_MAX: usize = 16;
 /// The field of a stored connection that replaces `auth` and holds the encrypted credentials.
 const ENCRYPTED: &str = "sealed";
-/// The fields of a connection that are stored inside `auth`, so that they are encrypted and old releases ignore them.
+/// The fields of a connection that are stored inside `auth`, so that they are encrypted and old
+/// releases ignore them.
 const INSIDE_AUTH: [&str; 2] = ["invocation", "tls"];
 
-/// The encryption keys. The first key encrypts and every key can decrypt, which allows key rotation. Without keys,
-/// credentials are stored in plain text.
+/// The encryption keys. The first key encrypts and every key can decrypt, which allows key
+/// rotation. Without keys, credentials are stored in plain text.
 #[derive(Debug, Default)]
 pub struct Vault(Vec<Seal>);
 
@@ -30,8 +32,8 @@ impl Vault {
         let shown = path.display();
         let bytes = std::fs::read(path).with_context(|| {
             format!(
-                "`eventKeyFile`: cannot read {shown}; create it once with `openssl rand -base64 32 > {shown}` and \
-                 copy it to every proxy"
+                "`eventKeyFile`: cannot read {shown}; create it once with `openssl rand -base64 32 \
+                 > {shown}` and copy it to every proxy"
             )
         })?;
         Self::read(&protocol::text::decode(&bytes))
@@ -48,6 +50,7 @@ impl Vault {
                 || format!("line {} must be a key of {} bytes in Base64", at + 1, Seal::KEY_BYTES);
             key.map(|key| Seal::new(&key)).with_context(wrong)
         };
+
         let seals = lines.map(key).collect::<Result<Vec<_>>>()?;
         ensure!(
             (1..=KEYS_MAX).contains(&seals.len()),
@@ -64,6 +67,7 @@ impl Vault {
                 value["auth"][field] = moved;
             }
         }
+
         let Some(seal) = self.0.first() else { return Ok(value) };
         let fields = value.as_object_mut().context("a connection must be a JSON object")?;
         let auth = fields.remove("auth").unwrap_or_default();
@@ -73,19 +77,23 @@ impl Vault {
         Ok(value)
     }
 
-    /// Deserializes a stored connection. Connections that were saved without a key are accepted too.
+    /// Deserializes a stored connection. Connections that were saved without a key are accepted
+    /// too.
     pub(crate) fn decrypt(&self, name: &str, mut value: Value) -> Result<Connection> {
         let fields = value.as_object_mut().context("a connection must be a JSON object")?;
+
         if let Some(sealed) = fields.remove(ENCRYPTED) {
             let sealed = sealed.as_str().unwrap_or_default();
             let opened =
                 self.0.iter().find_map(|seal| seal.open(&associated_data(name), sealed).ok());
             let opened = opened.context(
-                "the credentials are encrypted with a key that this proxy does not have: give every proxy the \
-                 same `eventKeyFile`, or save the connection again with its credentials",
+                "the credentials are encrypted with a key that this proxy does not have: give \
+                 every proxy the same `eventKeyFile`, or save the connection again with its \
+                 credentials",
             )?;
             fields.insert("auth".to_owned(), serde_json::from_str(opened.reveal())?);
         }
+
         for field in INSIDE_AUTH {
             if let Some(moved) = fields.get_mut("auth").and_then(|auth| remove(auth, field)) {
                 fields.insert(field.to_owned(), moved);
@@ -94,13 +102,15 @@ impl Vault {
         Ok(serde_json::from_value(value)?)
     }
 
-    /// Serializes a webhook source for the record `key`. If there is an encryption key, the secrets are masked and an
-    /// encrypted copy of `verify` is added, so that a proxy without the key can still list the source.
+    /// Serializes a webhook source for the record `key`. If there is an encryption key, the secrets
+    /// are masked and an encrypted copy of `verify` is added, so that a proxy without the key can
+    /// still list the source.
     pub(crate) fn encrypt_source(&self, key: &str, source: &Source) -> Result<Value> {
         let shown = source.shown();
         let Some(seal) = self.0.first().filter(|_| shown != *source) else {
             return Ok(serde_json::to_value(source)?);
         };
+
         let mut value = serde_json::to_value(shown)?;
         let verify = Secret::new(serde_json::to_string(&source.verify)?);
         value[ENCRYPTED] = seal.close(key, &verify)?.into();
@@ -112,8 +122,8 @@ impl Vault {
         if let Some(sealed) = remove(&mut value, ENCRYPTED) {
             let sealed = sealed.as_str().unwrap_or_default();
             let opened = self.0.iter().find_map(|seal| seal.open(key, sealed).ok()).context(
-                "the secrets are encrypted with a key that this proxy does not have: give every proxy the same \
-                 `eventKeyFile`, or save the source again with its secrets",
+                "the secrets are encrypted with a key that this proxy does not have: give every \
+                 proxy the same `eventKeyFile`, or save the source again with its secrets",
             )?;
             value["verify"] = serde_json::from_str(opened.reveal())?;
         }
@@ -136,7 +146,8 @@ fn remove(object: &mut Value, name: &str) -> Option<Value> {
     object.as_object_mut()?.remove(name)
 }
 
-/// Binds the ciphertext to the connection's name, so that it cannot be copied to another connection.
+/// Binds the ciphertext to the connection's name, so that it cannot be copied to another
+/// connection.
 fn associated_data(name: &str) -> String {
     format!("connection/{name}")
 }
