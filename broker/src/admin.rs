@@ -33,7 +33,7 @@ use broker_state::error::{invalid, unreadable};
 use protocol::reply::Refusal;
 use store::QueueRef;
 
-/// The topics or groups that one request may delete.
+/// Limit (Topics and groups): Topics or groups that one request deletes.
 const DELETIONS_MAX: usize = 10_000;
 
 /// The distinct names in the list `field` of a request that deletes several topics or groups.

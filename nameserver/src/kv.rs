@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use protocol::body::KVConfigFile;
 use protocol::json::{self, Dialect, JsonError};
 
-/// Keys and values of all namespaces together.
+/// Limit (Nameservers): Key-value configuration of a nameserver. The keys and values of all
+/// namespaces count together.
 pub(crate) const KV_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The namespace of which topics are ordered, and over which queues.

@@ -17,7 +17,7 @@ use tracing::{debug, info, warn};
 
 use crate::routes::Notice;
 
-/// Notices that may wait to be sent.
+/// Limit (Nameservers): Notifications queued on a nameserver.
 const WAITING_MAX: usize = 1024;
 /// A broker that cannot be reached by then learns it with its next registration.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);

@@ -22,13 +22,17 @@ pub use list::UnitKind;
 pub use register::{Registered, Registration, Rejected};
 pub use route::{Route, View};
 
-/// Brokers one nameserver keeps; no more than may be connected.
+/// Limit (Nameservers): Brokers registered with one nameserver.
+///
+/// No more brokers may be connected.
 pub const BROKERS_MAX: usize = 16_000;
-/// Topics one nameserver keeps.
+/// Limit (Nameservers): Topics on one nameserver.
 pub const TOPICS_MAX: usize = 4_000_000;
-/// Bytes of a cluster's, a broker's or a zone's name, and of an address.
+/// Limit (Nameservers): Address, or name of a cluster, broker or zone, on a nameserver.
 pub const NAME_BYTES_MAX: usize = 255;
-/// Bytes of a topic's name: stock brokers check neither the group nor the topic in that of a retry topic.
+/// Limit (Nameservers): Name of a topic on a nameserver.
+///
+/// Stock brokers check neither the group nor the topic in the name of a retry topic.
 pub const TOPIC_NAME_BYTES_MAX: usize = 512;
 /// How long a broker may be silent that does not say so itself.
 pub const SILENCE_MAX_MS: i64 = 120_000;

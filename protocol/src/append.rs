@@ -12,9 +12,11 @@ use crate::record::PROPERTIES_BYTES_MAX;
 use crate::reply::Refusal;
 use crate::request::Request as _;
 
-/// The maximum size of a request body, which is the sum of [`GroupEntry::encoded_bytes`].
+/// Limit (Sending): Size of a group append as sent.
+///
+/// This is the request's body, which is the sum of [`GroupEntry::encoded_bytes`].
 pub const GROUP_BYTES_MAX: usize = 8 << 20;
-/// The maximum number of messages in a group.
+/// Limit (Sending): Messages in one group append.
 pub const GROUP_MESSAGES_MAX: usize = 65_535;
 
 const ENTRY_OVERHEAD: usize = 20;

@@ -13,7 +13,10 @@ use crate::reply::{Refusal, ReplyCode};
 mod binary;
 mod json;
 
-/// What a peer may send as one frame, its length word not counted.
+/// Limit (Connections): Frame of the remoting protocol. A larger request is answered with
+/// `MESSAGE_ILLEGAL` and the limit.
+///
+/// The length word of the frame does not count.
 pub const FRAME_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The form of a command's header.

@@ -15,9 +15,10 @@ use crate::request::RequestCode;
 
 /// The maximum number of queues in a request.
 pub const QUEUES_MAX: usize = 100_000;
-/// The maximum size of the records in a response. A single record may be larger.
+/// Limit (Kafka): Records that one Fetch reads from one broker group. A single record may be
+/// larger.
 pub const BYTES_MAX: u32 = 8 << 20;
-/// The longest wait, whatever the request asks for.
+/// Limit (Kafka): Wait of a Fetch. A request for a longer wait gets this one.
 pub const WAIT_MAX_MS: u32 = 30_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,6 +12,8 @@ pub const MAGIC_BLANK: u32 = 0xCBD4_3194;
 pub const BLANK_BYTES: usize = 8;
 /// The longest topic a V1 record holds.
 pub const V1_TOPIC_BYTES_MAX: usize = 127;
+/// Limit (Sending): Properties of one message together.
+///
 /// The property length is a signed 16-bit number.
 pub const PROPERTIES_BYTES_MAX: usize = i16::MAX as usize;
 /// Size of a record with IPv4 hosts, a V1 topic length and nothing else.

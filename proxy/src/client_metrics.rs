@@ -51,8 +51,9 @@ const REJECTED: Metric = Metric::counter(
 
 /// The attributes that become labels. Other attributes are dropped.
 const LABELS: [&str; 4] = ["client_id", "topic", "consumer_group", "invocation_status"];
+/// Limit (Metrics): Label of a client metric.
 const LABEL_BYTES_MAX: usize = 255;
-/// The series of all clients together.
+/// Limit (Metrics): Series of the metrics of all gRPC clients together.
 pub(crate) const SERIES_MAX: usize = 20_000;
 /// A series is removed when it was not updated for this long. Clients export once a minute.
 const EXPIRY: Duration = Duration::from_secs(5 * 60);

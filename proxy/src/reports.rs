@@ -38,8 +38,11 @@ const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(120);
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// With more clients than this, their list is renewed only when the report is repeated.
 const CLIENTS_PROMPT_MAX: usize = 100;
+/// Limit (History): gRPC clients that a proxy reports.
 const CLIENTS_MAX: usize = 10_000;
+/// Limit (History): Size of the gRPC clients in a proxy's report.
 const CLIENT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Limit (History): Topics of each reported client.
 const TOPICS_PER_CLIENT_MAX: usize = 32;
 const TEXT_BYTES_MAX: usize = 256;
 const TARGETS_MAX: usize = 1000;

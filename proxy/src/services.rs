@@ -131,6 +131,7 @@ impl Services {
 /// Reads past an oversized HTTP/2 body. Clients such as curl drop the answer if the stream is reset while they send.
 async fn discard(mut body: RequestBody) {
     use hyper::body::Body as _;
+    /// Limit (Connections): Time for which an oversized HTTP/2 body is discarded.
     const TIME_MAX: Duration = Duration::from_secs(10);
     let reading = async {
         while let Some(Ok(_)) =

@@ -14,15 +14,23 @@ use entry::Entry;
 pub use entry::{BYTES_MAX, LEASE_MS, Now, TIMEOUT_MAX_MS};
 pub use messages::*;
 
+/// Limit (Kafka transactions): Transactional ids of a cluster. The error is `POLICY_VIOLATION`.
 pub const IDS_MAX: usize = 1_000_000;
-/// The share of a user who is not a super user.
+/// Limit (Kafka transactions): Transactional ids of a user who is not a super user. The error is
+/// `POLICY_VIOLATION`.
 pub const USER_IDS_MAX: usize = IDS_MAX / 4;
 /// How often a proxy repeats its receipts.
 pub const RECEIPT_PERIOD_MS: i64 = 500;
 /// How long a loss is shown.
 const LOSS_MS: i64 = 86_400_000;
+/// Limit (Kafka transactions): Time without a transaction. The id then expires, and its producer
+/// gets `INVALID_PRODUCER_ID_MAPPING`.
 const EXPIRY_MS: i64 = 7 * 86_400_000;
-/// An id must also be idle for this running time, so that a clock that jumps does not expire the ids in use.
+/// Limit (Kafka transactions): Time without a transaction while the cluster or the user is above 90
+/// % of its limit of ids. The id then expires.
+///
+/// Every id must be idle for this running time before it expires, so that a clock that jumps does
+/// not expire the ids in use.
 const IDLE_MIN_MS: i64 = 3_600_000;
 /// The number of ids that one tick checks for expiry.
 const SCANNED_MAX: usize = 256;

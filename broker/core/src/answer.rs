@@ -40,8 +40,10 @@ pub struct Context<'a> {
     pub threads: &'a Arc<Semaphore>,
 }
 
-/// Answers of one connection that may be worked on by threads at a time: they hold what they have read
-/// until it is written, and share the threads with other connections.
+/// Limit (Connections): Responses for one connection that background threads prepare concurrently.
+///
+/// A thread holds the data that it has read until the response is written, and all connections
+/// share the threads.
 pub const THREADS_PER_CONNECTION_MAX: usize = 32;
 
 /// How most requests end.

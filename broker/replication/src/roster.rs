@@ -14,6 +14,7 @@ use tracing::{info, warn};
 const FILE: &str = "ferromq/slaves";
 /// A slave that has been absent for so long has only messages that the master flushed long ago.
 const ABSENT_MAX_MS: u64 = 300_000;
+/// Limit (Replication): Slaves that a master with fixed roles waits for at startup.
 const SLAVES_MAX: usize = 64;
 const ADDRESS_BYTES_MAX: usize = 300;
 

@@ -9,8 +9,11 @@ use broker_state::events::Event;
 use protocol::body::history::FailingTarget;
 use protocol::json::{self, Dialect};
 
+/// Limit (Sign-in): Roles.
 const ROLES_MAX: usize = 1000;
-/// The size of all roles as JSON. Proxies and nameservers fetch them in one response.
+/// Limit (Sign-in): Size of all roles as JSON.
+///
+/// Proxies and nameservers fetch them in one response.
 const BYTES_MAX: usize = 1 << 20;
 
 /// Code 300170.

@@ -25,8 +25,11 @@ use super::queue::{Consumers, Position};
 use super::size;
 use super::topics::{last_stored_ms, per_minute};
 
-/// The most topics and queues that are listed for one group. The totals include the others.
+/// Limit (Figures): Topics that the figures of a group list for each broker. Those with the most
+/// lag are listed, and the totals include the others.
 const SUBSCRIPTIONS_MAX: usize = 1000;
+/// Limit (Figures): Queues that the figures of a group list for each broker. Those with the most
+/// lag are listed, and the totals include the others.
 const QUEUES_MAX: usize = 5000;
 /// Longer filters are cut off.
 const FILTER_CHARS_MAX: usize = 256;

@@ -18,7 +18,10 @@ use protocol::{id, light, name};
 use remoting::clock;
 use store::{Access, Limits};
 
-/// Longer tags and keys are cut off, so that a list fits into a frame.
+/// Limit (Figures): Characters in the tag or keys of a listed message in flight. Longer ones are
+/// shortened.
+///
+/// This lets a list fit into a frame.
 const TEXT_CHARS_MAX: usize = 64;
 
 pub fn in_flight(context: &Context<'_>) -> Outcome {

@@ -19,7 +19,7 @@ const SUMMARIES: i32 = 1;
 const CHANGES: i32 = 2;
 /// The first sample in each five minutes is full, so a reader finds one within this many records.
 const FULL_DISTANCE_MAX: i64 = 32;
-/// The records that a request for changes reads.
+/// Limit (History): Last changes of a broker group among which the list searches.
 const CHANGES_SCANNED_MAX: usize = 20_000;
 
 /// Returns the range of the log that was written, or `None` if there was nothing to write.

@@ -25,7 +25,9 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 const FILE: &str = "ferromq/commits.json";
-/// Commits in one request; with the longest names they still fit into a frame.
+/// Limit (Replication): Consumer offsets that a slave sends to its master in one request.
+///
+/// They fit into a frame even with the longest names.
 const BATCH_MAX: usize = 20_000;
 const SAVE_PERIOD: Duration = Duration::from_secs(1);
 const HAND_BACK_PERIOD: Duration = Duration::from_millis(200);

@@ -9,7 +9,8 @@ use protocol::header::scaling::{ListMirrors, RegisterMirror};
 use protocol::mirrors::is_id;
 use protocol::reply::Refusal;
 
-/// The limit for the name, the site and the patterns of a mirror together.
+/// Limit (Mirror definitions): Name, site and patterns that one mirror registers with a broker
+/// group.
 const READER_BYTES_MAX: usize = 1 << 20;
 
 /// Code 300117. A change without an effect writes nothing.

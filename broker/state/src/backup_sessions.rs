@@ -8,7 +8,9 @@ use parking_lot::Mutex;
 use protocol::reply::{Refusal, ReplyCode};
 use store::{Hold, KeptFiles};
 
+/// Limit (Backups): Backups that one master serves at once.
 const SESSIONS_MAX: usize = 16;
+/// Limit (Backups): Time in which a backup sends no request. The backup then expires.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 /// At the limit, a session that has been idle for this long is ended to admit a new one.
 const IDLE_AT_LIMIT: Duration = Duration::from_secs(10);

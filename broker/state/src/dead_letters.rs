@@ -10,7 +10,7 @@ use protocol::offsets::Offsets;
 
 use super::events::Event;
 
-/// The number of separate ranges of settled dead letters that a group or a bus may have.
+/// Limit (Consuming): Separate ranges of redriven or purged dead letters in one group or bus.
 pub const RANGES_MAX: usize = 10_000;
 
 /// The name that stands in place of a group for the dead-letter topic of a bus. No group has a colon in its name.

@@ -8,7 +8,7 @@ use protocol::body::{DataVersion, SubscriptionGroupConfig};
 
 use crate::names::Names;
 
-/// Groups a broker may have.
+/// Limit (Topics and groups): Consumer groups on one broker. System groups count too.
 pub const GROUPS_MAX: usize = 1_000_000;
 /// The bit of "may not read" in a forbidden entry.
 pub const FORBIDDEN_READ: i32 = 1 << 2;

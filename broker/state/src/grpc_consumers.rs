@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use protocol::body::{ConsumerConnection, SubscriptionData};
 use remoting::peer::Peer;
 
-/// The total size of all reports that a broker keeps.
+/// Limit (Reports of clients): All reports of gRPC consumers that one broker keeps.
 pub const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The field that marks a report of Kafka members.

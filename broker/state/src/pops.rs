@@ -36,9 +36,11 @@ use ledger::Ledger;
 use pulled::Pulled;
 use wait_queues::WaitQueues;
 
-/// Ledgers a broker may have.
+/// Limit (Consuming): Combinations of group and queue with pop state on one broker.
 pub const LEDGERS_MAX: usize = 4_000_000;
-/// Requests for messages that may wait on the whole broker; `popPollingSize` says how many in one wait queue.
+/// Limit (Consuming): Waiting pop requests on one broker. Further pops get code 209.
+///
+/// `popPollingSize` limits the requests in one wait queue.
 pub const WAITING_MAX: usize = 100_000;
 
 /// Everything that is taken by popping.

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use protocol::body::LogicQueueMappingItem as Item;
 
-/// The number of segments that one queue may have.
+/// Limit (Topics and groups): Segments of one queue of a static topic.
 pub const SEGMENTS_MAX: usize = 64;
 /// Offsets stay below this value, so that sums of them cannot overflow.
 const OFFSET_MAX: i64 = 1 << 60;

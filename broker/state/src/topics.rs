@@ -23,9 +23,10 @@ use crate::names::Names;
 use crate::segments::{self, Segment};
 use crate::stats::{Counter, Stats, kind};
 
-/// Queues a topic may have.
+/// Limit (Topics and groups): Queues in one topic.
 pub const QUEUES_MAX: i32 = 65_535;
-/// Topics a broker may have.
+/// Limit (Topics and groups): Topics on one broker. System topics and the retry topic of each group
+/// count too.
 pub const TOPICS_MAX: usize = 1_000_000;
 
 /// One topic; replaced whole when its configuration changes.

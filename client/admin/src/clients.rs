@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::masters::{Answers, MissingBroker};
 
-/// The groups and topics that are listed for one client.
+/// Limit (Reports of clients): Groups that are listed for one client. Topics have the same limit.
 const NAMES_MAX: usize = 100;
 /// The beginning of the ids under which a proxy joins groups for its own work.
 const PROXY_PREFIX: &str = "ferromq-proxy@";

@@ -29,7 +29,7 @@ use crate::locate::{Located, PATIENCE, Position, brokers_of};
 use crate::message::Message;
 use crate::scan::{Direction, Missing, Reader, Source};
 
-/// The most ids that one selection may contain.
+/// Limit (Dead letters): Ids in one redrive or purge.
 pub const IDS_MAX: usize = 1000;
 /// A page ends early when its messages from one broker reach this size.
 const PAGE_BYTES_MAX: usize = 16 << 20;

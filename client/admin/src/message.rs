@@ -160,7 +160,10 @@ impl Message {
     }
 }
 
-/// Decoding of a reply stops at this size of its bodies. Small compressed messages can expand a thousandfold.
+/// Limit (Command line): Decompressed bodies of one reply. One more message may exceed it. A pull
+/// then takes fewer messages, and a search by key fails.
+///
+/// Small compressed messages can expand a thousandfold.
 const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// Decodes a sequence of stored messages from a broker's reply. Fails if their bodies expand beyond 64 MiB.

@@ -20,7 +20,8 @@ use crate::settings::broker_group;
 
 /// The requests to one broker for one page. A page that still lacks items then ends early, with a cursor.
 const REQUESTS_MAX: usize = 8;
-/// The messages in the preview of a cancellation.
+/// Limit (HTTP API): Delayed messages that one cancellation lists. Further matching messages are
+/// cancelled only on the brokers that have a listed one.
 const PREVIEWED_MAX: usize = 1000;
 
 /// A delayed message that is not due yet.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 
-/// The policy entries that one request may give to a user.
+/// Limit (HTTP API): Policy entries that one request saves.
 pub const ENTRIES_MAX: usize = 1000;
 
 /// One entry of a user's policies. The entry with the most specific resource decides.

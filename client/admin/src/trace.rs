@@ -23,8 +23,9 @@ use crate::handle::{Admin, Partial};
 use crate::locate::{Located, PATIENCE, brokers_of};
 use crate::message::Message;
 
-/// The most groups in one trace, and the number that are read at the same time.
+/// Limit (Message browser): Groups in one trace.
 pub const GROUPS_MAX: usize = 200;
+/// The groups of a trace that are read at the same time.
 const GROUPS_IN_FLIGHT: usize = 16;
 
 // The observations that explain an uncertain state.

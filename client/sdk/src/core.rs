@@ -46,7 +46,7 @@ const ROUTE_AGAIN: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// How long the start waits for a proxy, in addition to the request timeout.
 const START_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a shutdown waits for unfinished work, unless the application sets another time.
+/// Limit (SDK): Wait of a shutdown for unfinished work, by default. `shutdown_patience` changes it.
 pub(crate) const SHUTDOWN_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The connections, routes and settings of a client.

@@ -25,6 +25,7 @@ pub use stream::Pending;
 mod stream;
 
 const AWAIT: Duration = Duration::from_secs(15);
+/// Limit (SDK): Invisible time of a received message.
 const INVISIBLE_MAX: Duration = Duration::from_secs(12 * 3600);
 
 /// Receives messages on request. Create it with [`SimpleConsumer::builder`]. Clones are cheap and share the connections.

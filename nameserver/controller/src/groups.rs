@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 /// A replica's number in its group, from 1 on. (Routes show the master as 0.)
 pub type BrokerId = i64;
 
-/// Groups a controller keeps.
+/// Limit (Replication): Broker groups that a controller manages.
 pub const GROUPS_MAX: usize = 16_000;
-/// Replicas of one group.
+/// Limit (Replication): Replicas in one broker group with a controller.
 pub const REPLICAS_MAX: usize = 64;
-/// Bytes of a name, address or check code.
+/// Limit (Replication): Name, address or check code on a controller.
 pub const TEXT_BYTES_MAX: usize = 255;
 
 /// Every broker group by name.

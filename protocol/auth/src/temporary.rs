@@ -16,7 +16,7 @@ use crate::secret::Secret;
 pub const PERSON_PREFIX: &str = "sso:";
 const KEY_PREFIX: &str = "sso~";
 const KEY_BYTES_MAX: usize = 1400;
-/// The groups of one person that may have roles.
+/// Limit (Sign-in): Groups with roles that one person has in a single sign-on.
 pub const GROUPS_MAX: usize = 50;
 
 /// A digest of a group's name. Names can be long, and clients send the access key with every request.

@@ -20,11 +20,11 @@ pub const OWN_PREFIX: &str = "rmq_sys_ferromq_";
 pub const RETRY_PREFIX: &str = "%RETRY%";
 pub const DEAD_LETTER_PREFIX: &str = "%DLQ%";
 
-/// Bytes of a topic name.
+/// Limit (Topics and groups): Name of a topic on a broker.
 pub const TOPIC_BYTES_MAX: usize = 127;
 /// Bytes of a retry or dead-letter topic, whose group part may be long.
 pub const RETRY_TOPIC_BYTES_MAX: usize = 255;
-/// Bytes of a group name.
+/// Limit (Topics and groups): Name of a consumer group on a broker.
 pub const GROUP_BYTES_MAX: usize = 120;
 
 /// Names that are the system's, besides everything that starts with [`SYSTEM_PREFIX`].

@@ -58,8 +58,13 @@ struct Pending {
 }
 
 impl PendingChanges {
-    /// The limit on pending changes. Further changes are only counted.
+    /// Limit (History): Changes that a master stores in 10 seconds. An entry `ChangesOmitted`
+    /// counts the others.
+    ///
+    /// This is the number of changes that may be pending.
     const CHANGES_MAX: usize = 1000;
+    /// Limit (History): Denied requests among the changes of 10 seconds.
+    ///
     /// Any client can cause denied requests, so fewer of them are kept.
     const DENIED_MAX: usize = 10;
 

@@ -32,10 +32,11 @@ use crate::rare_event::RareEvent;
 /// A connection is closed after this time without traffic, unless it is paused or has pending
 /// responses. Unit tests use a shorter time.
 pub const IDLE_MAX: Duration = Duration::from_secs(if cfg!(test) { 2 } else { 120 });
-/// The limit on the pending responses of one connection. At the limit, the connection is not read.
+/// Limit (Connections): Unanswered requests on one remoting connection. The server then stops
+/// reading from the connection.
 pub const LATER_MAX: usize = 20_000;
-/// The limit on the total size of the requests that have pending responses on one connection.
-/// At the limit, the connection is not read.
+/// Limit (Connections): Size of the unanswered requests on one remoting connection. The server then
+/// stops reading from the connection.
 pub const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// How long a connection waits for pending responses during shutdown.
 const DRAIN_MAX: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 3 });

@@ -10,8 +10,11 @@ use tokio::time::timeout;
 
 use crate::outbox::ReplyTo;
 
-/// The time limits for discarding input: for a gap in the data, and in total.
+/// Limit (Connections): Pause in the input that is discarded after an oversized frame or HTTP body.
+/// The connection is then closed.
 const QUIET_MAX: Duration = Duration::from_secs(1);
+/// Limit (Connections): Time for which input is discarded after an oversized frame or HTTP body.
+/// Discarding lets the client read the answer. The connection is then closed.
 const TIME_MAX: Duration = Duration::from_secs(60);
 /// The header of an oversized frame is read only up to this size.
 const HEADER_BYTES_MAX: usize = 256 * 1024;

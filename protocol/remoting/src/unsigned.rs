@@ -14,7 +14,8 @@ use tracing::warn;
 
 use crate::clock;
 
-/// The number of callers that are counted separately. Further callers share one counter.
+/// Limit (Metrics): Distinct clients in `ferromq_unsigned_requests_total`. Further clients share
+/// one series.
 const CALLERS_MAX: usize = 1000;
 /// The minimum interval between two warnings about the same caller.
 const NAMED_AGAIN: Duration = Duration::from_secs(600);

@@ -21,7 +21,10 @@ use tracing::debug;
 
 use tcp::Delivery;
 
-/// A peer that was asked for a sign of life and has sent nothing for this long is gone.
+/// Limit (Connections): Time without a TCP acknowledgement from the peer. The connection is then
+/// closed.
+///
+/// The time counts while the peer has been asked for a sign of life and sends nothing.
 pub const SILENCE_MAX: Duration = Duration::from_secs(8);
 /// Probes of an idle connection that fit into the end of [`SILENCE_MAX`].
 const PROBES: u32 = 4;

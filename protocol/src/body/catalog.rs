@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 pub const CLIENT_FIELD: &str = "producer";
 /// An observation is forgotten this long after it was last made.
 pub const EXPIRY_MS: i64 = 35 * 86_400_000;
-/// The types of one topic that a broker records.
+/// Limit (Discovery): Types of a topic on one broker. The rest is counted as `other`.
 pub const TYPES_MAX: usize = 1000;
-/// The size of a shape as JSON.
+/// Limit (Discovery): Size of a shape as JSON.
 pub const SHAPE_BYTES_MAX: usize = 32 * 1024;
 
 /// The origin of a producer's name.

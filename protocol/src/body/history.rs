@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub const SAMPLE_MS: i64 = 10_000;
 /// The time that one summary covers.
 pub const SUMMARY_MS: i64 = 300_000;
-/// The limit on the points of a series in one query.
+/// Limit (History): Points of a series in one query.
 pub const POINTS_MAX: usize = 1000;
 /// The limit on the selections in one query.
 pub const SELECTIONS_MAX: usize = 100;

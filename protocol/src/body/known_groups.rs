@@ -14,9 +14,9 @@ use super::{ClusterInfo, KVTable};
 pub const NAMESPACE: &str = "FERROMQ_BROKER_GROUPS";
 /// The namespace that says which group holds each compacted topic. Each key is `TOPIC@BROKER`.
 pub const CLAIMS_NAMESPACE: &str = "FERROMQ_COMPACTED_TOPICS";
-/// The most entries in a list, including the groups that have left.
+/// Limit (Scaling): Broker groups in the list of a cluster. Retired and forgotten groups count too.
 pub const GROUPS_MAX: usize = 10_000;
-/// The longest name of a group or cluster in a list.
+/// Limit (Scaling): Name of a broker group or cluster in that list.
 pub const NAME_BYTES_MAX: usize = 1024;
 
 /// The entries by the name of their group.

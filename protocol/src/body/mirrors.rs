@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::name::{DEAD_LETTER_PREFIX, retry_group};
 use crate::{internal, wildcard};
 
-/// The most mirrors that one broker group registers.
+/// Limit (Mirror definitions): Mirrors that read one broker group and register with it.
 pub const REGISTRATIONS_MAX: usize = 256;
 /// The most topics whose positions one request contains.
 pub const POSITION_TOPICS_MAX: usize = 256;

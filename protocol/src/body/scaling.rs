@@ -8,7 +8,10 @@ use super::TopicConfig;
 
 /// The topic in which a retiring group keeps its delayed messages until another group has stored them.
 pub const RELEASED_TIMERS_TOPIC: &str = "rmq_sys_ferromq_released_timers";
-/// The most entries in each list of [`Dependents`].
+/// Limit (Scaling): Rows of unread messages, of dead letters and of unconsumed messages in one
+/// report of a retirement. Each kind has this limit. Later rounds handle the rest.
+///
+/// It applies to each list of [`Dependents`].
 pub const DEPENDENTS_MAX: usize = 10_000;
 
 /// How far a broker group has been taken out of service.

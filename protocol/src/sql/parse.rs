@@ -3,9 +3,9 @@
 
 use super::{Anchor, Constant, Expr, Order, compare};
 
-/// Bytes of an expression.
+/// Limit (Consuming): Length of an SQL filter.
 pub const EXPRESSION_BYTES_MAX: usize = 16 * 1024;
-/// Brackets and signs within each other.
+/// Limit (Consuming): Levels of nesting in an SQL filter. Parentheses and signs each add a level.
 pub const DEPTH_MAX: usize = 64;
 /// Comparisons of what is compared already.
 const CHAIN_MAX: usize = 2;

@@ -22,7 +22,10 @@ const TOOK: Metric =
 /// Metrics about the registry itself.
 pub const METRICS: &[Metric] = &[SERIES, LEFT_OUT, TOOK];
 
-/// The default limit on series per metric. Stock RocketMQ has the same limit.
+/// Limit (Metrics): Series of one metric in a scrape, by default. The broker key
+/// `metricsOtelCardinalityLimit` changes it.
+///
+/// Stock RocketMQ has the same limit.
 pub const SERIES_MAX: usize = 50_000;
 
 type Write = Box<dyn Fn(&mut Page) + Send + Sync>;

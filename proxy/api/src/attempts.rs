@@ -8,8 +8,9 @@ const FREE_FOR_USER: u32 = 5;
 /// The same for all users together. It is higher, because all users behind a reverse proxy share an address.
 const FREE_FOR_ADDRESS: u32 = 30;
 const DELAY_MS_MAX: i64 = 60_000;
-/// The time without an attempt after which failures are forgotten.
+/// Limit (Sign-in): Time for which a proxy remembers a failed sign-in.
 const MEMORY_MS: i64 = 15 * 60_000;
+/// Limit (Sign-in): Addresses and users whose failed sign-ins a proxy remembers.
 const ENTRIES_MAX: usize = 10_000;
 
 /// An address, with a user or for all users.

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::error::{Error, Result};
 
 const LIMIT_DEFAULT: usize = 50;
+/// Limit (HTTP API): Items in one page of a list.
 const LIMIT_MAX: usize = 1000;
 
 /// The query parameters that all lists have.

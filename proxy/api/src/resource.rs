@@ -18,6 +18,7 @@ use crate::permission::Permission;
 use crate::route::{Content, JSON};
 use crate::table::{Routes, Table};
 
+/// Limit (HTTP API): Body of a request that applies a manifest.
 const MANIFEST_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 type Step<T> = Box<dyn Fn(Arc<Manifest>) -> BoxFuture<'static, Result<T>> + Send + Sync>;

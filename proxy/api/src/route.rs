@@ -15,7 +15,7 @@ use crate::query::{self, Parameter};
 
 pub(crate) const JSON: &str = "application/json";
 
-/// The default size limit of a request body.
+/// Limit (HTTP API): Body of a request. Some routes have their own limit.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
 
 pub(crate) type SchemaOf = fn(&mut SchemaGenerator) -> Schema;

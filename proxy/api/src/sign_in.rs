@@ -20,6 +20,7 @@ use crate::permission::Permission::Public;
 use crate::table::Routes;
 
 pub(crate) const PATH: &str = "/v1/sign-in";
+/// Limit (Sign-in): Body of a sign-in.
 const BODY_BYTES_MAX: usize = 4096;
 
 #[derive(Deserialize, JsonSchema)]

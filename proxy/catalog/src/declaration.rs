@@ -14,7 +14,7 @@ use serde_json::value::RawValue;
 
 use crate::channel::Channel;
 
-/// The size of one declaration as JSON, without its schema and its format.
+/// Limit (Catalogue): One declaration as JSON, without its schema and its format.
 pub const DECLARATION_BYTES_MAX: usize = 128 * 1024;
 pub const NAME_BYTES_MAX: usize = 256;
 

@@ -17,7 +17,9 @@ use paths::{Edge, Paths};
 
 /// The value of `ebhops` at which rules and flows stop forwarding an event.
 const HOPS_MAX: u32 = 8;
-/// The loops that `closed_by` returns. Each takes a search of its own.
+/// Limit (Catalogue): Warnings about loops for one request.
+///
+/// Each loop that `closed_by` returns takes a search of its own.
 const CLOSED_MAX: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]

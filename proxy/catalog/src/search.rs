@@ -8,7 +8,9 @@ use crate::channel::Channel;
 use crate::view::{Catalog, TypeEntry};
 use crate::viewer::Viewer;
 
-/// The words of a query. Further words are ignored, so callers must refuse them.
+/// Limit (Catalogue): Words of a search.
+///
+/// Further words are ignored, so callers must refuse them.
 pub const WORDS_MAX: usize = 16;
 const FIELDS_SHOWN_MAX: usize = 5;
 

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::fields::{SchemaField, member_path, type_of};
 
+/// Limit (Discovery): Levels of a shape.
 const DEPTH_MAX: usize = 16;
 const PATHS_MAX: usize = 4000;
 /// An object with more different member names than this is a map if most of the names are rare.

@@ -8,9 +8,10 @@ use serde_json::Value;
 
 use crate::{signature, syntax, tls};
 
-/// The size limit of the TLS settings together. A bundle of all public authorities fits.
+/// Limit (Connectors): TLS settings of a connection together. A bundle of all public authorities
+/// fits.
 const TLS_BYTES_MAX: usize = 512 * 1024;
-/// The size limit of each field of the credentials of an object store or a secret URL.
+/// Limit (Connectors): Each field of an `aws`, `azure`, `google` or `url` connection.
 const FIELD_BYTES_MAX: usize = 16 * 1024;
 
 /// Validates a connection. No error quotes a secret.

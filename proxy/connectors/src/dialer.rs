@@ -21,11 +21,13 @@ use crate::client::{HttpClient, percent_encode};
 use crate::sink::SinkError;
 use crate::tls::{self, Verification};
 
-/// The time limit of resolving a name, and of a TLS handshake.
+/// Limit (Connectors): Time to resolve the name of a server. The TLS handshake has the same limit.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The time limit of connecting to one address. It leaves time for a second address within the usual limit of an attempt.
+/// Limit (Connectors): Time to connect to one address of a server.
+///
+/// This leaves time for a second address within the usual limit of an attempt.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// The number of addresses of a host that are tried.
+/// Limit (Connectors): Addresses of a server that are tried.
 const ADDRESSES_MAX: usize = 8;
 /// An idle connection is probed after this time, and then at the interval.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(30);

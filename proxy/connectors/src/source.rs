@@ -22,8 +22,10 @@ use crate::source_error::SourceError;
 pub const CHUNK_BYTES_MAX: usize = 512 * 1024;
 /// A source ends a chunk when it has this many events.
 pub const CHUNK_EVENTS_MAX: usize = 2048;
-/// The size limit of the data of an event that goes to a target outside the cluster. A change has room for an old and a
-/// new row of 16 MiB each, in Base64.
+/// Limit (Running flows): Data of an event that goes from an outside source to a target outside the
+/// cluster.
+///
+/// A change has room for an old and a new row of 16 MiB each, in Base64.
 pub const EVENT_BYTES_MAX: usize = 64 << 20;
 /// The size limit of a position.
 pub const POSITION_BYTES_MAX: usize = 64 * 1024;

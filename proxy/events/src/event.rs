@@ -18,10 +18,14 @@ pub const SPEC_VERSION: &str = "1.0";
 /// The extensions that carry a W3C trace context. The HTTP headers have the same names.
 pub const TRACEPARENT: &str = "traceparent";
 pub const TRACESTATE: &str = "tracestate";
-/// An attribute's value in bytes; what RocketMQ's properties have room for.
+/// Limit (Events): Value of one attribute.
+///
+/// RocketMQ's properties have no room for more.
 pub const ATTRIBUTE_BYTES_MAX: usize = 8192;
 /// The attribute with the resources of an event from Amazon's API, as a JSON array.
 pub const RESOURCES: &str = "resources";
+/// Limit (Events): JSON array in the attribute `resources`.
+///
 /// Amazon limits only the size of a whole event, to 1 MiB. JSON adds quotes and commas.
 const RESOURCES_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The attribute of a replayed event that holds the name of the replay.

@@ -12,9 +12,10 @@ use json::scan::{self, Member};
 use crate::event::{DataForm, Event};
 use crate::failure::{Failure, check_length};
 
-/// The number of values that a path with wildcards can select.
+/// Limit (Flow steps): Values that one path with wildcards selects.
 const SELECTED_MAX: usize = 100_000;
-/// The number of bytes that a path with wildcards can read. Selectors such as `[*,*]` read a value several times.
+/// Limit (Flow steps): Data that one path with wildcards reads. Selectors such as `[*,*]` read a
+/// value several times.
 const SCANNED_BYTES_MAX: usize = 256 << 20;
 
 /// An event that is prepared for several paths. The top level of its data is scanned only once.

@@ -24,17 +24,19 @@ pub use target::{
 
 /// The bus that is there without being made.
 pub const DEFAULT_BUS: &str = "default";
-/// Bytes of the name of a bus, as at Amazon. The names of its topics and groups are shortened where necessary.
+/// Limit (Rules): Name of a bus.
+///
+/// Amazon has the same limit. The names of a bus's topics and groups are shortened where necessary.
 pub const BUS_BYTES_MAX: usize = 256;
-/// Bytes of the name of a rule, a target or a connection.
+/// Limit (Rules): Name of a rule, target, connection, API destination, archive or replay.
 pub const NAME_BYTES_MAX: usize = 64;
-/// Targets of one rule.
+/// Limit (Rules): Targets of one rule.
 pub const TARGETS_MAX: usize = 100;
 /// Labels of a bus or a rule, and characters of the name and the value of each.
 pub const LABELS_MAX: usize = 50;
 pub const LABEL_NAME_MAX: usize = 128;
 pub const LABEL_VALUE_MAX: usize = 256;
-/// Bytes of a rule with everything in it.
+/// Limit (Rules): Size of one rule with its targets.
 pub const RULE_BYTES_MAX: usize = 256 * 1024;
 
 /// What is wrong with something a user wrote.

@@ -20,9 +20,9 @@ pub use document::{DEPTH_MAX, PATTERN_BYTES_MAX, PATTERNS_MAX, SCHEMA_BYTES_MAX}
 
 use crate::rule::{DEFAULT_BUS, Invalid, check_bus_name};
 
-/// Bytes of an event type that has a schema.
+/// Limit (JSON Schema): Name of an event type that has a schema.
 pub const TYPE_BYTES_MAX: usize = 256;
-/// Schemas of one bus.
+/// Limit (JSON Schema): Schemas on one bus.
 pub const SCHEMAS_MAX: usize = 2000;
 /// The attribute by which an event says that its data does not fit.
 pub const ERROR_ATTRIBUTE: &str = "ebschemaerror";

@@ -6,11 +6,12 @@ pub(crate) use events::failure::check_length;
 
 use crate::error::Failure;
 
-/// The number of events that `split`, `parse` and `js` can create from one input, over all steps.
+/// Limit (Flow steps): Events that `split`, `parse` and `js` create from one input, over all steps.
 pub const OUTPUT_EVENTS_MAX: usize = 10_000;
 /// The size of all outputs of one input. They are committed together, so they must fit into one request.
 pub const OUTPUT_BYTES_MAX: usize = VALUE_BYTES_MAX;
-/// The size of all events that steps create from one input, including those that later steps drop.
+/// Limit (Flow steps): Size of the events that steps create from one input. Events that later steps
+/// drop count too.
 const CREATED_BYTES_MAX: usize = 32 << 20;
 /// An allowance for the header and the system properties of a stored message.
 pub(crate) const MESSAGE_OVERHEAD_BYTES: usize = 256;

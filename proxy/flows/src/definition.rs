@@ -9,9 +9,11 @@ use serde::{Deserialize, Serialize, Serializer};
 use crate::error::DefinitionError;
 use crate::field::Field;
 
-/// The size of one flow as compact JSON.
+/// Limit (Flow definitions): One flow as compact JSON.
 pub const DEFINITION_BYTES_MAX: usize = 256 * 1024;
+/// Limit (Flow definitions): File with flows.
 const FILE_BYTES_MAX: usize = 16 << 20;
+/// Limit (Flow definitions): Name of a flow. It consists of letters, digits, `_` and `-`.
 const NAME_BYTES_MAX: usize = 64;
 
 /// One entry of `flows:`. Only its name is checked here; [`crate::Plan::compile`] checks the rest.

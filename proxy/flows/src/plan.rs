@@ -24,7 +24,10 @@ use crate::time::EventTime;
 use crate::topic_mark;
 use crate::{review, spelling, warnings};
 
+/// Limit (Flow definitions): Steps in one flow.
 pub const STEPS_MAX: usize = 64;
+/// Limit (Flow definitions): Stateful steps in one flow.
+///
 /// Each stateful step needs a shuffle topic and tasks of its own.
 const STATEFUL_STEPS_MAX: usize = 8;
 const FIELDS: [&str; 13] = [

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::naming::Name;
 use registry::{Key, KeyFormat, Registry};
 
-/// The size of the body of a response to a `call` step.
+/// Limit (Flow steps): Body of the response to a `call`.
 pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An implementation waits and retries during an outage, so that an outage never causes dead letters. An error means

@@ -12,6 +12,7 @@ use crate::definition::Definition;
 use crate::field::{Checked, Field};
 use crate::time;
 
+/// Limit (Flow definitions): Topics or buses of a source.
 const NAMES_MAX: usize = 16;
 
 #[derive(Debug, Clone, PartialEq)]

@@ -16,6 +16,7 @@ use crate::source::{Source, SourceKind};
 use crate::spelling;
 use crate::steps::Edits;
 
+/// Limit (Flow definitions): Targets of a flow.
 pub const TARGETS_MAX: usize = 16;
 /// The fields that are passed to the connector as they are in a rule.
 const SETTINGS: [&str; 8] = [

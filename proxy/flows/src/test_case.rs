@@ -13,7 +13,9 @@ use protocol::naming::Name;
 use crate::field::{Checked, Field};
 use crate::target::Target;
 
+/// Limit (Flow tests): Tests of a flow.
 const TESTS_MAX: usize = 100;
+/// Limit (Flow tests): Events in one list of a test.
 const EVENTS_MAX: usize = 1000;
 
 #[derive(Debug)]

@@ -15,7 +15,7 @@ use tonic::Status;
 
 use crate::grpc::context::{Connection, Context};
 
-/// Clients one proxy keeps in mind.
+/// Limit (gRPC): Clients of one proxy.
 pub const CLIENTS_MAX: usize = 100_000;
 /// A client whose connection is gone is forgotten when it has said nothing for so long: most clients beat
 /// every ten seconds, the slowest every thirty, and whoever still lives has come back by then.
@@ -24,7 +24,7 @@ pub const ABSENT_MAX: Duration = Duration::from_secs(35);
 const SILENCE_MIN: Duration = Duration::from_secs(11);
 /// A client replaces its telemetry stream within this time after a network failure.
 const RECONNECT_MAX: Duration = Duration::from_secs(5);
-/// Commands that wait for one client.
+/// Limit (gRPC): Commands queued for one client.
 pub const COMMANDS_MAX: usize = 64;
 
 /// What a client is told on its stream; in boxes, as a channel keeps room for dozens, and most clients

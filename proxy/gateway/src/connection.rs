@@ -17,7 +17,8 @@ use crate::http2::stream::{RequestBody, Responder};
 use crate::http2::{self, Timeouts};
 use crate::reading::{Counted, Reading};
 
-/// The limit for a request that carries no message.
+/// Limit (Metrics): One export of client metrics. Every gRPC request that carries no message has
+/// this limit.
 pub const SMALL_BYTES_MAX: usize = 1024 * 1024;
 
 /// The services that share a connection with the messaging service.

@@ -23,6 +23,7 @@ use arrivals::{Arrivals, Resets};
 use authority::OneAuthority;
 use stream::{RequestBody, Responder};
 
+/// Limit (gRPC): Streams on one gRPC connection.
 const STREAMS_MAX: u32 = 4096;
 const STREAM_WINDOW: u32 = 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;

@@ -30,12 +30,15 @@ const REPORT_PERIOD: Duration = Duration::from_secs(20);
 const MASTERS_PERIOD: Duration = Duration::from_secs(2);
 /// Changes within this time are reported together.
 pub(crate) const REPORT_DELAY: Duration = Duration::from_millis(300);
-/// The members of one group that a proxy lists.
+/// Limit (Reports of clients): gRPC consumers of one group that a proxy lists for tools.
 const MEMBERS_MAX: usize = 10_000;
-/// The subscriptions of one group that a proxy lists.
+/// Limit (Reports of clients): Subscriptions of one group that a proxy lists for tools.
 const SUBSCRIPTIONS_MAX: usize = 1024;
-/// Longer client ids and filter expressions are shortened, so that a report fits into a frame.
+/// Limit (Reports of clients): Client id in a proxy's list of consumers. A longer id is shortened.
+///
+/// Ids and filters are shortened so that a report fits into a frame.
 const CLIENT_ID_BYTES_MAX: usize = 256;
+/// Limit (Reports of clients): Filter in a proxy's list of consumers. A longer filter is shortened.
 const EXPRESSION_BYTES_MAX: usize = 1024;
 
 type Groups = BTreeMap<String, ConsumerConnection>;

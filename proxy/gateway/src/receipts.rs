@@ -19,7 +19,8 @@ use crate::http2::Arrival;
 pub const AHEAD_MS: i64 = 10_000;
 /// No message is kept from others for longer than this.
 pub const HELD_MAX_MS: i64 = 3 * 60 * 60 * 1000;
-/// Receipts one proxy renews; messages beyond keep the time they were taken for.
+/// Limit (gRPC): Receipt handles that one proxy renews. Further messages keep the invisible time
+/// with which they were received.
 pub const RECEIPTS_MAX: usize = 1_000_000;
 /// Renewals of one look; what is due beyond has its turn at the next.
 const DUE_MAX: usize = 100_000;

@@ -17,7 +17,7 @@ use crate::{
     administration, configs, groups, list_offsets, metadata, old_versions, sasl, transactions,
 };
 
-/// The limit for the topics, partitions and other elements of all arrays in a request.
+/// Limit (Kafka): Topics, partitions and other elements in all arrays of a request.
 const ELEMENTS_MAX: usize = 100_000;
 
 type Serve = fn(&Context, Reader, i32) -> BoxFuture<'_, Result<Frame>>;

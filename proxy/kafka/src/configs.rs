@@ -23,7 +23,7 @@ use crate::settings::update::Update;
 use crate::settings::{self, KEYS, POLICY, Settings, Values};
 use crate::topic_changes;
 
-/// The limit for the topics in a request of administration.
+/// Limit (Kafka): Topics in an administrative request.
 const RESOURCES_MAX: usize = 10_000;
 /// The types of resources.
 const TOPIC: i8 = 2;

@@ -15,18 +15,26 @@ pub use values::{Bandwidth, Period, Start};
 
 use crate::pattern::{self, Kind};
 
+/// Limit (Mirror definitions): Name of a mirror or a namespace, `connection` and `certificate`.
 pub const NAME_BYTES_MAX: usize = 64;
+/// Limit (Mirror definitions): Name of a site.
 pub const SITE_BYTES_MAX: usize = 32;
+/// Limit (Mirror definitions): `hops`. The minimum is 1.
 pub const HOPS_MAX: u32 = 8;
-/// The number of entries in each list of patterns.
+/// Limit (Mirror definitions): Entries in each of `topics`, `groups`, `excludeTopics`,
+/// `excludeGroups` and `users`.
 pub const PATTERNS_MAX: usize = 4096;
+/// Limit (Mirror definitions): Addresses of one side.
 const ADDRESSES_MAX: usize = 16;
-/// The length of a list of addresses, including its separators and spaces.
+/// Limit (Mirror definitions): List of the addresses of one side. Separators and spaces count too.
 const ADDRESS_LIST_BYTES_MAX: usize = 4608;
+/// Limit (Mirror definitions): `trust`.
 const TRUST_BYTES_MAX: usize = 32 * 1024;
+/// Limit (Mirror definitions): One entry in `users`.
 const USER_BYTES_MAX: usize = 255;
 const HOST_BYTES_MAX: usize = 255;
 const POP_SAFETY_MS: i64 = 15 * 60_000;
+/// Limit (Mirror definitions): `popSafety`.
 const POP_SAFETY_MS_MAX: i64 = 7 * 86_400_000;
 
 /// A mirror copies topics, the offsets of consumer groups and delayed messages from one cluster to another.

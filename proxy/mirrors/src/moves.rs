@@ -6,7 +6,10 @@
 use protocol::mirrors::Moved;
 use serde::{Deserialize, Serialize};
 
-/// The runs in one checkpoint. Without its run, an offset stays before the moved messages.
+/// Limit (Mirror offsets): Queues whose messages a retirement has moved into one source queue.
+/// Offsets in the copies of further ones no longer advance.
+///
+/// One checkpoint has a run for each. Without its run, an offset stays before the moved messages.
 const RUNS_MAX: usize = 64;
 
 /// The messages that one retirement has moved from one queue. Clusters store its JSON, so it must not change.

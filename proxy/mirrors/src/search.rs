@@ -3,13 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound::{Excluded, Unbounded};
 
-/// The requests of one round for the pairs that have offsets, and for the search for others. All queues of a topic are
-/// read together, so the last topic can exceed the limit.
+/// Limit (Mirror offsets): Single offsets of groups that consume a topic, which one round reads
+/// from a broker. All queues of a topic are read together, so the last topic can exceed the limit.
 const KNOWN_READS_MAX: usize = 1024;
+/// Limit (Mirror offsets): Other single offsets that one round reads from a broker to find new
+/// groups. The last topic can exceed this limit too.
 const SEARCH_READS_MAX: usize = 256;
 /// The pause between two searches through all pairs.
 const SEARCH_PAUSE_MS: i64 = 10_000;
-/// A pair is read again after a tenth of the time for which it has not changed, but at least this often.
+/// Limit (Mirror offsets): Pause between two reads of a single offset that does not change.
+///
+/// A pair is read again after a tenth of the time for which it has not changed.
 const IDLE_PAUSE_MAX_MS: i64 = 5000;
 
 /// A group without its namespace, and the full name of a topic.

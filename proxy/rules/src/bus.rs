@@ -30,7 +30,7 @@ use crate::names::QUEUES;
 use crate::plan::Configuration;
 use crate::plan::validator::{CHECKED, SchemaViolation};
 
-/// Maximum number of events in one request.
+/// Limit (Events): Events in one publish request.
 pub(crate) const EVENTS_MAX: usize = 1000;
 
 /// Access to the events of all buses.

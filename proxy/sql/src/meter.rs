@@ -10,8 +10,10 @@ use sqlite::engine;
 use crate::error::{Error, ErrorKind};
 use crate::source::Scan;
 
+/// Limit (SQL): Data that one query reads, after decompression. `values.limit` is `bytes`.
 pub const READ_BYTES_MAX: u64 = 10 << 30;
-/// The scan with this number fails if the earlier ones read the same messages.
+/// Limit (SQL): Scans of the same messages. The scan with this number fails, and `values.limit` is
+/// `scans`.
 const REPEATED_SCANS_MAX: u32 = 100;
 /// The number of different scans whose repetitions are counted.
 const KNOWN_SCANS_MAX: usize = 10_000;

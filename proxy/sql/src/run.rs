@@ -20,10 +20,12 @@ use crate::tables::{TABLES, Type};
 use crate::times;
 use crate::vtab::{self, Environment};
 
-/// The memory of all queries of a process together. The queries of flows have their own limits.
+/// Limit (SQL): Memory of all queries of a proxy together. The queries of flows have their own.
+/// `values.limit` is `memory`.
 pub const MEMORY_BYTES_MAX: usize = 256 << 20;
+/// Limit (SQL): One value. `values.limit` is `value`.
 pub const VALUE_BYTES_MAX: usize = 16 << 20;
-/// The limit of one result row as JSON.
+/// Limit (SQL): One row as JSON. `values.limit` is `value`.
 const ROW_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 const ONLY_SELECT: &str = "the query must be one SELECT statement";
 const TABLES_ADVICE: &str = "the tables are topic('NAME'), bus('NAME'), archive('NAME'), deliveries('BUS') and dead_letters('BUS')";

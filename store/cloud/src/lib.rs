@@ -27,6 +27,7 @@ pub use location::{Kind, Location, OpenError, S3Options};
 
 /// Read timeouts are short, because a consumer is waiting and retries after an error.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// Limit (Tiered storage): Time that a read waits for an object store.
 const READ_LIMIT: Duration = Duration::from_secs(20);
 /// Write timeouts allow a part of 8 MiB to pass a slow connection.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(120);

@@ -19,6 +19,7 @@ const FIRST_BYTES: u64 = 256 << 10;
 #[derive(Debug, Default)]
 pub(crate) struct Indexes(HashMap<ObjectId, (Arc<Index>, i64)>);
 
+/// Limit (Tiered storage): Indexes of objects in memory. They do not count towards the read cache.
 const INDEXES_MAX: usize = 64;
 
 /// The log position, epoch and number of an object. A rewritten object has a new id and a new

@@ -2,7 +2,8 @@
 
 use std::io;
 
-/// The maximum number of parallel requests for one caller.
+/// Limit (Tiered storage): Parallel requests of one operation. A search by key examines this many
+/// uploaded log files at a time.
 pub(crate) const PARALLEL_REQUESTS: usize = 16;
 
 /// Runs `ask` for each item on its own thread, and returns the results in order.

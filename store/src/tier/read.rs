@@ -24,8 +24,9 @@ use crate::tier::piece::Piece;
 use crate::tier::settings::Level;
 use crate::tier::state::{Failure, Tier};
 
-/// The maximum number of threads that wait for the object store, so that threads remain for local
-/// disk reads.
+/// Limit (Tiered storage): Threads that wait for an object store.
+///
+/// This leaves threads for reads from the local disk.
 const READERS_MAX: usize = 64;
 /// A topic that takes at most this many bytes of an object is fetched whole, with all its queues.
 const WHOLE_TOPIC_BYTES: u64 = 1 << 20;

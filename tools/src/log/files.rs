@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
-/// A file of this size replaces the previous one, whose name ends in `.1`.
+/// Limit (Command line): Log file of RocketMQ's commands. One previous file is kept.
 const FILE_BYTES_MAX: u64 = 100 << 20;
 
 static FILES: Mutex<Vec<LogFile>> = Mutex::new(Vec::new());

@@ -19,6 +19,7 @@ use super::program::Program;
 use crate::config::CONTAINER_FILES;
 use crate::reload;
 
+/// Limit (Command line): Brokers of one `mqbrokercontainer`.
 const BROKERS_MAX: usize = 64;
 const POLL_PERIOD: Duration = Duration::from_millis(100);
 

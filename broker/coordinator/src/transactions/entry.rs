@@ -5,9 +5,15 @@ use std::collections::BTreeSet;
 use super::messages::{Error, Loss, Producer, Reply, Request, State, Transaction};
 use crate::messages::encode;
 
-/// Flink's default.
+/// Limit (Kafka transactions): `transaction.timeout.ms`. The error is
+/// `INVALID_TRANSACTION_TIMEOUT`.
+///
+/// This is Flink's default.
 pub const TIMEOUT_MAX_MS: i32 = 3_600_000;
-/// The limit for the JSON of a transaction when partitions or offsets are added.
+/// Limit (Kafka transactions): Partitions and offsets of a transaction, as JSON. A partition with
+/// batches takes about 60 bytes. The error is `POLICY_VIOLATION`.
+///
+/// The size is checked when partitions or offsets are added.
 pub const BYTES_MAX: usize = 1 << 20;
 /// A lease only avoids repeated work. Several proxies can safely complete the same transaction.
 pub const LEASE_MS: i64 = 3000;

@@ -5,7 +5,7 @@ use protocol::reply::{Refusal, ReplyCode};
 
 use protocol::sql::Sql;
 
-/// Tags one subscription may name.
+/// Limit (Consuming): Tags in one subscription.
 pub const TAGS_MAX: usize = 1024;
 
 /// A tag subscription.

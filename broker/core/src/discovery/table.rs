@@ -9,10 +9,14 @@ use protocol::body::catalog::{
 
 use super::tally::{Counts, NAME_BYTES_MAX, Producer};
 
+/// Limit (Discovery): Producers of a topic on one broker. The rest is counted as `other`.
 const PRODUCERS_MAX: usize = 100;
+/// Limit (Discovery): Filter of a group. A longer one is shown as unknown.
 const FILTER_BYTES_MAX: usize = 1024;
-/// The estimated memory for the producers, the subscriptions and the shapes of one topic, and of all topics.
+/// Limit (Discovery): Estimated memory for the observations of one topic on a broker. Types and
+/// producers, subscriptions, and shapes each have this limit.
 const TOPIC_BYTES_MAX: usize = 1 << 20;
+/// The estimated memory for the producers, the subscriptions and the shapes of all topics.
 const BYTES_MAX: [usize; 3] = [6 << 20, 16 << 20, 16 << 20];
 /// The positions of the three budgets.
 const SENT: usize = 0;

@@ -10,7 +10,8 @@ use protocol::header::send::Send;
 
 /// The type of an event that was made from a plain message.
 const PLAIN_TYPE: &[u8] = b"rocketmq.message";
-/// Longer types and producers count as "other".
+/// Limit (Discovery): Name of a type or producer. A longer name, or one with control characters, is
+/// counted as `other`.
 pub(super) const NAME_BYTES_MAX: usize = 256;
 const SLOTS: usize = 64;
 /// A connection releases larger buffers after a commit.

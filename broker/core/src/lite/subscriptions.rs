@@ -7,7 +7,7 @@ use remoting::peer::Peer;
 
 use super::inbox::{Inbox, QueueName};
 
-/// Clients of lite topics that a broker knows.
+/// Limit (Consuming): Clients that consume lite topics on one broker.
 pub const CLIENTS_MAX: usize = 1_000_000;
 
 /// What a client is known by: who may speak for one group shall not do so for the clients of others.

@@ -38,7 +38,7 @@ use crate::deleted_unread::met_by_pop;
 use crate::moved::progress::Progress;
 use crate::traces;
 
-/// Messages one request may ask for.
+/// Limit (Consuming): Messages in one pop response.
 pub const MESSAGES_MAX: i32 = 32;
 /// Messages of a queue looked at for one request that filters.
 pub(super) const SCAN_MAX: usize = 4096;

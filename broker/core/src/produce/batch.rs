@@ -12,9 +12,11 @@ use protocol::{name, properties};
 use super::properties::SendProperties;
 use super::{checks, destination};
 
-/// Messages of one batch request.
+/// Limit (Sending): Messages in one batch.
 const MESSAGES_MAX: usize = 65_535;
-/// Messages of a batch that is stored as one record: the stock broker reads their number as a `short`.
+/// Limit (Sending): Messages in a batch that is stored as one record.
+///
+/// The stock broker reads their number as a `short`.
 const WHOLE_MESSAGES_MAX: usize = i16::MAX as usize;
 
 /// One message of a batch.

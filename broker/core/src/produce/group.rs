@@ -46,8 +46,10 @@ use crate::discovery::{
 use crate::placement::Check;
 use crate::traces::{self, Steps};
 
-/// The limit for the records of a group. They are larger than the request, because each has a header and the properties
-/// that the broker adds.
+/// Limit (Sending): Size of a group append as stored. It must also fit into one log file.
+///
+/// The records are larger than the request, because each has a header and the properties that the
+/// broker adds.
 const STORED_BYTES_MAX: usize = 32 << 20;
 /// An estimate of the bytes that a stored record needs in addition to its message in the request.
 const RECORD_OVERHEAD: usize = 192;

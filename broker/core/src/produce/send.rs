@@ -43,8 +43,11 @@ use crate::traces::{self, Steps};
 const GROUP_BYTES_MAX: usize = 1 << 20;
 /// How long whoever writes waits for a disk that is behind.
 pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(1);
-/// The limit for the records of a batch, unless three times `maxMessageSize` is more. They are larger than the request,
-/// because each has a header and the properties that the broker adds.
+/// Limit (Sending): Size of a batch as stored. The limit is three times `maxMessageSize` if that is
+/// more. The batch must also fit into one log file.
+///
+/// The records are larger than the request, because each has a header and the properties that the
+/// broker adds.
 const STORED_BYTES_MAX: usize = 12 << 20;
 
 /// The sends of one connection that enter the log together.

@@ -6,7 +6,8 @@ use std::fmt::Write as _;
 
 use protocol::body::history::{SeriesKey, SeriesKind};
 
-/// The series of one record, without the totals.
+/// Limit (History): Series in a sample, besides the totals. The busiest and the most lagging are
+/// kept.
 pub const SERIES_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 255;
 const VERSION: &str = "1";

@@ -31,7 +31,8 @@ pub const FLUSH_AFTER_MS: i64 = 1000;
 const PART_BYTES: usize = 256 * 1024;
 /// Bytes of a record that are not events: fixed fields, topic, and what a part says of itself.
 const PART_HEAD_BYTES: usize = 256;
-/// Bytes that may wait for a log that takes nothing.
+/// Limit (Consuming): Changes of pop state that are buffered while the commit log rejects writes.
+/// Further requests are rejected.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Bytes of events after which all ledgers are written once more, so that a start need not read further back; or
 /// as many as that takes, if it takes more.

@@ -12,7 +12,8 @@ use smallvec::SmallVec;
 
 use super::event::{Event, Popped};
 
-/// Messages of one queue that one group may have taken and not acknowledged.
+/// Limit (Consuming): Unacknowledged popped messages of one group in one queue. Further pops return
+/// no messages.
 pub const IN_FLIGHT_MAX: usize = 65_536;
 
 /// Up to 64 messages: bit `n` is the one at `first + n`. The lowest bit is always set.

@@ -19,7 +19,10 @@ use crate::message::{Message, decode_some};
 /// A broker's key index is per topic, so each topic takes one request. No request is started after this time.
 const TIME_MAX: Duration = Duration::from_millis(1000);
 const CONCURRENT_TOPICS: usize = 8;
-/// The most messages that are read from one topic on one broker. The answer contains their bodies.
+/// Limit (Figures): Messages that a search for names, keys and ids finds in each topic on each
+/// broker.
+///
+/// The broker's answer contains their bodies.
 const PER_TOPIC_MAX: i32 = 5;
 
 /// The messages with an id or key.

@@ -23,8 +23,11 @@ use crate::query::known_time;
 
 /// The allowed number of intervals of a [`Volume`].
 pub const BUCKETS: RangeInclusive<i64> = 1..=1000;
-/// A RocketMQ broker takes one request for each queue and time. These limit their number, and how many run at a time.
+/// Limit (Figures): Intervals of a topic's `volume` on a RocketMQ broker, for all queues together.
+///
+/// Such a broker takes one request for each queue and time.
 const STOCK_LOOKUPS_MAX: usize = 20_000;
+/// The requests to a RocketMQ broker that run at a time.
 const CONCURRENT_LOOKUPS: usize = 16;
 
 impl Admin {

@@ -8,6 +8,7 @@ use protocol::text;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
+/// Limit (SDK): PEM file with certificates or a key.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {

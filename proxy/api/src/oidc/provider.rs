@@ -31,7 +31,9 @@ const CACHING: Rules =
 const REFETCH_INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// The concurrent requests that callers without credentials can cause.
+/// Limit (Sign-in): Concurrent single sign-ons at one proxy.
+///
+/// Callers without credentials can cause these requests to the provider.
 const REQUESTS_MAX: usize = 32;
 /// Begins a device code of the form `pkce~VERIFIER~CODE`. The caller keeps the verifier, so any proxy can finish.
 const VERIFIER_PREFIX: &str = "pkce~";

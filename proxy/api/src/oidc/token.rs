@@ -10,6 +10,7 @@ use serde_json::Value;
 use super::settings::Settings;
 use crate::error::{Error, Result};
 
+/// Limit (Sign-in): Token of a single sign-on.
 const TOKEN_BYTES_MAX: usize = 32 * 1024;
 /// The tolerated difference between the clocks of the provider and the proxy.
 const LEEWAY_MS: i64 = 60_000;

@@ -22,7 +22,8 @@ use crate::save::{self, Saved};
 use crate::state::Catalogs;
 use crate::store::Store;
 
-/// The stored rules that are examined when a rule is saved. The findings have no such limit.
+/// Limit (Catalogue): Stored rules that are examined for loops when a rule is saved. The findings
+/// have no such limit.
 const RULES_MAX: usize = 1000;
 
 /// The row of the declarations for the table of [`api::apply_route`]. Its four lists are validated together.

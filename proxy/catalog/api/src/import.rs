@@ -20,8 +20,9 @@ use crate::state::{Catalogs, blocking};
 
 /// Quotes and line breaks take two bytes in a JSON string.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * asyncapi::DOCUMENT_BYTES_MAX;
-/// The topics and buses that one import creates, and the queues of a topic on each broker.
+/// Limit (AsyncAPI): Topics and buses that one import creates.
 const CREATED_MAX: usize = 1000;
+/// Limit (AsyncAPI): Queues of an imported topic or bus on each broker.
 const QUEUES_MAX: u64 = 1024;
 
 #[derive(Debug, Deserialize, JsonSchema)]

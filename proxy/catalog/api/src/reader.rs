@@ -18,11 +18,14 @@ use serde_json::Value;
 use crate::decoding::{self, SampleDecoding};
 use crate::state::{Catalogs, blocking};
 
+/// Limit (Catalogue): Time to read one sample.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// Limit (Catalogue): Queues that one sample reads.
 const QUEUES_MAX: usize = 16;
-/// The offsets of one queue that are searched.
+/// Limit (Catalogue): Newest messages of each queue that one sample searches. If these have no
+/// message of the type, the place of its newest message is read.
 const OFFSETS_MAX: i64 = 65_536;
-/// A sample ends when its messages have this size.
+/// Limit (Catalogue): Size of the messages of one sample.
 const BYTES_MAX: usize = 32 << 20;
 const MESSAGE_OVERHEAD_BYTES: usize = 512;
 

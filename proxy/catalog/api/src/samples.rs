@@ -18,6 +18,7 @@ use crate::reader::{self, Stored};
 use crate::state::{Catalogs, blocking};
 use crate::types::TypeQuery;
 
+/// Limit (Catalogue): Data of a sample message.
 const DATA_BYTES_MAX: usize = 64 * 1024;
 const INFERRED_MESSAGES: usize = 1000;
 

@@ -23,7 +23,7 @@ use crate::store::{self, SCHEMA, Store};
 use crate::types::TypeQuery;
 use crate::{registration, schemas};
 
-/// The declarations of one kind.
+/// Limit (Catalogue): Declarations of each kind.
 const DECLARATIONS_MAX: usize = 20_000;
 
 #[derive(Debug, Deserialize, JsonSchema)]

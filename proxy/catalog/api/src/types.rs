@@ -20,7 +20,7 @@ use crate::lists::CatalogPage;
 use crate::shapes;
 use crate::state::{Catalogs, blocking};
 
-/// The consumers that the answer for one type lists.
+/// Limit (Catalogue): Consumers that are listed for a type.
 pub(crate) const CONSUMERS_MAX: usize = 1000;
 
 #[derive(Debug, Deserialize, JsonSchema)]

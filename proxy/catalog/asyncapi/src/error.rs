@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::fmt;
 
-/// The text of a document, together with the files that it refers to.
+/// Limit (AsyncAPI): An exported document, or an imported one with its files.
 pub const DOCUMENT_BYTES_MAX: usize = 16 << 20;
-/// The estimated memory of a document, with all copies that its aliases and references cause.
+/// Limit (AsyncAPI): Estimated memory of a document with its aliases and references expanded.
 const MEMORY_BYTES_MAX: usize = 256 << 20;
 
 pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;

@@ -9,10 +9,10 @@ use crate::error::{Budget, DOCUMENT_BYTES_MAX, Error, Result};
 use crate::place::Place;
 use crate::tree::{self, VALUE_BYTES};
 
-/// The files that a document may refer to.
+/// Limit (AsyncAPI): Files that a document refers to.
 pub const FILES_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 1024;
-/// References that lead directly to another reference.
+/// Limit (AsyncAPI): References that lead directly to another reference.
 pub(crate) const CHAIN_MAX: usize = 32;
 const ENDINGS: [&str; 3] = [".json", ".yaml", ".yml"];
 

@@ -13,11 +13,14 @@ use crate::schema::{
     UNION_KEYWORDS, VALUE_KEYWORDS,
 };
 
-/// Values of an enumeration. With more, Java's initializer could exceed its size limit.
+/// Limit (Code bindings): Values of an enumeration. With more, the value is a string.
+///
+/// Java's initializer could otherwise exceed its size limit.
 const VALUES_MAX: usize = 2000;
-/// A longer key or enumeration value gets no name in the code.
+/// Limit (Code bindings): Key of a field, or value of an enumeration. A field with a longer or an
+/// empty key counts as unknown. An enumeration with a longer value is a string.
 const LITERAL_BYTES_MAX: usize = 1024;
-/// Lists and maps directly within each other.
+/// Limit (Code bindings): Lists and maps directly within each other. Deeper values are any JSON.
 const NESTING_MAX: usize = 16;
 /// The work that the code of one field, variant or value counts as.
 const MEMBER: usize = 256;

@@ -1,8 +1,10 @@
 //! The limits of the generator, and the errors that it returns.
 
-/// Event types in one request. Java limits the size of the initializer that creates their constants.
+/// Limit (Code bindings): Event types in one request.
+///
+/// Java limits the size of the initializer that creates their constants.
 pub const TYPES_MAX: usize = 200;
-/// Records, enumerations and unions in the code of one request.
+/// Limit (Code bindings): Generated types in one request. Records, enumerations and unions count.
 pub const DEFINITIONS_MAX: usize = 5000;
 /// The work for one request, in bytes of copied text. It also bounds the size of the code.
 const WORK_MAX: usize = 16 * 1024 * 1024;

@@ -8,7 +8,7 @@ use validator::References;
 
 use crate::error::{Budget, Error, VISIT};
 
-/// Alternatives of one value.
+/// Limit (Code bindings): Alternatives of one value. With more, the value is any JSON.
 const ALTERNATIVES_MAX: usize = 256;
 const CHOICES: [&str; 2] = ["oneOf", "anyOf"];
 pub(crate) const OBJECT_KEYWORDS: &[&str] =

@@ -9,7 +9,9 @@ use crate::consumer::{Consumer, ConsumerKind, Output, PLAIN_TYPE, Types, Writes}
 use crate::view::{Catalog, TypeEntry};
 use crate::viewer::Viewer;
 
-/// The pairs of a node and a consumer, and the edges, that one search examines.
+/// Limit (Catalogue): Steps of one search for loops.
+///
+/// A step examines an edge, or a pair of a node and a consumer.
 const STEPS_MAX: usize = 2_000_000;
 /// Stands for every type that no filter names.
 const ANY: &str = "*";

@@ -12,10 +12,13 @@ use crate::avro::Avro;
 use crate::input::Framing;
 use crate::protobuf::Protobuf;
 
-/// The size of all texts of a format.
+/// Limit (Formats): All texts of one format.
 pub const SCHEMA_BYTES_MAX: usize = 256 << 10;
-/// The imports of a format. The Protobuf compiler recurses once for each.
+/// Limit (Formats): Imports of a format, or references of a registered schema.
+///
+/// The Protobuf compiler recurses once for each.
 pub const FILES_MAX: usize = 64;
+/// Limit (Formats): Earlier schemas of a format.
 const EARLIER_MAX: usize = 16;
 
 /// The Protobuf or Avro schema with which bodies are decoded for reading. It has either `protobuf` or `avro`.

@@ -9,13 +9,20 @@ use json::write_text;
 
 use crate::input::Damage;
 
+/// Limit (Formats): Levels in the JSON of one body, and in an encoded Avro body.
+///
 /// JSON parsers of the proxy accept 128 levels.
 pub(crate) const DEPTH_MAX: usize = 100;
 pub(crate) const TOO_DEEP: &str = "the body is nested more than 100 levels deep";
 
+/// Limit (Formats): JSON of one body.
 const BYTES_MAX: usize = 16 << 20;
-/// A few bytes can stand for any number of nulls or default values, so the limit also depends on the body's size.
+/// Limit (Formats): JSON that a body of any size may have. Each stored byte allows more.
+///
+/// A few bytes can stand for any number of nulls or default values, so the limit also depends on
+/// the body's size.
 const SMALL_BYTES_MAX: usize = 256 << 10;
+/// Limit (Formats): Further bytes of JSON for each stored byte.
 const EXPANSION_MAX: usize = 256;
 const TOO_LARGE: &str =
     "the decoded body exceeds its limit of 256 KiB plus 256 times the stored size, or of 16 MiB";

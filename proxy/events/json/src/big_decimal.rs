@@ -5,7 +5,9 @@ use std::fmt;
 
 use num_bigint::{BigInt, Sign};
 
-/// The digits that a number may have on each side of its point. Every 64-bit float fits.
+/// Limit (Expressions): Digits of a number on each side of its point.
+///
+/// Every 64-bit float fits.
 pub const DIGITS_MAX: u32 = 400;
 /// Every decimal number with this many digits survives the conversion to a float and back.
 pub const FLOAT_DIGITS: u32 = 15;

@@ -2,7 +2,7 @@
 
 use std::cmp::Ordering;
 
-/// The limit of significant digits for a number in a pattern.
+/// Limit (Patterns): Significant digits of a number in a pattern.
 const DIGITS_MAX: u32 = 38;
 const EXPONENT_MAX: i64 = 1_000_000;
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-/// The limit of nested arrays and objects.
+/// Limit (Events): Levels of arrays and objects in an event or a pattern.
 pub const DEPTH_MAX: usize = 128;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

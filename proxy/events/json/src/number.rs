@@ -43,7 +43,9 @@ pub struct LongDecimal {
 }
 
 impl LongDecimal {
-    /// The most digits that [`Self::truncated`] writes, which bounds the result for a number such as `1e999999`.
+    /// Limit (Formats): Digits of an Avro decimal that is written.
+    ///
+    /// [`Self::truncated`] writes no more, which bounds the result for a number such as `1e999999`.
     const INTEGER_DIGITS_MAX: i64 = 1000;
 
     pub fn parse(json: &str) -> Option<Self> {

@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use crate::parse::{Json, Value};
 
-/// The number of values that one path can find.
+/// Limit (Values): Values that one path matches.
 const FOUND_MAX: usize = 10_000;
 
 #[derive(Debug, Clone, PartialEq)]

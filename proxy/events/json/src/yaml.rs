@@ -13,8 +13,9 @@ use crate::node::{Node, ReadError, Value};
 pub use scalar::Dialect;
 pub use write::{portable, write};
 
+/// Limit (Flow definitions): Levels in a YAML file.
 const DEPTH_MAX: usize = 64;
-/// The memory of all nodes, including the copies that anchors and aliases make.
+/// Limit (Flow definitions): Memory of a YAML file with its aliases expanded.
 const TREE_BYTES_MAX: usize = 128 << 20;
 
 type Checked<T> = Result<T, ReadError>;

@@ -8,6 +8,8 @@ use protocol::naming::Name;
 
 /// The subject without versions that holds the default compatibility level and mode. Confluent uses this name too.
 pub const GLOBAL: &str = "__GLOBAL";
+/// Limit (Registry): Name of a subject with `topic:` or `format:`. After `bus:BUS:`, the limit for
+/// an event type applies.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// The prefixes of the keys of all records of the registry. Older releases read the first two.

@@ -15,6 +15,7 @@ use crate::error::Error;
 
 /// Clients store an id in a signed integer of 32 bits.
 pub(crate) const ID_MAX: u32 = 0x7fff_ffff;
+/// Limit (Registry): `metadata` of a schema.
 const METADATA_BYTES_MAX: usize = 16 << 10;
 
 /// Finds a schema by its id.

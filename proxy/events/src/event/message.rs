@@ -56,7 +56,8 @@ const NO_DATA: &[u8] = &[0];
 const HAS_DATA: &str = "EB_HAS_DATA";
 /// Takes the place of `BORN_TIMESTAMP` in a message that needs a born time of its own.
 pub const SOURCE_BORN_MS: &str = "EB_BORN_MS";
-/// A longer list of resources does not become a property, because all properties together have 32 KiB.
+/// Limit (Events): `resources` as a property of the message. A longer list does not count towards
+/// the 32 KiB that all attributes of an event have together.
 const RESOURCES_PROPERTY_BYTES_MAX: usize = 16 * 1024;
 /// The extension by which events are kept in order.
 pub const PARTITION_KEY: &str = "partitionkey";

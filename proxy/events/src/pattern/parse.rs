@@ -11,11 +11,13 @@ use super::fold::folded;
 use super::predicate::{Anchor, Predicate, Relation, Wildcard, address, parse_network};
 use super::tree::{self, COMBINATIONS_MAX, Term};
 
+/// Limit (Patterns): Size of a pattern.
 pub const PATTERN_BYTES_MAX: usize = 64 * 1024;
-/// The maximum size of one regular expression, and the maximum number of them in a pattern.
+/// Limit (Patterns): Length of a regular expression.
 pub const REGEX_BYTES_MAX: usize = 1024;
+/// Limit (Patterns): Regular expressions in a pattern.
 pub const REGEXES_MAX: usize = 10;
-/// Memory that one compiled expression may take.
+/// Limit (Patterns): Size of a compiled regular expression.
 const REGEX_COMPILED_BYTES_MAX: usize = 256 * 1024;
 
 /// An error in a pattern, with its position.

@@ -11,7 +11,7 @@ use json::{Json, Value};
 use super::expr::{Expr, Field};
 use super::predicate::{Predicate, Scalar};
 
-/// The maximum number of combinations into which the `$or` branches of one pattern may expand.
+/// Limit (Patterns): Combinations into which the `$or` branches of a pattern expand.
 pub const COMBINATIONS_MAX: usize = 1000;
 
 /// The maximum number of terms in all combinations together.

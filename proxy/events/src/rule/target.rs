@@ -16,7 +16,7 @@ use crate::pattern::Dialect;
 use crate::transform::edit::{Edit, read_exactly};
 use crate::transform::{self, Form, Transform, TransformError, written};
 
-/// The maximum number of parameters of one target.
+/// Limit (Connectors): Parameters of a source or a target.
 pub const PARAMETERS_MAX: usize = 100;
 /// The maximum number of concurrent attempts for one target.
 pub const CONCURRENCY_MAX: u32 = 1024;

@@ -8,12 +8,13 @@ use validator::References;
 use super::invalid;
 use crate::rule::Invalid;
 
-/// Bytes of one version of a schema, as JSON without blanks.
+/// Limit (JSON Schema): One version of a schema, as compact JSON.
 pub const SCHEMA_BYTES_MAX: usize = 256 * 1024;
-/// Arrays and objects of a schema inside one another.
+/// Limit (JSON Schema): Levels of arrays and objects in a schema.
 pub const DEPTH_MAX: usize = 64;
-/// Regular expressions of a schema, and bytes of each.
+/// Limit (JSON Schema): Regular expressions in a schema.
 pub const PATTERNS_MAX: usize = 200;
+/// Limit (JSON Schema): Length of a regular expression.
 pub const PATTERN_BYTES_MAX: usize = 1024;
 
 /// Keywords whose values are no schemas, whatever stands in them.

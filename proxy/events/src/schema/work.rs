@@ -8,7 +8,7 @@ use super::document::{Document, VALUES};
 use super::invalid;
 use crate::rule::Invalid;
 
-/// Schemas that apply to one value, each because the one before it says so.
+/// Limit (JSON Schema): Chain of references and alternatives that apply to one value.
 const CHAIN_MAX: usize = 32;
 /// Pairs of a schema and a value that are looked at to say what is wrong, and how many of them inside one another.
 const STEPS_MAX: usize = 20_000;

@@ -11,7 +11,10 @@ use sql_functions::value::Value;
 use crate::failure::{Failure, check_length};
 use crate::path::{Found, Path, View};
 
-/// The bytes that one evaluation may read and write. Unlike a limit on time, it gives the same result on every proxy.
+/// Limit (Expressions): Work of one evaluation.
+///
+/// Unlike a limit on time, a count of the bytes that are read and written gives the same result on
+/// every proxy.
 const WORK_BYTES_MAX: usize = 64 << 20;
 /// This many bytes of a scan or a search count as one byte of work.
 const SCAN_DISCOUNT: usize = 16;

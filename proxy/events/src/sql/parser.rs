@@ -8,7 +8,10 @@ use super::functions;
 use super::node::{Node, Operation};
 use crate::path::Path;
 
+/// Limit (Expressions): Text of an expression.
 const TEXT_BYTES_MAX: usize = 16 << 10;
+/// Limit (Expressions): Levels of nested operations in an expression.
+///
 /// Parsing and evaluation recurse, so the depth is bounded well within a thread's stack.
 const DEPTH_MAX: usize = 100;
 

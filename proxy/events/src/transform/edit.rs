@@ -14,6 +14,7 @@ use crate::event::{DataForm, Event};
 use crate::expression::{Expression, is_computed};
 use crate::path::View;
 
+/// Limit (Values): Edits of one target, or in one list of a flow's step.
 pub const EDITS_MAX: usize = 100;
 
 /// One change to an event. A path consists only of keys, as in `$.data.customer.card`. If it leads through an array,

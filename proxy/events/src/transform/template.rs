@@ -15,8 +15,11 @@ use crate::pattern::Dialect;
 use crate::sql::Sql;
 use crate::view;
 
+/// Limit (Values): Size of a template.
 pub const TEMPLATE_BYTES_MAX: usize = 64 * 1024;
+/// Limit (Values): Paths or expressions in a template.
 pub const VARIABLES_MAX: usize = 100;
+/// Limit (Values): Value of a parameter, and growth of the data by edits.
 pub const OUTPUT_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 #[derive(Debug, Clone)]

@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use memchr::memmem;
 
-/// A larger form is stored only as the body, because its fields would double the size of the event.
+/// Limit (Webhooks): Size of `Form`. A larger or malformed form is stored only in `Body`.
+///
+/// Its fields would double the size of the event.
 const FORM_BYTES_MAX: usize = 1024 * 1024;
+/// Limit (Webhooks): Fields in `Form`. A larger form is stored only in `Body`.
 const FIELDS_MAX: usize = 10_000;
 /// The limit of RFC 2046.
 const BOUNDARY_BYTES_MAX: usize = 70;

@@ -10,7 +10,9 @@ use super::template::{self, Part};
 use crate::event::Event;
 use crate::path::View;
 
-/// A longer type is not used, and a longer id is replaced with its hash.
+/// Limit (Webhooks): Computed type or id of an event. A longer type, or one with control
+/// characters, is replaced with the default. A longer id, or one with whitespace, is replaced with
+/// its hash.
 const VALUE_BYTES_MAX: usize = 256;
 
 /// The attribute with the reason why the expression of the type or the id has failed.

@@ -11,11 +11,15 @@ use crate::rule::{DEFAULT_BUS, HIDDEN, Invalid, check_bus_name, check_name};
 
 /// The prefix of a secret in Standard Webhooks.
 pub(super) const STANDARD_PREFIX: &str = "whsec_";
+/// Limit (Webhooks): Secret of a source.
 const SECRET_BYTES_MAX: usize = 1024;
+/// Limit (Webhooks): Description of a source.
 const DESCRIPTION_BYTES_MAX: usize = 1024;
-/// The limit for the name of a header or a query parameter, and for the prefix of a signature.
+/// Limit (Webhooks): Each of `header`, `query`, `prefix` and `timestampHeader`.
 const OPTION_BYTES_MAX: usize = 128;
+/// Limit (Webhooks): Entries in each of `addresses` and `trustedProxies`.
 const NETWORKS_MAX: usize = 256;
+/// Limit (Webhooks): `toleranceSeconds`.
 const TOLERANCE_SECONDS_MAX: u32 = 7 * 86_400;
 
 /// A URL that accepts the webhooks of one sender and publishes them to a bus.

@@ -3,6 +3,7 @@
 use crate::expression;
 use crate::schema::webhook::REQUEST_FIELDS;
 
+/// Limit (Webhooks): Template of a source.
 const TEMPLATE_BYTES_MAX: usize = 512;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

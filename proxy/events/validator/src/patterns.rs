@@ -16,10 +16,12 @@ use serde_json::{Value, json};
 
 use program::Program;
 
-/// Memory that one compiled pattern may take.
+/// Limit (JSON Schema): Size of a compiled regular expression.
 pub(crate) const COMPILED_BYTES_MAX: usize = 256 * 1024;
-/// The steps of all matches in one document. Each byte of a matched text adds to them.
+/// Limit (JSON Schema): Steps to match expressions with look-around, backreferences or large counts
+/// in one event. Data that needs more does not fit the schema, and the error names the expression.
 const STEPS_MAX: usize = 2_000_000;
+/// Limit (JSON Schema): Additional steps for each matched byte.
 const STEPS_PER_BYTE: usize = 16;
 
 thread_local! {

@@ -7,7 +7,8 @@ use serde_json::{Map, Value};
 
 /// The base URI of a schema that has no `$id`.
 const DEFAULT_BASE: &str = "json-schema:///";
-/// The maximum number of `$dynamicAnchor` and `$recursiveAnchor` keywords in one schema.
+/// Limit (JSON Schema): `$dynamicAnchor` and `$recursiveAnchor` keywords in a schema that has
+/// several `$id`s.
 const DYNAMIC_ANCHORS_MAX: usize = 100;
 
 /// Maps the address of each subschema that has a reference to the subschemas that the reference can select.

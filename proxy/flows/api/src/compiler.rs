@@ -16,7 +16,9 @@ use crate::problem::{invalid, invalid_field};
 /// The maximum number of definitions with functions that are compiled at the same time. A function that cannot be
 /// interrupted keeps its thread, so this also limits the number of such threads.
 const FUNCTION_THREADS_MAX: usize = 8;
-/// The time limit for compiling a definition with functions, and for waiting for a thread.
+/// Limit (Flow functions): Time to load the functions of a flow.
+///
+/// It applies to compiling the definition, and to waiting for a thread.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]

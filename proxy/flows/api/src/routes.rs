@@ -19,7 +19,8 @@ use crate::needs;
 use crate::service::Flows;
 use request::{FlowCheck, FlowDraft, FlowManifest};
 
-/// The size limit of a request.
+/// Limit (Flow definitions): Body of a request about flows. All flows of one file must fit into it
+/// as JSON.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 const OF_DEFINITION: &str =

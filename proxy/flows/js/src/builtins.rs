@@ -9,6 +9,9 @@ use crate::{helpers, reader};
 
 /// The size of an array element. A longer array than the memory limit allows consists mostly of holes.
 const ELEMENT_BYTES: usize = 16;
+/// Limit (Flow functions): Length of a text times the length of the string that is searched in it.
+/// The limit is approximate.
+///
 /// A search in a string compares each position with the whole pattern in the worst case.
 const COMPARISONS_MAX: usize = 1 << 30;
 

@@ -8,6 +8,7 @@ use crate::{reader, writer};
 
 /// Holds the message properties whose names are not valid attribute names. No attribute can have this name.
 const USER_PROPERTIES: &str = "userProperties";
+/// Limit (Flow functions): Attributes of each event that a function returns.
 const ATTRIBUTES_MAX: usize = 1000;
 
 /// The event from which results inherit.

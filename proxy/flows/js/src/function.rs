@@ -14,6 +14,7 @@ use crate::meter::Limits;
 use crate::probe::RunningCall;
 use crate::{builtins, reader, writer};
 
+/// Limit (Flow functions): Size of a script.
 pub const SOURCE_BYTES_MAX: usize = 256 << 10;
 const MESSAGE_CHARS_MAX: usize = 1000;
 /// The name of the user's script in stack traces.

@@ -20,8 +20,10 @@ use crate::store::Task;
 use crate::topology::{Kind, Spec, Topology};
 use crate::{draft, names, task};
 
-/// The size limit of the dead letters that a listing reads from one broker.
+/// Limit (Dead letters): Size of a flow's dead letters that a list reads from each broker.
 const LISTED_BYTES_MAX: usize = 16 << 20;
+/// Limit (Running flows): Time of one `dead redrive --flow` on each broker group. The redrive
+/// continues when it is run again.
 const REDRIVE_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The selected dead letters of one broker that have not been redriven.

@@ -23,6 +23,7 @@ const REST: &str = "EB_FLOW_REST";
 const BOUND: &str = "EB_FLOW_BOUND";
 /// The prefix that hides the original properties of an outbox message from the broker.
 const INNER: u8 = b'.';
+/// Limit (Running flows): Reason in a dead letter.
 const REASON_BYTES_MAX: usize = 2000;
 /// The room in the properties that a broker needs for its own additions.
 const PROPERTIES_RESERVE: usize = 512;

@@ -22,9 +22,11 @@ use crate::source::Source;
 use crate::steps;
 use crate::topology::{Kind, Spec, Topology};
 
-/// A preview looks at no more than this many of the newest messages of each queue, and this many bytes of all queues.
+/// Limit (Flow tests): Newest messages of each source queue that `flow test --stored` looks at.
 const SAMPLED_MESSAGES_MAX: i64 = 1000;
+/// Limit (Flow tests): Size of the messages of all queues that `flow test --stored` looks at.
 const SAMPLED_BYTES_MAX: usize = 64 << 20;
+/// Limit (Flow tests): Time of one `flow test --stored`.
 const EVALUATION_TIMEOUT: Duration = Duration::from_secs(25);
 /// How often the state is read if snapshots replace it meanwhile.
 const STATE_READS_MAX: usize = 5;

@@ -21,7 +21,8 @@ use worker::{Queue, offsets, topics};
 use crate::lookup_keys::Kinds;
 use crate::source::{self, Cluster};
 
-/// The limit of one topic's keys and values in memory.
+/// Limit (Flow steps): Keys and values of one `lookup` topic, in each proxy. Flows that use a
+/// larger topic wait.
 const TABLE_BYTES_MAX: usize = 256 << 20;
 /// The memory that a key needs besides its text and its value.
 const ENTRY_OVERHEAD: usize = 120;

@@ -20,7 +20,8 @@ use crate::{input, journal, large, names};
 /// takeover repeats only these events.
 const ROUND: Duration = Duration::from_millis(500);
 const ROUND_EVENTS_MAX: usize = 4096;
-/// A batch ends early when its events need this much memory.
+/// Limit (Running flows): Approximate memory for the batch of one target on one broker group. The
+/// batch then ends early.
 pub(crate) const HELD_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Debug)]

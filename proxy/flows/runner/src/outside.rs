@@ -16,6 +16,7 @@ use crate::host::{Host, Identity};
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time limit for a check or a sample.
 pub(crate) const INSPECTION_TIMEOUT: Duration = Duration::from_secs(25);
+/// Limit (Running flows): Partitions of an outside source.
 const PARTITIONS_MAX: usize = 4096;
 const PARTITION_BYTES_MAX: usize = 400;
 /// The parameter by which most sources know where to begin.

@@ -17,8 +17,10 @@ use crate::stream::StreamReader;
 use crate::threads::{Lease, Lost, STUCK_SECONDS};
 use crate::topology::Kind;
 
-/// The number of events of a flow that may become dead letters because a function is stuck. Each
-/// costs a thread.
+/// Limit (Flow functions): Events of a flow that become dead letters in one proxy because a
+/// function is stuck. The next such event pauses the flow.
+///
+/// Each costs a thread.
 const STUCK_EVENTS_MAX: usize = 4;
 
 /// The job is boxed because a channel allocates room for 32 requests, and each idle task keeps its

@@ -17,8 +17,10 @@ use tokio::task::LocalSet;
 use tokio_util::sync::DropGuard;
 use tracing::error;
 
-/// A function that stays in one call for this many seconds has ignored its time limit. The margin
-/// is large because a busy machine gives step threads little time.
+/// Limit (Flow functions): One call of a function that ignores its time limit. The event then
+/// becomes a dead letter.
+///
+/// The margin is large because a busy machine gives step threads little time.
 pub(crate) const STUCK_SECONDS: u32 = 15;
 const STACK_BYTES: usize = 8 << 20;
 

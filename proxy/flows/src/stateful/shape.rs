@@ -6,8 +6,10 @@ use jiff::tz::TimeZone;
 use super::settings::{period_ms, refuse};
 use crate::field::{Checked, Field};
 
-/// The sliding windows that contain one event.
+/// Limit (Flow state): `size` divided by `every`. This is the number of sliding windows that
+/// contain one event.
 const OVERLAP_MAX: i64 = 3600;
+/// Limit (Flow state): `count` of a window.
 const COUNT_MAX: u64 = 1_000_000_000;
 const DAY_MS: i64 = 86_400_000;
 /// The first Monday of 1970.

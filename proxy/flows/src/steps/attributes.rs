@@ -9,6 +9,7 @@ use crate::expression::Expression;
 use crate::field::{Checked, Field};
 use crate::path::{Found, View};
 
+/// Limit (Flow steps): Attributes in one `set`.
 const ATTRIBUTES_MAX: usize = 100;
 /// The attributes that every event has.
 pub(super) const REQUIRED: [&str; 4] = ["id", "source", "type", "specversion"];

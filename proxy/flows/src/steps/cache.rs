@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::enrichment::Fetched;
 use crate::services::Request;
 
+/// Limit (Flow steps): Cache of a `call` in each task. The oldest response is evicted first.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 /// An allowance for the tables and the allocations of one entry.
 const ENTRY_OVERHEAD_BYTES: usize = 384;

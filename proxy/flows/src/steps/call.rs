@@ -16,8 +16,9 @@ use crate::services::{Request, Services};
 use crate::source;
 
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
+/// Limit (Flow steps): Headers of a `call`.
 const HEADERS_MAX: usize = 50;
-/// The length of the URL and of each header value.
+/// Limit (Flow steps): URL of a `call`, and each of its header values.
 const LINE_BYTES_MAX: usize = 8192;
 const TIMEOUT_MS_MAX: i64 = 60_000;
 /// The number of characters of an error response that a dead letter quotes.

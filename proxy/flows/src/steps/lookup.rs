@@ -13,6 +13,7 @@ use crate::path::View;
 use crate::services::Services;
 use crate::source;
 
+/// Limit (Flow steps): Key of a `lookup`.
 const KEY_BYTES_MAX: usize = 8192;
 
 #[derive(Debug)]

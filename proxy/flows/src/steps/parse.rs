@@ -18,6 +18,7 @@ use crate::field::{Checked, Field};
 use crate::operand::Operand;
 use crate::path::{Found, View};
 
+/// Limit (Flow steps): Columns of CSV.
 const COLUMNS_MAX: usize = 1000;
 /// The delimiters that are detected, in the order of preference.
 const DELIMITERS: [u8; 4] = *b",;\t|";

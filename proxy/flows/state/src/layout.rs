@@ -4,9 +4,9 @@ use crate::codec::{Reader, sortable};
 use crate::error::Error;
 use crate::stamp::Stamp;
 
-/// The length of a key, as JSON.
+/// Limit (Flow state): Key, as JSON.
 pub const KEY_BYTES_MAX: usize = 1024;
-/// The data that one key may hold in a `state` step.
+/// Limit (Flow state): Value of one key in a `state` step.
 pub const KEY_STATE_BYTES_MAX: usize = 1 << 20;
 
 /// Waiting events and timers, ordered by the watermark at which they are due. They sort before all other entries.

@@ -13,8 +13,9 @@ use crate::stamp::Stamp;
 use crate::store::Store;
 use crate::{payload, time, value};
 
-/// The timers of one key.
+/// Limit (Flow state): Timers of one key.
 pub const TIMERS_MAX: usize = 100;
+/// Limit (Flow state): Name of a timer.
 const TIMER_NAME_BYTES_MAX: usize = 256;
 /// The type of the event from which the results of a timer inherit their attributes.
 /// The type of the dead letter of a failed timer.

@@ -13,7 +13,7 @@ use super::context::Context;
 use super::status::{Failure, ok, overall};
 use crate::gateway::Gateway;
 
-/// Messages of one request.
+/// Limit (gRPC): Acknowledgements in one request. The limit also applies to receipts over HTTP.
 pub const ENTRIES_MAX: usize = 1024;
 
 pub(crate) async fn ack_message(

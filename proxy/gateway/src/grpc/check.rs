@@ -263,7 +263,8 @@ pub fn batch_size(count: i32) -> Checked<i32> {
     Ok(count.min(BATCH_MAX))
 }
 
-/// Messages one request may get.
+/// Limit (gRPC): Messages that one receive call returns. A client that requests more gets this
+/// number, also over HTTP.
 pub const BATCH_MAX: i32 = 32;
 
 /// The kind of a filter and its text, as brokers know them.

@@ -25,7 +25,7 @@ use crate::gateway::Gateway;
 use crate::message::{self, Delays};
 use crate::schemas::SchemaCheck;
 
-/// Messages of one request.
+/// Limit (gRPC): Messages in one send request.
 const MESSAGES_MAX: usize = 1024;
 /// Bytes of messages that are joined into one batch. A broker applies `maxMessageSize` to the whole batch.
 const PART_BYTES_MAX: usize = 1 << 20;

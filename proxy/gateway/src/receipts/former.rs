@@ -2,9 +2,11 @@
 
 use std::collections::{HashMap, VecDeque};
 
-/// How long a receipt is kept.
+/// Limit (gRPC): Time for which a renewed or dead-lettered receipt handle is kept for repeated
+/// requests.
 const KEPT_MS: i64 = 10 * 60 * 1000;
-/// Beyond this number, the oldest receipts are forgotten.
+/// Limit (gRPC): Renewed or dead-lettered receipt handles that a proxy keeps. The oldest are
+/// forgotten first.
 const KEPT_MAX: usize = 100_000;
 /// No broker issues a longer handle.
 const HANDLE_BYTES_MAX: usize = 1024;

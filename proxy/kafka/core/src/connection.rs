@@ -24,9 +24,12 @@ use crate::handlers::{Handlers, Request};
 use crate::server::Core;
 use crate::session::{Login, Session, Stage};
 
+/// Limit (Kafka): Size of a request.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
-/// The limit of a request before authentication.
+/// Limit (Kafka): Size of a request before authentication.
 const ANONYMOUS_BYTES_MAX: usize = 64 << 10;
+/// Limit (Kafka): Idle time of a connection.
+///
 /// Java closes its own idle connections after nine minutes.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 /// The time limit for the rest of a request, and for writing a response.

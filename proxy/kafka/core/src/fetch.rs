@@ -24,6 +24,7 @@ use crate::topics::Topic;
 use conversion::{cut_batch, encode};
 use response::{Partition, Response};
 
+/// Limit (Kafka): Size of a Fetch response. It always has room for one whole record.
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 /// More stored bytes than these are converted in the blocking pool.
 const INLINE_BYTES_MAX: usize = 128 << 10;

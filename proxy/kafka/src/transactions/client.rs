@@ -12,6 +12,7 @@ use crate::context::Context;
 use crate::groups::client as groups;
 use crate::server::Server;
 
+/// Limit (Kafka transactions): Length of a `transactional.id`. The error is `INVALID_REQUEST`.
 const ID_BYTES_MAX: usize = 1024;
 
 pub(super) async fn ask(server: &Server, call: Call) -> Result<Reply, Refusal> {

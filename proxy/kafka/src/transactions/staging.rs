@@ -20,7 +20,10 @@ use crate::server::Server;
 
 /// A larger batch is stored in several pieces, because it can exceed the limit of a message.
 const PIECE_BYTES_MAX: usize = 1 << 20;
-/// The limit for one transaction in one partition. The broker has a key in memory for each piece.
+/// Limit (Kafka transactions): Staged batches of a transaction in one partition. A large batch
+/// counts once for each MiB. The error is `POLICY_VIOLATION`.
+///
+/// The broker has a key in memory for each piece.
 const PIECES_MAX: u32 = 1_000_000;
 const QUEUES: i32 = 8;
 

@@ -15,7 +15,7 @@ use crate::reader::Reader;
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// A batch with at most this size after decompression is not worth a change of thread.
 const SMALL_BYTES_MAX: usize = 128 << 10;
-/// The maximum number of headers of a record.
+/// Limit (Kafka): Headers of a record.
 const HEADERS_MAX: i64 = 10_000;
 /// The offset and the length precede the bytes that the length counts.
 const PREFIX_BYTES: usize = 12;

@@ -12,7 +12,7 @@ use mirror::definition::Definition;
 use crate::service::Mirrors;
 use changes::MirrorManifest;
 
-/// The size limit of a request.
+/// Limit (Mirror definitions): Body of a request about mirrors.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// All routes of mirrors.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::parse::invalid;
 use crate::record::{Record, Store, refusal};
 
-/// The maximum number of mirrors in a cluster.
+/// Limit (Mirror definitions): Mirrors in a cluster.
 const MIRRORS_MAX: usize = 256;
 
 #[derive(Debug, Clone, Copy, Default)]

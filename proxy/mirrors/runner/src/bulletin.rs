@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::context::Context;
 
 const PREFIX: &str = "problems/";
-/// The number of problems in one bulletin, and in a status.
+/// Limit (Mirror reports): Problems in a status. The most serious come first.
+///
+/// One bulletin has the same limit.
 const PROBLEMS_MAX: usize = 100;
 
 /// The value of the key of one proxy.

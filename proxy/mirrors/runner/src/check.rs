@@ -23,13 +23,16 @@ use crate::record::{HomeCluster, Identity};
 use crate::site::{Site, TIMEOUT, unless_denied};
 use crate::{discovery, gauge, read_only, registration, users};
 
-/// The time limit of each test.
+/// Limit (Mirror reports): Time of each test of `mirror check`.
 const TEST_TIME: Duration = Duration::from_secs(5);
 /// How long the creation of a mirror waits for another cluster. The mirror repeats the comparison before it copies.
 const COMPARISON_TIME: Duration = Duration::from_secs(2);
-/// The number of topics from which a message is pulled.
+/// Limit (Mirror reports): Topics from which `mirror check` reads. It takes the first ones.
 const TOPICS_MAX: usize = 16;
-/// The same for retry and dead-letter topics, whose permissions differ for each group.
+/// Limit (Mirror reports): Retry and dead-letter topics from which `mirror check` reads. It takes
+/// the first ones.
+///
+/// The permissions of these topics differ for each group.
 const GROUP_TOPICS_MAX: usize = 512;
 const GROUP_TOPICS_AT_ONCE: usize = 64;
 

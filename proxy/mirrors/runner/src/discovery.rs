@@ -33,9 +33,13 @@ const PERIOD: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The number of topics that are prepared at the same time.
 const CONCURRENCY: usize = 16;
-/// The number of known topics that one round checks again if each needs a request for its route.
+/// Limit (Mirror copying): Known topics that each search for new queues checks, in turn. This
+/// applies if the brokers of either side do not show their tables of topics.
+///
+/// Each topic then needs a request for its route.
 const RECHECKS_MAX: usize = 200;
-/// The number of pop retry topics that are looked for by name in a cluster that lists no topics.
+/// Limit (Mirror copying): Pop retry topics that are looked for by name if the source lists no
+/// topics. Each pair of a group and a topic has two names.
 const GUESSES_MAX: usize = 4000;
 
 /// The number of rounds after which lost copies are looked for although the target's topics have not changed.

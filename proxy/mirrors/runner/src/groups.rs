@@ -56,10 +56,14 @@ pub(crate) use statuses::{status, unread_warning};
 /// The time from the start of one round to the start of the next, and the shortest pause between them.
 const PERIOD: Duration = Duration::from_millis(400);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// How long the last pass of a promotion waits for retries. After that, the offsets stay where they are.
+/// Limit (Mirror switches): Wait of a switch's last pass for retries that are not copied. After it,
+/// the offsets stay where they are.
 const FINAL_WAIT_MS: i64 = 3000;
-/// How long the last pass translates, repeats failed requests, and waits for a short `popSafety` to end. A group that is
-/// then behind or fails is reported, and does not prevent the switch.
+/// Limit (Mirror switches): Time of a switch's last pass. A group that is then behind or fails
+/// keeps its earlier offsets, and the report names it.
+///
+/// The pass translates, repeats failed requests, and waits for a short `popSafety` to end. No group
+/// prevents the switch.
 const FINAL_PASS_MS: i64 = 15_000;
 
 /// Keeps the groups at the target up to date until `stop` is cancelled.

@@ -27,12 +27,15 @@ type Warnings = BTreeMap<String, String>;
 /// The shortest pause between two comparisons, and its length as a multiple of the last one.
 const PAUSE_MIN: Duration = Duration::from_secs(60);
 const PAUSE_FACTOR: u32 = 100;
-/// A promotion that needs longer for the comparison reports the last one.
+/// Limit (Mirror switches): Time in which `promote` compares the keys of compacted topics again.
+/// After it, `promote` reports the last result.
 const SWITCH_TIME: Duration = Duration::from_secs(4);
 const TOPICS_AT_ONCE: usize = 16;
-/// The memory for the keys of one topic, and that of one key besides its text.
+/// Limit (Mirror reports): Keys of one compacted topic that are compared.
 const KEYS_BYTES_MAX: usize = 64 << 20;
+/// The memory of one key besides its text.
 const KEY_OVERHEAD_BYTES: usize = 48;
+/// Limit (Mirror reports): Compacted topics that a comparison names.
 const WARNINGS_MAX: usize = 50;
 
 /// Stores the warnings for a failover, until it is dropped.

@@ -26,8 +26,12 @@ use journal::Journal;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const FENCES_AT_ONCE: usize = 64;
-/// The number of queues that a report lists. The report must fit into one message.
+/// Limit (Mirror switches): Queues in the report of a switch. Those with uncopied messages come
+/// first.
+///
+/// The report must fit into one message.
 const QUEUES_MAX: usize = 2000;
+/// Limit (Mirror switches): Groups in the report of a switch.
 const GROUPS_MAX: usize = 2000;
 /// A failover asks the source once and briefly, in case it still answers.
 const LAST_LOOK: Effort =

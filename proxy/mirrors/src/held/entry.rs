@@ -14,7 +14,10 @@ use std::fmt;
 use bytes::{Buf as _, BufMut as _};
 use protocol::record::Record;
 
-/// The size of the largest message that is held. All parts of a value must fit into one group append.
+/// Limit (Mirror copying): Size of a delayed message that a mirror holds. A larger one is counted
+/// in a warning, and copied only when it is due.
+///
+/// All parts of a value must fit into one group append.
 pub const MESSAGE_BYTES_MAX: usize = 7 << 20;
 /// A value is larger than its message, so it is stored in parts that every broker accepts.
 const PART_BYTES: usize = 128 << 10;

@@ -12,12 +12,16 @@ use protocol::name;
 use super::entry::{Entry, Key, Write, parts};
 use super::waiting::{Identity, Recall, Waiting};
 
-/// The most messages that one mirror holds.
+/// Limit (Mirror copying): Delayed messages that one mirror holds. Further ones are counted in a
+/// warning, and copied only when they are due.
 pub const HELD_MAX: usize = 5_000_000;
 /// A recall is kept this long after its due time, because the source's clock may be behind.
 const RECALL_SLACK_MS: i64 = 10 * 60_000;
-/// A message whose copy has not arrived is dropped after its source broker has run for this long past the due time. Its
-/// topic was deleted, or its delivered record was skipped, or is in a backlog like any other message.
+/// Limit (Mirror copying): Time that a source broker runs past the due time of a held message whose
+/// copy does not arrive. The message is then dropped. A held retry is never dropped.
+///
+/// Its topic was deleted, or its delivered record was skipped, or is in a backlog like any other
+/// message.
 const OVERDUE_MAX_MS: i64 = 60 * 60_000;
 const ARRIVALS_MAX: u64 = 1_000_000;
 const ALL_SENDS: u64 = u64::MAX;

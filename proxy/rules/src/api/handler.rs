@@ -21,10 +21,12 @@ use super::encoding;
 use crate::bridge::Bridge;
 use crate::bus::past::TimeRange;
 
-/// Size limit of a request that publishes events.
+/// Limit (Events): Size of one publish request.
 pub(super) const EVENTS_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Size limit of any other request.
+/// Limit (Rules): Body of a request that configures events.
+///
+/// It applies to every request that does not publish events.
 pub(super) const BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The default length of a queried time range.

@@ -34,7 +34,7 @@ use crate::bus::shown::{CloudEvent, sample_event};
 use crate::bus::stored::read_event;
 use crate::plan::compiled::CompiledRule;
 
-/// The maximum number of events in a preview, and of samples in a dry run.
+/// Limit (Rules): Events in the preview of a rule, and samples in a dry run.
 const EVENTS_MAX: usize = 100;
 const EVENTS_DEFAULT: usize = 20;
 

@@ -23,7 +23,9 @@ use crate::names::{CONFIG, QUEUES, Reader, counted};
 use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended};
 use crate::plan::keys::{ARCHIVE, key};
 
-/// The limit of archives with a retention. Each has a task for every queue of its bus.
+/// Limit (Archives): Archives with a retention.
+///
+/// Each has a task for every queue of its bus.
 const RETAINING_MAX: usize = 1000;
 /// The key prefix of the records with the `reserve.time` that a topic had before archives raised it.
 const OWN_RETENTION: &str = "own-retention";

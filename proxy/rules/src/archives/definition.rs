@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 pub(crate) const HOUR_MS: i64 = 3_600_000;
-/// The longest retention, which is a hundred years.
+/// Limit (Archives): Days of retention. This is a hundred years.
 pub(crate) const DAYS_MAX: i64 = 36_500;
 
 /// An archive keeps events of a bus for its own retention time.

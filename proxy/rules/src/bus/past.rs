@@ -27,8 +27,9 @@ use crate::bus::stored::read_event;
 use crate::bus::{Buses, search};
 use crate::plan::compiled::CompiledRule;
 
-/// One scan stops after this many messages or after this time.
+/// Limit (Rules): Events that a dry run or a list scans.
 const SCANNED_MAX: u64 = 2_000_000;
+/// Limit (Rules): Time for which a dry run or a list scans.
 const SCAN_TIME_MAX: Duration = Duration::from_secs(30);
 /// Maximum number of (source, type) pairs in one listing.
 const TYPES_MAX: usize = 10_000;

@@ -25,11 +25,13 @@ use super::job::Job;
 use super::queue::{DeliveryQueue, TargetState};
 use crate::names::Reader;
 
-/// The maximum number of deliveries that wait for one target's concurrency limit. Further
-/// deliveries are stored for a retry.
+/// Limit (Delivery): Deliveries that wait in memory for one busy target. Further deliveries move to
+/// the retry topic. A target with its own offsets leaves the events on the bus instead.
 const WAITING_MAX: usize = 16_384;
-/// A delivery that waits this long for the concurrency limit is stored for a retry, so that it does
-/// not block reading.
+/// Limit (Delivery): Time for which a delivery waits in memory for a busy target. It then moves to
+/// the retry topic.
+///
+/// A longer wait would block reading.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A delivery that must wait less than this stays in memory. One that must wait longer is stored in
 /// the retry topic.

@@ -27,7 +27,9 @@ use crate::control::settled;
 use crate::delivery::stored::{StoredDelivery, WHY};
 use crate::names::{GROUP, dead_letter_topic};
 
-/// The most dead letters of one queue that the index holds.
+/// Limit (Dead letters): Listed dead letters of rules in each queue of a bus.
+///
+/// The index holds no more than these.
 const LETTERS_MAX: usize = 100_000;
 /// The most distinct reasons of one target in one queue. Further ones are counted as [`OTHER_REASONS`].
 const REASONS_MAX: usize = 32;

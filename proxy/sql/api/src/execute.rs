@@ -20,14 +20,18 @@ use crate::requests::{Background, Requests};
 use crate::source::ClusterSource;
 use crate::types::{SqlLine, SqlProgress, SqlRequest, SqlSummary};
 
+/// Limit (SQL): Concurrent queries on one proxy.
 const QUERIES_MAX: usize = 2;
-/// Stopped queries that may finish a sort or a function call without taking the place of another query.
+/// Limit (SQL): Threads of stopped queries that may still finish a sort or a function call. Each
+/// further one takes the place of a query until it ends.
 const ABANDONED_MAX: usize = 4;
-/// How long a query waits until another one has ended.
+/// Limit (SQL): Wait of a query for a free place. The request then gets the status 429.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Limit (SQL): Time of a query by default. `values.limit` is `time`.
 const TIMEOUT_MS: u64 = 60_000;
+/// Limit (SQL): Time of an export, and the largest `--timeout`. `values.limit` is `time`.
 const TIMEOUT_MS_MAX: u64 = 3_600_000;
-/// A query ends if its client reads nothing for this long.
+/// Limit (SQL): Time in which the client reads nothing. `values.limit` is `client`.
 const STALL_MAX: Duration = Duration::from_secs(60);
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// SQLite recurses over nested queries and JSON.

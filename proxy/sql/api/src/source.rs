@@ -20,7 +20,7 @@ use crate::requests::Requests;
 use crate::snapshot::{Snapshot, within_times};
 use crate::{archives, index, probe};
 
-/// The most topics that one query reads.
+/// Limit (SQL): Topics in one query. `values.limit` is `topics`.
 const TOPICS_MAX: usize = 1000;
 /// The most tags in a broker's filter.
 const TAGS_MAX: usize = 1024;

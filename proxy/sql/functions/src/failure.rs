@@ -4,7 +4,9 @@ use std::fmt;
 
 use json::big_decimal::ArithmeticError;
 
-/// The size of a computed value. A larger one would not fit into a request to a broker.
+/// Limit (Expressions): One computed text or other value.
+///
+/// A larger one would not fit into a request to a broker.
 pub const VALUE_BYTES_MAX: usize = 6 << 20;
 
 /// The reason why an expression or a step cannot process an event.

@@ -13,6 +13,7 @@ use crate::regexes;
 use crate::time_format::TimeFormat;
 use crate::value::Value;
 
+/// Limit (Expressions): Format of a time.
 const FORMAT_BYTES_MAX: usize = 256;
 
 pub type Computed = Result<Value<'static>, Failure>;

@@ -4,7 +4,9 @@ use regex::{Regex, RegexBuilder};
 
 use crate::failure::{VALUE_BYTES_MAX, check_length};
 
+/// Limit (Expressions): Length of a regular expression.
 const REGEX_BYTES_MAX: usize = 4096;
+/// Limit (Expressions): Size of a compiled regular expression.
 const COMPILED_REGEX_BYTES_MAX: usize = 2 << 20;
 
 pub fn compile(text: &str) -> Result<Regex, String> {

@@ -10,6 +10,8 @@ pub use crate::budget::{MemoryPool, grant, release};
 pub use crate::exact::SharedNumbers;
 use crate::{functions, operators, search, shared, sum};
 
+/// Limit (SQL text): Levels of nested expressions in a query.
+///
 /// SQLite recurses over expressions, so their depth is bounded well within a thread's stack.
 pub(crate) const EXPRESSION_DEPTH_MAX: i32 = 200;
 const INSTRUCTIONS_PER_CHECK: i32 = 1000;

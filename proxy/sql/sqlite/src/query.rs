@@ -9,6 +9,7 @@ use crate::error::{Error, ErrorKind, failed};
 use crate::exact::SharedNumbers;
 use crate::{arithmetic, engine, ranking};
 
+/// Limit (SQL text): Length of a query.
 pub const SELECT_BYTES_MAX: usize = 64 << 10;
 pub const COLUMNS_MAX: usize = 200;
 /// The declared type of a column is this prefix and its index. SQLite does not convert the values of a `BLOB`

@@ -11,6 +11,7 @@ use crate::budget;
 use crate::error::in_function;
 use crate::functions::FLAGS;
 
+/// Limit (SQL text): Pattern of `LIKE` or `GLOB`.
 const PATTERN_BYTES_MAX: usize = 1000;
 const ATTEMPTS_PER_CHECK: usize = 4096;
 

@@ -8,11 +8,16 @@ use tokio::sync::Notify;
 
 use crate::topics::Queue;
 
-/// A reader pauses when this many records, or this many bytes, are held in memory.
+/// Limit (Delivery): Unfinished events of one queue in memory. The proxy then pauses reading the
+/// queue.
 const HELD_MAX: usize = 4096;
+/// Limit (Delivery): Size of the unfinished events of one queue in memory. The proxy then pauses
+/// reading the queue.
 const HELD_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A reader pauses this far beyond its oldest unacknowledged record. That limits the duplicates
-/// after a crash.
+/// Limit (Delivery): Events that are read ahead of the oldest unfinished event of a queue. The
+/// proxy then pauses reading the queue.
+///
+/// This limits the duplicates after a crash.
 const SPAN_MAX: i64 = 1_000_000;
 
 /// The state that a reader shares with the tasks that process its records.

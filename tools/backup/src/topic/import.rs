@@ -22,7 +22,7 @@ use crate::state::messages;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The size of a request with several messages. A request is one append, which must fit into the smallest log file.
 const REQUEST_BYTES: usize = 256 << 10;
-/// The limit for the waiting messages of all queues.
+/// Limit (Backups): Messages that the restore of a topic buffers.
 const BUFFERED_BYTES_MAX: usize = 16 << 20;
 /// The queue id under which the master keeps the cursor of delayed messages.
 const DELAYED: i32 = -1;

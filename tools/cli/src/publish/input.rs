@@ -17,8 +17,13 @@ use super::lines::Lines;
 use super::record::Writer;
 use crate::failure::Failure;
 
-/// The maximum size of a body. No broker accepts a larger message.
+/// Limit (Command line): Line or file that `pub` sends as one message. The broker's
+/// `maxMessageSize` also applies.
+///
+/// No broker accepts a larger message.
 pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
+/// Limit (Command line): Line of `pub --input json`.
+///
 /// An escape in JSON takes six bytes.
 const JSON_BYTES_MAX: usize = 6 * BODY_BYTES_MAX;
 /// The fields of `sub -o json` and of the HTTP API's export that describe the stored message.

@@ -11,7 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::partial::missing;
 
-/// The entries of `versions`. Clients choose these names, so their number needs a limit.
+/// Limit (Reports of clients): SDK versions in the summary of clients. The oldest versions are
+/// listed.
+///
+/// Clients choose these names, so their number needs a limit.
 const VERSIONS_MAX: usize = 200;
 
 /// A client with a name that is unique among both protocols.

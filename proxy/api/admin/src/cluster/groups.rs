@@ -10,7 +10,8 @@ use crate::cluster::lists::{matching_name, missing, on_blocking_thread, page_by,
 use crate::cluster::types::{GroupFilter, InFlightQuery};
 use crate::cluster::visible;
 
-/// The number of messages in flight that the pages of their list cover.
+/// Limit (Figures): Messages in flight that the list of a group covers. Those with the most
+/// attempts are listed.
 const IN_FLIGHT_MAX: u32 = 1000;
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {

@@ -15,7 +15,9 @@ use crate::cluster::types::{KafkaNames, KafkaNamesQuery, SearchQuery, SearchResu
 use crate::cluster::visible;
 
 const LIMIT_DEFAULT: usize = 10;
+/// Limit (Figures): Results of each kind in a search for names, keys and ids.
 const LIMIT_MAX: usize = 100;
+/// Limit (Figures): Text of a search for names, keys and ids.
 const TEXT_BYTES_MAX: usize = 1024;
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {

@@ -11,8 +11,9 @@ use crate::history::period::Axis;
 use crate::history::state::{self, State};
 use crate::history::types::{Change, ChangeKind, ChangesQuery};
 
-/// The newest changes of each broker group that a list, and the marks of a plot, are taken from.
+/// Limit (History): Changes of each broker group in the list. The newest in the period are listed.
 const LISTED_MAX: usize = 10_000;
+/// The newest changes of each broker group that the marks of a plot are taken from.
 const MARKED_MAX: usize = 1000;
 const MARKS_MAX: usize = 50;
 const PAGE_DEFAULT: u32 = 50;

@@ -11,6 +11,7 @@ use serde_json::Value;
 use crate::history::state::{self, State};
 use crate::history::types::{Action, Finding, Findings, Place, Severity};
 
+/// Limit (History): Findings in an answer.
 const LISTED_MAX: usize = 1000;
 
 pub(crate) async fn list(state: Arc<State>, call: Call) -> api::Result<Json<Findings>> {

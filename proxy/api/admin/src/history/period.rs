@@ -4,6 +4,7 @@ use api::Error;
 use protocol::body::history::{POINTS_MAX, SAMPLE_MS, SUMMARY_MS};
 
 const HOUR_MS: i64 = 3_600_000;
+/// Limit (History): Days in the period of a query.
 const DAYS_MAX: i64 = 366;
 const DEFAULT_POINTS: u32 = 360;
 /// The time that a master needs to write a sample.

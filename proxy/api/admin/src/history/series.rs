@@ -17,7 +17,7 @@ use crate::history::state::{self, State};
 use crate::history::types::Metric::{self, *};
 use crate::history::types::{FlowRates, History, HistoryQuery, Rates, Series, TargetRates};
 
-/// The topics or groups of one query.
+/// Limit (History): Topics or groups in a query.
 const NAMES_MAX: usize = 50;
 
 /// The object whose series are read.

@@ -16,7 +16,9 @@ use crate::messages::state::{State, require_readable};
 use crate::messages::types::messages::{Message, MessageOrder, MessagePage, MessageQuery, Stop};
 use crate::messages::view::{self, View};
 
+/// Limit (Message browser): Time for one page of a search. The page then ends early.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
+/// Limit (Message browser): Data that one page of a search reads. The page then ends early.
 const SEARCH_BYTES_MAX: usize = 256 << 20;
 /// The decoded bodies that an export holds at a time.
 const DECODED_BYTES_MAX: usize = 8 << 20;

@@ -15,7 +15,9 @@ use serde_json::json;
 use crate::messages::path::{document, read_path};
 use crate::messages::syntax;
 
+/// Limit (Message browser): Text of a search.
 const BYTES_MAX: usize = 4096;
+/// Limit (Message browser): Terms in a search.
 const TERMS_MAX: usize = 32;
 /// Longer operators come first.
 const OPERATORS: [&str; 8] = ["==", "!=", ">=", "<=", "=", ">", "<", "~"];

@@ -15,8 +15,11 @@ use remoting::http::StatusCode;
 use crate::messages::state::State;
 use crate::messages::types::messages::{ImportQuery, Imported, NewMessage};
 
+/// Limit (Message browser): Size of one import.
+///
 /// A body of 4 MiB fits even if JSON needs six characters for each of its bytes.
 pub(crate) const BYTES_MAX: usize = 32 << 20;
+/// Limit (Message browser): Messages in one import.
 const MESSAGES_MAX: usize = 100_000;
 /// The fields of an export and of `ferromq sub -o json` that describe the stored copy of a message.
 const IGNORED_FIELDS: &str = "topic offset offsetId position storedAt storedMs bornMs bornHost attempt reconsumeTimes size fields held decoded decodedKey";

@@ -15,7 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::messages::view::View;
 
-/// How long a request waits for a free slot.
+/// Limit (Message browser): Wait of a search, tail, export or import while the proxy runs too many.
+/// The request then gets the status 429.
 const SLOT_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How long a request waits for the partition numbers of its topic.
 const PARTITIONS_WAIT_MAX: Duration = Duration::from_secs(2);

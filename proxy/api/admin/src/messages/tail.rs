@@ -17,6 +17,7 @@ use crate::messages::state::State;
 use crate::messages::types::messages::{Message, MessageQuery, TailLine};
 use crate::messages::view::{self, View};
 
+/// Limit (Message browser): Messages that one tail shows in a second.
 const MESSAGES_PER_SECOND_MAX: usize = 200;
 const ROUNDS_PER_SECOND: usize = 4;
 const PAUSE: Duration = Duration::from_millis(1000 / ROUNDS_PER_SECOND as u64);

@@ -23,6 +23,7 @@ use crate::messages::types::messages::{Held, Message};
 
 /// The part of a body or a field that a list includes.
 pub(crate) const PREVIEW_BYTES: usize = 512;
+/// Limit (Message browser): Paths in `fields`.
 const FIELDS_MAX: usize = 16;
 
 /// The parts of a message that an answer includes.

@@ -13,6 +13,7 @@ const SMALL_STEPS_MAX: usize = 4 << 20;
 const STEPS_PER_BYTE: usize = 256;
 /// A value counts as this many steps, and each of its bytes as one.
 const VALUE_STEPS: usize = 16;
+/// Limit (Formats): Encoded Avro body.
 const BYTES_MAX: usize = 16 << 20;
 
 struct Encoder<'s> {

@@ -9,6 +9,8 @@ use crate::input::{Damage, Input};
 use crate::output::date_time;
 
 const DAY_SECONDS: i64 = 86_400;
+/// Limit (Formats): Avro decimal.
+///
 /// The time to convert a number to decimal digits grows with the square of its size.
 pub(super) const DECIMAL_BYTES_MAX: usize = 512;
 /// A decimal with a larger or negative scale is written with an exponent.

@@ -7,6 +7,8 @@ use serde_json::{Map, Value};
 use super::logical::Logical;
 use crate::output::DEPTH_MAX;
 
+/// Limit (Formats): Full name of an Avro type.
+///
 /// Names inherit their namespace, so a long one would be stored once for each type.
 const NAME_BYTES_MAX: usize = 256;
 /// The start value and the polynomial of CRC-64-AVRO.

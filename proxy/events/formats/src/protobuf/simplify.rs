@@ -6,6 +6,7 @@ use prost_reflect::prost_types::{
     UninterpretedOption,
 };
 
+/// Limit (Formats): Full name of a Protobuf type.
 const NAME_BYTES_MAX: usize = 512;
 
 /// Applies [`keep_built_in`] to the options of a descriptor. Each kind of descriptor has its own type of options.

@@ -3,6 +3,7 @@
 use super::{PathError, Selector, Step};
 use crate::print::boundary;
 
+/// Limit (Values): Length of a path.
 const PATH_BYTES_MAX: usize = 1024;
 
 /// Returns the steps of a path and its length. In a search, other text may follow the path.

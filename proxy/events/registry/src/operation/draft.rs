@@ -16,11 +16,17 @@ use crate::registry::Registry;
 use crate::schema::{Definition, ID_MAX, Reference, Schema};
 use crate::subject::{Mode, Subject, Version};
 
+/// Limit (Registry): Subjects. Those of one bus also count towards its limit of schemas.
 const SUBJECTS_MAX: usize = 100_000;
+/// Limit (Registry): Versions of a subject. Deleted versions count too.
 const VERSIONS_MAX: usize = 10_000;
-/// Every proxy holds the texts of all schemas in memory.
+/// Limit (Registry): All schemas, except the live JSON Schemas of event types and tags. Every proxy
+/// holds them in memory.
 const REGISTRY_BYTES_MAX: usize = 256 << 20;
-/// The texts in the record of one subject, and its description. Further schemas get records of their own.
+/// Limit (Registry): Description of a subject.
+///
+/// This also limits the texts in the record of one subject. Further schemas get records of their
+/// own.
 const INLINE_BYTES_MAX: usize = 1 << 20;
 
 /// An update that is being computed. Until it is finished, each new version holds its schema.

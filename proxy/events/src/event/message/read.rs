@@ -19,7 +19,9 @@ use crate::event::{Event, EventError, TRACEPARENT, TRACESTATE, legacy, wrong};
 const BARE: &[&str] =
     &[PARTITION_KEY, TRACEPARENT, TRACESTATE, "eventbusname", "sequence", "sequencetype"];
 
-/// Further headers of a Kafka record are kept, but do not become attributes.
+/// Limit (Events): `CE_` attributes that are read from the header list of a Kafka record. The list
+/// has the headers that no property can hold. Further headers are kept, but do not become
+/// attributes.
 const LISTED_ATTRIBUTES_MAX: usize = 1000;
 
 /// A message, and the properties that decide how it is read.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use fancy_regex::{Assertion, Expr, LookAround};
 use regex_syntax::hir::{Class, HirKind};
 
-/// A repetition with a count is written out, so this also limits the counts.
+/// Limit (JSON Schema): Instructions of a regular expression. A repetition with a count is written
+/// out, so this also limits the counts.
 const INSTRUCTIONS_MAX: usize = 16_384;
 const UNSUPPORTED: &str = "is not a regular expression of ECMA-262";
 

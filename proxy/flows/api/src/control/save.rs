@@ -18,7 +18,7 @@ use crate::needs;
 use crate::problem::{invalid_field, refusal};
 use crate::record::{Record, StateLayout};
 
-/// The maximum number of flows in a cluster.
+/// Limit (Flow definitions): Flows in a cluster.
 const FLOWS_MAX: usize = 10_000;
 /// The number of flows of one request that are stored at the same time, so that they share the broker's flushes.
 const WRITES_IN_FLIGHT: usize = 8;

@@ -23,6 +23,7 @@ use crate::problem::refusal;
 use crate::service::Flows;
 
 const EVENTS_DEFAULT: usize = 10;
+/// Limit (Flow tests): Events in the preview of a flow.
 const EVENTS_MAX: usize = 1000;
 /// The number of events of each target for which a preview builds the request.
 const REQUESTS_MAX: usize = 100;

@@ -15,7 +15,7 @@ use crate::shuffle::{self, Item};
 use crate::store::Task;
 use crate::{draft, large, names};
 
-/// The size of the messages in one snapshot.
+/// Limit (Running flows): Events that wait for a step or a target, in one snapshot for a standby.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 const PULL_MESSAGES: i32 = 1024;
 

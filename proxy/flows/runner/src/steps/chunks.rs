@@ -8,7 +8,10 @@ use super::Steps;
 use crate::checkpoint::Bookmark;
 use crate::names;
 
-/// The limit on the output of one chunk, which must be kept in memory for one commit.
+/// Limit (Running flows): Output of the steps for the events of an outside source that are
+/// committed together.
+///
+/// The output of one chunk must be kept in memory until its commit.
 const OUTPUT_BYTES_MAX: usize = 256 << 20;
 
 impl Steps {

@@ -14,7 +14,8 @@ use crate::payload::Sample;
 use crate::store::Store;
 use crate::value;
 
-/// The fields or columns of a window.
+/// Limit (Flow state): `fields` or `columns` of a window. The `columns` are those of the table
+/// `events` in a query.
 pub const FIELDS_MAX: usize = 100;
 /// The member of a result that lists the fields which lack events, because they were added while the window was open.
 pub const PARTIAL_FIELD: &str = "partial";

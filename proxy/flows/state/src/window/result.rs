@@ -18,7 +18,9 @@ pub const RESERVED_FIELDS: [&str; 5] = ["key", "start", "end", "closedBy", "fina
 pub const FAILED_WINDOW_TYPE: &str = "ferromq.window.failed";
 pub const RESULT_TYPE: &str = "ferromq.window";
 pub const TOTAL_TYPE: &str = "ferromq.total";
-/// The fields of one result, which must fit into a message.
+/// Limit (Flow state): Result of `fields`. A larger result becomes a dead letter.
+///
+/// The result must fit into a message.
 const RESULT_BYTES_MAX: usize = 3 << 20;
 /// The work of reading a pane, besides its items.
 const PANE_WORK: usize = 64;

@@ -19,6 +19,7 @@ use crate::save::{Options, Outcome, save};
 use crate::service::Mirrors;
 
 const TIMEOUT_SECONDS_DEFAULT: u32 = 300;
+/// Limit (Mirror switches): Timeout of `mirror promote`. The minimum is one second.
 const TIMEOUT_SECONDS_MAX: u32 = 86_400;
 /// The number of followers that the plan of a deletion names.
 const FOLLOWERS_MAX: usize = 20;

@@ -17,11 +17,18 @@ use super::status::{Fault, Status};
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link};
 
+/// Limit (Mirror copying): Messages in one commit. Each queue has one commit in flight.
 const MESSAGES_MAX: usize = 16_384;
-/// A commit in this cluster is short, so that it does not delay other producers.
+/// Limit (Mirror copying): Size of one commit in this cluster.
+///
+/// Such a commit is short, so that it does not delay other producers.
 const LOCAL_BYTES_MAX: usize = 2 << 20;
+/// Limit (Mirror copying): Size of one commit to another FerroMQ cluster.
+///
 /// One commit is in flight for each queue, so its size limits the rate over a link.
 const REMOTE_BYTES_MAX: usize = 7 << 20;
+/// Limit (Mirror copying): Size of one commit to RocketMQ.
+///
 /// RocketMQ applies its limit of 4 MiB for a message to a whole batch.
 const SENDS_BYTES_MAX: usize = 3 << 20;
 

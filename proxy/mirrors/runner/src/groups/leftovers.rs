@@ -23,6 +23,7 @@ const KEY: &str = "leftovers";
 const PAUSE: Duration = Duration::from_secs(5);
 /// How often the state that cannot be translated is counted.
 const COUNT_PERIOD_MS: i64 = 60_000;
+/// Limit (Mirror switches): Warnings of a switch about dead letters and untranslated positions.
 const WARNINGS_MAX: usize = 50;
 
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -16,7 +16,9 @@ use super::offsets::Offsets;
 use super::round::concurrently;
 use crate::site::{self, Site, unless_denied};
 
-/// A topic is read again after a tenth of the time for which its state has not changed, but at least this often.
+/// Limit (Mirror offsets): Pause between two reads of a topic's pop state that does not change.
+///
+/// A topic is read again after a tenth of the time for which its state has not changed.
 const IDLE_PAUSE_MAX_MS: i64 = 5000;
 /// The shortest pause for a topic that the group does not pop.
 const UNPOPPED_PAUSE_MS: i64 = 2000;

@@ -23,7 +23,7 @@ use crate::messages::view::{self, PREVIEW_BYTES};
 
 /// The number of a flow's oldest dead letters from which its reasons are counted.
 const SAMPLE: usize = 200;
-/// The number of a flow's oldest dead letters that can be listed.
+/// Limit (Dead letters): Listed dead letters of a flow. The oldest are listed.
 const LISTED_MAX: usize = 10_000;
 
 /// The dead letters that a query selects.

@@ -15,7 +15,8 @@ use crate::messages::filter::Filter;
 use crate::messages::state::State;
 use crate::messages::types::dead_letters::{DeadLetterQuery, DeadLetterSelection};
 
-/// The time in which a request must have read all dead letters that it filters.
+/// Limit (Dead letters): Time to filter dead letters by topic or text. The request counts as a
+/// search.
 const FILTER_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Runs the search through all dead letters of a period, within the limits for searches.
