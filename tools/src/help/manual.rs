@@ -194,7 +194,7 @@ fn each_kind_of_hidden_form_is_found() {
 
 #[test]
 fn every_mqadmin_command_is_in_the_manual() {
-    let page = fs::read_to_string(repository().join("docs/reference/command-line.md")).unwrap();
+    let page = fs::read_to_string(repository().join("docs/migrate/mqadmin.md")).unwrap();
     for command in cli::stock::COMMANDS {
         assert!(page.contains(&format!("`{}`", command.name)), "{} is missing", command.name);
     }

@@ -85,7 +85,7 @@ fn ok(shell: &Shell, line: &str, input: &str) -> String {
 
 /// The example of the manual.
 fn example() -> &'static str {
-    let page = include_str!("../../../../docs/reference/command-line.md");
+    let page = include_str!("../../../../docs/operate/cluster-file.md");
     page.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap()
 }
 
