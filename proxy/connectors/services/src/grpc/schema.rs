@@ -8,23 +8,20 @@ use bytes::Bytes;
 use connector::{CompiledTarget, Settings, SinkError};
 use events::event::Event;
 use events::rule::Invalid;
-use json::{Json, Value};
-use prost::Message as _;
-use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, Kind, MessageDescriptor};
+use formats::MessageEncoder;
+use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor};
 
 use crate::text;
 
 const SCHEMA_BYTES_MAX: usize = 192 * 1024;
 const FILE_NAME: &str = "service.proto";
-/// From this number on, a float does not hold every integer.
-const INEXACT_MIN: f64 = 9_007_199_254_740_992.0;
 
 pub(super) struct Method {
     /// `/PACKAGE.SERVICE/METHOD`.
     pub(super) path: String,
     pub(super) input: MessageDescriptor,
-    is_json: bool,
-    refuses_unknown: bool,
+    /// `None` if the events hold encoded requests.
+    from_json: Option<MessageEncoder>,
 }
 
 impl Method {
@@ -50,12 +47,12 @@ impl Method {
                 "must be unary, but this method has a stream",
             ));
         }
-        Ok(Self {
-            path: format!("/{name}"),
-            input: method.input(),
-            is_json: settings.text("encoding") != Some("protobuf"),
-            refuses_unknown: settings.text("unknownFields") != Some("ignore"),
-        })
+
+        let input = method.input();
+        let is_json = settings.text("encoding") != Some("protobuf");
+        let ignores_unknown = settings.text("unknownFields") == Some("ignore");
+        let from_json = is_json.then(|| MessageEncoder::new(&input, ignores_unknown));
+        Ok(Self { path: format!("/{name}"), input, from_json })
     }
 
     pub(super) fn request(
@@ -63,7 +60,9 @@ impl Method {
         target: &CompiledTarget,
         event: &Event,
     ) -> Result<Bytes, SinkError> {
-        self.encode(&if self.is_json { target.document(event)? } else { target.payload(event)? })
+        let is_json = self.from_json.is_some();
+        let data = if is_json { target.document(event)? } else { target.payload(event)? };
+        self.encode(&data)
     }
 
     pub(super) fn encode(&self, data: &Bytes) -> Result<Bytes, SinkError> {
@@ -75,27 +74,15 @@ impl Method {
                 text::prefix(&why, 500)
             ))
         };
-        if !self.is_json {
-            DynamicMessage::decode(self.input.clone(), data.clone()).map_err(|why| unfit(&why))?;
-            return Ok(data.clone());
+
+        match &self.from_json {
+            Some(encoder) => encoder.encode(data).map(Bytes::from).map_err(|why| unfit(&why)),
+            None => {
+                DynamicMessage::decode(self.input.clone(), data.clone())
+                    .map_err(|why| unfit(&why))?;
+                Ok(data.clone())
+            }
         }
-        let parsed = json::parse(data).map_err(|why| unfit(&why))?;
-        let mut quotes = Vec::new();
-        let kind = Kind::Message(self.input.clone());
-        inspect_numbers(&kind, &parsed, &mut quotes).map_err(|why| unfit(&why))?;
-        let mut quoted = Vec::with_capacity(data.len() + quotes.len());
-        let mut from = 0;
-        for at in quotes {
-            quoted.extend_from_slice(&data[from..at]);
-            quoted.push(b'"');
-            from = at;
-        }
-        quoted.extend_from_slice(&data[from..]);
-        let options = DeserializeOptions::new().deny_unknown_fields(self.refuses_unknown);
-        let mut reader = serde_json::Deserializer::from_slice(&quoted);
-        let message =
-            DynamicMessage::deserialize_with_options(self.input.clone(), &mut reader, &options);
-        Ok(message.map_err(|why| unfit(&why))?.encode_to_vec().into())
     }
 }
 
@@ -117,68 +104,10 @@ fn pool(settings: &Settings) -> Result<DescriptorPool, Invalid> {
     formats::read_descriptor_set(&bytes).map_err(|why| Invalid::new(key, why))
 }
 
-/// Rejects a number such as `9007199254740993.0` in a 64-bit field, which the decoder would round through a float.
-/// Rejects a large number that `google.protobuf.Struct` would round, because the schema does not show that float.
-/// Collects the places for quotes around numbers in string fields, which are Protobuf's way to carry exact decimals.
-fn inspect_numbers(kind: &Kind, parsed: &Json<'_>, quotes: &mut Vec<usize>) -> Result<(), String> {
-    match (kind, &parsed.value) {
-        (_, Value::Array(items)) => {
-            items.iter().try_for_each(|item| inspect_numbers(kind, item, quotes))
-        }
-        (Kind::Message(message), Value::Object(members)) if is_untyped(message) => {
-            members.iter().try_for_each(|member| inspect_numbers(kind, &member.value, quotes))
-        }
-        (Kind::Message(message), Value::Number(digits))
-            if is_untyped(message) && is_rounded(digits) =>
-        {
-            Err(format!("{} would round {digits}; send it as a string", message.full_name()))
-        }
-        (Kind::Message(message), Value::Object(members)) => members.iter().try_for_each(|member| {
-            let field = match message.is_map_entry() {
-                true => Some(message.map_entry_value_field()),
-                false => message
-                    .get_field_by_json_name(&member.key)
-                    .or_else(|| message.get_field_by_name(&member.key)),
-            };
-            field.map_or(Ok(()), |field| inspect_numbers(&field.kind(), &member.value, quotes))
-        }),
-        (Kind::Message(message), Value::Number(_)) if message.name().ends_with("Int64Value") => {
-            inspect_numbers(&Kind::Int64, parsed, quotes)
-        }
-        (Kind::String, Value::Number(_)) => {
-            quotes.extend([parsed.at, parsed.end]);
-            Ok(())
-        }
-        (
-            Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64,
-            Value::Number(digits),
-        ) if digits.parse::<i64>().is_err()
-            && digits.parse::<u64>().is_err()
-            && digits.parse::<f64>().is_ok_and(|it| it.abs() >= INEXACT_MIN) =>
-        {
-            Err(format!("{digits} must be written as an integer of at most 64 bits"))
-        }
-        _ => Ok(()),
-    }
-}
-
-fn is_untyped(message: &MessageDescriptor) -> bool {
-    let name = message.full_name().strip_prefix("google.protobuf.");
-    matches!(name, Some("Struct" | "Value" | "ListValue"))
-}
-
-/// Whether a float alters the digits of a large number.
-fn is_rounded(number: &str) -> bool {
-    let digits = |text: &str| {
-        let mantissa = text.split(['e', 'E']).next().unwrap_or_default();
-        mantissa.replace(['-', '.'], "").trim_matches('0').to_owned()
-    };
-    let is_altered = |float: f64| digits(&format!("{float:e}")) != digits(number);
-    number.parse().is_ok_and(|float: f64| float.abs() >= INEXACT_MIN && is_altered(float))
-}
-
 #[cfg(test)]
 mod tests {
+    use prost::Message as _;
+    use prost_reflect::DeserializeOptions;
     use serde_json::json;
 
     use super::*;
@@ -211,6 +140,111 @@ mod tests {
         ] {
             assert!(encode(bad).unwrap_err().is_refusal, "{bad}");
         }
+    }
+
+    const ALL_TYPES: &str = r#"syntax = "proto3"; package p;
+        import "google/protobuf/any.proto"; import "google/protobuf/duration.proto";
+        import "google/protobuf/empty.proto"; import "google/protobuf/field_mask.proto";
+        import "google/protobuf/struct.proto"; import "google/protobuf/timestamp.proto";
+        import "google/protobuf/wrappers.proto";
+        enum Color { NONE = 0; RED = 1; }
+        message R {
+            int64 big_id = 1; sint32 small = 2; double wide = 3; float narrow = 4;
+            string note = 5; bytes raw = 6; Color color = 7; repeated Color colors = 8;
+            map<int32, Color> by_id = 9; R child = 10; oneof choice { bool a = 11; bool b = 12; }
+            google.protobuf.Timestamp at = 13; google.protobuf.Duration lasts = 14;
+            google.protobuf.FieldMask mask = 15; google.protobuf.Any any = 16;
+            google.protobuf.Value value = 17; google.protobuf.UInt64Value wrapped = 18;
+            google.protobuf.Empty empty = 19; google.protobuf.NullValue nothing = 20;
+        }
+        service S { rpc One(R) returns (R); }"#;
+
+    /// Inputs on which the encoder must agree with `prost-reflect`, whether they are valid or not.
+    const INPUTS: &[&str] = &[
+        r#"{"bigId":"9223372036854775807","small":-3}"#,
+        r#"{"big_id":"+007","small":1e2}"#,
+        r#"{"big_id":"1e2"}"#,
+        r#"{"small":1.5}"#,
+        r#"{"small":2147483648}"#,
+        r#"{"wide":9007199254740993,"narrow":0.123456789}"#,
+        r#"{"wide":"1.5","narrow":"-Infinity"}"#,
+        r#"{"narrow":1e39}"#,
+        r#"{"raw":"-_8"}"#,
+        r#"{"raw":"+/8="}"#,
+        r#"{"raw":"+_8="}"#,
+        r#"{"color":"RED","colors":[1,"NONE",7]}"#,
+        r#"{"color":"BLUE","colors":["BLUE","RED"],"byId":{"1":"BLUE","2":"RED"}}"#,
+        r#"{"byId":{"1":"RED","01":"NONE"}}"#,
+        r#"{"small":1,"small":0,"colors":[1],"colors":[0],"note":"a","note":null}"#,
+        r#"{"child":{"small":1},"child":{"note":"a"}}"#,
+        r#"{"a":true,"b":null}"#,
+        r#"{"a":true,"b":true}"#,
+        r#"{"child":null,"colors":null,"byId":null,"wrapped":null,"value":null}"#,
+        r#"{"colors":[null]}"#,
+        r#"{"other":{"a":[1]},"small":1}"#,
+        r#"{"at":"2026-12-28T09:30:00.1234567891+01:30","lasts":"-01.5000000009s"}"#,
+        r#"{"at":"2016-12-31T23:59:60Z"}"#,
+        r#"{"at":"2026-12-28T09:30:00"}"#,
+        r#"{"at":{"seconds":1}}"#,
+        r#"{"lasts":"315576000001s"}"#,
+        r#"{"mask":"bigId,,child.byId"}"#,
+        r#"{"mask":"big_id"}"#,
+        r#"{"value":{"a":[null,0.1,"b",false,{}]},"wrapped":"0"}"#,
+        r#"{"empty":{},"nothing":"NULL_VALUE"}"#,
+        r#"{"empty":{"a":1}}"#,
+        r#"{"any":{"small":1,"@type":"x/p.R"}}"#,
+        r#"{"any":{"@type":"x/p.R","bigId":1e18}}"#,
+        r#"{"any":{"@type":"x/google.protobuf.Empty","value":{}}}"#,
+        r#"{"any":{"@type":"x/google.protobuf.Duration","value":"1s","other":1}}"#,
+        r#"{"any":{"@type":"x/google.protobuf.Value","value":1790000000000000001}}"#,
+        r#"{"any":{"@type":"x/p.Unknown","value":""}}"#,
+        r#"{"any":{"@type":"p.R"}}"#,
+        r#"{"any":{}}"#,
+        "[]",
+    ];
+
+    #[test]
+    fn requests_follow_the_json_mapping_of_protobuf() {
+        for unknown in ["refuse", "ignore"] {
+            let config = json!({"proto": ALL_TYPES, "method": "p.S/One", "unknownFields": unknown});
+            let method = method(config).unwrap();
+            let options = DeserializeOptions::new().deny_unknown_fields(unknown == "refuse");
+            let decode =
+                |bytes: Bytes| json!(DynamicMessage::decode(method.input.clone(), bytes).unwrap());
+
+            for input in INPUTS {
+                let mut reader = serde_json::Deserializer::from_str(input);
+                let descriptor = method.input.clone();
+                let expected =
+                    DynamicMessage::deserialize_with_options(descriptor, &mut reader, &options);
+                let expected = expected.ok().map(|message| decode(message.encode_to_vec().into()));
+
+                let found = method.encode(&Bytes::from_static(input.as_bytes())).ok().map(decode);
+                assert_eq!(found, expected, "{input} with `{unknown}`");
+            }
+        }
+    }
+
+    #[test]
+    fn a_number_in_a_string_field_keeps_its_digits() {
+        let method = method(json!({"proto": ALL_TYPES, "method": "p.S/One"})).unwrap();
+        assert_eq!(method.encode(&r#"{"note":1.50}"#.into()).unwrap(), b"\x2a\x041.50"[..]);
+    }
+
+    #[test]
+    fn a_well_known_type_needs_its_fields_but_not_its_file() {
+        let encode = |fields: &str, input: &'static str| {
+            let proto = format!(
+                "syntax = 'proto3'; package google.protobuf; message Duration {{ {fields} }}
+                service S {{ rpc One(Duration) returns (Duration); }}"
+            );
+            let method = method(json!({"proto": proto, "method": "google.protobuf.S/One"}));
+            method.unwrap().encode(&input.into()).ok()
+        };
+
+        let usual = "int64 seconds = 1; int32 nanos = 2;";
+        assert_eq!(encode(usual, r#""3s""#), Some(Bytes::from_static(b"\x08\x03")));
+        assert_eq!(encode("", r#""3s""#), None);
     }
 
     #[test]

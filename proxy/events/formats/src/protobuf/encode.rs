@@ -1,109 +1,229 @@
-//! Encodes JSON as a message: the reverse of decoding. Every recursion enters an object or an array, whose depth is limited.
+//! Encodes JSON as a message: the reverse of decoding.
+//!
+//! Every recursion enters an object or an array, whose depth the JSON parser limits.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
-use jiff::civil::datetime;
-use jiff::fmt::temporal::Pieces;
-use json::number::{LongDecimal, is_json};
-use json::{Member, Value};
+use json::{Json, Member, Value};
+use prost_reflect::MessageDescriptor;
 use protocol::varint;
 
+use super::dialect::{Dialect, Time, expected, is_large_and_rounded, text};
 use super::model::{Field, Kind, Label, Message, Model, WellKnown};
 use super::wire::{DELIMITED, FIXED_32, FIXED_64, GROUP_END, GROUP_START, wire_type};
-use crate::output::{DEPTH_MAX, date_time};
+use crate::output::DEPTH_MAX;
+
+const EMPTY: &str = "google.protobuf.Empty";
 
 type Outcome = Result<(), String>;
 
+/// Encodes JSON as one type of message, by Protobuf's JSON mapping.
+#[derive(Debug)]
+pub struct MessageEncoder {
+    model: Model,
+    message: usize,
+    ignores_unknown: bool,
+}
+
+impl MessageEncoder {
+    /// With `ignores_unknown`, fields and enum values that the schema lacks are left out.
+    pub fn new(descriptor: &MessageDescriptor, ignores_unknown: bool) -> Self {
+        let model = Model::standard(&descriptor.parent_file());
+        let message = model.by_name[descriptor.full_name()];
+        Self { model, message, ignores_unknown }
+    }
+
+    /// The error names the place in the JSON.
+    pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
+        let mut out = Vec::new();
+        let mut encoder = Encoder::new(&self.model, Dialect::Standard, &mut out);
+        encoder.ignores_unknown = self.ignores_unknown;
+
+        encoder.document(self.message, json)?;
+        Ok(out)
+    }
+}
+
+/// Appends a message for the registry, which refuses a value that encoding would alter.
+pub(super) fn from_json(model: &Model, message: usize, json: &str, out: &mut Vec<u8>) -> Outcome {
+    Encoder::new(model, Dialect::Exact, out).document(message, json.as_bytes())
+}
+
 struct Encoder<'s> {
     model: &'s Model,
+    dialect: Dialect,
+    ignores_unknown: bool,
+    /// Set within an `Any` or an extension, where the standard dialect rounds numbers from 2^53 on.
+    may_round: bool,
     out: &'s mut Vec<u8>,
-    /// The steps to the current value, such as `.name` and `[0]`. After an error, they name its place.
+    /// The steps to the current value, such as `.name` and `[0]`. An error leaves them in place.
     path: Vec<String>,
 }
 
-pub(super) fn from_json(model: &Model, message: usize, json: &str, out: &mut Vec<u8>) -> Outcome {
-    let json =
-        json::parse(json.as_bytes()).map_err(|why| format!("the data is not JSON: {why}"))?;
-    let mut encoder = Encoder { model, out, path: Vec::new() };
-    let result = encoder.message(&model.messages[message], &json.value);
-    result.map_err(|why| format!("`data{:.200}` {why}", encoder.path.concat()))
-}
+impl<'s> Encoder<'s> {
+    fn new(model: &'s Model, dialect: Dialect, out: &'s mut Vec<u8>) -> Self {
+        Self { model, dialect, ignores_unknown: false, may_round: false, out, path: Vec::new() }
+    }
 
-impl Encoder<'_> {
+    fn document(mut self, message: usize, json: &[u8]) -> Outcome {
+        let json = json::parse(json).map_err(|why| format!("the data is not JSON: {why}"))?;
+
+        let result = self.message(&self.model.messages[message], &json.value);
+        result.map_err(|why| format!("`data{:.200}` {why}", self.path.concat()))
+    }
+
+    fn is_exact(&self) -> bool {
+        self.dialect == Dialect::Exact
+    }
+
+    /// Writes the value that is one step below the current one.
     fn at(&mut self, step: String, write: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
         self.path.push(step);
-        if self.path.len() >= DEPTH_MAX {
+        // Decoding would refuse a deeper message.
+        if self.is_exact() && self.path.len() >= DEPTH_MAX {
             return Err(format!("reaches the limit of {DEPTH_MAX} levels"));
         }
-        write(self).map(|()| drop(self.path.pop()))
+
+        write(self)?;
+        self.path.pop();
+        Ok(())
+    }
+
+    fn with_rounding(&mut self, write: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
+        let before = std::mem::replace(&mut self.may_round, true);
+        let result = write(self);
+        self.may_round = before;
+        result
     }
 
     fn message(&mut self, message: &Message, value: &Value<'_>) -> Outcome {
         let fields = &message.fields;
-        let time = match (message.well_known, value) {
-            (Some(WellKnown::Any), _) => return self.any(fields, object(value)?),
-            (Some(WellKnown::OneField), _) => return self.field(&fields[0], value),
-            (Some(WellKnown::Value), _) => {
-                let member = match value {
-                    Value::Null => 0,
-                    Value::Number(_) => 1,
-                    Value::Text(_) => 2,
-                    Value::Bool(_) => 3,
-                    Value::Object(_) => 4,
-                    Value::Array(_) => 5,
-                };
-                return self.field(&fields[member], value);
+        match (message.well_known, value) {
+            (None, _) => self.members(message, object(value)?.iter().collect()),
+            (Some(WellKnown::Any), _) => {
+                self.with_rounding(|this| this.any(fields, object(value)?))
             }
+            (Some(WellKnown::OneField), _) => self.field(&fields[0], value),
+            (Some(WellKnown::Value), _) => self.untyped(fields, value),
             (Some(WellKnown::FieldMask), _) => {
-                let mut paths = text(value)?.split_terminator(',');
-                return paths.try_for_each(|it| self.tagged(&fields[0], &Value::Text(it.into())));
+                for path in self.dialect.paths(value)? {
+                    self.tagged(&fields[0], &Value::Text(path))?;
+                }
+                Ok(())
             }
-            (None, _) | (_, Value::Object(_)) => {
-                return self.members(message, object(value)?.iter().collect());
+            // Decoding writes a time outside the valid range as an object.
+            (_, Value::Object(members)) if self.is_exact() => {
+                self.members(message, members.iter().collect())
             }
-            (Some(WellKnown::Timestamp), _) => {
-                timestamp(text(value)?).ok_or("2026-12-28T09:30:00.250Z")
+            (Some(WellKnown::Timestamp), _) => self.time(fields, self.dialect.timestamp(value)?),
+            (Some(WellKnown::Duration), _) => self.time(fields, self.dialect.duration(value)?),
+        }
+    }
+
+    /// Writes a `google.protobuf.Value`, which has a field for each of JSON's types.
+    fn untyped(&mut self, fields: &[Field], value: &Value<'_>) -> Outcome {
+        let checks_size = !self.is_exact() && !self.may_round;
+        let index = match value {
+            Value::Null => 0,
+            // The schema does not show that the number becomes a double.
+            Value::Number(digits) if checks_size && is_large_and_rounded(digits) => {
+                return Err("would be rounded; send it as a string".to_owned());
             }
-            (Some(WellKnown::Duration), _) => duration(text(value)?).ok_or("1.500s"),
+            Value::Number(_) => 1,
+            Value::Text(_) => 2,
+            Value::Bool(_) => 3,
+            Value::Object(_) => 4,
+            Value::Array(_) => 5,
         };
-        let time =
-            time.map_err(|it| format!("must have the form `{it}`, with at most 9 decimals"))?;
-        fields
-            .iter()
-            .zip(time)
-            .try_for_each(|(field, it)| self.field(field, &Value::Number(&it.to_string())))
+        self.field(&fields[index], value)
+    }
+
+    fn time(&mut self, fields: &[Field], time: Time) -> Outcome {
+        self.field(&fields[0], &Value::Number(&time.seconds.to_string()))?;
+        self.field(&fields[1], &Value::Number(&time.nanos.to_string()))
     }
 
     fn members(&mut self, message: &Message, members: Vec<&Member<'_>>) -> Outcome {
+        // The position of the last value of each field.
+        let mut last = HashMap::new();
+        if !self.is_exact() {
+            for (position, member) in members.iter().enumerate() {
+                if let Some(index) = message.by_name.get(&*member.key)
+                    && self.sets(&message.fields[*index], &member.value.value)
+                {
+                    last.insert(index, position);
+                }
+            }
+        }
+
         let mut set = HashSet::new();
         let mut oneofs = HashSet::new();
-        for Member { key, value, .. } in members {
+        for (position, Member { key, value, .. }) in members.into_iter().enumerate() {
             self.at(format!(".{key}"), |this| {
-                let index = message
-                    .by_name
-                    .get(&**key)
-                    .ok_or_else(|| format!("is not a field of {}", message.full_name))?;
-                let field = &message.fields[*index];
-                let holds_null = match field.kind {
-                    Kind::Message(it) => {
-                        this.model.messages[it].well_known == Some(WellKnown::Value)
+                let Some(index) = message.by_name.get(&**key) else {
+                    if this.ignores_unknown && message.full_name != EMPTY {
+                        return Ok(());
                     }
-                    kind => kind == Kind::Null,
+                    return Err(format!("is not a field of {}", message.full_name));
                 };
-                if value.value == Value::Null && (!holds_null || field.label == Label::List) {
+                let field = &message.fields[*index];
+                if !this.sets(field, &value.value) {
                     return Ok(());
                 }
-                if !set.insert(index) || field.oneof.is_some_and(|it| !oneofs.insert(it)) {
+
+                let is_repeated = !set.insert(index) && this.is_exact();
+                if is_repeated || field.oneof.is_some_and(|oneof| !oneofs.insert(oneof)) {
                     return Err("is a second value for its field or its oneof".to_owned());
                 }
-                this.field(field, &value.value)
+
+                let start = this.out.len();
+                if field.is_extension() {
+                    this.with_rounding(|this| this.field(field, &value.value))?;
+                } else {
+                    this.field(field, &value.value)?;
+                }
+
+                // A reader would merge two lists or two messages, so the earlier one is removed.
+                if last.get(index).is_some_and(|last| *last != position) {
+                    this.out.truncate(start);
+                }
+                Ok(())
             })?;
         }
-        let missing = message.required.iter().find(|it| !set.contains(it));
-        missing.map_or(Ok(()), |it| {
-            Err(format!("lacks the required field `{}`", message.fields[*it].name))
-        })
+
+        match message.required.iter().find(|index| !set.contains(index)) {
+            Some(index) if self.is_exact() => {
+                Err(format!("lacks the required field `{}`", message.fields[*index].name))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether a value sets its field. Null does so only for the two types that can hold it.
+    fn sets(&self, field: &Field, value: &Value<'_>) -> bool {
+        if field.label == Label::List {
+            return *value != Value::Null;
+        }
+
+        match (value, field.kind) {
+            (Value::Null, Kind::Message(index)) => {
+                self.model.messages[index].well_known == Some(WellKnown::Value)
+            }
+            (Value::Null, kind) => kind == Kind::Null,
+            (_, kind) => !self.is_ignored(kind, value),
+        }
+    }
+
+    /// Whether this is an unknown value of an enum that is to be left out.
+    fn is_ignored(&self, kind: Kind, value: &Value<'_>) -> bool {
+        self.ignores_unknown
+            && match (kind, value) {
+                (Kind::Enum(index), Value::Text(name)) => {
+                    !self.model.enums[index].numbers.contains_key(&**name)
+                }
+                (Kind::Null, Value::Text(name)) => name != "NULL_VALUE",
+                _ => false,
+            }
     }
 
     fn field(&mut self, field: &Field, value: &Value<'_>) -> Outcome {
@@ -111,31 +231,19 @@ impl Encoder<'_> {
             (Label::Map, Kind::Message(pair), _) => {
                 self.map(field, &self.model.messages[pair], object(value)?)
             }
-            (Label::List, kind, Value::Array(items)) => {
-                let write = |this: &mut Self| {
-                    items.iter().enumerate().try_for_each(|(index, item)| {
-                        this.at(format!("[{index}]"), |this| {
-                            if field.is_packed {
-                                this.value(kind, &item.value)
-                            } else {
-                                this.tagged(field, &item.value)
-                            }
-                        })
-                    })
-                };
-                if field.is_packed && !items.is_empty() {
-                    self.delimited(field, write)
-                } else {
-                    write(self)
-                }
+            (Label::List, _, Value::Array(items)) if field.is_packed && !items.is_empty() => {
+                self.delimited(field, |this| this.items(field, items))
             }
+            (Label::List, _, Value::Array(items)) => self.items(field, items),
             (Label::List, ..) => Err(expected("an array", value)),
             (label, ..) => {
                 let start = self.out.len();
                 self.tagged(field, value)?;
+
                 // A default value has only zeros after its tag, and is left out.
-                let mut bytes = self.out[start..].iter().skip_while(|it| **it >= 0x80).skip(1);
-                if label == Label::Implicit && bytes.all(|it| *it == 0) {
+                let mut written = &self.out[start..];
+                varint::get(&mut written);
+                if label == Label::Implicit && written.iter().all(|byte| *byte == 0) {
                     self.out.truncate(start);
                 }
                 Ok(())
@@ -143,20 +251,43 @@ impl Encoder<'_> {
         }
     }
 
+    fn items(&mut self, field: &Field, items: &[Json<'_>]) -> Outcome {
+        for (index, item) in items.iter().enumerate() {
+            if self.is_ignored(field.kind, &item.value) {
+                continue;
+            }
+
+            self.at(format!("[{index}]"), |this| {
+                if field.is_packed {
+                    this.value(field.kind, &item.value)
+                } else {
+                    this.tagged(field, &item.value)
+                }
+            })?;
+        }
+        Ok(())
+    }
+
     fn map(&mut self, field: &Field, pair: &Message, members: &[Member<'_>]) -> Outcome {
         let [key, value] = &pair.fields[..] else {
             return Err("is an invalid map in the schema".to_owned());
         };
+
         let mut keys = HashSet::new();
         for member in members {
+            if self.is_ignored(value.kind, &member.value.value) {
+                continue;
+            }
+
             let name = match (key.kind, member.key.parse()) {
-                (Kind::Bool, Ok(it)) => Value::Bool(it),
+                (Kind::Bool, Ok(boolean)) => Value::Bool(boolean),
                 _ => Value::Text(member.key.clone()),
             };
             let write = |this: &mut Self| {
                 let start = this.out.len();
                 this.tagged(key, &name)?;
-                if !keys.insert(this.out[start..].to_vec()) {
+                // In the standard dialect, the reader takes the last entry of a key.
+                if this.is_exact() && !keys.insert(this.out[start..].to_vec()) {
                     return Err("is a second value for its key".to_owned());
                 }
                 this.tagged(value, &member.value.value)
@@ -166,33 +297,60 @@ impl Encoder<'_> {
         Ok(())
     }
 
+    /// The fields of the packed message stand beside `@type`. A built-in message is in `value`.
     fn any(&mut self, fields: &[Field], members: &[Member<'_>]) -> Outcome {
-        let (urls, rest): (Vec<_>, Vec<_>) = members.iter().partition(|it| it.key == "@type");
+        let (urls, mut rest): (Vec<_>, Vec<_>) =
+            members.iter().partition(|member| member.key == "@type");
         let url = match urls[..] {
             [url] => &url.value.value,
-            _ if members.is_empty() => return Ok(()),
+            [url, ..] if self.ignores_unknown => &url.value.value,
+            _ if members.is_empty() && self.is_exact() => return Ok(()),
             _ => return Err("must name its message in `@type`".to_owned()),
         };
         self.at(".@type".to_owned(), |this| this.field(&fields[0], url))?;
-        let index = text(url)?.rsplit('/').next().and_then(|name| self.model.by_name.get(name));
-        match (index.map(|it| &self.model.messages[*it]), &rest[..]) {
-            (Some(message), _) if message.well_known.is_none() => self.delimited(&fields[1], |this| this.members(message, rest)),
-            (message, [Member { key, value, .. }]) if key == "value" => self.at(".value".to_owned(), |this| match message {
-                Some(message) => this.delimited(&fields[1], |this| this.message(message, &value.value)),
-                None => this.field(&fields[1], &value.value),
-            }),
-            _ => Err("must have only `@type` and `value`, because its message is built in or not in the schema".to_owned()),
+
+        let url = text(url)?;
+        let index = url.rsplit('/').next().and_then(|name| self.model.by_name.get(name));
+        let message = index.map(|index| &self.model.messages[*index]);
+        if !self.is_exact() && (message.is_none() || !url.contains('/')) {
+            return Err("must have the URL of a message of the schema in `@type`".to_owned());
         }
+
+        if let Some(message) = message
+            && message.well_known.is_none()
+            && (self.is_exact() || message.full_name != EMPTY)
+        {
+            return self.delimited(&fields[1], |this| this.members(message, rest));
+        }
+
+        if self.ignores_unknown {
+            rest = Vec::from_iter(rest.into_iter().find(|member| member.key == "value"));
+        }
+        let value = match rest[..] {
+            [member] if member.key == "value" => &member.value.value,
+            _ => {
+                return Err("must have only `@type` and `value`, because its message is built in \
+                            or not in the schema"
+                    .to_owned());
+            }
+        };
+        self.at(".value".to_owned(), |this| match message {
+            Some(message) => this.delimited(&fields[1], |this| this.message(message, value)),
+            None => this.field(&fields[1], value),
+        })
     }
 
     fn tag(&mut self, field: &Field, wire_type: u64) {
         varint::put(self.out, u64::from(field.number) << 3 | wire_type);
     }
 
+    /// Writes a tag, a length, and the bytes that `write` appends.
     fn delimited(&mut self, field: &Field, write: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
         self.tag(field, DELIMITED);
         let start = self.out.len();
         write(self)?;
+
+        // The length is known only now. It is appended, and then moved before the content.
         let length = self.out.len() - start;
         varint::put(self.out, length as u64);
         self.out[start..].rotate_left(length);
@@ -215,31 +373,31 @@ impl Encoder<'_> {
 
     /// Writes a value without its tag and its length.
     fn value(&mut self, kind: Kind, value: &Value<'_>) -> Outcome {
+        let dialect = self.dialect;
         let bits = match (kind, value) {
-            (Kind::Message(it), _) => return self.message(&self.model.messages[it], value),
-            (Kind::String, _) => return text(value).map(|it| self.out.extend(it.as_bytes())),
-            (Kind::Bytes, _) => {
-                return BASE64_STANDARD
-                    .decode_vec(text(value)?, self.out)
-                    .map_err(|_| "must be Base64".to_owned());
+            (Kind::Message(index), _) => return self.message(&self.model.messages[index], value),
+            (Kind::String, _) => {
+                return dialect.string(value).map(|text| self.out.extend(text.as_bytes()));
             }
-            (Kind::Double, _) => float::<f64>(value)?.to_bits(),
-            (Kind::Float, _) => float::<f32>(value)?.to_bits().into(),
-            (Kind::Bool, Value::Bool(it)) => u64::from(*it),
+            (Kind::Bytes, _) => return dialect.bytes(value, self.out),
+            (Kind::Double, _) => dialect.double(value)?.to_bits(),
+            (Kind::Float, _) => dialect.float(value)?.to_bits().into(),
+            (Kind::Bool, Value::Bool(boolean)) => u64::from(*boolean),
             (Kind::Bool, _) => return Err(expected("a boolean", value)),
             (Kind::Null, Value::Null) => 0,
+            (Kind::Null, Value::Text(name)) if name == "NULL_VALUE" && !self.is_exact() => 0,
             (Kind::Null, _) => return Err(expected("null", value)),
-            (Kind::Enum(it), Value::Text(name)) => {
-                let known = &self.model.enums[it];
-                *known
-                    .numbers
-                    .get(&**name)
-                    .ok_or_else(|| format!("is not a value of {}", known.full_name))?
-                    as u64
+            (Kind::Enum(index), Value::Text(name)) => {
+                let known = &self.model.enums[index];
+                let number = known.numbers.get(&**name);
+                *number.ok_or_else(|| format!("is not a value of {}", known.full_name))? as u64
             }
-            (Kind::Sint32 | Kind::Sint64, _) => varint::to_zigzag(integer(kind, value)? as i64),
-            _ => integer(kind, value)? as u64,
+            (Kind::Sint32 | Kind::Sint64, _) => {
+                varint::to_zigzag(dialect.integer(kind, value, self.may_round)? as i64)
+            }
+            _ => dialect.integer(kind, value, self.may_round)? as u64,
         };
+
         match wire_type(kind) {
             FIXED_64 => self.out.extend(bits.to_le_bytes()),
             FIXED_32 => self.out.extend((bits as u32).to_le_bytes()),
@@ -249,65 +407,6 @@ impl Encoder<'_> {
     }
 }
 
-fn expected(kind: &str, value: &Value<'_>) -> String {
-    format!("must be {kind}, but is {}", value.kind())
-}
-
-fn text<'v>(value: &'v Value<'_>) -> Result<&'v str, String> {
-    if let Value::Text(text) = value { Ok(text) } else { Err(expected("a string", value)) }
-}
-
 fn object<'v>(value: &'v Value<'_>) -> Result<&'v [Member<'v>], String> {
     if let Value::Object(members) = value { Ok(members) } else { Err(expected("an object", value)) }
-}
-
-/// Protobuf's own JSON has long integers and the keys of maps as strings.
-fn integer(kind: Kind, value: &Value<'_>) -> Result<i128, String> {
-    let (min, max) = kind.range().unwrap_or_default();
-    let number = match value {
-        Value::Number(text) => LongDecimal::parse(text),
-        Value::Text(text) if is_json(text) => LongDecimal::parse(text),
-        _ => None,
-    };
-    let number =
-        number.filter(LongDecimal::is_integer).and_then(|it| it.truncated(0)?.parse().ok());
-    number
-        .filter(|it| (i128::from(min)..=max.into()).contains(it))
-        .ok_or_else(|| format!("must be an integer from {min} to {max}"))
-}
-
-/// The float must give back all digits of the number.
-fn float<F: std::str::FromStr + std::fmt::LowerExp>(value: &Value<'_>) -> Result<F, String> {
-    let text = match value {
-        Value::Number(text) => *text,
-        Value::Text(text) if matches!(&**text, "NaN" | "Infinity" | "-Infinity") => text,
-        _ => return Err(expected("a number", value)),
-    };
-    let digits = text.split(['e', 'E']).next().unwrap_or_default().replace(['-', '.'], "");
-    let decimals = digits.trim_matches('0').len().clamp(1, 800) - 1;
-    let is_equal = |printed: String| LongDecimal::parse(&printed) == LongDecimal::parse(text);
-    let is_exact = |it: &F| {
-        !is_json(text) || is_equal(format!("{it:e}")) || is_equal(format!("{it:.decimals$e}"))
-    };
-    text.parse()
-        .ok()
-        .filter(is_exact)
-        .ok_or_else(|| "would be rounded; round it first, or use a wider type".to_owned())
-}
-
-/// The seconds and the nanoseconds. The parser would turn a leap second into the second before it.
-fn timestamp(text: &str) -> Option<[i64; 2]> {
-    let pieces = Pieces::parse(text).ok().filter(|_| !text.contains(":60"))?;
-    let local =
-        pieces.date().to_datetime(pieces.time()?).duration_since(datetime(1970, 1, 1, 0, 0, 0, 0));
-    let seconds = local.as_nanos().div_euclid(1_000_000_000) as i64
-        - i64::from(pieces.to_numeric_offset()?.seconds());
-    date_time(seconds).and(Some([seconds, pieces.time()?.subsec_nanosecond().into()]))
-}
-
-fn duration(text: &str) -> Option<[i64; 2]> {
-    let number = Some(format!("{}e9", text.strip_suffix('s')?)).filter(|it| is_json(it))?;
-    let nanos: i128 =
-        LongDecimal::parse(&number).filter(LongDecimal::is_integer)?.truncated(0)?.parse().ok()?;
-    Some([(nanos / 1_000_000_000).try_into().ok()?, (nanos % 1_000_000_000) as i64])
 }

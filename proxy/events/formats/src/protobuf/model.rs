@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use prost_reflect::{Cardinality, FileDescriptor, Kind as Reflected, MessageDescriptor};
+use prost_reflect::{
+    Cardinality, DescriptorPool, FileDescriptor, Kind as Reflected, MessageDescriptor,
+};
 
 use super::compile::is_built_in;
 
@@ -15,6 +17,8 @@ pub(super) struct Model {
     pub(super) package: String,
     /// The top-level messages of the main file, in the order that Confluent's indexes refer to.
     pub(super) top_level: Vec<usize>,
+    /// Whether [`Self::standard`] has made the model.
+    is_standard: bool,
 }
 
 #[derive(Debug)]
@@ -100,8 +104,18 @@ pub(super) enum WellKnown {
 
 impl Model {
     pub(super) fn new(file: &FileDescriptor) -> Self {
+        Self::build(file, false)
+    }
+
+    /// A model for Protobuf's JSON mapping. A JSON name wins over an equal name of another field,
+    /// and a well-known type may come from any file.
+    pub(super) fn standard(file: &FileDescriptor) -> Self {
+        Self::build(file, true)
+    }
+
+    fn build(file: &FileDescriptor, is_standard: bool) -> Self {
         let pool = file.parent_pool();
-        let mut model = Self::default();
+        let mut model = Self { is_standard, ..Self::default() };
         let mut enums = HashMap::new();
         let names = pool.all_messages().map(|it| it.full_name().to_owned());
         model.by_name = names.zip(0..).collect();
@@ -170,18 +184,34 @@ impl Model {
         fields.sort_unstable_by_key(|it| it.number);
         let index = |number| fields.partition_point(|it| it.number < number);
         let json_names = message.fields().map(|it| (it.json_name().to_owned(), index(it.number())));
+        let names = fields.iter().map(|field| field.name.clone()).zip(0..);
+        let by_name = if self.is_standard {
+            names.chain(json_names).collect()
+        } else {
+            json_names.chain(names).collect()
+        };
+
+        // A user's file can define a message with the name of a well-known type and other fields.
+        let well_known = well_known(message).filter(|_| {
+            if self.is_standard {
+                has_built_in_fields(message)
+            } else {
+                is_built_in(message.parent_file().name())
+            }
+        });
+
         let required = message.fields().filter(|it| it.cardinality() == Cardinality::Required);
         let nested = message.child_messages().enumerate().filter(|it| !it.1.is_map_entry());
         let name = &message.full_name()[message.package_name().len()..];
         Message {
             full_name: message.full_name().to_owned(),
             name: name.trim_start_matches('.').to_owned(),
-            by_name: json_names.chain(fields.iter().map(|it| it.name.clone()).zip(0..)).collect(),
+            by_name,
             required: required.map(|it| index(it.number())).collect(),
             oneofs: message.oneofs().map(|it| it.name().to_owned()).collect(),
             nested: nested.map(|(at, it)| (at, self.by_name[it.full_name()])).collect(),
             map_entries: message.child_messages().filter(|it| it.is_map_entry()).count(),
-            well_known: well_known(message),
+            well_known,
             fields,
         }
     }
@@ -207,6 +237,12 @@ impl Model {
             Reflected::Enum(it) => Kind::Enum(enums[it.full_name()]),
             Reflected::Message(it) => Kind::Message(self.by_name[it.full_name()]),
         }
+    }
+}
+
+impl Field {
+    pub(super) fn is_extension(&self) -> bool {
+        self.name.starts_with('[')
     }
 }
 
@@ -243,11 +279,22 @@ fn well_known(message: &MessageDescriptor) -> Option<WellKnown> {
         "Timestamp" => WellKnown::Timestamp,
         "Value" => WellKnown::Value,
         "Struct" | "ListValue" => WellKnown::OneField,
-        _ if message.parent_file().name() == "google/protobuf/wrappers.proto" => {
-            WellKnown::OneField
-        }
+        "DoubleValue" | "FloatValue" | "Int64Value" | "UInt64Value" | "Int32Value"
+        | "UInt32Value" | "BoolValue" | "StringValue" | "BytesValue" => WellKnown::OneField,
         _ => return None,
     };
-    // A user's file can define a message with such a name and other fields.
-    is_built_in(message.parent_file().name()).then_some(found)
+    Some(found)
+}
+
+/// Whether a message has the same fields as the well-known type of its name.
+fn has_built_in_fields(message: &MessageDescriptor) -> bool {
+    let outline = |message: &MessageDescriptor| -> Vec<_> {
+        let fields = message.fields();
+        fields
+            .map(|field| (field.number(), field.cardinality(), format!("{:?}", field.kind())))
+            .collect()
+    };
+
+    let built_in = DescriptorPool::global().get_message_by_name(message.full_name());
+    built_in.is_some_and(|built_in| outline(&built_in) == outline(message))
 }
