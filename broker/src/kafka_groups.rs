@@ -1,5 +1,5 @@
-//! Coordinates Kafka groups and transactions while this master has the writable topic `KAFKA_COORDINATOR`. The crate
-//! `coordinator` has the rules.
+//! Coordinates Kafka groups and transactions while this master has the writable topic
+//! `KAFKA_COORDINATOR`. The crate `coordinator` has the rules.
 
 mod report;
 mod stored;
@@ -38,6 +38,7 @@ pub(crate) fn serve(context: &Context<'_>, out: &mut Outbox) {
     let allowed = takes_super(context, "only a super user can act for a Kafka group");
     let call =
         allowed.and_then(|()| serde_json::from_slice(&context.request.body).map_err(invalid));
+
     let broker = context.broker.clone();
     later(&Context { to: context.to.polling(), ..*context }, out, async move {
         let reply = match call? {
@@ -60,7 +61,9 @@ async fn transact(broker: &Broker, call: &TransactionCall) -> Outcome {
     let (reply, end) = with_table(broker, |table| {
         Ok((transactions::step(broker, table, call)?, table.transactions_end))
     })?;
-    // A failover must not undo a decision on which a proxy acts. A number is only the condition of a later request.
+
+    // A failover must not undo a decision on which a proxy acts. A number is only the condition of
+    // a later request.
     if end > 0
         && !matches!(call, TransactionCall::Number(_))
         && let Some(committed) = committed(broker, end, false)
@@ -73,7 +76,9 @@ async fn transact(broker: &Broker, call: &TransactionCall) -> Outcome {
 fn list(broker: &Broker, table: &Table, after: String) -> Reply {
     let rest = table.groups.range((Bound::Excluded(after), Bound::Unbounded));
     let existing = rest.filter(|(name, _)| broker.state.groups.get(name).is_some());
-    Reply::Listed(existing.take(PAGE_GROUPS).map(|(_, it)| it.group.describe(false)).collect())
+    Reply::Listed(
+        existing.take(PAGE_GROUPS).map(|(_, entry)| entry.group.describe(false)).collect(),
+    )
 }
 
 async fn answer(
@@ -87,6 +92,7 @@ async fn answer(
         if let Some(committed) = awaited_end.and_then(|end| committed(broker, end, false)) {
             until_kept(committed, true).await?;
         }
+
         let Some(mut changes) = changes.filter(|_| request.repeats_after(&reply)) else {
             return Ok(reply);
         };
@@ -100,7 +106,8 @@ async fn answer(
 struct Step {
     reply: Result<Reply, Error>,
     changes: Option<watch::Receiver<u64>>,
-    /// The reply waits until the log is committed up to here, so that a failover cannot contradict it.
+    /// The reply waits until the log is committed up to here, so that a failover cannot contradict
+    /// it.
     awaited_end: Option<u64>,
 }
 
@@ -109,18 +116,23 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
     let creates = matches!(request, Request::Join(_) | Request::Commit { .. });
     let config = if creates { Some(broker.group(&key)?) } else { broker.state.groups.get(&key) };
     let plain = |reply| Ok(Step { reply, changes: None, awaited_end: None });
+
     with_table(broker, |table| {
         match (request, config) {
             (Request::Describe, None) => return plain(Err(Error::UnknownGroup)),
-            (Request::Join(_), Some(it)) if !it.consume_enable => return plain(Err(Error::Paused)),
+            (Request::Join(_), Some(config)) if !config.consume_enable => {
+                return plain(Err(Error::Paused));
+            }
             _ => {}
         }
+
         let new = || Entry::new(Group::new(name.to_owned()));
         if !creates && !table.groups.contains_key(&key) {
             return plain(new().group.handle(request, 0));
         }
         let entry = table.groups.entry(key.clone()).or_insert_with(new);
         let reply = entry.group.handle(request, now_ms(broker));
+
         let before = entry.end;
         stored::save(broker, &key, entry)?;
         if let Ok(Reply::Synced { group, .. }) = &reply
@@ -129,6 +141,7 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             info!(group = key, generation = group.generation, "a Kafka group has rebalanced");
             table.rebalances += 1;
         }
+
         let waits = entry.end > before || matches!(reply, Ok(Reply::Synced { .. }));
         Ok(Step {
             reply,
@@ -138,7 +151,8 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
     })
 }
 
-/// Identifies the current life of the coordinator's topic. A retirement makes it read-only before its last copy.
+/// Identifies the current life of the coordinator's topic. A retirement makes it read-only before
+/// its last copy.
 fn term(broker: &Broker) -> Option<Arc<()>> {
     let topic = broker.state.topics.made(COORDINATOR_TOPIC)?;
     let serves =
@@ -190,12 +204,11 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 
 async fn coordinate(broker: &Arc<Broker>, life: Arc<()>) {
     let mut has_failed = false;
-    while term(broker).is_some_and(|it| Arc::ptr_eq(&it, &life)) {
+    while term(broker).is_some_and(|current| Arc::ptr_eq(&current, &life)) {
         let shared = broker.clone();
         let outcome = spawn_blocking(move || tick(&shared)).await.unwrap_or_else(|_| Err(defect()));
-        if !std::mem::replace(&mut has_failed, outcome.is_err())
-            && let Err(error) = outcome
-        {
+        let had_failed = std::mem::replace(&mut has_failed, outcome.is_err());
+        if !had_failed && let Err(error) = outcome {
             warn!(%error, "cannot coordinate Kafka groups");
         }
         tokio::time::sleep(PERIOD).await;
@@ -206,10 +219,11 @@ async fn coordinate(broker: &Arc<Broker>, life: Arc<()>) {
 fn tick(broker: &Broker) -> Result<(), Refusal> {
     if broker.kafka_groups.lock().is_none() {
         let table = stored::load(broker)?;
-        debug!(groups = table.as_ref().map(|it| it.groups.len()), "loading the Kafka groups");
+        debug!(groups = table.as_ref().map(|table| table.groups.len()), "loading the Kafka groups");
         *broker.kafka_groups.lock() = table;
         return Ok(());
     }
+
     with_table(broker, |table| {
         let now_ms = now_ms(broker);
         let mut outcome = Ok(());
@@ -218,8 +232,9 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
                 None if entry.group.is_empty() && entry.reported == entry.group.version => {
                     return stored::delete(broker, name, &entry.group).is_err();
                 }
-                // A Fetch names no group, so members stop reading only if they lose their partitions.
-                config if config.as_ref().is_none_or(|it| !it.consume_enable) => {
+                // A Fetch names no group, so members stop reading only if they lose their
+                // partitions.
+                config if config.as_ref().is_none_or(|config| !config.consume_enable) => {
                     entry.group.evict(now_ms)
                 }
                 _ => entry.group.tick(now_ms),
@@ -229,6 +244,7 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
             }
             true
         });
+
         for id in table.transactions.tick(stored::now(broker)) {
             warn!(id, "aborting a Kafka transaction that has exceeded its transaction.timeout.ms");
         }

@@ -1,8 +1,10 @@
-//! Reads and rewrites the start of a consumer's subscription and assignment, which is the same in all versions.
+//! Reads and rewrites the start of a consumer's subscription and assignment, which is the same in
+//! all versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The protocol type of consumers. Other groups, such as the workers of Kafka Connect, have other formats.
+/// The protocol type of consumers. Other groups, such as the workers of Kafka Connect, have other
+/// formats.
 pub const PROTOCOL_TYPE: &str = "consumer";
 
 /// The topics of a subscription, or `None` if it is malformed.
@@ -15,8 +17,9 @@ pub fn partitions(assignment: &[u8]) -> Option<BTreeMap<&str, Vec<i32>>> {
     Some(split(assignment)?.0.into_iter().collect())
 }
 
-/// Whether a member can do without some of its partitions. The user data of Kafka Streams and of other assignors must
-/// match the partitions, whereas that of a sticky assignor is only a hint for the next rebalance.
+/// Whether a member can do without some of its partitions. The user data of Kafka Streams and of
+/// other assignors must match the partitions, whereas that of a sticky assignor is only a hint for
+/// the next rebalance.
 pub fn is_divisible(protocol_type: &str, protocol: &str, assignment: &[u8]) -> bool {
     let Some((_, mut rest)) = split(assignment) else { return false };
     let has_user_data = number(&mut rest).is_some_and(|length| length > 0);

@@ -22,6 +22,7 @@ pub enum Call {
     /// A request for the group with this Kafka name.
     Group(String, Box<Request>),
     Transactions(transactions::Call),
-    /// Any master answers this with a list: the keys of the producer states for which it has staged batches.
+    /// Any master answers this with a list: the keys of the producer states for which it has staged
+    /// batches.
     Staged,
 }

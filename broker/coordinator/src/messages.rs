@@ -4,7 +4,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The longest time for which the coordinator holds a request. It is well below the shortest session timeout.
+/// The longest time for which the coordinator holds a request. It is well below the shortest
+/// session timeout.
 pub const POLL_MS: u64 = 2000;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,8 +25,9 @@ pub enum Request {
     },
     Notes,
     Describe,
-    /// Records that a member has received only a part of its assignment. Its heartbeats are then refused with
-    /// [`Error::RebalanceInProgress`] until it joins again, so a proxy of an earlier release does not leave it so.
+    /// Records that a member has received only a part of its assignment. Its heartbeats are then
+    /// refused with [`Error::RebalanceInProgress`] until it joins again. Behind a proxy of an
+    /// earlier release, the member therefore joins again and gets all its partitions.
     Withhold {
         sender: Sender,
         /// Identifies the partitions that it lacks.
@@ -164,7 +166,8 @@ impl Request {
     pub fn repeats_after(&mut self, reply: &Result<Reply, Error>) -> bool {
         let Ok(Reply::Waiting { member, generation }) = reply else { return false };
         if let Self::Join(join) = self {
-            (join.member, join.waited_in) = (member.clone(), Some(*generation));
+            join.member = member.clone();
+            join.waited_in = Some(*generation);
         }
         true
     }

@@ -1,4 +1,5 @@
-//! The metadata texts of a group's committed offsets. The offsets themselves are on the brokers of their queues.
+//! The metadata texts of a group's committed offsets. The offsets themselves are on the brokers of
+//! their queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,17 +22,19 @@ impl Notes {
     pub fn set(&mut self, note: &Note) -> Result<(), Error> {
         let key = format!("{}/{}", note.topic, note.partition);
         let old = self.all.get(&key);
-        let new = Some(note).filter(|it| !it.text.is_empty());
+        let new = Some(note).filter(|note| !note.text.is_empty());
         if old == new {
             return Ok(());
         }
-        let [removed, added] = [old, new].map(|note| note.map_or(0, |it| encode(it).len()));
+
+        let [removed, added] = [old, new].map(|note| note.map_or(0, |note| encode(note).len()));
         if self.bytes - removed + added > BYTES_MAX {
             return Err(Error::NotesTooLarge);
         }
+
         self.bytes = self.bytes - removed + added;
         self.all.remove(&key);
-        self.all.extend(new.map(|it| (key.clone(), it.clone())));
+        self.all.extend(new.map(|note| (key.clone(), note.clone())));
         self.unsaved.insert(key);
         Ok(())
     }

@@ -1,4 +1,6 @@
 //! All transactional ids. The coordinator decides each transaction, and a proxy then completes it.
+//!
+//! The states, the invariant and the recovery are described in `proxy/kafka/src/transactions.rs`.
 
 mod entry;
 mod losses;
@@ -49,7 +51,8 @@ pub struct Transactions {
     pub unreported: Vec<(String, Loss)>,
     /// The last id that was checked for expiry.
     scanned: String,
-    /// The ids that have changed or expired. The driver stores them before it replies, and removes them from this set.
+    /// The ids that have changed or expired. The driver stores them before it replies, and removes
+    /// them from this set.
     pub unsaved: BTreeSet<String>,
 }
 
@@ -61,7 +64,8 @@ impl Transactions {
         self.insert(Entry { stored, due_ms: now.running_ms + i64::from(timeout_ms) });
     }
 
-    /// Gives the proxies time to repeat their receipts, because the restored ids may lack their last changes.
+    /// Gives the proxies time to repeat their receipts, because the restored ids may lack their
+    /// last changes.
     pub fn await_receipts(&mut self, now: Now) {
         if !self.all.is_empty() {
             self.paused_ms = now.running_ms + 4 * RECEIPT_PERIOD_MS;
@@ -69,7 +73,7 @@ impl Transactions {
     }
 
     pub fn get(&self, id: &str) -> Option<&Transaction> {
-        self.all.get(id).map(|it| &it.stored)
+        self.all.get(id).map(|entry| &entry.stored)
     }
 
     /// The transactions that are open, or that have a recent loss.
@@ -79,7 +83,7 @@ impl Transactions {
 
     pub fn handle(&mut self, call: &Call, now: Now) -> Result<Reply, Error> {
         Ok(match call {
-            Call::Number(id) => Reply::Number(self.get(id).map_or(0, |it| it.number)),
+            Call::Number(id) => Reply::Number(self.get(id).map_or(0, |known| known.number)),
             Call::Change { id, user, number, request, receipt } => {
                 if let Some(receipt) = receipt {
                     self.receive(receipt, now);
@@ -87,62 +91,79 @@ impl Transactions {
                 self.change(id, user.as_ref(), *number, request, now)?
             }
             Call::Receipts(all) => {
-                Reply::Open(all.iter().map(|it| self.receive(it, now)).collect())
+                Reply::Open(all.iter().map(|receipt| self.receive(receipt, now)).collect())
             }
             Call::Orphan(orphan) => Reply::Commits(self.settle(orphan, now)?),
             Call::Due => Reply::Leased(self.lease_due(now)),
             Call::Describe(id) => Reply::Listed(page(self.get(id).into_iter())),
             Call::List { after, only_open: false, .. } => {
-                Reply::Listed(page(self.after(after).map(|it| &it.stored)))
+                Reply::Listed(page(self.after(after).map(|entry| &entry.stored)))
             }
             Call::List { after, topic, .. } => {
-                let open = self.pending().filter(|it| it.id > *after && it.state.is_open());
-                Reply::Listed(page(
-                    open.filter(|it| topic.iter().all(|name| it.topics.contains_key(name))),
-                ))
+                let has_topic =
+                    |open: &&Transaction| topic.iter().all(|name| open.topics.contains_key(name));
+                let later = self.pending().filter(|open| open.id > *after && open.state.is_open());
+                Reply::Listed(page(later.filter(has_topic)))
             }
             Call::Unstable(group) => {
-                let live = self.pending().filter(|it| it.state != State::PrepareAbort);
+                let live = self.pending().filter(|open| open.state != State::PrepareAbort);
                 let offsets =
-                    live.filter_map(|it| it.offsets.get(group)).flat_map(BTreeMap::values);
-                Reply::Unstable(offsets.map(|it| (it.name.clone(), it.note.partition)).collect())
+                    live.filter_map(|open| open.offsets.get(group)).flat_map(BTreeMap::values);
+                Reply::Unstable(
+                    offsets.map(|offset| (offset.name.clone(), offset.note.partition)).collect(),
+                )
             }
         })
     }
 
-    /// Forgets idle ids, and aborts the transactions that have timed out. Returns the ids of the latter.
+    /// Forgets idle ids, and aborts the transactions that have timed out. Returns the ids of the
+    /// latter.
     pub fn tick(&mut self, now: Now) -> Vec<String> {
-        let late = self.due(|it| it == State::Ongoing, now);
+        let late = self.due(|state| state == State::Ongoing, now);
         for id in &late {
             let entry = self.all.get_mut(id).expect("a pending id exists");
             entry.fence(Some(entry.stored.producer), now);
         }
         self.unsaved.extend(late.clone());
-        let is_old = |it: &&Transaction| {
-            it.loss.as_ref().is_some_and(|it| now.wall_ms - it.at_ms >= LOSS_MS)
+
+        self.forget_old_losses(now);
+        self.expire_idle_ids(now);
+        late
+    }
+
+    fn forget_old_losses(&mut self, now: Now) {
+        let is_old = |pending: &&Transaction| {
+            pending.loss.as_ref().is_some_and(|loss| now.wall_ms - loss.at_ms >= LOSS_MS)
         };
-        for id in Vec::from_iter(self.pending().filter(is_old).map(|it| it.id.clone())) {
-            self.update(&id, |it| it.stored.loss = None);
+        for id in Vec::from_iter(self.pending().filter(is_old).map(|old| old.id.clone())) {
+            self.update(&id, |entry| entry.stored.loss = None);
             self.unsaved.insert(id);
         }
+    }
+
+    /// Checks the next few ids, so that a tick is short however many there are.
+    fn expire_idle_ids(&mut self, now: Now) {
         let mut idle = Vec::from_iter(self.after(&self.scanned).take(SCANNED_MAX));
-        let last = idle.last().map(|it| it.stored.id.clone()).unwrap_or_default();
+        let last = idle.last().map(|entry| entry.stored.id.clone()).unwrap_or_default();
         idle.retain(|Entry { stored, due_ms }| {
             !self.pending.contains(&stored.id)
-                && (now.wall_ms - stored.updated_ms >= EXPIRY_MS
-                    || self.all.len() > IDS_MAX / 10 * 9
-                    || stored
-                        .owner
-                        .as_ref()
-                        .is_some_and(|it| self.owned_by(it) > USER_IDS_MAX / 10 * 9))
+                && (now.wall_ms - stored.updated_ms >= EXPIRY_MS || self.is_near_limit(stored))
                 && now.running_ms - due_ms >= IDLE_MIN_MS
         });
-        for id in Vec::from_iter(idle.into_iter().map(|it| it.stored.id.clone())) {
+
+        for id in Vec::from_iter(idle.into_iter().map(|entry| entry.stored.id.clone())) {
             self.remove(&id);
             self.unsaved.insert(id);
         }
         self.scanned = last;
-        late
+    }
+
+    /// Whether the cluster or the owner has used nine tenths of its ids. Idle ids then expire
+    /// early.
+    fn is_near_limit(&self, stored: &Transaction) -> bool {
+        let owner = stored.owner.as_ref();
+        self.all.len() > IDS_MAX / 10 * 9
+            || owner.is_some_and(|owner| self.owned_by(owner) > USER_IDS_MAX / 10 * 9)
     }
 
     fn change(
@@ -162,11 +183,14 @@ impl Transactions {
         {
             return Err(Error::Busy);
         }
+
         let (reply, stores) = self.update(id, |entry| {
             let before = entry.stored.state;
             let reply = entry.handle(request, now);
-            // The other changes only explain failures, so they are stored with the next one. A renewal is stored,
-            // because only a confirmed write shows that this broker is still the coordinator.
+
+            // The other changes only explain failures, so they are stored with the next one. A
+            // renewal is stored, because only a confirmed write shows that this broker is still the
+            // coordinator.
             let stores = match (&reply, request) {
                 (Err(_), _) | (_, Request::Write { .. }) => false,
                 (Ok(Reply::Leased(_)), _) | (_, Request::End { .. } | Request::Release { .. }) => {
@@ -175,16 +199,18 @@ impl Transactions {
                 _ => true,
             };
             if stores {
-                let it = &mut entry.stored;
-                (it.id, it.updated_ms) = (id.to_owned(), now.wall_ms);
+                let stored = &mut entry.stored;
+                stored.id = id.to_owned();
+                stored.updated_ms = now.wall_ms;
                 if let Some(user) = user
-                    && (it.owner.is_none() || takes_over(user, request, before, it.state))
+                    && (stored.owner.is_none() || takes_over(user, request, before, stored.state))
                 {
-                    it.owner = Some(user.name.clone());
+                    stored.owner = Some(user.name.clone());
                 }
             }
             (reply, stores)
         });
+
         self.unsaved.extend(stores.then(|| id.to_owned()));
         reply
     }
@@ -198,14 +224,14 @@ impl Transactions {
         request: &Request,
     ) -> Result<(), Error> {
         let known = self.get(id);
-        let owner = known.and_then(|it| it.owner.as_ref());
-        let newcomer = user.filter(|it| !it.is_super && owner != Some(&it.name));
-        let is_ongoing = known.is_some_and(|it| it.state == State::Ongoing);
+        let owner = known.and_then(|known| known.owner.as_ref());
+        let newcomer = user.filter(|user| !user.is_super && owner != Some(&user.name));
+        let is_ongoing = known.is_some_and(|known| known.state == State::Ongoing);
 
-        if owner.is_some() && newcomer.is_some_and(|it| is_ongoing || !it.may_write) {
+        if owner.is_some() && newcomer.is_some_and(|user| is_ongoing || !user.may_write) {
             return Err(Error::NotOwner);
         }
-        if number.is_some_and(|it| it != known.map_or(0, |it| it.number)) {
+        if number.is_some_and(|number| number != known.map_or(0, |known| known.number)) {
             return Err(Error::Stale);
         }
         if known.is_none() && !matches!(request, Request::Init { .. }) {
@@ -213,8 +239,9 @@ impl Transactions {
         }
 
         let gains_id = known.is_none() || owner.is_some();
-        let has_share = newcomer.is_some_and(|it| self.owned_by(&it.name) >= USER_IDS_MAX);
-        if (gains_id && has_share) || (known.is_none() && self.all.len() >= IDS_MAX) {
+        let is_share_used_up =
+            newcomer.is_some_and(|user| self.owned_by(&user.name) >= USER_IDS_MAX);
+        if (gains_id && is_share_used_up) || (known.is_none() && self.all.len() >= IDS_MAX) {
             return Err(Error::TooManyIds);
         }
         Ok(())
@@ -223,11 +250,13 @@ impl Transactions {
     /// Returns whether the receipt's transaction is open.
     fn receive(&mut self, receipt: &Receipt, now: Now) -> bool {
         let id = &receipt.id;
-        let is_own =
-            |it: &&Transaction| it.producer.0 == receipt.producer.0 && it.number <= receipt.number;
+        let is_own = |known: &&Transaction| {
+            known.producer.0 == receipt.producer.0 && known.number <= receipt.number
+        };
         let Some(known) = self.get(id).filter(is_own) else { return false };
+
         let is_open = known.number == receipt.number && known.state.is_open();
-        if self.update(id, |it| it.receive(receipt, now)) {
+        if self.update(id, |entry| entry.receive(receipt, now)) {
             self.unsaved.insert(id.clone());
         }
         is_open
@@ -235,17 +264,22 @@ impl Transactions {
 
     fn settle(&mut self, orphan: &Orphan, now: Now) -> Result<bool, Error> {
         let producer = orphan.producer.0;
-        let known = self.all.values().find(|it| it.stored.producer.0 == producer);
-        let id =
-            known.map_or_else(|| format!("unknown-producer-{producer}"), |it| it.stored.id.clone());
+        let known = self.all.values().find(|entry| entry.stored.producer.0 == producer);
+        let id = known.map_or_else(
+            || format!("unknown-producer-{producer}"),
+            |entry| entry.stored.id.clone(),
+        );
+
         if !self.all.contains_key(&id) {
             let id = id.clone();
             let producer = (producer, i16::MAX);
             self.restore(Transaction { id, producer, number: 1, ..Transaction::default() }, now);
         }
-        // The proxy deletes batches after this reply, so a confirmed write must show that this is the coordinator.
+
+        // The proxy deletes batches after this reply, so a confirmed write must show that this is
+        // the coordinator.
         self.unsaved.insert(id.clone());
-        self.update(&id, |it| it.settle(orphan, now))
+        self.update(&id, |entry| entry.settle(orphan, now))
     }
 
     /// Changes or creates an entry, and keeps the indexes current.
@@ -253,8 +287,9 @@ impl Transactions {
         let mut entry = self.remove(id).unwrap_or_default();
         let before = entry.stored.loss.clone();
         let result = change(&mut entry);
+
         if entry.stored.loss != before {
-            self.unreported.extend(entry.stored.loss.clone().map(|it| (id.to_owned(), it)));
+            self.unreported.extend(entry.stored.loss.clone().map(|loss| (id.to_owned(), loss)));
         }
         if entry.stored.number > 0 {
             self.insert(entry);
@@ -276,9 +311,8 @@ impl Transactions {
     fn remove(&mut self, id: &str) -> Option<Entry> {
         let entry = self.all.remove(id)?;
         self.pending.remove(id);
-        if let Some((owner, count @ 2..)) =
-            entry.stored.owner.as_ref().and_then(|it| self.owned.remove_entry(it))
-        {
+        let owned = entry.stored.owner.as_ref().and_then(|owner| self.owned.remove_entry(owner));
+        if let Some((owner, count @ 2..)) = owned {
             self.owned.insert(owner, count - 1);
         }
         Some(entry)
@@ -291,8 +325,8 @@ impl Transactions {
     fn lease_due(&mut self, now: Now) -> Vec<Transaction> {
         let ids = self.due(State::is_decided, now);
         let leased = page(ids.iter().take(LEASED_MAX).filter_map(|id| self.get(id)));
-        for it in &leased {
-            self.all.get_mut(&it.id).expect("a pending id exists").due_ms =
+        for transaction in &leased {
+            self.all.get_mut(&transaction.id).expect("a pending id exists").due_ms =
                 now.running_ms + LEASE_MS;
         }
         leased
@@ -301,31 +335,33 @@ impl Transactions {
     /// The pending ids whose time has come, the earliest first.
     fn due(&self, is_wanted: fn(State) -> bool, now: Now) -> Vec<String> {
         let mut due = Vec::from_iter(self.pending.iter().map(|id| &self.all[id]));
-        due.retain(|it| is_wanted(it.stored.state) && it.due_ms <= now.running_ms);
-        due.sort_by_key(|it| it.due_ms);
-        due.into_iter().map(|it| it.stored.id.clone()).collect()
+        due.retain(|entry| is_wanted(entry.stored.state) && entry.due_ms <= now.running_ms);
+        due.sort_by_key(|entry| entry.due_ms);
+        due.into_iter().map(|entry| entry.stored.id.clone()).collect()
     }
 
     fn after(&self, id: &str) -> impl Iterator<Item = &Entry> {
-        self.all.range::<str, _>((Bound::Excluded(id), Bound::Unbounded)).map(|it| it.1)
+        self.all.range::<str, _>((Bound::Excluded(id), Bound::Unbounded)).map(|(_, entry)| entry)
     }
 }
 
 /// Whether a successful request has started a producer or a transaction of this user.
 fn takes_over(user: &User, request: &Request, before: State, after: State) -> bool {
     match (request, after) {
-        // An administrator aborts a transaction with this request, and its producer must be able to return.
+        // An administrator aborts a transaction with this request, and its producer must be able to
+        // return.
         (Request::Init { .. }, State::Empty) => !user.is_super || before != State::CompleteAbort,
         (Request::Add { .. }, State::Ongoing) => before != State::Ongoing,
         _ => false,
     }
 }
 
+/// The first transactions, until their JSON has reached [`BYTES_MAX`].
 fn page<'t>(all: impl Iterator<Item = &'t Transaction>) -> Vec<Transaction> {
     let mut bytes = 0;
-    let has_room = |it: &&Transaction| {
+    let has_room = |transaction: &&Transaction| {
         let before = bytes;
-        bytes += encode(it).len();
+        bytes += encode(transaction).len();
         before < BYTES_MAX
     };
     all.take_while(has_room).cloned().collect()

@@ -1,5 +1,5 @@
-//! Tells every broker group the members of Kafka groups, as proxies do for gRPC consumers. Figures, resets and
-//! retirements then count them.
+//! Tells every broker group the members of Kafka groups, as proxies do for gRPC consumers. Figures,
+//! resets and retirements then count them.
 
 use broker_core::broker::Broker;
 use broker_core::moved::peers;
@@ -24,12 +24,15 @@ const REPEAT_MS: i64 = 5000;
 pub(super) async fn round(broker: &Broker) {
     let now_ms = now_ms(broker);
     let mut due = Vec::new();
-    for (name, it) in broker.kafka_groups.lock().iter_mut().flat_map(|it| &mut it.groups) {
-        if it.reported != it.group.version || !it.group.is_empty() && now_ms >= it.report_due_ms {
-            (it.reported, it.report_due_ms) = (it.group.version, now_ms + REPEAT_MS);
-            due.push((name.clone(), it.group.describe(true)));
+    for (name, entry) in broker.kafka_groups.lock().iter_mut().flat_map(|table| &mut table.groups) {
+        let has_changed = entry.reported != entry.group.version;
+        if has_changed || !entry.group.is_empty() && now_ms >= entry.report_due_ms {
+            entry.reported = entry.group.version;
+            entry.report_due_ms = now_ms + REPEAT_MS;
+            due.push((name.clone(), entry.group.describe(true)));
         }
     }
+
     let mut requests = Vec::new();
     for (name, group) in due {
         let members = members(broker, group);
@@ -42,10 +45,12 @@ pub(super) async fn round(broker: &Broker) {
         request.fields = request.fields.with(FROM_COORDINATOR, "true");
         requests.push(request);
     }
+
     let config = broker.config.load_full();
     let mut others = broker.state.scaling.known_groups().groups;
-    others
-        .retain(|name, it| *name != config.name && it.cluster == config.cluster && !it.has_left());
+    others.retain(|name, group| {
+        *name != config.name && group.cluster == config.cluster && !group.has_left()
+    });
     join_all(others.into_keys().map(|other| send(broker, other, &requests))).await;
 }
 
@@ -65,6 +70,7 @@ fn members(broker: &Broker, group: Description) -> ConsumerConnection {
         let exists = |topic: &str| broker.state.topics.made(topic).is_some();
         if exists(&of_bus) && !exists(&usual) { of_bus } else { usual }
     };
+
     let is_consumer = group.protocol_type == consumer::PROTOCOL_TYPE;
     let mut all = ConsumerConnection { consume_type: ConsumeType::Actively, ..Default::default() };
     for member in group.members {
@@ -77,12 +83,13 @@ fn members(broker: &Broker, group: Description) -> ConsumerConnection {
             };
             all.subscription_table.insert(topic, data);
         }
+
         let assigned = consumer::partitions(&member.assignment.0).filter(|_| is_consumer);
         all.connection_set.push(Connection {
             client_addr: member.host,
             client_id: member.id,
             kafka_partitions: Some(
-                assigned.into_iter().flatten().map(|it| (stored(it.0), it.1)).collect(),
+                assigned.into_iter().flatten().map(|(name, ids)| (stored(name), ids)).collect(),
             ),
             // RocketMQ's tools know no other value for such a client.
             language: "OTHER".to_owned(),

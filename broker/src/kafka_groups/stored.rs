@@ -1,4 +1,5 @@
-//! The coordinator's topic, with the keys `group/GROUP`, `note/GROUP/TOPIC/PARTITION` and `transaction/HEX_ID`.
+//! The coordinator's topic, with the keys `group/GROUP`, `note/GROUP/TOPIC/PARTITION` and
+//! `transaction/HEX_ID`.
 
 use broker_core::broker::Broker;
 use broker_core::consume::readable::Readable;
@@ -17,20 +18,23 @@ use store::{Access, Batch, NewMessage};
 /// The limit of one append, which has room for a group with all its notes.
 const BATCH_BYTES_MAX: usize = 32 << 20;
 
-/// Reads all groups. Returns `None` while the replicas have not confirmed the last of them. It blocks.
+/// Reads all groups. Returns `None` while the replicas have not confirmed the last of them. It
+/// blocks.
 pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
     let queue = broker.queue(COORDINATOR_TOPIC, 0)?;
     if broker.store.max_offset(queue) < broker.store.next_offset(queue) {
         return Ok(None);
     }
+
     let mut table = Table::default();
     let mut notes = Vec::new();
     let mut next = 0;
     loop {
         let read = Readable::new(broker, queue).read(next, LIMITS, Access::Blocking, store::All);
         let read = read.map_err(unreadable)?;
-        // A deleted or damaged group is left out. Its members join again, and its offsets are elsewhere.
-        for (record, _) in read.records().filter_map(|it| Record::decode(it.1).ok()) {
+        // A deleted or damaged group is left out. Its members join again, and its offsets are
+        // elsewhere.
+        for (record, _) in read.records().filter_map(|(_, bytes)| Record::decode(bytes).ok()) {
             let mut key =
                 properties::get_str(record.properties, KEYS).unwrap_or_default().split('/');
             let kind = key.next();
@@ -54,6 +58,7 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
         }
         next = read.next_offset;
     }
+
     for (name, note) in notes {
         if let Some(Entry { group, .. }) = table.groups.get_mut(&name)
             && group.notes.set(&note).is_ok()
@@ -85,16 +90,19 @@ pub(super) fn save_transactions(broker: &Broker, table: &mut Table) -> Result<()
     Ok(())
 }
 
-/// Appends the changes of a group, and wakes its waiting requests. After an error, the next call tries again.
+/// Appends the changes of a group, and wakes its waiting requests. After an error, the next call
+/// tries again.
 pub(super) fn save(broker: &Broker, name: &str, entry: &mut Entry) -> Result<(), Refusal> {
     let Entry { group, version, end, .. } = entry;
     if group.is_unsaved || !group.notes.unsaved.is_empty() {
         let note = |key| (key, group.notes.all.get(key).map(encode).unwrap_or_default());
         let notes = group.notes.unsaved.iter().map(note).collect();
         *end = append(broker, name, group.is_unsaved.then(|| encode(group)), notes)?;
-        (group.is_unsaved, group.notes.unsaved) = Default::default();
+        group.is_unsaved = false;
+        group.notes.unsaved.clear();
     }
-    version.send_if_modified(|it| std::mem::replace(it, group.version) != group.version);
+
+    version.send_if_modified(|sent| std::mem::replace(sent, group.version) != group.version);
     Ok(())
 }
 
@@ -110,10 +118,8 @@ fn append(
     notes: Vec<(&String, Vec<u8>)>,
 ) -> Result<u64, Refusal> {
     let notes = notes.into_iter().map(|(key, body)| (format!("note/{name}/{key}"), body));
-    append_values(
-        broker,
-        group.map(|it| (format!("group/{name}"), it)).into_iter().chain(notes).collect(),
-    )
+    let group = group.map(|body| (format!("group/{name}"), body));
+    append_values(broker, group.into_iter().chain(notes).collect())
 }
 
 fn append_values(broker: &Broker, values: Vec<(String, Vec<u8>)>) -> Result<u64, Refusal> {
@@ -127,6 +133,7 @@ fn append_values(broker: &Broker, values: Vec<(String, Vec<u8>)>) -> Result<u64,
             .push(&mut batch, queue, &NewMessage { properties: &[&keys], ..plain })
             .map_err(not_pushed)?;
     }
+
     // Consumers must be able to join while the disk is full.
     Ok(broker.append_own(&mut batch)?.end)
 }

@@ -28,7 +28,7 @@ pub(super) fn step(
         let leased = table
             .transactions
             .get(id)
-            .filter(|it| Some(it.number) == *number && it.state.is_decided());
+            .filter(|known| Some(known.number) == *number && known.state.is_decided());
         match (&**request, leased) {
             (Request::Offsets { group, sender, .. }, _) => {
                 let key = stored_group(group);
@@ -39,19 +39,24 @@ pub(super) fn step(
                     return Ok(Err(Error::Group(error)));
                 }
             }
-            (Request::Release { problem, aborts: false }, Some(it)) if it.problem.is_none() => {
+            (Request::Release { problem, aborts: false }, Some(known))
+                if known.problem.is_none() =>
+            {
                 warn!(id, problem, "cannot complete a Kafka transaction yet");
             }
-            (Request::Complete { loss: None }, Some(it)) if it.state == State::PrepareCommit => {
-                for (group, offsets) in &it.offsets {
+            (Request::Complete { loss: None }, Some(known))
+                if known.state == State::PrepareCommit =>
+            {
+                for (group, offsets) in &known.offsets {
                     let key = stored_group(group);
                     let Some(entry) = table.groups.get_mut(&key) else { continue };
-                    if offsets.values().try_for_each(|it| entry.group.notes.set(&it.note)).is_err()
-                    {
+                    let notes = &mut entry.group.notes;
+                    if offsets.values().try_for_each(|offset| notes.set(&offset.note)).is_err() {
                         warn!(
                             id,
                             group,
-                            "the metadata of the group's offsets exceeds its limit, and is not stored"
+                            "the metadata of the group's offsets exceeds its limit, and is not \
+                             stored"
                         );
                     }
                     stored::save(broker, &key, entry)?;
@@ -60,6 +65,7 @@ pub(super) fn step(
             _ => {}
         }
     }
+
     let reply = table.transactions.handle(call, now);
     for (id, loss) in table.transactions.unreported.drain(..) {
         error!(id, reason = loss.reason, "a Kafka transaction has lost confirmed writes");
@@ -77,21 +83,23 @@ pub(super) fn staged(broker: &Broker) -> Result<Vec<String>, Refusal> {
         catch_up(&broker.store, queue, &keys, || !broker.shutdown.is_cancelled())
             .map_err(unreadable)?;
         for (key, _) in keys.lock().values() {
-            let state = &key[..key.iter().rposition(|it| *it == b'/').unwrap_or(0)];
+            let state = &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)];
             if all.len() < STAGED_MAX && !all.contains(state) {
                 all.insert(state.to_vec());
             }
         }
     }
-    Ok(all.into_iter().filter_map(|it| String::from_utf8(it).ok()).collect())
+    Ok(all.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect())
 }
 
-/// One row for each topic of each open transaction and loss, the oldest first. Negative offsets put them before half messages.
+/// One row for each topic of each open transaction and loss, the oldest first. Negative offsets put
+/// them before half messages.
 pub(crate) fn rows(broker: &Broker) -> Vec<OpenTransaction> {
     let mut rows = Vec::new();
-    for it in broker.kafka_groups.lock().iter().flat_map(|it| it.transactions.pending()) {
-        let Transaction { id, state, problem, started_ms, .. } = it;
-        if let Some(loss) = &it.loss {
+    for pending in broker.kafka_groups.lock().iter().flat_map(|table| table.transactions.pending())
+    {
+        let Transaction { id, state, problem, started_ms, .. } = pending;
+        if let Some(loss) = &pending.loss {
             let unknown = loss.topics.is_empty().then(|| COORDINATOR_TOPIC.to_owned());
             rows.extend(loss.topics.iter().cloned().chain(unknown).map(|topic| OpenTransaction {
                 topic,
@@ -102,8 +110,10 @@ pub(crate) fn rows(broker: &Broker) -> Vec<OpenTransaction> {
                 ..OpenTransaction::default()
             }));
         }
-        let groups = Vec::from_iter(it.offsets.keys().map(|it| stored_group(it))).join(" ");
-        rows.extend(it.stored_topics().into_iter().map(|topic| OpenTransaction {
+
+        let groups =
+            Vec::from_iter(pending.offsets.keys().map(|name| stored_group(name))).join(" ");
+        rows.extend(pending.stored_topics().into_iter().map(|topic| OpenTransaction {
             keys: groups.clone(),
             topic,
             message_id: id.clone(),
@@ -113,7 +123,10 @@ pub(crate) fn rows(broker: &Broker) -> Vec<OpenTransaction> {
             ..OpenTransaction::default()
         }));
     }
-    rows.sort_by_key(|it| it.begin_timestamp);
-    (1..).zip(rows.iter_mut().rev()).for_each(|(at, it): (i64, _)| it.offset = -at);
+
+    rows.sort_by_key(|row| row.begin_timestamp);
+    for (from_end, row) in (1_i64..).zip(rows.iter_mut().rev()) {
+        row.offset = -from_end;
+    }
     rows
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::messages::{Error, Loss, Producer, Reply, Request, State, Transaction};
+use super::messages::{
+    Error, Loss, Offset, Partitions, Producer, Reply, Request, State, Transaction,
+};
 use crate::messages::encode;
 
 /// Limit (Kafka transactions): `transaction.timeout.ms`. The error is
@@ -42,61 +44,100 @@ impl Entry {
             }
             Request::End { producer, commits } => return self.end(*producer, *commits, now),
             Request::Add { producer, topics, group } => {
-                if self.state_for(*producer)?.is_decided() {
-                    return self.lease(now);
-                }
-                let mut next = self.clone();
-                if next.stored.state != State::Ongoing {
-                    next.advance(State::Ongoing, now);
-                    next.due_ms += i64::from(next.stored.timeout_ms);
-                }
-                for (name, added) in topics {
-                    let own = next.stored.topics.entry(name.clone()).or_default();
-                    own.stored.clone_from(&added.stored);
-                    for partition in added.partitions.keys() {
-                        own.partitions.entry(*partition).or_default();
-                    }
-                }
-                if let Some(group) = group {
-                    next.stored.offsets.entry(group.clone()).or_default();
-                }
-                *self = next.within_limit()?;
+                return self.add(*producer, topics, group.as_ref(), now);
             }
             Request::Write { producer, topic, partition, topic_id } => {
-                let is_open = self.state_for(*producer)? == State::Ongoing;
-                let topic = self.stored.topics.get_mut(topic).filter(|_| is_open);
-                let topic = topic.ok_or(Error::InvalidState)?;
-                let added = topic.partitions.get_mut(partition).ok_or(Error::InvalidState)?;
-                topic.was_recreated |= added.replace(*topic_id).is_some_and(|it| it != *topic_id);
-                return Ok(Reply::Number(self.stored.number));
+                return self.announce(*producer, topic, *partition, *topic_id);
             }
             Request::Offsets { producer, group, offsets, .. } => {
-                let is_open = self.state_for(*producer)? == State::Ongoing;
-                let mut next = self.clone();
-                let own = next.stored.offsets.get_mut(group).filter(|_| is_open);
-                own.ok_or(Error::InvalidState)?.extend(
-                    offsets
-                        .iter()
-                        .map(|it| (format!("{}/{}", it.name, it.note.partition), it.clone())),
-                );
-                next.stored.offset_requests += 1;
-                *self = next.within_limit()?;
-                return Ok(Reply::Number(self.stored.offset_requests));
+                return self.add_offsets(*producer, group, offsets);
             }
             Request::Abort if self.stored.state != State::Ongoing => {
                 return Err(Error::InvalidState);
             }
             Request::Abort => self.fence(Some(self.stored.producer), now),
+
+            // The remaining requests come from the proxy that completes a decided transaction.
             _ if !self.stored.state.is_decided() => return Err(Error::Stale),
             Request::Renew => self.due_ms = now.running_ms + LEASE_MS,
             Request::Release { problem, aborts: true } => self.abandon(problem, now),
             Request::Release { problem, .. } => {
-                (self.stored.problem, self.due_ms) =
-                    (Some(problem.clone()), now.running_ms + RETRY_MS);
+                self.stored.problem = Some(problem.clone());
+                self.due_ms = now.running_ms + RETRY_MS;
             }
             Request::Complete { loss } => self.complete(loss.as_deref(), now),
         }
         Ok(Reply::Done)
+    }
+
+    /// Adds partitions or a group, and begins a transaction unless one is open.
+    fn add(
+        &mut self,
+        producer: Producer,
+        topics: &[(String, Partitions)],
+        group: Option<&String>,
+        now: Now,
+    ) -> Result<Reply, Error> {
+        if self.state_for(producer)?.is_decided() {
+            return self.lease(now);
+        }
+
+        let mut next = self.clone();
+        if next.stored.state != State::Ongoing {
+            next.advance(State::Ongoing, now);
+            next.due_ms += i64::from(next.stored.timeout_ms);
+        }
+
+        for (name, added) in topics {
+            let own = next.stored.topics.entry(name.clone()).or_default();
+            own.stored.clone_from(&added.stored);
+            for partition in added.partitions.keys() {
+                own.partitions.entry(*partition).or_default();
+            }
+        }
+        if let Some(group) = group {
+            next.stored.offsets.entry(group.clone()).or_default();
+        }
+
+        *self = next.within_limit()?;
+        Ok(Reply::Done)
+    }
+
+    /// Records that a partition has batches, and returns the number of the transaction.
+    fn announce(
+        &mut self,
+        producer: Producer,
+        topic: &str,
+        partition: i32,
+        topic_id: u64,
+    ) -> Result<Reply, Error> {
+        let is_open = self.state_for(producer)? == State::Ongoing;
+        let topic = self.stored.topics.get_mut(topic).filter(|_| is_open);
+        let topic = topic.ok_or(Error::InvalidState)?;
+        let added = topic.partitions.get_mut(&partition).ok_or(Error::InvalidState)?;
+
+        topic.was_recreated |= added.replace(topic_id).is_some_and(|old_id| old_id != topic_id);
+        Ok(Reply::Number(self.stored.number))
+    }
+
+    fn add_offsets(
+        &mut self,
+        producer: Producer,
+        group: &str,
+        offsets: &[Offset],
+    ) -> Result<Reply, Error> {
+        let is_open = self.state_for(producer)? == State::Ongoing;
+        let mut next = self.clone();
+        let own = next.stored.offsets.get_mut(group).filter(|_| is_open);
+        let own = own.ok_or(Error::InvalidState)?;
+
+        for offset in offsets {
+            own.insert(format!("{}/{}", offset.name, offset.note.partition), offset.clone());
+        }
+        next.stored.offset_requests += 1;
+
+        *self = next.within_limit()?;
+        Ok(Reply::Number(self.stored.offset_requests))
     }
 
     fn complete(&mut self, loss: Option<&str>, now: Now) {
@@ -104,11 +145,14 @@ impl Entry {
             let reason = format!("it may be committed only in part, because {loss}");
             self.record_loss(self.stored.number, reason, self.stored.stored_topics(), now);
         }
+
         let commits = self.stored.state == State::PrepareCommit;
-        let it = &mut self.stored;
-        it.state = if commits { State::CompleteCommit } else { State::CompleteAbort };
-        (it.problem, self.due_ms) = (loss.map(str::to_owned), now.running_ms);
-        (it.topics, it.offsets) = Default::default();
+        let stored = &mut self.stored;
+        stored.state = if commits { State::CompleteCommit } else { State::CompleteAbort };
+        stored.problem = loss.map(str::to_owned);
+        stored.topics.clear();
+        stored.offsets.clear();
+        self.due_ms = now.running_ms;
     }
 
     /// Aborts a transaction that has lost writes. Its producer sees the same as after a timeout.
@@ -128,7 +172,8 @@ impl Entry {
         topics: BTreeSet<String>,
         now: Now,
     ) {
-        if self.stored.loss.as_ref().is_none_or(|it| (it.number, &it.reason) != (number, &reason)) {
+        let known = self.stored.loss.as_ref();
+        if known.is_none_or(|known| (known.number, &known.reason) != (number, &reason)) {
             self.stored.loss = Some(Loss { number, at_ms: now.wall_ms, reason, topics });
         }
     }
@@ -146,20 +191,23 @@ impl Entry {
         if !(1..=TIMEOUT_MAX_MS).contains(&timeout_ms) {
             return Err(Error::InvalidTimeout);
         }
-        if !is_new && !repeats && current.is_some_and(|it| it != (id, epoch)) {
+        if !is_new && !repeats && current.is_some_and(|producer| producer != (id, epoch)) {
             return Err(Error::Fenced);
         }
+
         if state == State::Ongoing {
             self.fence(current, now);
         }
         if state.is_open() {
             return self.lease(now);
         }
+
         self.advance(State::Empty, now);
         // The highest epoch is reserved for fencing.
         let epoch = epoch.saturating_add((!repeats).into());
         self.stored.producer = if is_new || epoch == i16::MAX { (new_id, 0) } else { (id, epoch) };
-        (self.stored.previous, self.stored.timeout_ms) = (current, timeout_ms);
+        self.stored.previous = current;
+        self.stored.timeout_ms = timeout_ms;
         Ok(Reply::Producer(self.stored.producer))
     }
 
@@ -173,7 +221,10 @@ impl Entry {
             }
             (State::PrepareCommit, true) | (State::PrepareAbort, false) => self.lease(now),
             (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
-                self.stored.problem.clone().map_or(Ok(Reply::Done), |it| Err(Error::Incomplete(it)))
+                match &self.stored.problem {
+                    None => Ok(Reply::Done),
+                    Some(loss) => Err(Error::Incomplete(loss.clone())),
+                }
             }
             _ => Err(Error::InvalidState),
         }
@@ -181,11 +232,14 @@ impl Entry {
 
     /// Aborts the open transaction against the will of its producer.
     pub(super) fn fence(&mut self, previous: Option<Producer>, now: Now) {
-        let it = &mut self.stored;
-        it.producer.1 = it.producer.1.saturating_add(1);
-        (it.state, it.previous, self.due_ms) = (State::PrepareAbort, previous, now.running_ms);
+        let stored = &mut self.stored;
+        stored.producer.1 = stored.producer.1.saturating_add(1);
+        stored.state = State::PrepareAbort;
+        stored.previous = previous;
+        self.due_ms = now.running_ms;
     }
 
+    /// Hands a decided transaction to the calling proxy, unless another proxy has the lease.
     fn lease(&mut self, now: Now) -> Result<Reply, Error> {
         if now.running_ms < self.due_ms {
             return Err(Error::Busy);
@@ -194,12 +248,19 @@ impl Entry {
         Ok(Reply::Leased(vec![self.stored.clone()]))
     }
 
+    /// Begins a new transaction or epoch, with a new number.
     fn advance(&mut self, state: State, now: Now) {
-        let it = &mut self.stored;
+        let stored = &mut self.stored;
         // The time keeps a coordinator that was restored from a backup from using a number again.
-        it.number = (it.number + 1).max(now.wall_ms.unsigned_abs() * 1000);
-        (it.state, it.started_ms, self.due_ms) = (state, now.wall_ms, now.running_ms);
-        (it.previous, it.problem, it.offset_requests, it.topics) = Default::default();
+        stored.number = (stored.number + 1).max(now.wall_ms.unsigned_abs() * 1000);
+        stored.state = state;
+        stored.started_ms = now.wall_ms;
+        self.due_ms = now.running_ms;
+
+        stored.previous = None;
+        stored.problem = None;
+        stored.offset_requests = 0;
+        stored.topics.clear();
     }
 
     fn state_for(&self, (id, epoch): Producer) -> Result<State, Error> {
@@ -212,5 +273,44 @@ impl Entry {
 
     fn within_limit(self) -> Result<Self, Error> {
         if encode(&self.stored).len() > BYTES_MAX { Err(Error::TooLarge) } else { Ok(self) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ending_a_transaction_decides_it_once_and_can_be_repeated() {
+        use Error::{Busy, Fenced, InvalidState, UnknownProducer};
+        use State::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
+        const OWN: Producer = (7, 2);
+        let now = Now { wall_ms: 0, running_ms: 100 };
+
+        // `Ok(true)` hands the transaction to the proxy, and `Ok(false)` says that it is complete.
+        for (before, due_ms, producer, commits, expected, after) in [
+            (Ongoing, 900, OWN, true, Ok(true), PrepareCommit),
+            (Ongoing, 900, OWN, false, Ok(true), PrepareAbort),
+            (Ongoing, 900, (7, 1), true, Err(Fenced), Ongoing),
+            (Ongoing, 900, (8, 2), true, Err(UnknownProducer), Ongoing),
+            (PrepareCommit, 101, OWN, true, Err(Busy), PrepareCommit),
+            (PrepareCommit, 100, OWN, true, Ok(true), PrepareCommit),
+            (PrepareCommit, 100, OWN, false, Err(InvalidState), PrepareCommit),
+            (PrepareAbort, 100, OWN, false, Ok(true), PrepareAbort),
+            (PrepareAbort, 100, OWN, true, Err(InvalidState), PrepareAbort),
+            (CompleteCommit, 0, OWN, true, Ok(false), CompleteCommit),
+            (CompleteCommit, 0, OWN, false, Err(InvalidState), CompleteCommit),
+            (CompleteAbort, 0, OWN, false, Ok(false), CompleteAbort),
+            (CompleteAbort, 0, OWN, true, Err(InvalidState), CompleteAbort),
+            (Empty, 0, OWN, true, Err(InvalidState), Empty),
+        ] {
+            let stored = Transaction { producer: OWN, state: before, ..Transaction::default() };
+            let mut entry = Entry { stored, due_ms };
+
+            let reply = entry.handle(&Request::End { producer, commits }, now);
+            let is_leased = reply.map(|reply| matches!(reply, Reply::Leased(_)));
+            let case = format!("{before:?} {due_ms} {producer:?} {commits}");
+            assert_eq!((is_leased, entry.stored.state), (expected, after), "{case}");
+        }
     }
 }

@@ -9,7 +9,8 @@ use crate::messages::{self, Note, Sender};
 /// A producer id with its epoch.
 pub type Producer = (i64, i16);
 
-/// A transactional id with its last transaction. Its JSON is the stored form, so the names must not change.
+/// A transactional id with its last transaction. Its JSON is the stored form, so the names must not
+/// change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Transaction {
@@ -17,7 +18,8 @@ pub struct Transaction {
     /// The user who has last started a producer or a transaction with this id.
     pub owner: Option<String>,
     pub producer: Producer,
-    /// The producer that may still obtain the current epoch, because it has timed out or lost a response.
+    /// The producer that may still obtain the current epoch, because it has timed out or lost a
+    /// response.
     pub previous: Option<Producer>,
     pub timeout_ms: i32,
     pub state: State,
@@ -52,7 +54,8 @@ pub struct Loss {
 /// The number of staged pieces, by partition and then by the id of its topic.
 pub type Counts = BTreeMap<i32, BTreeMap<u64, u32>>;
 
-/// The writes of a transaction that one proxy has acknowledged. EndTxn does not say what the client has sent.
+/// The writes of a transaction that one proxy has acknowledged. EndTxn does not say what the client
+/// has sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Receipt {
     pub id: String,
@@ -76,8 +79,8 @@ pub struct Orphan {
 impl Transaction {
     /// The stored names of the topics with its records or offsets.
     pub fn stored_topics(&self) -> BTreeSet<String> {
-        let read = self.offsets.values().flatten().map(|it| &it.1.note.topic);
-        self.topics.values().map(|it| &it.stored).chain(read).cloned().collect()
+        let read = self.offsets.values().flatten().map(|(_, offset)| &offset.note.topic);
+        self.topics.values().map(|added| &added.stored).chain(read).cloned().collect()
     }
 }
 
@@ -186,7 +189,8 @@ pub enum Request {
         partition: i32,
         topic_id: u64,
     },
-    /// The driver first checks the sender with its group. The reply is the new value of `offset_requests`.
+    /// The driver first checks the sender with its group. The reply is the new value of
+    /// `offset_requests`.
     Offsets {
         producer: Producer,
         group: String,
