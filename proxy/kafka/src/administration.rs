@@ -40,14 +40,18 @@ pub(crate) struct CreateTopics {
 
 impl Decode for CreateTopics {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let topics = reader.structs(|it| {
-            let name = it.string()?;
-            let count = it.i32()?;
-            let factor = it.i16()?;
+        let topics = reader.structs(|topic| {
+            let name = topic.string()?;
+            let count = topic.i32()?;
+            let factor = topic.i16()?;
             // The ids in an assignment are those of proxies, so only their number has a meaning.
-            let assigned =
-                it.structs(|it| it.skip(4).and_then(|()| Ok(it.array(Reader::i32)?.len())))?;
-            let settings = it.structs(|it| Ok((it.string()?, it.string()?.trim().to_owned())))?;
+            let assigned = topic.structs(|assignment| {
+                assignment.skip(4)?;
+                Ok(assignment.array(Reader::i32)?.len())
+            })?;
+            let settings =
+                topic.structs(|pair| Ok((pair.string()?, pair.string()?.trim().to_owned())))?;
+
             Ok(Definition {
                 name,
                 partitions: if assigned.is_empty() { count } else { assigned.len() as i32 },
@@ -58,6 +62,7 @@ impl Decode for CreateTopics {
                 settings: Settings::from_iter(settings),
             })
         })?;
+
         let _timeout_ms = reader.i32()?;
         let dry_run = version >= 1 && reader.bool()?;
         Ok(Self { topics: limited(topics)?, dry_run })
@@ -76,6 +81,7 @@ pub(crate) async fn create_topics(
             definition.partitions = server.config.partitions;
         }
         let name = definition.name.clone();
+
         let creating = async {
             context.authorize(Kind::Topic, &names::stored(&name)?.0, &[Action::Create]).await?;
             let brokers = brokers.as_ref().map_err(Refusal::clone)?;
@@ -85,20 +91,21 @@ pub(crate) async fn create_topics(
         if !request.dry_run {
             context.audit("CreateTopics", &object(&name), &created);
         }
+
         let mut result = CreatableTopicResult::default()
             .with_name(text(&name).into())
             .with_error_code(context.code(&created))
             .with_error_message(message(&created));
         if let Ok(applied) = created {
-            let entries = configs::of_topic(&applied).into_iter().map(|it| {
-                let entry = CreatableTopicConfigs::default().with_name(it.name);
-                entry.with_value(it.value).with_config_source(it.config_source)
+            let entries = configs::of_topic(&applied).into_iter().map(|config| {
+                let entry = CreatableTopicConfigs::default().with_name(config.name);
+                entry.with_value(config.value).with_config_source(config.config_source)
             });
             result.configs = Some(entries.collect());
             result.num_partitions = definition.partitions;
             result.replication_factor = applied.replicas() as i16;
             if !request.dry_run
-                && let Some(record) = server.topics.loader.record(&stored_topic(&name)).0
+                && let Some(record) = server.topics.loader.record(&stored_topic(&name))
             {
                 result.topic_id = record.id.parse().unwrap_or_default();
             }
@@ -114,10 +121,10 @@ pub(crate) struct DeleteTopics(Vec<Result<String, u128>>);
 impl Decode for DeleteTopics {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
         let topics = match version {
-            ..6 => reader.array(|it| it.string().map(Ok))?,
-            _ => reader.structs(|it| {
-                let name = it.nullable_string()?;
-                let id = it.uuid()?;
+            ..6 => reader.array(|topic| topic.string().map(Ok))?,
+            _ => reader.structs(|topic| {
+                let name = topic.nullable_string()?;
+                let id = topic.uuid()?;
                 Ok(name.filter(|_| id == 0).ok_or(id))
             })?,
         };
@@ -184,9 +191,11 @@ pub(crate) struct CreatePartitions {
 
 impl Decode for CreatePartitions {
     fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
-        let topics = reader.structs(|it| {
-            let topic = (it.string()?, it.i32()?);
-            it.structs(|assignment| assignment.array(Reader::i32)).map(|_| topic)
+        let topics = reader.structs(|fields| {
+            let name = fields.string()?;
+            let count = fields.i32()?;
+            let _assignments = fields.structs(|assignment| assignment.array(Reader::i32))?;
+            Ok((name, count))
         })?;
         let _timeout_ms = reader.i32()?;
         let dry_run = reader.bool()?;
@@ -207,6 +216,7 @@ pub(crate) async fn create_partitions(
         if !dry_run {
             context.audit("CreatePartitions", &format!("{} count={count}", object(&name)), &grown);
         }
+
         let result = CreatePartitionsTopicResult::default().with_name(text(name).into());
         let result = result.with_error_code(context.code(&grown));
         response.results.push(result.with_error_message(message(&grown)));
@@ -219,7 +229,7 @@ pub(crate) struct DeleteRecords(ByTopic<(i32, i64)>);
 
 impl Decode for DeleteRecords {
     fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
-        limited(by_topic(reader, |it| Ok((it.i32()?, it.i64()?)))?).map(Self)
+        limited(by_topic(reader, |fields| Ok((fields.i32()?, fields.i64()?)))?).map(Self)
     }
 }
 
@@ -242,6 +252,7 @@ pub(crate) async fn delete_records(
             result.partitions.push(answer.with_error_code(context.code(&start)));
             outcome = outcome.and(start);
         }
+
         context.audit("DeleteRecords", &object(&name), &outcome);
         response.topics.push(result);
     }
@@ -274,6 +285,7 @@ async fn purge(
         let message = format!("the partition ends at offset {end}");
         return Err(Refusal::new(ResponseError::OffsetOutOfRange, message));
     }
+
     let header = PurgeTopic { topic: topic.name.clone(), dry_run: false };
     for (queue, _) in [topic.earlier(partition), &[(queue.clone(), end)]].concat() {
         let ends = format!(r#"{{"{}":{offset}}}"#, queue.id).into_bytes();
@@ -281,9 +293,10 @@ async fn purge(
         command.fields = command.fields.with(KEEP_OFFSETS, "true");
         server.backend.command(&queue.broker, command).await?;
     }
-    Ok(list_offsets::find(server, topic, partition, list_offsets::EARLIEST, clock::instant())
-        .await?
-        .0)
+
+    let first =
+        list_offsets::find(server, topic, partition, list_offsets::EARLIEST, clock::instant());
+    Ok(first.await?.offset)
 }
 
 async fn changeable(context: &Context, name: &str, action: Action) -> Result<Arc<Topic>, Refusal> {

@@ -73,7 +73,8 @@ macro_rules! apis {
 }
 
 apis! {
-    // `kafka-core` decodes these requests and encodes their responses, so that this work is optimized.
+    // `kafka-core` decodes these requests and encodes their responses, so that this work is
+    // optimized.
     core {
         Produce 3..=11 => produce,
         Fetch 4..=12 => fetch,
@@ -119,8 +120,8 @@ pub(crate) fn read(frame: Bytes) -> Result<Request> {
     let version = reader.i16()?;
     let correlation = reader.i32()?;
 
-    let api = APIS.iter().find(|it| it.key as i16 == key);
-    let api = api.filter(|it| it.versions.contains(&version) || it.key == ApiKey::ApiVersions);
+    let api = APIS.iter().find(|api| api.key as i16 == key);
+    let api = api.filter(|api| api.versions.contains(&version) || api.key == ApiKey::ApiVersions);
     let api = api.ok_or_else(|| {
         Error::Other(format!("version {version} of the request {key} is not supported"))
     })?;
@@ -135,7 +136,7 @@ pub(crate) fn read(frame: Bytes) -> Result<Request> {
 
 /// The row for the key of a request that [`read`] has returned.
 pub(crate) fn row(key: ApiKey) -> &'static Api {
-    APIS.iter().find(|it| it.key == key).expect("the request was found in the table")
+    APIS.iter().find(|api| api.key == key).expect("the request was found in the table")
 }
 
 /// The response to an unknown version of ApiVersions, from which the client chooses another.
@@ -182,8 +183,8 @@ fn supported() -> ApiVersionsResponse {
 
 fn decodes<R: Decode, F>(
     _: impl Fn(&'static Context, R) -> F,
-    it: &mut Reader,
+    reader: &mut Reader,
     version: i16,
 ) -> bool {
-    R::decode(it, version).is_ok()
+    R::decode(reader, version).is_ok()
 }

@@ -38,10 +38,10 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 pub(crate) fn limited<T>(resources: Vec<T>) -> kafka_wire::Result<Vec<T>> {
-    match resources.len() {
-        0..=RESOURCES_MAX => Ok(resources),
-        _ => Err(kafka_wire::Error::TooManyElements(RESOURCES_MAX)),
+    if resources.len() > RESOURCES_MAX {
+        return Err(kafka_wire::Error::TooManyElements(RESOURCES_MAX));
     }
+    Ok(resources)
 }
 
 /// The type and name of each resource, with the wanted keys. No keys stand for all.
@@ -49,8 +49,8 @@ pub(crate) struct Describe(Vec<(i8, String, Vec<String>)>);
 
 impl Decode for Describe {
     fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
-        let resources =
-            reader.structs(|it| Ok((it.i8()?, it.string()?, it.array(Reader::string)?)));
+        let resources = reader
+            .structs(|fields| Ok((fields.i8()?, fields.string()?, fields.array(Reader::string)?)));
         limited(resources?).map(Self)
     }
 }
@@ -62,7 +62,8 @@ pub(crate) async fn describe(context: &Context, request: Describe) -> DescribeCo
             Ok(brokers) => entries(context, brokers, kind, &name).await,
             Err(refusal) => Err(refusal.clone()),
         };
-        let is_wanted = |it: &Entry| keys.is_empty() || keys.iter().any(|key| *key == *it.name);
+        let is_wanted =
+            |entry: &Entry| keys.is_empty() || keys.iter().any(|key| *key == *entry.name);
         DescribeConfigsResult::default()
             .with_resource_type(kind)
             .with_resource_name(text(name))
@@ -89,6 +90,7 @@ async fn entries(
             .of_topic(|group| topic.partitions.iter().any(|part| part.queue.broker == group));
         return Ok(of_topic(&Applied::new(groups, &topic.settings, &topic.config)));
     }
+
     let config = &context.server.config;
     context.authorize(Kind::Cluster, &config.cluster, &[Action::Get]).await?;
     if kind != NODE {
@@ -97,6 +99,7 @@ async fn entries(
             "only topics and brokers have settings",
         ));
     }
+
     let defaults = Applied::new(brokers.groups.clone(), &Settings::new(), &TopicConfig::default());
     let of = |key| defaults.value(key);
     let number = Values::From(0);
@@ -111,8 +114,9 @@ async fn entries(
         ("min.insync.replicas", number, of("min.insync.replicas")),
         ("num.partitions", number, config.partitions.to_string()),
     ];
-    let all =
-        all.map(|(key, values, it)| entry(key, values, it, FROM_DEFAULT).with_read_only(true));
+
+    let all = all
+        .map(|(key, values, value)| entry(key, values, value, FROM_DEFAULT).with_read_only(true));
     // An empty name asks for the settings that were changed for all nodes.
     Ok(if name.is_empty() { Vec::new() } else { all.into() })
 }
@@ -130,21 +134,42 @@ fn entry(key: &'static str, values: Values, value: String, source: i8) -> Entry 
     entry.with_config_source(source).with_config_type(values.code()).with_documentation(None)
 }
 
-/// A key, an operation and a value.
-type Edit = (String, i8, Option<String>);
+/// The change of one setting.
+struct Edit {
+    key: String,
+    operation: i8,
+    value: Option<String>,
+}
+
+/// A topic or a broker, with the changes of its settings.
+struct Resource {
+    kind: i8,
+    name: String,
+    edits: Vec<Edit>,
+}
 
 /// A request that is not incremental resets the settings that it does not name.
 pub(crate) struct Alter<const IS_INCREMENTAL: bool> {
-    resources: Vec<(i8, String, Vec<Edit>)>,
+    resources: Vec<Resource>,
     dry_run: bool,
 }
 
 impl<const IS_INCREMENTAL: bool> Decode for Alter<IS_INCREMENTAL> {
     fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
-        let edit = |it: &mut Reader| {
-            Ok((it.string()?, if IS_INCREMENTAL { it.i8()? } else { SET }, it.nullable_string()?))
+        let edit = |fields: &mut Reader| {
+            Ok(Edit {
+                key: fields.string()?,
+                operation: if IS_INCREMENTAL { fields.i8()? } else { SET },
+                value: fields.nullable_string()?,
+            })
         };
-        let resources = reader.structs(|it| Ok((it.i8()?, it.string()?, it.structs(edit)?)))?;
+        let resources = reader.structs(|fields| {
+            Ok(Resource {
+                kind: fields.i8()?,
+                name: fields.string()?,
+                edits: fields.structs(edit)?,
+            })
+        })?;
         Ok(Self { resources: limited(resources)?, dry_run: reader.bool()? })
     }
 }
@@ -154,7 +179,8 @@ pub(crate) async fn replace(context: &Context, request: Alter<false>) -> AlterCo
     for resource in request.resources {
         let changed = change(context, &resource, false, request.dry_run).await;
         let result = alter_configs_response::AlterConfigsResourceResponse::default();
-        let result = result.with_resource_type(resource.0).with_resource_name(text(resource.1));
+        let result =
+            result.with_resource_type(resource.kind).with_resource_name(text(resource.name));
         let result = result.with_error_code(context.code(&changed));
         response.responses.push(result.with_error_message(message(&changed)));
     }
@@ -169,7 +195,8 @@ pub(crate) async fn alter(
     for resource in request.resources {
         let changed = change(context, &resource, true, request.dry_run).await;
         let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default();
-        let result = result.with_resource_type(resource.0).with_resource_name(text(resource.1));
+        let result =
+            result.with_resource_type(resource.kind).with_resource_name(text(resource.name));
         let result = result.with_error_code(context.code(&changed));
         response.responses.push(result.with_error_message(message(&changed)));
     }
@@ -178,7 +205,7 @@ pub(crate) async fn alter(
 
 async fn change(
     context: &Context,
-    (kind, name, edits): &(i8, String, Vec<Edit>),
+    Resource { kind, name, edits }: &Resource,
     is_incremental: bool,
     dry_run: bool,
 ) -> Result<(), Refusal> {
@@ -187,20 +214,22 @@ async fn change(
             "Kafka clients can change only topics; use `ferromq cluster broker config` for brokers";
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
     }
+
     names::check_writable(name)?;
     let edit = |old| {
         if !is_incremental {
             return edits.iter().try_fold(Settings::new(), apply).map(Update::whole);
         }
         let settings = edits.iter().try_fold(old, apply)?;
-        Ok(Update { settings, keys: edits.iter().map(|(key, ..)| key.clone()).collect() })
+        Ok(Update { settings, keys: edits.iter().map(|edit| edit.key.clone()).collect() })
     };
+
     let changed = match context.current_topic(name, &[Action::Update]).await {
         Ok(topic) => topic_changes::configure(&context.server, &topic, &edit, dry_run).await,
         Err(refusal) => Err(refusal),
     };
     if !dry_run {
-        let keys = Vec::from_iter(edits.iter().map(|it| it.0.as_str())).join(",");
+        let keys = Vec::from_iter(edits.iter().map(|edit| edit.key.as_str())).join(",");
         context.audit(
             "AlterConfigs",
             &format!("topic={} keys={keys}", stored_topic(name)),
@@ -210,7 +239,7 @@ async fn change(
     changed
 }
 
-fn apply(mut all: Settings, (key, operation, value): &Edit) -> Result<Settings, Refusal> {
+fn apply(mut all: Settings, Edit { key, operation, value }: &Edit) -> Result<Settings, Refusal> {
     let old = all.remove(key);
     let new = match (*operation, value, Values::of(key)?) {
         (DELETE, ..) | (SET, None, _) => return Ok(all),
@@ -219,12 +248,14 @@ fn apply(mut all: Settings, (key, operation, value): &Edit) -> Result<Settings, 
             settings::check(key, value)?;
             let old = old.as_deref().unwrap_or(if key == POLICY { "delete" } else { "" });
             let named = Vec::from_iter(settings::items(value));
-            let kept = settings::items(old).filter(|it| !it.is_empty() && !named.contains(it));
+            let kept =
+                settings::items(old).filter(|item| !item.is_empty() && !named.contains(item));
             let added = named.iter().copied().filter(|_| *operation == APPEND);
             Vec::from_iter(kept.chain(added)).join(",")
         }
         _ => return Err(settings::invalid(format!("this operation does not apply to `{key}`"))),
     };
+
     settings::check(key, &new)?;
     all.insert(key.clone(), new);
     Ok(all)

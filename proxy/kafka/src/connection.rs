@@ -12,12 +12,11 @@ use kafka_core::context::{Context as CoreContext, Frame};
 use kafka_core::error::Refusal;
 use kafka_core::handlers::{Handlers, Request, StagedBatch};
 use kafka_core::producers::Verdict;
-use kafka_core::topics::Topic;
+use kafka_core::topics::Target;
 use kafka_protocol::messages::ApiKey;
 use kafka_wire::Reader;
 use parking_lot::Mutex;
 use remoting::process::Shutdown;
-use worker::Queue;
 
 use crate::context::{Context, Endpoint};
 use crate::groups::commits::Commits;
@@ -104,10 +103,10 @@ impl Handlers for Dispatcher {
     fn stage<'a>(
         &self,
         context: Arc<CoreContext>,
-        partition: (&'a Topic, i32, &'a Queue),
+        target: Target<'a>,
         batch: StagedBatch<'a>,
     ) -> BoxFuture<'a, Result<Verdict, AppendError>> {
         let context = self.extend(context);
-        Box::pin(async move { transactions::stage(&context, partition, batch).await })
+        Box::pin(async move { transactions::stage(&context, target, batch).await })
     }
 }

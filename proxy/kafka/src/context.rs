@@ -1,4 +1,5 @@
-//! The context of the handlers in this crate: the whole server, the client's nodes, and audit entries.
+//! The context of the handlers in this crate: the whole server, the client's nodes, and audit
+//! entries.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -70,8 +71,8 @@ impl Context {
     /// Adds a change to the audit log and to the history of the cluster.
     pub(crate) fn audit<T>(&self, request: &str, object: &str, result: &Result<T, Refusal>) {
         use ResponseError as E;
-        let refusal = |it: &Refusal| {
-            let code = match it.code {
+        let refusal = |refusal: &Refusal| {
+            let code = match refusal.code {
                 E::TopicAuthorizationFailed
                 | E::GroupAuthorizationFailed
                 | E::ClusterAuthorizationFailed => ReplyCode::NoPermission,
@@ -81,7 +82,8 @@ impl Context {
             };
             reply::Refusal::new(code, "")
         };
-        let user = self.caller.as_ref().map_or("", |it| it.1.name());
+
+        let user = self.caller.as_ref().map_or("", |(_, principal)| principal.name());
         audit::Entry::new(user, self.remote.ip(), &format!("Kafka{request}"), object)
             .copied_to(&self.server.config.changes)
             .ended(&result.as_ref().map(|_| Command::reply(&Empty {})).map_err(refusal));

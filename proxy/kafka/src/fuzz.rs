@@ -13,13 +13,16 @@ use crate::apis;
 /// Decodes a request without its length.
 pub fn request(frame: &[u8]) -> bool {
     let request = apis::read(Bytes::copy_from_slice(frame));
-    request.is_ok_and(|mut it| (apis::row(it.key).check)(&mut it.body, it.version))
+    request
+        .is_ok_and(|mut request| (apis::row(request.key).check)(&mut request.body, request.version))
 }
 
 /// Converts the records of a batch to messages, and asserts that they come back unchanged.
 pub fn batch(bytes: &[u8]) -> bool {
     let Ok(Some(batch)) = Batch::split(&mut Bytes::copy_from_slice(bytes)) else { return false };
-    batch.small_records().is_some_and(|mut all| all.all(|it| it.map(round_trip).is_ok()))
+    batch
+        .small_records()
+        .is_some_and(|mut records| records.all(|record| record.map(round_trip).is_ok()))
 }
 
 fn round_trip(record: Record) {
@@ -43,8 +46,9 @@ fn round_trip(record: Record) {
         topic: "",
         properties: &buffer,
     };
+
     let Record { offset, time_ms, key, value, headers } = record;
-    let field = |it: Bytes| Cow::<[u8]>::Owned(it.to_vec());
+    let field = |bytes: Bytes| Cow::<[u8]>::Owned(bytes.to_vec());
     let headers =
         headers.into_iter().map(|(name, value)| (field(name), value.map(field))).collect();
     let expected =

@@ -1,4 +1,5 @@
-//! Consumer groups. One broker coordinates their members, and the broker of each queue stores its committed offset.
+//! Consumer groups. One broker coordinates their members, and the broker of each queue stores its
+//! committed offset.
 
 pub(crate) mod client;
 pub(crate) mod commits;

@@ -1,4 +1,5 @@
-//! The server of Apache Kafka's protocol. A record is an ordinary message, and a partition is a queue.
+//! The server of Apache Kafka's protocol. A record is an ordinary message, and a partition is a
+//! queue.
 //!
 //! All durable state is stored in brokers, so any proxy answers any request.
 
@@ -36,7 +37,8 @@ pub use kafka_core::server::{Config, Host};
 pub use server::Server;
 
 impl Server {
-    /// Exchanges the advertised addresses with the other proxies, and completes abandoned transactions, until `shutdown`.
+    /// Exchanges the advertised addresses with the other proxies, and completes abandoned
+    /// transactions, until `shutdown`.
     pub fn run(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let sweep = shutdown.run_until_cancelled(Box::pin(transactions::run(&self)));

@@ -43,7 +43,8 @@ const GROUP_OPERATIONS: &[(i32, &[Action])] =
     &[(3, &[Action::Sub]), (6, &[Action::Delete]), (8, &[Action::Sub, Action::Get, Action::View])];
 const CLUSTER_OPERATIONS: &[(i32, &[Action])] =
     &[(5, &[Action::Create]), (8, &[Action::Get]), (10, &[Action::Get])];
-/// Kafka's internal topics are not created automatically, because monitoring tools would read them and report no groups.
+/// Kafka's internal topics are not created automatically, because monitoring tools would read them
+/// and report no groups.
 const NEVER_AUTOMATIC: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 type Found = Result<Arc<Topic>, Refusal>;
@@ -58,12 +59,14 @@ pub(crate) struct Metadata {
 
 impl Decode for Metadata {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let topics = reader.nullable_structs(|it| {
-            let id = if version >= 10 { it.uuid()? } else { 0 };
-            Ok(it.nullable_string()?.filter(|name| !name.is_empty() || id == 0).ok_or(id))
+        let topics = reader.nullable_structs(|fields| {
+            let id = if version >= 10 { fields.uuid()? } else { 0 };
+            Ok(fields.nullable_string()?.filter(|name| !name.is_empty() || id == 0).ok_or(id))
         })?;
         Ok(Self {
-            topics: topics.filter(|it| version > 0 || !it.is_empty()).map(BTreeSet::from_iter),
+            topics: topics
+                .filter(|topics| version > 0 || !topics.is_empty())
+                .map(BTreeSet::from_iter),
             may_create: version < 4 || reader.bool()?,
             with_cluster_operations: (8..=10).contains(&version) && reader.bool()?,
             with_topic_operations: version >= 8 && reader.bool()?,
@@ -80,20 +83,23 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         None => {
             let listed = Box::pin(list(context)).await;
             if context.code(&listed) != 0 {
-                // The response has no error code, and an empty list would say that all topics were deleted.
+                // The response has no error code, and an empty list would say that all topics were
+                // deleted.
                 context.omit_response();
             }
             listed.unwrap_or_default()
         }
     };
+
     for (name, topic) in found {
-        let id = name.as_ref().err().or_else(|| topic.as_ref().ok().map(|it| &it.id));
+        let id = name.as_ref().err().or_else(|| topic.as_ref().ok().map(|topic| &topic.id));
         let mut entry = MetadataResponseTopic::default().with_error_code(context.code(&topic));
         entry.topic_id = format!("{:032x}", id.unwrap_or(&0)).parse().unwrap_or_default();
         entry.name = Some(text(name.unwrap_or_default()).into());
         if let Ok(topic) = topic {
             let partitions = (0..).zip(&topic.partitions);
-            entry.partitions = partitions.map(|it| partition(context, &nodes, it)).collect();
+            entry.partitions =
+                partitions.map(|(index, found)| partition(context, &nodes, index, found)).collect();
             if request.with_topic_operations {
                 entry.topic_authorized_operations =
                     operations(context, Kind::Topic, &topic.name).await;
@@ -101,12 +107,14 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         }
         response.topics.push(entry);
     }
+
     if request.with_cluster_operations {
         response.cluster_authorized_operations = operations(context, Kind::Cluster, cluster).await;
     }
-    let broker = |it: &Node| {
-        let broker = MetadataResponseBroker::default().with_node_id(it.id.into());
-        broker.with_host(text(&it.host)).with_port(it.port)
+
+    let broker = |node: &Node| {
+        let broker = MetadataResponseBroker::default().with_node_id(node.id.into());
+        broker.with_host(text(&node.host)).with_port(node.port)
     };
     let listed = context.server.nodes.listed(&context.endpoint.listener, &context.endpoint.node);
     response
@@ -124,6 +132,7 @@ async fn named(
     if topics.iter().any(Result::is_err) {
         names = context.server.topics.names_by_id().await.unwrap_or_default();
     }
+
     let names = &names;
     let find = |wanted: Result<String, u128>| async move {
         let id = match wanted {
@@ -144,10 +153,12 @@ async fn named(
 async fn find(context: &Context, name: &str, may_create: bool) -> Found {
     let server = &context.server;
     let found = context.current_topic(name, DESCRIBE).await;
-    let is_missing = matches!(&found, Err(it) if it.code == ResponseError::UnknownTopicOrPartition);
+    let is_missing =
+        matches!(&found, Err(refusal) if refusal.code == ResponseError::UnknownTopicOrPartition);
     if !is_missing || !may_create || names::is_read_only(name) || NEVER_AUTOMATIC.contains(&name) {
         return found;
     }
+
     // As in RocketMQ, the permission to send is enough for an automatic creation.
     let stored = stored_topic(name);
     if context.authorize(Kind::Topic, &stored, &[Action::Create, Action::Pub]).await.is_err() {
@@ -157,11 +168,12 @@ async fn find(context: &Context, name: &str, may_create: bool) -> Found {
     if !brokers.creates_topics {
         return found;
     }
+
     let partitions = server.config.partitions;
     let definition =
         Definition { name: name.to_owned(), partitions, replicas: -1, settings: Settings::new() };
     match topic_changes::create(server, &brokers, &definition, false).await {
-        Err(it) if it.code == ResponseError::TopicAlreadyExists => {}
+        Err(refusal) if refusal.code == ResponseError::TopicAlreadyExists => {}
         created => {
             context.audit("CreateTopics", &format!("topic={stored}"), &created);
             created?;
@@ -175,29 +187,37 @@ async fn list(context: &Context) -> Result<Vec<(Result<String, u128>, Found)>, R
     let mut all = concurrently(topics.list().await?, |(name, config)| async move {
         let found = match config {
             None => context.current_topic(&name, DESCRIBE).await,
-            Some(it) if it.attributes.contains_key(KAFKA_ID) => {
+            Some(config) if config.attributes.contains_key(KAFKA_ID) => {
                 context.topic(&name, DESCRIBE).await
             }
-            Some(it) => match context.authorize(Kind::Topic, &it.topic_name, DESCRIBE).await {
-                Ok(()) => topics.preview(it).await,
-                Err(refusal) => Err(refusal),
-            },
+            Some(config) => {
+                match context.authorize(Kind::Topic, &config.topic_name, DESCRIBE).await {
+                    Ok(()) => topics.preview(config).await,
+                    Err(refusal) => Err(refusal),
+                }
+            }
         };
         (Ok(name), found)
     })
     .await;
-    all.retain(|(_, it)| !matches!(it, Err(it) if it.code != ResponseError::LeaderNotAvailable));
+
+    // A topic whose broker group is down still exists. Any other error hides the topic.
+    all.retain(|(_, found)| {
+        !matches!(found, Err(refusal) if refusal.code != ResponseError::LeaderNotAvailable)
+    });
     Ok(all)
 }
 
 fn partition(
     context: &Context,
     nodes: &[Node],
-    (index, Partition { queue, state, .. }): (i32, &Partition),
+    index: i32,
+    Partition { queue, state, .. }: &Partition,
 ) -> MetadataResponsePartition {
     let node = nodes::choose(nodes, &queue.topic, index).id.into();
     let entry = MetadataResponsePartition::default().with_partition_index(index);
     let entry = entry.with_replica_nodes(vec![node]);
+
     if *state == State::Offline || context.server.outages.check(&queue.broker).is_err() {
         let code = ResponseError::LeaderNotAvailable.code();
         return entry.with_error_code(code).with_leader_id((-1).into());
@@ -225,8 +245,11 @@ pub(crate) struct DescribeCluster {
 }
 
 impl Decode for DescribeCluster {
-    fn decode(it: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        Ok(Self { with_operations: it.bool()?, is_for_brokers: version == 0 || it.i8()? == 1 })
+    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
+        Ok(Self {
+            with_operations: reader.bool()?,
+            is_for_brokers: version == 0 || reader.i8()? == 1,
+        })
     }
 }
 
@@ -243,9 +266,10 @@ pub(crate) async fn describe_cluster(
     if request.with_operations {
         response.cluster_authorized_operations = operations(context, Kind::Cluster, cluster).await;
     }
-    let broker = |it: &Node| {
-        let broker = DescribeClusterBroker::default().with_broker_id(it.id.into());
-        broker.with_host(text(&it.host)).with_port(it.port)
+
+    let broker = |node: &Node| {
+        let broker = DescribeClusterBroker::default().with_broker_id(node.id.into());
+        broker.with_host(text(&node.host)).with_port(node.port)
     };
     response
         .with_brokers(nodes.iter().map(broker).collect())
@@ -292,10 +316,12 @@ pub(crate) async fn find_coordinator(
 
 async fn coordinator_of(context: &Context, key: String, is_group: bool) -> FindCoordinatorResponse {
     let any = [Action::Sub, Action::Get, Action::View, Action::Delete];
-    let permitted = match is_group {
-        true => context.authorize(Kind::Group, &stored_group(&key), &any).await,
-        false => Ok(()),
+    let permitted = if is_group {
+        context.authorize(Kind::Group, &stored_group(&key), &any).await
+    } else {
+        Ok(())
     };
+
     let node = match permitted {
         Ok(()) => context.coordinator(&key),
         Err(_) => Node { id: -1, host: String::new(), port: -1 },

@@ -1,7 +1,9 @@
-//! The addresses that clients see as Kafka's brokers. Leaders and coordinators only spread the load.
+//! The addresses that clients see as Kafka's brokers. Leaders and coordinators only spread the
+//! load.
 //!
-//! A node must not vanish from Metadata for a moment. librdkafka then discards its connection but keeps it as a group's
-//! coordinator, and `send_offsets_to_transaction` waits for that connection without a timeout.
+//! A node must not vanish from Metadata for a moment. librdkafka then discards its connection but
+//! keeps it as a group's coordinator, and `send_offsets_to_transaction` waits for that connection
+//! without a timeout.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,8 +20,8 @@ use tokio::sync::watch;
 use worker::{ConfigStore, Membership, WorkerGroup};
 
 const REFRESH_PERIOD: Duration = Duration::from_secs(1);
-/// How long Metadata lists a node that has left. It covers a restart, and a failover of the broker that has the members.
-/// It is short, because tools that list groups ask every listed node.
+/// How long Metadata lists a node that has left. It covers a restart, and a failover of the broker
+/// that has the members. It is short, because tools that list groups ask every listed node.
 const ABSENCE_MAX: Duration = Duration::from_secs(15);
 /// How long the first connections of a proxy wait for the addresses of the other proxies.
 const FIRST_EXCHANGE_MAX: Duration = Duration::from_secs(3);
@@ -35,7 +37,8 @@ pub(crate) struct Node {
 #[derive(Debug)]
 pub(crate) struct Nodes {
     advertised: BTreeMap<String, String>,
-    /// The listeners of all proxies, with their names. One that has left has the time at which that was noticed.
+    /// The listeners of all proxies, with their names. One that has left has the time at which that
+    /// was noticed.
     known: Mutex<BTreeMap<(String, Node), Option<Instant>>>,
     /// Whether the first exchange has ended or is not needed.
     is_ready: watch::Sender<bool>,
@@ -43,7 +46,8 @@ pub(crate) struct Nodes {
 
 impl Node {
     fn new(host: &str, port: u16) -> Self {
-        // Java uses `i32::MAX - id` for its connection to a coordinator, so ids stay in the lower half.
+        // Java uses `i32::MAX - id` for its connection to a coordinator, so ids stay in the lower
+        // half.
         let id = (hash(&[host.as_bytes(), &port.to_be_bytes()]) >> 34) as i32;
         Self { id, host: host.to_owned(), port: port.into() }
     }
@@ -63,13 +67,14 @@ impl Nodes {
     /// Waits for the first exchange, so that a new proxy does not present itself as the only node.
     pub(crate) async fn ready(&self) {
         let mut is_ready = self.is_ready.subscribe();
-        let _ = tokio::time::timeout(FIRST_EXCHANGE_MAX, is_ready.wait_for(|it| *it)).await;
+        let _ =
+            tokio::time::timeout(FIRST_EXCHANGE_MAX, is_ready.wait_for(|is_ready| *is_ready)).await;
         self.is_ready.send_replace(true);
     }
 
     /// The node to which a client has connected.
     pub(crate) fn own(&self, listener: &str, local: SocketAddr) -> Node {
-        let advertised = self.advertised.get(listener).and_then(|it| Node::parse(it));
+        let advertised = self.advertised.get(listener).and_then(|address| Node::parse(address));
         advertised
             .unwrap_or_else(|| Node::new(&local.ip().to_canonical().to_string(), local.port()))
     }
@@ -100,17 +105,18 @@ impl Nodes {
             }
         }
         nodes.sort();
-        nodes.dedup_by_key(|it| it.id);
+        nodes.dedup_by_key(|node| node.id);
         nodes
     }
 
     fn update(&self, live: Vec<(String, Node)>, now: Instant) {
         let mut known = self.known.lock();
         known.retain(|_, left_at| is_listed(Some(*left_at.get_or_insert(now)), now));
-        known.extend(live.into_iter().map(|it| (it, None)));
+        known.extend(live.into_iter().map(|listener| (listener, None)));
     }
 
-    /// Registers this proxy's addresses as its member id on one broker, and reads those of the others.
+    /// Registers this proxy's addresses as its member id on one broker, and reads those of the
+    /// others.
     pub(crate) async fn exchange(
         &self,
         backend: &Arc<Backend>,
@@ -121,9 +127,13 @@ impl Nodes {
             self.is_ready.send_replace(true);
             return;
         }
-        let id = Vec::from_iter(self.advertised.iter().map(|(name, it)| format!("{name}={it}")));
+
+        let id = Vec::from_iter(
+            self.advertised.iter().map(|(name, address)| format!("{name}={address}")),
+        );
         let group = WorkerGroup { name: GROUP, heartbeat_topic: PULSE_TOPIC };
         let mut membership = Membership::new(backend.clone(), group, &id.join(","), end.clone());
+
         let refreshing = async {
             // A cluster without Kafka clients stores nothing for them.
             while let exists @ (Ok(false) | Err(_)) = store.exists().await {
@@ -132,6 +142,7 @@ impl Nodes {
                 }
                 tokio::time::sleep(3 * REFRESH_PERIOD).await;
             }
+
             loop {
                 for broker in backend.own_brokers().await.unwrap_or_default() {
                     if membership.join_group(&broker).await {
@@ -143,23 +154,26 @@ impl Nodes {
                 tokio::time::sleep(REFRESH_PERIOD).await;
             }
         };
+
         end.run_until_cancelled(Box::pin(refreshing)).await;
         membership.leave().await;
     }
 }
 
 fn is_listed(left_at: Option<Instant>, now: Instant) -> bool {
-    left_at.is_none_or(|it| now.duration_since(it) < ABSENCE_MAX)
+    left_at.is_none_or(|left_at| now.duration_since(left_at) < ABSENCE_MAX)
 }
 
 fn listeners(member_ids: &[String]) -> Vec<(String, Node)> {
-    let all = member_ids.iter().filter_map(|id| id.split('@').next()).flat_map(|it| it.split(','));
-    let pairs = all.filter_map(|it| it.rsplit_once('='));
+    let all =
+        member_ids.iter().filter_map(|id| id.split('@').next()).flat_map(|list| list.split(','));
+    let pairs = all.filter_map(|listener| listener.rsplit_once('='));
     pairs.filter_map(|(name, address)| Some((name.to_owned(), Node::parse(address)?))).collect()
 }
 
 /// Chooses the node for a partition or a group by rendezvous hashing.
 pub(crate) fn choose<'n>(nodes: &'n [Node], name: &str, number: i32) -> &'n Node {
-    let weight = |it: &&Node| hash(&[&it.id.to_be_bytes(), name.as_bytes(), &number.to_be_bytes()]);
+    let weight =
+        |node: &&Node| hash(&[&node.id.to_be_bytes(), name.as_bytes(), &number.to_be_bytes()]);
     nodes.iter().max_by_key(weight).expect("the list has the proxy's own node")
 }

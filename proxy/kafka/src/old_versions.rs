@@ -1,4 +1,5 @@
-//! Encodes the versions of responses that Kafka 4 has removed, and that `kafka-protocol` therefore lacks.
+//! Encodes the versions of responses that Kafka 4 has removed, and that `kafka-protocol` therefore
+//! lacks.
 
 use bytes::BufMut as _;
 use kafka_core::context::{Encode as _, Frame};
@@ -98,7 +99,9 @@ pub(crate) fn describe_configs(
 
 fn put_array<T>(out: &mut Vec<u8>, elements: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
     out.put_i32(elements.len() as i32);
-    elements.iter().for_each(|element| put(out, element));
+    for element in elements {
+        put(out, element);
+    }
 }
 
 /// The texts of a response come from requests or are shortened, so their lengths fit.

@@ -8,7 +8,7 @@ use backend::append::AppendError;
 use backend::{Backend, Failed};
 use futures_util::future::BoxFuture;
 use kafka_core::error::Refusal;
-use kafka_core::producers::{Row, State, StateSource, write};
+use kafka_core::producers::{Loaded, Row, State, StateSource, write};
 use kafka_core::topics::Topic;
 use kafka_core::topics::table::PRODUCER_EXPIRY_MS;
 use protocol::attributes::COMPACTION_RETENTION_MS;
@@ -53,13 +53,15 @@ impl ProducerIds {
                 let minute = clock::now_ms() / 60_000;
                 return Ok((minute << COUNTER_BITS) | (counter & ((1 << COUNTER_BITS) - 1)));
             }
+
             self.store.read_all().await?;
             let stored = self.store.get(COUNTER_KEY);
-            // A failover can lose a reservation. The random gap makes it unlikely that its block is used twice.
+            // A failover can lose a reservation. The random gap makes it unlikely that its block is
+            // used twice.
             let gap = rand::random_range(0..1024) * BLOCK_IDS;
-            let start = stored.as_ref().and_then(|it| it.value.as_i64()).unwrap_or(0) + gap;
+            let start = stored.as_ref().and_then(|entry| entry.value.as_i64()).unwrap_or(0) + gap;
             let end = serde_json::Value::from(start + BLOCK_IDS).into();
-            match self.store.put(COUNTER_KEY, Some(end), stored.map(|it| it.revision)).await {
+            match self.store.put(COUNTER_KEY, Some(end), stored.map(|entry| entry.revision)).await {
                 Ok(_) => *block = start..start + BLOCK_IDS,
                 Err(PutError::Conflict) => {}
                 Err(failed) => return Err(failed),
@@ -82,7 +84,7 @@ impl StateSource for StoredStates {
         queue: &'a Queue,
         producer: i64,
         key: &'a str,
-    ) -> BoxFuture<'a, Result<(Row, bool), AppendError>> {
+    ) -> BoxFuture<'a, Result<Loaded, AppendError>> {
         Box::pin(self.newest(topic, queue, producer, key))
     }
 }
@@ -98,40 +100,43 @@ impl StoredStates {
         queue: &Queue,
         producer: i64,
         key: &str,
-    ) -> Result<(Row, bool), AppendError> {
+    ) -> Result<Loaded, AppendError> {
         let mut row = self.read(&queue.broker, key, queue).await?;
         if row.offset.is_some() && row.state.moved.is_none() {
-            return Ok((row, true));
+            return Ok(Loaded { row, is_complete: true });
         }
+
+        // The state may be on a group that has had the partition since the producer began. In
+        // `groups`, `None` stands for those that have left the cluster.
         let born_ms = (producer >> COUNTER_BITS) * 60_000 - SKEW_MS;
         let recent = topic.former.iter().filter(|(_, at_ms)| *at_ms > born_ms);
         let mut groups = BTreeSet::from_iter(recent.map(|(group, _)| group.clone()));
         // The group that has taken the state may have been retired since.
-        let taker = row.state.moved.clone().filter(|it| *it != queue.broker);
-        let mut is_known = topic.former.iter().any(|it| it.0 == taker);
+        let taker = row.state.moved.clone().filter(|group| *group != queue.broker);
+        let mut is_known = topic.former.iter().any(|(group, _)| *group == taker);
         if let Some(taker) = taker.as_ref().filter(|_| !is_known) {
-            // The cached table may be older than a move to that group and back. A group that is down still counts.
-            is_known = self
-                .loader
-                .groups()
-                .await
-                .map_err(|it| unavailable(&it.message))?
-                .contains_key(taker);
+            // The cached table may be older than a move to that group and back. A group that is
+            // down still counts.
+            let groups = self.loader.groups().await;
+            is_known = groups.map_err(|refusal| unavailable(&refusal.message))?.contains_key(taker);
         }
-        groups.extend(taker.map(|it| is_known.then_some(it)));
+        groups.extend(taker.map(|group| is_known.then_some(group)));
         let has_lost = groups.remove(&None);
         groups.remove(&Some(queue.broker.clone()));
+
         for group in groups.into_iter().flatten() {
             // This failure says nothing about the partition's own group.
-            let failed = |it: AppendError| {
+            let failed = |error: AppendError| {
                 unavailable(&format!(
                     "{group} has the producer's state: {}",
-                    Refusal::from(it).message
+                    Refusal::from(error).message
                 ))
             };
-            let mut other = self.read(&group, key, queue).await.map_err(|it| failed(it.into()))?;
+            let mut other =
+                self.read(&group, key, queue).await.map_err(|error| failed(error.into()))?;
             if other.offset.is_some() && other.state.moved.is_none() {
-                // The mark invalidates all cached copies, in case the partition returns to that group.
+                // The mark invalidates all cached copies, in case the partition returns to that
+                // group.
                 other.state.moved = Some(queue.broker.clone());
                 write(&self.backend, &group, key, None, &other, &[]).await.map_err(failed)?;
             }
@@ -139,8 +144,9 @@ impl StoredStates {
                 row.state.take_over(other.state);
             }
         }
+
         let has_expired = row.state.serial == 0 && clock::now_ms() - born_ms > PRODUCER_EXPIRY_MS;
-        Ok((row, !has_lost && !has_expired))
+        Ok(Loaded { row, is_complete: !has_lost && !has_expired })
     }
 
     pub(crate) async fn read(&self, broker: &str, key: &str, queue: &Queue) -> Result<Row, Failed> {
@@ -155,9 +161,11 @@ impl StoredStates {
             }
             reply => reply?.1,
         };
+
         let Ok((record, size)) = Record::decode(&reply.body) else { return Ok(Row::default()) };
         let state = serde_json::from_slice::<State>(record.body);
-        let mut state = state.map_err(|it| Failed::Unreadable(it.to_string()))?;
+        let mut state = state.map_err(|error| Failed::Unreadable(error.to_string()))?;
+
         if state.moved.is_none()
             && let Some((_, _, offset @ -1)) = state.batches.last_mut()
             && record.reconsume_times == 0

@@ -42,23 +42,25 @@ pub(crate) async fn handshake(context: &Context, request: Handshake) -> SaslHand
     let has_users = context.server.backend.asks() != Asks::Nothing;
     let offered: &[Mechanism] = if has_users { &Mechanism::ALL } else { &[Mechanism::Plain] };
     let mut login = context.session.login.lock();
-    let chosen = match (&login.stage, offered.iter().find(|it| it.name() == request.0)) {
-        (Stage::Start, Some(mechanism)) => Ok(*mechanism),
-        (Stage::Start, None) => {
-            Err(Refusal::new(ResponseError::UnsupportedSaslMechanism, "unknown SASL mechanism"))
-        }
-        _ => Err(out_of_order()),
-    };
+    let chosen =
+        match (&login.stage, offered.iter().find(|mechanism| mechanism.name() == request.0)) {
+            (Stage::Start, Some(mechanism)) => Ok(*mechanism),
+            (Stage::Start, None) => {
+                Err(Refusal::new(ResponseError::UnsupportedSaslMechanism, "unknown SASL mechanism"))
+            }
+            _ => Err(out_of_order()),
+        };
+
     let code = context.code(&chosen);
     login.stage = chosen.map_or(Stage::Failed, Stage::Chosen);
     login.is_bare = context.version == 0;
-    let names = offered.iter().map(|it| text(it.name())).collect();
+    let names = offered.iter().map(|mechanism| text(mechanism.name())).collect();
     SaslHandshakeResponse::default().with_error_code(code).with_mechanisms(names)
 }
 
 pub(crate) async fn authenticate(context: &Context, token: Token) -> SaslAuthenticateResponse {
     let answer = step(context, &token.0).await;
-    if answer.as_ref().is_err_and(|it| it.code == ResponseError::LeaderNotAvailable) {
+    if answer.as_ref().is_err_and(|refusal| refusal.code == ResponseError::LeaderNotAvailable) {
         // Clients take any error here as final, but they connect again after a lost connection.
         context.omit_response();
     }
@@ -74,7 +76,7 @@ pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refu
     let token = std::str::from_utf8(token).map_err(|_| malformed())?;
     let outcome = match stage {
         Stage::Chosen(Mechanism::Plain) => {
-            plain(context, token).await.map(|it| (it, String::new()))
+            plain(context, token).await.map(|credentials| (credentials, String::new()))
         }
         Stage::Chosen(mechanism) => {
             let (state, answer) = challenge(context, mechanism, token).ok_or_else(malformed)?;
@@ -84,13 +86,21 @@ pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refu
         Stage::Challenged(state) => verify(context, &state, token).await,
         _ => Err(out_of_order()),
     };
+
     if let Err(refusal) = &outcome {
-        warn!(remote = %context.remote, reason = refusal.message, "cannot authenticate a Kafka client");
+        warn!(
+            remote = %context.remote,
+            reason = refusal.message,
+            "cannot authenticate a Kafka client"
+        );
         tokio::time::sleep(FAILURE_DELAY).await;
     }
+
     let (credentials, answer) = outcome?;
     let mut login = context.session.login.lock();
-    (login.stage, login.is_bare, login.credentials) = (Stage::Complete, false, credentials);
+    login.stage = Stage::Complete;
+    login.is_bare = false;
+    login.credentials = credentials;
     Ok(answer)
 }
 
@@ -103,7 +113,8 @@ async fn plain(context: &Context, token: &str) -> Result<Option<Credentials>, Re
     if backend.asks() == Asks::Nothing {
         return Ok(None);
     }
-    let check = |it: &Access| (it.knows(user), it.log_in(user, &given.secret).is_ok());
+
+    let check = |access: &Access| (access.knows(user), access.log_in(user, &given.secret).is_ok());
     match backend.user(user, check).await {
         Ok((_, true)) if acting_as.is_empty() || acting_as == user => Ok(Some(given)),
         Ok((false, _)) | Err(_) if backend.is_permissive() => Ok(None),
@@ -118,6 +129,7 @@ fn challenge(context: &Context, mechanism: Mechanism, token: &str) -> Option<(Ch
     if !acting_as.is_empty() && acting_as.strip_prefix("a=") != Some(name) {
         return None;
     }
+
     let user = name.replace("=2C", ",").replace("=3D", "=");
     let nonce = format!("{}{}", field(first, "r=")?, sasl::nonce().ok()?);
     let salt = BASE64.encode(context.server.scram_keys.salt(&user));
@@ -134,12 +146,14 @@ async fn verify(
     let user = &state.user;
     let (last, proof) = token.rsplit_once(",p=").ok_or_else(malformed)?;
     // Before version 2.6.1, librdkafka repeats its own part of the nonce.
-    field(last, "r=").filter(|it| it.ends_with(&state.nonce)).ok_or_else(malformed)?;
+    field(last, "r=").filter(|nonce| nonce.ends_with(&state.nonce)).ok_or_else(malformed)?;
+
     let enabled = |access: &Access| {
-        access.credentials_of(user).filter(|it| access.log_in(user, &it.secret).is_ok())
+        access.credentials_of(user).filter(|found| access.log_in(user, &found.secret).is_ok())
     };
     let secret = server.backend.user(user, enabled).await?.ok_or_else(|| wrong(user))?.secret;
     let keys = server.scram_keys.get(state, &secret).await.ok_or_else(|| wrong(user))?;
+
     let (expected, own) = keys.proofs(&format!("{},{last}", state.transcript));
     if !Secret::new(expected).is_same(&Secret::new(proof)) {
         return Err(wrong(user));
@@ -148,7 +162,7 @@ async fn verify(
 }
 
 fn field<'a>(message: &'a str, prefix: &str) -> Option<&'a str> {
-    message.split(',').find_map(|it| it.strip_prefix(prefix))
+    message.split(',').find_map(|field| field.strip_prefix(prefix))
 }
 
 fn wrong(user: &str) -> Refusal {

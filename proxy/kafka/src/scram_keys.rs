@@ -36,14 +36,16 @@ impl KeyCache {
     pub(crate) async fn get(&self, of: &Challenge, secret: &Secret) -> Option<ScramKeys> {
         let mechanism = of.mechanism;
         let key = (of.mechanism.name(), of.user.clone());
-        if let Some((_, keys)) = self.keys.lock().get(&key).filter(|it| it.0 == *secret) {
+        if let Some((_, keys)) = self.keys.lock().get(&key).filter(|(cached, _)| cached == secret) {
             return Some(keys.clone());
         }
+
         let salt = self.salt(&of.user);
         let password = secret.clone();
         let derive =
             move || ScramKeys::derive(mechanism, password.reveal(), salt.as_ref(), SCRAM_ROUNDS);
         let derived = spawn_blocking(derive).await.ok()?;
+
         let mut keys = self.keys.lock();
         if keys.len() >= CACHED_KEYS_MAX {
             keys.clear();

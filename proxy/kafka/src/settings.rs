@@ -23,7 +23,8 @@ pub(crate) enum Values {
     Text,
 }
 
-/// All settings of a topic, with their defaults. [`applied::Applied`] supplies those that depend on the cluster.
+/// All settings of a topic, with their defaults. [`applied::Applied`] supplies those that depend on
+/// the cluster.
 pub(crate) const KEYS: &[(&str, Values, &str)] = {
     use Values::{Flag, From, List, OneOf, Ratio, Text};
     const CODECS: &[&str] = &["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"];
@@ -73,8 +74,9 @@ pub(crate) const KEYS: &[(&str, Values, &str)] = {
 
 impl Values {
     pub(crate) fn of(key: &str) -> Result<Self, Refusal> {
-        let known = KEYS.iter().find(|it| it.0 == key);
-        known.map(|it| it.1).ok_or_else(|| invalid(format!("unknown topic setting `{key:.100}`")))
+        let known = KEYS.iter().find(|(name, ..)| *name == key);
+        let unknown = || invalid(format!("unknown topic setting `{key:.100}`"));
+        known.map(|(_, values, _)| *values).ok_or_else(unknown)
     }
 
     /// The number of the type in DescribeConfigs.
@@ -93,14 +95,14 @@ pub(crate) fn check(key: &str, value: &str) -> Result<(), Refusal> {
     let expected = match Values::of(key)? {
         _ if value.len() > VALUE_BYTES_MAX => format!("at most {VALUE_BYTES_MAX} bytes long"),
         Values::Flag if value.to_lowercase().parse::<bool>().is_err() => "true or false".to_owned(),
-        Values::From(min) if !value.parse().is_ok_and(|it: i64| it >= min) => {
+        Values::From(min) if !value.parse().is_ok_and(|number: i64| number >= min) => {
             format!("an integer of at least {min}")
         }
-        Values::Ratio if !value.parse().is_ok_and(|it: f64| (0.0..=1.0).contains(&it)) => {
+        Values::Ratio if !value.parse().is_ok_and(|ratio: f64| (0.0..=1.0).contains(&ratio)) => {
             "a number from 0 to 1".to_owned()
         }
         Values::OneOf(all) if !all.contains(&value) => format!("one of {}", all.join(", ")),
-        _ if key == POLICY && !items(value).all(|it| matches!(it, "compact" | "delete")) => {
+        _ if key == POLICY && !items(value).all(|item| matches!(item, "compact" | "delete")) => {
             "compact, delete or both".to_owned()
         }
         _ => return Ok(()),

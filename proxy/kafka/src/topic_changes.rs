@@ -10,6 +10,7 @@ use admin::topics::{QUEUES, TopicSpec};
 use admin::update::put_topic;
 use futures_util::future::BoxFuture;
 use kafka_core::error::Refusal;
+use kafka_core::topics::capabilities::Group;
 use kafka_core::topics::table::State;
 use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
@@ -22,7 +23,7 @@ use worker::PutError;
 
 use crate::server::Server;
 use crate::settings::applied::Applied;
-use crate::settings::brokers::{Brokers, Group};
+use crate::settings::brokers::Brokers;
 use crate::settings::update::Update;
 use crate::settings::{self, Settings, has_policy};
 use crate::topics::loader::require_masters;
@@ -63,7 +64,9 @@ pub(crate) async fn create(
             let message = format!("Topic '{name}' already exists.");
             return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
         }
-        // A group without a master may have an ordinary topic of this name, whose messages a new topic would hide.
+
+        // A group without a master may have an ordinary topic of this name, whose messages a new
+        // topic would hide.
         require_masters(&loader.groups().await?)?;
         loader.check_owner(stored).await?;
 
@@ -91,9 +94,10 @@ pub(crate) async fn create(
             return Ok(applied);
         }
 
-        loader.save(stored, Some(&record), loader.record(stored).1).await?;
+        loader.save(stored, Some(&record), loader.revision(stored)).await?;
         place(server, home, config, *partitions).await?;
-        settle(server, name, |it| it.is_some_and(|it| it.id == id && is_online(it))).await?;
+        settle(server, name, |found| found.is_some_and(|topic| topic.id == id && is_online(topic)))
+            .await?;
         Ok(applied)
     };
     exclusively(server, stored, dry_run, Box::pin(change)).await
@@ -120,11 +124,13 @@ async fn place(
 ) -> Result<(), Refusal> {
     if config.is_compacted() {
         // A retirement moves a compacted topic as a whole, which it cannot do with a static one.
-        (config.read_queue_nums, config.write_queue_nums) = (partitions, partitions);
+        config.read_queue_nums = partitions;
+        config.write_queue_nums = partitions;
         config.attributes = edits(&Settings::new(), &config.attributes);
         put_topic(server.admin.cluster(), &home.address, &config).await?;
         return Ok(());
     }
+
     let mut mappings = Mappings::read(server.admin.cluster(), &config.topic_name).await?;
     mappings.layout.template = config;
     add_queues(mappings, partitions, BTreeSet::from([home.name])).await
@@ -153,7 +159,8 @@ fn first_fit(
     Err(first_refusal.unwrap_or_else(|| Refusal::unavailable("no broker group has a master")))
 }
 
-/// The masters, beginning with the one in service that has the fewest queues. Fails if any has a topic with this name.
+/// The masters, beginning with the one in service that has the fewest queues. Fails if any has a
+/// topic with this name.
 async fn by_load(server: &Server, stored: &str) -> Result<Vec<Master>, Refusal> {
     let cluster = server.admin.cluster();
     let mut ranked = Vec::new();
@@ -163,13 +170,16 @@ async fn by_load(server: &Server, stored: &str) -> Result<Vec<Master>, Refusal> 
             let message = format!("{} already has a topic `{stored}`", master.name);
             return Err(Refusal::new(ResponseError::TopicAlreadyExists, message));
         }
+
         // Each group has a topic with its own name, which is read-only while the group is drained.
         let own = server.topics.loader.route(&master.name).await?;
         let is_drained = !own.brokers.is_empty() && own.writable.is_empty();
-        let of_users = topics.values().filter(|it| internal::contents(&it.topic_name).is_none());
-        let queues: i64 = of_users.map(|it| i64::from(it.write_queue_nums)).sum();
+        let of_users =
+            topics.values().filter(|config| internal::contents(&config.topic_name).is_none());
+        let queues: i64 = of_users.map(|config| i64::from(config.write_queue_nums)).sum();
         ranked.push(((is_drained, queues), master));
     }
+
     ranked.sort_by_key(|(load, _)| *load);
     Ok(ranked.into_iter().map(|(_, master)| master).collect())
 }
@@ -198,6 +208,7 @@ pub(crate) async fn grow(
             "the topic has {present} partitions; the count must be higher"
         )));
     }
+
     let change = async move {
         require_masters(&server.topics.loader.groups().await?)?;
         if topic.config.is_compacted() {
@@ -207,9 +218,11 @@ pub(crate) async fn grow(
         }
         if !topic.is_static {
             return Err(forbidden(format!(
-                "the topic has queues on each broker group; add some with `ferromq topic update {name} --queues N`"
+                "the topic has queues on each broker group; add some with `ferromq topic update \
+                 {name} --queues N`"
             )));
         }
+
         let mappings = Mappings::read(server.admin.cluster(), name).await?;
         if !mappings.layout.moving().is_empty() {
             return Err(Refusal::new(ResponseError::ReassignmentInProgress, "a queue is moving"));
@@ -217,10 +230,12 @@ pub(crate) async fn grow(
         if dry_run {
             return Ok(());
         }
+
         let homes = mappings.layout.homes().map(|(_, home)| home.to_owned()).collect();
         add_queues(mappings, count, homes).await?;
-        let has_grown = |it: &Topic| it.partitions.len() >= count as usize && is_online(it);
-        settle(server, kafka_name, |it| it.is_some_and(has_grown)).await
+        let has_grown =
+            |topic: &Topic| topic.partitions.len() >= count as usize && is_online(topic);
+        settle(server, kafka_name, |found| found.is_some_and(has_grown)).await
     };
     exclusively(server, name, dry_run, Box::pin(change)).await
 }
@@ -239,6 +254,7 @@ pub(crate) async fn configure(
         if !(topic.config.is_compacted() && is_online(&topic)) {
             require_masters(&loader.groups().await?)?;
         }
+
         let brokers = Brokers::read(server).await?;
         let update = edit(Update::base(&topic.settings, &topic.config))?.fitted_to(&brokers);
         if has_policy(&update.settings, "compact") != topic.config.is_compacted() {
@@ -274,17 +290,20 @@ pub(crate) async fn configure(
         for (address, config) in &changes {
             put_topic(server.admin.cluster(), address, config).await?;
         }
-        let (record, revision) = loader.record(stored);
+
+        let (record, revision) = loader.record_with_revision(stored);
         let mut record = record.ok_or_else(|| Refusal::unknown_topic(name))?;
         let groups = brokers.of_topic(|group| route.holder(group).is_some());
         record.settings = update.record(&groups, &record.settings);
         loader.save(stored, Some(&record), revision).await?;
-        settle(server, name, |it| it.is_some_and(|it| it.settings == record.settings)).await
+        settle(server, name, |found| found.is_some_and(|topic| topic.settings == record.settings))
+            .await
     };
     exclusively(server, stored, dry_run, Box::pin(change)).await
 }
 
-/// Refuses a retention that would delete the events of an archive. The attributes of `change` have signs.
+/// Refuses a retention that would delete the events of an archive. The attributes of `change` have
+/// signs.
 async fn check_archives(server: &Server, change: &TopicConfig) -> Result<(), Refusal> {
     let unsigned =
         change.attributes.iter().map(|(key, value)| (key[1..].to_owned(), value.clone()));
@@ -309,21 +328,28 @@ pub(crate) async fn delete(server: &Server, topic: &Topic) -> Result<(), Refusal
         check_hazards(&plan.hazards, &format!("ferromq topic delete {stored}"))?;
         plan.apply().await.into_result()?;
         loader.remove(stored).await?;
-        settle(server, &topic.kafka_name, |it| it.is_none_or(|it| it.id != topic.id)).await
+        settle(server, &topic.kafka_name, |found| found.is_none_or(|other| other.id != topic.id))
+            .await
     };
     exclusively(server, stored, false, Box::pin(change)).await
 }
 
 /// Kafka's requests cannot confirm a hazard, so the user must repeat such a change with `command`.
 pub(crate) fn check_hazards(hazards: &[Hazard], command: &str) -> Result<(), Refusal> {
-    match hazards.iter().map(Hazard::summary).find(|it| it.severity != Severity::Warning) {
+    match hazards.iter().map(Hazard::summary).find(|summary| summary.severity != Severity::Warning)
+    {
         None => Ok(()),
-        Some(it) if it.severity == Severity::Incomplete => Err(Refusal::unavailable(it.effect)),
-        Some(it) => Err(forbidden(format!("this change needs `{command}`: {}", it.effect))),
+        Some(summary) if summary.severity == Severity::Incomplete => {
+            Err(Refusal::unavailable(summary.effect))
+        }
+        Some(summary) => {
+            Err(forbidden(format!("this change needs `{command}`: {}", summary.effect)))
+        }
     }
 }
 
-/// Runs a change under a lease. Otherwise two proxies could create one topic on different broker groups.
+/// Runs a change under a lease. Otherwise two proxies could create one topic on different broker
+/// groups.
 async fn exclusively<T>(
     server: &Server,
     stored: &str,
@@ -333,6 +359,7 @@ async fn exclusively<T>(
     if dry_run {
         return change.await;
     }
+
     let store = &server.store;
     let key = format!("lease/{stored}");
     let started = clock::instant();
@@ -340,18 +367,21 @@ async fn exclusively<T>(
         server.topics.loader.catch_up().await?;
         let held = store.get(&key);
         let now_ms = clock::now_ms();
-        if held.as_ref().and_then(|it| it.value.as_i64()).is_none_or(|end_ms| end_ms < now_ms) {
+        if held.as_ref().and_then(|lease| lease.value.as_i64()).is_none_or(|end_ms| end_ms < now_ms)
+        {
             let end = serde_json::Value::from(now_ms + LEASE.as_millis() as i64).into();
-            match Box::pin(store.put(&key, Some(end), held.map(|it| it.revision))).await {
+            match Box::pin(store.put(&key, Some(end), held.map(|lease| lease.revision))).await {
                 Err(PutError::Conflict) => {}
                 revision => break revision?,
             }
         }
+
         if started.elapsed() > WAIT_MAX {
             return Err(Refusal::unavailable("another request is changing the topic; try again"));
         }
         tokio::time::sleep(PAUSE).await;
     };
+
     let outcome = tokio::time::timeout(LEASE / 2, change).await;
     // A lease that cannot be released expires.
     let _ = Box::pin(store.put(&key, None, Some(revision))).await;
@@ -376,7 +406,7 @@ async fn settle(
 }
 
 fn is_online(topic: &Topic) -> bool {
-    topic.partitions.iter().all(|it| it.state == State::Online)
+    topic.partitions.iter().all(|partition| partition.state == State::Online)
 }
 
 /// The difference between two sets of attributes, in the form of a request.

@@ -28,13 +28,13 @@ impl Topics {
     }
 
     pub(crate) fn kafka_name(&self, stored: &str) -> Option<String> {
-        names::of_stored(stored, self.loader.record(stored).0.map(|it| it.name).as_ref())
+        names::of_stored(stored, self.loader.record(stored).map(|record| record.name).as_ref())
     }
 
     /// The Kafka names of the topics that have a record. Some of them may have been deleted.
     pub(crate) async fn recorded(&self) -> Result<Vec<String>, Refusal> {
         self.loader.catch_up().await?;
-        Ok(self.records().into_iter().map(|it| it.name).collect())
+        Ok(self.records().into_iter().map(|record| record.name).collect())
     }
 
     /// Like [`Self::recorded`], by the ids of the topics.
@@ -47,15 +47,16 @@ impl Topics {
 
     /// The local copy of all records.
     pub(crate) fn records(&self) -> Vec<TopicRecord> {
-        self.loader.store.under(KEY_PREFIX).iter().filter_map(|it| it.read().ok()).collect()
+        self.loader.store.under(KEY_PREFIX).iter().filter_map(|entry| entry.read().ok()).collect()
     }
 
     /// The names for a listing, each with its configuration if a master has answered for it.
     pub(crate) async fn list(&self) -> Result<BTreeMap<String, Option<TopicConfig>>, Refusal> {
         let Loader { cluster, outages, .. } = &*self.loader;
-        let known = |_| self.records().into_iter().map(|it| it.name).collect();
+        let known = |_| self.records().into_iter().map(|record| record.name).collect();
         let recorded = self.recorded().await.unwrap_or_else(known);
-        let mut all = BTreeMap::from_iter(recorded.into_iter().map(|it| (it, None)));
+        let mut all = BTreeMap::from_iter(recorded.into_iter().map(|name| (name, None)));
+
         let info = cluster.info().await?;
         for master in cluster.masters().await? {
             let table = outages.ask(&master.name, cluster.topic_configs(&master.address)).await;
@@ -72,6 +73,7 @@ impl Topics {
                 }
             }
         }
+
         all.retain(|name, _| !names::is_read_only(name));
         Ok(all)
     }

@@ -30,6 +30,7 @@ pub(crate) fn only_batch(
         check_size("bytes of the batch (max.message.bytes)", bytes.len(), max)?;
     }
     check_size("bytes of the batch", bytes.len(), BATCH_BYTES_MAX)?;
+
     let batch = Batch::split(&mut bytes)?.filter(|_| bytes.is_empty());
     let batch = batch.ok_or_else(|| invalid("a partition must have exactly one record batch"))?;
     if batch.is_control() {
@@ -48,6 +49,7 @@ pub(crate) fn only_batch(
     if batch.producer >= 0 && (batch.base_sequence < 0 || batch.producer_epoch < 0) {
         return Err(invalid("a batch with a producer id needs an epoch and a sequence number"));
     }
+
     check_size("records in the batch", batch.count as usize, GROUP_MESSAGES_MAX - 1)?;
     Ok(batch)
 }
@@ -62,11 +64,11 @@ pub struct Converted {
 
 impl Converted {
     pub fn copies<'a>(&'a self, host: SocketAddr, queue: &'a Queue) -> Vec<CopyEntry<'a>> {
-        let copy = |it: &'a Message| {
-            let properties = &self.properties[it.properties.clone()];
-            let plain = GroupEntry::plain(&queue.topic, queue.id, &it.body, properties);
-            let copy = CopyEntry::from(GroupEntry { sys_flag: it.sys_flag, ..plain });
-            CopyEntry { born_ms: it.born_ms, born_host: Some(host), ..copy }
+        let copy = |message: &'a Message| {
+            let properties = &self.properties[message.properties.clone()];
+            let plain = GroupEntry::plain(&queue.topic, queue.id, &message.body, properties);
+            let copy = CopyEntry::from(GroupEntry { sys_flag: message.sys_flag, ..plain });
+            CopyEntry { born_ms: message.born_ms, born_host: Some(host), ..copy }
         };
         self.messages.iter().map(copy).collect()
     }
@@ -78,10 +80,11 @@ pub fn convert(
     partition: i32,
     body_max: usize,
 ) -> Result<Converted, Refusal> {
-    let is_ordered = topic.config.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "FIFO");
+    let is_ordered = topic.config.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "FIFO");
     let is_compacted = topic.config.is_compacted();
     let mut all = Converted::default();
     let mut bytes = 0;
+
     all.messages.reserve(records.count_max());
     for record in records.by_ref() {
         let record = record?;
@@ -95,6 +98,7 @@ pub fn convert(
         check_size("bytes of the decompressed batch", bytes, BATCH_BYTES_MAX)?;
         all.messages.push(message);
     }
+
     if !records.is_exhausted() {
         return Err(invalid("the batch has more records than its header says"));
     }
@@ -107,11 +111,12 @@ fn check_key(topic: &Topic, partition: i32, key: Option<&[u8]>) -> Result<(), Re
     if attributes.contains_key(KEY_PARTITIONER) {
         return Ok(());
     }
+
     match key_hash(attributes, records::key_text(key).as_bytes()) % topic.partitions.len() as u32 {
         own if own == partition as u32 => Ok(()),
         own => Err(invalid(format!(
-            "this compacted topic places keys by CRC32, so the key belongs to partition {own}; create the topic with \
-             a Kafka client to use any partitioner"
+            "this compacted topic places keys by CRC32, so the key belongs to partition {own}; \
+             create the topic with a Kafka client to use any partitioner"
         ))),
     }
 }

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use crate::profile::Profile;
 use crate::session::Session;
 
-/// The open connections of a proxy. The key is the address of the session in memory, because a client's address can
-/// be used on several listeners.
+/// The open connections of a proxy. The key is the address of the session in memory, because a
+/// client's address can be used on several listeners.
 #[derive(Debug, Default)]
 pub struct Clients(Mutex<HashMap<usize, (SocketAddr, Arc<Session>)>>);
 

@@ -40,10 +40,12 @@ const DRAIN_MAX: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 32 << 10;
 
 pub type Io = Watched<Prefixed<Stream>>;
-/// Sets the connection's share of the proxy's memory for requests. Returns false if there is no room.
+/// Sets the connection's share of the proxy's memory for requests. Returns false if there is no
+/// room.
 pub type Reserve = Box<dyn Fn(usize) -> bool + Send + Sync>;
 
-/// Reads into `head` until it shows whether the first frame is one of Kafka or of RocketMQ's remoting protocol.
+/// Reads into `head` until it shows whether the first frame is one of Kafka or of RocketMQ's
+/// remoting protocol.
 pub async fn recognize(stream: &mut Stream, head: &mut Vec<u8>) -> bool {
     loop {
         if let Some(is_kafka) = is_kafka(head) {
@@ -55,7 +57,8 @@ pub async fn recognize(stream: &mut Stream, head: &mut Vec<u8>) -> bool {
     }
 }
 
-/// Where Kafka has a request's key and version, remoting has the format and the length of its header.
+/// Where Kafka has a request's key and version, remoting has the format and the length of its
+/// header.
 fn is_kafka(head: &[u8]) -> Option<bool> {
     let length = u32::from_be_bytes(*head.first_chunk()?);
     if !(10..=REQUEST_BYTES_MAX).contains(&(length as usize)) || *head.get(4)? != 0 {
@@ -80,9 +83,11 @@ pub fn serve(
     let session = Arc::new(Session { login, ..Session::default() });
     server.metrics.connections.add(1);
     server.clients.insert(remote, &session);
+
     let input = BytesMut::new();
     let mut connection =
         Connection { server, session, handlers, remote, stream, input, reserve, shutdown };
+
     Box::pin(async move {
         let shutdown = connection.shutdown.clone();
         let drained = async {
@@ -133,6 +138,7 @@ impl Connection {
                 let request = self.handlers.read(frame?).map_err(io::Error::other)?;
                 self.answer(request).await?
             };
+
             (self.reserve)(0);
             if !response.is_empty() {
                 timeout(TRANSFER_MAX, self.write_frame(&response)).await??;
@@ -161,17 +167,22 @@ impl Connection {
     async fn read_frame(&mut self) -> io::Result<Bytes> {
         timeout(IDLE_MAX, self.fill(4)).await??;
         let length = self.input.get_u32() as usize;
+
         let backend = &self.server.backend;
         let is_open = backend.asks() == Asks::Nothing || backend.is_permissive();
-        let (max, remedy) = match is_open || self.session.login.lock().credentials.is_some() {
-            true => (REQUEST_BYTES_MAX, "lower `max.request.size`"),
-            false => (ANONYMOUS_BYTES_MAX, "authenticate first"),
+        let is_admitted = is_open || self.session.login.lock().credentials.is_some();
+        let (max, remedy) = if is_admitted {
+            (REQUEST_BYTES_MAX, "lower `max.request.size`")
+        } else {
+            (ANONYMOUS_BYTES_MAX, "authenticate first")
         };
+
         if length > max {
             let reason =
                 format!("the request has {length} bytes, and the limit is {max}; {remedy}");
             return Err(io::Error::other(reason));
         }
+
         timeout(TRANSFER_MAX, self.fill(length)).await??;
         let frame = self.input.split_to(length).freeze();
         if length > 4 * READ_BYTES {
@@ -217,6 +228,7 @@ impl Connection {
         if let Some(response) = self.handlers.downgrade(&request) {
             return response.map_err(io::Error::other);
         }
+
         let Request { key, name, version, correlation, client_id, body } = request;
         let mut context = self.context(version, client_id);
         let started = clock::instant();
@@ -240,6 +252,7 @@ impl Connection {
                     | ApiKey::EndTxn
                     | ApiKey::OffsetCommit
             );
+
         let shutdown = self.shutdown.clone();
         let response = tokio::select! {
             biased;
@@ -247,7 +260,8 @@ impl Connection {
             Err(error) = self.fill(READ_BYTES), if needs_client => return Err(error),
             () = shutdown.cancelled(), if is_poll => return Err(io::ErrorKind::Interrupted.into()),
         };
-        let response = response.map_err(|it| io::Error::other(format!("{name}: {it}")))?;
+
+        let response = response.map_err(|error| io::Error::other(format!("{name}: {error}")))?;
         let error = context.error.load(Ordering::Relaxed);
         self.server.metrics.observe(name, error, started.elapsed());
         match (context.is_silent.load(Ordering::Relaxed), error) {
@@ -264,6 +278,7 @@ async fn identify(context: &Context, request: &str) -> io::Result<Option<(String
     if backend.asks() == Asks::Nothing {
         return Ok(None);
     }
+
     let credentials = context.session.login.lock().credentials.clone();
     let Some(Credentials { access_key, secret }) = credentials else {
         if !backend.is_permissive() {
@@ -274,7 +289,9 @@ async fn identify(context: &Context, request: &str) -> io::Result<Option<(String
         context.server.host.count_unsigned(context.remote.ip(), request);
         return Ok(None);
     };
-    let found = backend.user(&access_key, |it: &Access| it.log_in(&access_key, &secret)).await;
+
+    let found =
+        backend.user(&access_key, |access: &Access| access.log_in(&access_key, &secret)).await;
     Ok(Some((access_key, found.map_err(io::Error::other)?.map_err(io::Error::other)?)))
 }
 

@@ -22,7 +22,8 @@ use crate::topics::{Topic, names};
 /// The number of topics or partitions of one request that are served at the same time.
 const CONCURRENT_MAX: usize = 64;
 
-/// The body of a request. The decoders of `kafka-protocol` are not used, because they trust the lengths of arrays.
+/// The body of a request. The decoders of `kafka-protocol` are not used, because they trust the
+/// lengths of arrays.
 pub trait Decode: Sized {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self>;
 }
@@ -63,7 +64,8 @@ pub struct Context {
     pub remote: SocketAddr,
     pub version: i16,
     pub client_id: String,
-    /// The access key and its user; `None` if the cluster serves this client without authentication.
+    /// The access key and its user; `None` if the cluster serves this client without
+    /// authentication.
     pub caller: Option<(String, Principal)>,
     /// The last error code in the response.
     pub(crate) error: AtomicI16,
@@ -76,13 +78,16 @@ impl Context {
         let backend = &self.server.backend;
         let caller = self.caller.as_ref().filter(|_| backend.asks() == Asks::Whether);
         let Some((key, principal)) = caller else { return Ok(()) };
+
         let code = match kind {
             Kind::Topic => ResponseError::TopicAuthorizationFailed,
             Kind::Group => ResponseError::GroupAuthorizationFailed,
             _ => ResponseError::ClusterAuthorizationFailed,
         };
+
         let source = self.remote.ip();
-        let check = |it: &Access| it.authorize(principal, Named { kind, name }, any, source);
+        let check =
+            |access: &Access| access.authorize(principal, Named { kind, name }, any, source);
         Box::pin(backend.user(key, check))
             .await?
             .map_err(|denied| Refusal::new(code, denied.with_kafka_name()))
@@ -97,6 +102,7 @@ impl Context {
             permitted = other.ok_or_else(|| denial.clone())?;
             self.authorize(Kind::Topic, &permitted, any).await.map_err(|_| denial.clone())?;
         }
+
         let topic = self.server.topic_cache.get(name).await?;
         if topic.name != permitted {
             self.authorize(Kind::Topic, &topic.name, any).await?;
@@ -107,7 +113,13 @@ impl Context {
     /// The error code for a response. Many responses have no message, so it is logged.
     pub fn code<T>(&self, result: &Result<T, Refusal>) -> i16 {
         let Err(Refusal { code, message }) = result else { return 0 };
-        debug!(remote = %self.remote, client = self.client_id, ?code, reason = message, "refusing a Kafka request");
+        debug!(
+            remote = %self.remote,
+            client = self.client_id,
+            ?code,
+            reason = message,
+            "refusing a Kafka request"
+        );
         self.error.store(code.code(), Ordering::Relaxed);
         code.code()
     }
@@ -127,7 +139,7 @@ pub fn concurrently<'a, T, F: Future<Output: Send> + Send + 'a>(
     if futures.size_hint() == (1, Some(1))
         && let Some(only) = futures.next()
     {
-        return Box::pin(only.map(|it| vec![it]));
+        return Box::pin(only.map(|output| vec![output]));
     }
     Box::pin(stream::iter(futures).buffered(CONCURRENT_MAX).collect())
 }
@@ -136,7 +148,7 @@ pub fn by_topic<T>(
     reader: &mut Reader,
     partition: impl Fn(&mut Reader) -> kafka_wire::Result<T>,
 ) -> kafka_wire::Result<ByTopic<T>> {
-    reader.structs(|it| Ok((it.string()?, it.structs(&partition)?)))
+    reader.structs(|topic| Ok((topic.string()?, topic.structs(&partition)?)))
 }
 
 /// Pairs each part of a request with its topic, in the order of the request.
@@ -148,9 +160,13 @@ pub async fn with_topics<'r, T: Sync>(
     let topics = concurrently(request, |(name, _)| context.topic(name, any)).await;
     if matches!(any, [Action::Pub] | [Action::Sub]) {
         let mut profile = context.session.profile.lock();
-        topics.iter().flatten().for_each(|topic| profile.add_topic(&topic.name));
+        for topic in topics.iter().flatten() {
+            profile.add_topic(&topic.name);
+        }
     }
 
     let pairs = topics.iter().zip(request);
-    pairs.flat_map(|(topic, (_, parts))| parts.iter().map(move |it| (topic.clone(), it))).collect()
+    pairs
+        .flat_map(|(topic, (_, parts))| parts.iter().map(move |part| (topic.clone(), part)))
+        .collect()
 }

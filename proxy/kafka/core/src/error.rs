@@ -91,5 +91,5 @@ pub fn text(text: impl Into<String>) -> StrBytes {
 
 /// The error message of a response.
 pub fn message<T>(result: &Result<T, Refusal>) -> Option<StrBytes> {
-    result.as_ref().err().map(|it| text(&it.message))
+    result.as_ref().err().map(|refusal| text(&refusal.message))
 }

@@ -2,6 +2,7 @@
 
 mod conversion;
 mod response;
+mod waiting;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,8 +22,9 @@ use crate::context::{ByTopic, Context, Decode, Encode as _, Frame, by_topic, wit
 use crate::error::Refusal;
 use crate::reads::Slice;
 use crate::topics::Topic;
-use conversion::{cut_batch, encode};
+use conversion::{Encoded, Room, cut_batch, encode};
 use response::{Partition, Response};
+use waiting::{KAFKA_GO_VERSION, Wait, can_grow};
 
 /// Limit (Kafka): Size of a Fetch response. It always has room for one whole record.
 const RESPONSE_BYTES_MAX: i32 = 16 << 20;
@@ -30,10 +32,6 @@ const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 const INLINE_BYTES_MAX: usize = 128 << 10;
 /// Some clients repeat a failed fetch at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
-/// The time for which a fetch with a shorter wait may look for a record behind replaced values.
-const SEARCH_MIN_MS: u32 = 2000;
-/// The version of Fetch that kafka-go sends. sarama can send it too, and takes a cut batch for an oversized record.
-const KAFKA_GO_VERSION: i16 = 10;
 
 #[derive(Debug)]
 pub struct Fetch {
@@ -51,7 +49,11 @@ struct Position {
     bytes_max: u32,
 }
 
-type Part = (Position, Result<(Arc<Topic>, Slice), Refusal>);
+/// A partition of the request, with the result of reading it.
+struct Part {
+    at: Position,
+    read: Result<(Arc<Topic>, Slice), Refusal>,
+}
 
 /// The outcome of reading each partition once.
 struct Round {
@@ -64,6 +66,7 @@ impl Decode for Fetch {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
         let since = |first, bytes| if version >= first { bytes } else { 0 };
         let limit = |bytes: i32| bytes.clamp(1, RESPONSE_BYTES_MAX) as u32;
+
         let _replica = reader.i32()?;
         let wait_ms = reader.i32()?;
         let bytes_min = reader.i32()?;
@@ -72,13 +75,15 @@ impl Decode for Fetch {
         let session = if version >= 7 { reader.i32()? } else { 0 };
         // The skipped fields are epochs, and the first offset of a follower.
         reader.skip(since(7, 4))?;
-        let topics = by_topic(reader, |it| {
-            let partition = it.i32()?;
-            let () = it.skip(since(9, 4))?;
-            let offset = it.i64()?;
-            it.skip(since(12, 4) + since(5, 8))?;
-            Ok(Position { partition, offset, bytes_max: limit(it.i32()?) })
+
+        let topics = by_topic(reader, |fields| {
+            let partition = fields.i32()?;
+            let () = fields.skip(since(9, 4))?;
+            let offset = fields.i64()?;
+            fields.skip(since(12, 4) + since(5, 8))?;
+            Ok(Position { partition, offset, bytes_max: limit(fields.i32()?) })
         })?;
+
         let wait_ms = if bytes_min > 0 { wait_ms.clamp(0, WAIT_MAX_MS as i32) as u32 } else { 0 };
         let bytes_min = limit(bytes_min).min(bytes_max);
         Ok(Self { wait_ms, bytes_min, bytes_max, session, topics })
@@ -104,70 +109,76 @@ async fn fetch(context: &Context, mut request: Fetch) -> Response {
             topics: Vec::new(),
         };
     }
+
     let parts = gather(context, &mut request).await;
     let bytes = stored_bytes(&parts);
-    if bytes == 0 && parts.iter().any(|it| it.1.is_err()) {
+    if bytes == 0 && parts.iter().any(|part| part.read.is_err()) {
         tokio::time::sleep(FAILURE_PAUSE).await;
     }
+
     let bytes_max = request.bytes_max as usize;
     let version = context.version;
     let is_kafka_go = version == KAFKA_GO_VERSION && !context.client_id.starts_with("sarama");
     let work = move || encode_all(parts, bytes_max, version, is_kafka_go);
-    let encoded = match bytes {
-        0..INLINE_BYTES_MAX => work(),
-        _ => spawn_blocking(work).await.unwrap_or_default(),
+    let encoded = if bytes < INLINE_BYTES_MAX {
+        work()
+    } else {
+        spawn_blocking(work).await.unwrap_or_default()
     };
+
     let mut answers = encoded.into_iter().map(|(index, slice)| {
         let slice = slice.map_err(Refusal::for_partition);
         let error = context.code(&slice);
         Partition { index, error, batches: slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1)) }
     });
+
     let topics = request.topics.into_iter();
     let topics = topics.map(|(name, parts)| (name, answers.by_ref().take(parts.len()).collect()));
     Response { error: 0, topics: topics.collect() }
 }
 
-/// Continues to read behind the records so far, until they have `fetch.min.bytes` or the wait has ended.
+/// Reads until the records have `fetch.min.bytes`, or until the wait has ended.
 async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
-    let started = clock::instant();
-    let wait_ms = request.wait_ms;
-    let left_ms = |of_ms: u32| of_ms.saturating_sub(started.elapsed().as_millis() as u32);
-
-    // Soon after the wait, kafka-go closes its connection, and the search would have to begin again.
-    let search_ms = match context.version {
-        KAFKA_GO_VERSION => wait_ms / 2,
-        _ => wait_ms.max(SEARCH_MIN_MS),
+    let wait = Wait {
+        started: clock::instant(),
+        wait_ms: request.wait_ms,
+        bytes_min: request.bytes_min,
+        version: context.version,
     };
+
     // A broker examines a limited number of messages, all of which compaction may have replaced.
     let mut parts = loop {
         let Round { parts, has_skipped } = read(context, request).await;
-        if !has_skipped || stored_bytes(&parts) > 0 || left_ms(search_ms) == 0 {
+        if !has_skipped || !wait.searches_on(stored_bytes(&parts), clock::instant()) {
             break parts;
         }
-        request.wait_ms = left_ms(wait_ms);
+        request.wait_ms = wait.left_ms(clock::instant());
     };
     if request.bytes_min == 1 {
         return parts;
     }
-    // An error is reported at once, and so is a partition that has more than it may return.
-    let can_wait = |(at, result): &Part| {
-        let has_room = |it: &Slice| it.bytes() < at.bytes_max as usize;
-        result.as_ref().is_ok_and(|(_, it)| it.next >= it.end && has_room(it))
+
+    // An error is reported at once.
+    let can_wait = |Part { at, read }: &Part| {
+        read.as_ref().is_ok_and(|(_, slice)| can_grow(slice, at.bytes_max))
     };
     let mut has_failed = false;
     loop {
-        request.wait_ms = left_ms(wait_ms);
-        let is_enough = request.wait_ms == 0 || stored_bytes(&parts) >= request.bytes_min as usize;
-        if is_enough || has_failed || !parts.iter().all(can_wait) {
+        let now = clock::instant();
+        request.wait_ms = wait.left_ms(now);
+        if wait.is_over(stored_bytes(&parts), now) || has_failed || !parts.iter().all(can_wait) {
             return parts;
         }
-        let positions = request.topics.iter_mut().flat_map(|it| &mut it.1);
-        for (at, (_, slice)) in positions.zip(parts.iter().flat_map(|it| &it.1)) {
+
+        // The next read continues behind the records so far.
+        let positions = request.topics.iter_mut().flat_map(|(_, positions)| positions);
+        for (at, (_, slice)) in positions.zip(parts.iter().flat_map(|part| &part.read)) {
             at.offset = slice.next;
         }
         let more = Box::pin(read(context, request)).await.parts;
-        for ((topic, slice), (_, more)) in parts.iter_mut().flat_map(|it| &mut it.1).zip(more) {
-            match more {
+
+        for ((topic, slice), more) in parts.iter_mut().flat_map(|part| &mut part.read).zip(more) {
+            match more.read {
                 Ok((same, more)) if same.id == topic.id => slice.extend(&more),
                 // The next fetch meets the error again.
                 _ => has_failed = true,
@@ -177,12 +188,14 @@ async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
 }
 
 fn stored_bytes(parts: &[Part]) -> usize {
-    parts.iter().flat_map(|it| &it.1).map(|it| it.1.bytes()).sum()
+    parts.iter().flat_map(|part| &part.read).map(|(_, slice)| slice.bytes()).sum()
 }
 
+/// Reads each partition once, and waits until the first broker group has answered.
 async fn read(context: &Context, request: &Fetch) -> Round {
     let server = &context.server;
     let &Fetch { wait_ms, bytes_max, .. } = request;
+
     let mut parts = Vec::<Part>::new();
     let mut requests = BTreeMap::new();
     let mut indexes = BTreeMap::new();
@@ -191,6 +204,7 @@ async fn read(context: &Context, request: &Fetch) -> Round {
             if topic.is_removed(at.partition) {
                 return Ok((topic, Slice::empty(at.offset, at.offset, at.offset)));
             }
+
             let offset = context.session.skips.lock().start((topic.id, at.partition), at.offset);
             let queue = topic.queue_at(at.partition, offset)?;
             server.outages.check(&queue.broker)?;
@@ -200,6 +214,7 @@ async fn read(context: &Context, request: &Fetch) -> Round {
                     "the offset is negative",
                 ));
             }
+
             let new = || ReadQueues { wait_ms, bytes_max, queues: Vec::new() };
             requests.entry(queue.broker.clone()).or_insert_with(new).queues.push(QueueRead {
                 topic: queue.topic.clone(),
@@ -208,27 +223,34 @@ async fn read(context: &Context, request: &Fetch) -> Round {
                 bytes_max: at.bytes_max,
             });
             indexes.insert((queue.clone(), offset), parts.len());
-            // The response must have every partition, also those whose broker group is still waiting.
+            // The response must have every partition, also those whose broker group is still
+            // waiting.
             Ok((topic, Slice::empty(-1, -1, at.offset)))
         });
-        parts.push((*at, planned));
+        parts.push(Part { at: *at, read: planned });
     }
-    if requests.is_empty() && parts.iter().all(|it| it.1.is_ok()) {
+
+    if requests.is_empty() && parts.iter().all(|part| part.read.is_ok()) {
         tokio::time::sleep(Duration::from_millis(wait_ms.into())).await;
     }
+
     let mut open = std::mem::take(&mut *context.session.reads.lock());
     let mut has_skipped = false;
-    for (place, slice) in open.first((&server.backend, &server.outages), requests).await {
-        let (at, part) = &mut parts[indexes[&place]];
+    for (place, slice) in open.first(&server.backend, &server.outages, requests).await {
+        let Part { at, read: part } = &mut parts[indexes[&place]];
         let Ok((topic, _)) = part.clone() else { continue };
         let slice = match slice {
-            Ok(it) if CopyCheck::applies_to(&topic.name) => check_copies(context, &topic, it).await,
+            Ok(slice) if CopyCheck::applies_to(&topic.name) => {
+                check_copies(context, &topic, slice).await
+            }
             slice => slice.inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name)),
         };
+
         has_skipped |=
-            context.session.skips.lock().note((topic.id, at.partition), at.offset, &slice);
-        *part = slice.map(|it| (topic, it));
+            context.session.skips.lock().record((topic.id, at.partition), at.offset, &slice);
+        *part = slice.map(|slice| (topic, slice));
     }
+
     *context.session.reads.lock() = open;
     Round { parts, has_skipped }
 }
@@ -239,10 +261,13 @@ async fn check_copies(context: &Context, topic: &Topic, slice: Slice) -> Result<
     let source = context.remote.ip();
     let caller = context.caller.as_ref().filter(|_| backend.asks() == Asks::Whether);
     let Some((key, user)) = caller else { return Ok(slice) };
-    let prepare = |it: &Access| CopyCheck::new(it, user, &topic.name, &[Action::Sub], source);
+
+    let prepare =
+        |access: &Access| CopyCheck::new(access, user, &topic.name, &[Action::Sub], source);
     let check = Box::pin(backend.user(key, prepare)).await?;
-    let checked = check.and_then(|it| it.records(&slice.records));
-    checked.map_err(|it| Refusal::new(ResponseError::TopicAuthorizationFailed, it.remark))?;
+    let checked = check.and_then(|check| check.records(&slice.records));
+    checked
+        .map_err(|denial| Refusal::new(ResponseError::TopicAuthorizationFailed, denial.remark))?;
     Ok(slice)
 }
 
@@ -259,25 +284,32 @@ fn encode_all(
         if slice.next <= at.offset || room == 0 {
             return Ok(Slice { records: Vec::new(), ..slice });
         }
+
         let codec = match Codec::named(topic.setting("compression.type")) {
             Codec::Zstd if version < 10 => Codec::None,
             codec => codec,
         };
-        let (mut records, bytes) = encode(&topic, at.offset, &slice, (room, used == 0), codec)
-            .inspect_err(|it| {
-                warn!(
-                    topic = topic.name,
-                    at.partition,
-                    at.offset,
-                    reason = it.message,
-                    "cannot convert a message for a Kafka client"
-                );
-            })?;
+        let room = Room { bytes: room, needs_one: used == 0 };
+        let encoded = encode(&topic, at.offset, &slice, room, codec);
+        let Encoded { batches: mut records, bytes } = encoded.inspect_err(|refusal| {
+            warn!(
+                topic = topic.name,
+                at.partition,
+                at.offset,
+                reason = refusal.message,
+                "cannot convert a message for a Kafka client"
+            );
+        })?;
+
         used += bytes;
         if is_kafka_go && slice.bytes() == 0 {
             records.push(cut_batch(slice.next)?);
         }
         Ok(Slice { records, ..slice })
     };
-    parts.into_iter().map(|(at, it)| (at.partition, it.and_then(|it| convert(at, it)))).collect()
+
+    let results = parts.into_iter();
+    results
+        .map(|Part { at, read }| (at.partition, read.and_then(|read| convert(at, read))))
+        .collect()
 }

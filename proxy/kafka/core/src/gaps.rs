@@ -1,7 +1,8 @@
 //! The gaps that temporary failures leave in the sequence numbers of a connection.
 //!
-//! The batches that a client has already sent behind a failed one are out of order. After that error, librdkafka aborts
-//! its transaction, or repeats stored batches under a new epoch. These batches therefore get a temporary error too.
+//! The batches that a client has already sent behind a failed one are out of order. After that
+//! error, librdkafka aborts its transaction, or repeats stored batches under a new epoch. These
+//! batches therefore get a temporary error too.
 
 use std::collections::HashMap;
 
@@ -19,7 +20,7 @@ const PARTITIONS_MAX: usize = 20_000;
 pub(crate) struct Gaps(HashMap<u64, u8>);
 
 impl Gaps {
-    /// Notes the outcome of a batch, and returns the answer for the client.
+    /// Records the outcome of a batch, and returns the answer for the client.
     pub(crate) fn answer(
         &mut self,
         topic: &str,
@@ -29,6 +30,7 @@ impl Gaps {
         let key = hash(&[topic.as_bytes(), &partition.to_be_bytes()]);
         let followers = self.0.remove(&key).unwrap_or(0);
         let Err(Refusal { code, .. }) = &stored else { return stored };
+
         if *code == OutOfOrderSequenceNumber && followers > 0 {
             self.0.insert(key, followers - 1);
             return Err(Refusal::unavailable("an earlier batch has failed; repeat it first"));
@@ -37,5 +39,39 @@ impl Gaps {
             self.0.insert(key, FOLLOWERS_MAX);
         }
         stored
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::error::ResponseError::{InvalidRecord, LeaderNotAvailable};
+
+    use super::*;
+
+    #[test]
+    fn the_five_batches_behind_a_temporary_failure_fail_temporarily() {
+        // Each letter is a batch: stored, temporary failure, out of order, or invalid.
+        let outcome = |letter| match letter {
+            's' => Ok(0),
+            't' => Err(LeaderNotAvailable),
+            'o' => Err(OutOfOrderSequenceNumber),
+            _ => Err(InvalidRecord),
+        };
+        for (outcomes, answers) in [
+            ("o", "o"),
+            ("to", "tt"),
+            ("toooooo", "tttttto"),
+            ("toootooooo", "tttttttttt"),
+            ("tso", "tso"),
+            ("tio", "tio"),
+            ("io", "io"),
+        ] {
+            let mut gaps = Gaps::default();
+            for (letter, expected) in outcomes.chars().zip(answers.chars()) {
+                let stored = outcome(letter).map_err(|code| Refusal::new(code, ""));
+                let answer = gaps.answer("orders", 0, stored).map_err(|refusal| refusal.code);
+                assert_eq!(answer, outcome(expected), "{outcomes}");
+            }
+        }
     }
 }

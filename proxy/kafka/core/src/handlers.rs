@@ -7,17 +7,17 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use kafka_wire::Reader;
-use worker::Queue;
 
 use crate::batches::Converted;
 use crate::context::{Context, Frame};
 use crate::error::Refusal;
 use crate::producers::{Sequence, Verdict};
-use crate::topics::Topic;
+use crate::topics::Target;
 
 /// The table of requests, SASL and transactions, for one connection.
 pub trait Handlers: std::fmt::Debug + Send + Sync {
-    /// Reads the header of a frame without its length. Fails if the request or its version is not supported.
+    /// Reads the header of a frame without its length. Fails if the request or its version is not
+    /// supported.
     fn read(&self, frame: Bytes) -> kafka_wire::Result<Request>;
 
     /// The response to an unknown version of ApiVersions, or `None` for any other request.
@@ -39,11 +39,12 @@ pub trait Handlers: std::fmt::Debug + Send + Sync {
         token: Bytes,
     ) -> BoxFuture<'static, Result<String, Refusal>>;
 
-    /// Stores the batch of an open transaction outside its partition. The result is never [`Verdict::Append`].
+    /// Stores the batch of an open transaction outside its partition. The result is never
+    /// [`Verdict::Append`].
     fn stage<'a>(
         &self,
         context: Arc<Context>,
-        partition: (&'a Topic, i32, &'a Queue),
+        target: Target<'a>,
         batch: StagedBatch<'a>,
     ) -> BoxFuture<'a, Result<Verdict, AppendError>>;
 }

@@ -1,6 +1,7 @@
 //! The path of a record through the server of Kafka's protocol: the connection, Produce and Fetch.
 //!
-//! The default profile optimizes this crate. All other work is in the crate `kafka`, which compiles much faster.
+//! The default profile optimizes this crate. All other work is in the crate `kafka`, which compiles
+//! much faster.
 
 pub mod batches;
 pub mod clients;

@@ -1,4 +1,5 @@
-//! The metrics of connections and requests. Brokers count the records, as they do for other protocols.
+//! The metrics of connections and requests. Brokers count the records, as they do for other
+//! protocols.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,7 +36,7 @@ impl Metrics {
         page.one(&CONNECTIONS, self.connections.get());
         let mut series = page.metric(&REQUEST_TIME);
         for ((api, code), times) in &*self.requests.lock() {
-            let error = ResponseError::try_from_code(*code).map(|it| format!("{it:?}"));
+            let error = ResponseError::try_from_code(*code).map(|error| format!("{error:?}"));
             let labels = [("api", *api), ("error", error.as_deref().unwrap_or("None"))];
             series.add_histogram(&labels, times);
         }

@@ -1,4 +1,5 @@
-//! The broker groups that do not respond. A connection answers in order, so their partitions must fail at once.
+//! The broker groups that do not respond. A connection answers in order, so their partitions must
+//! fail at once.
 
 use std::collections::HashMap;
 use std::pin::{Pin, pin};
@@ -16,7 +17,8 @@ use worker::topics::unavailable;
 
 use crate::error::Refusal;
 
-/// A call that takes longer starts a probe, which tells a slow disk or replica from a master that hangs.
+/// A call that takes longer starts a probe, which tells a slow disk or replica from a master that
+/// hangs.
 const OVERDUE: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
@@ -45,17 +47,18 @@ impl Outages {
     /// The group that has a compacted topic.
     pub async fn holder(&self, topic: &str) -> Result<Option<String>, Refusal> {
         let route = self.backend.route(topic).await?.unwrap_or_default();
-        Ok(route.readable_first().next().map(|it| it.broker.clone()))
+        Ok(route.readable_first().next().map(|holder| holder.broker.clone()))
     }
 
-    /// Waits for a call to a group, unless the group is or becomes silent. The call may then still take effect.
+    /// Waits for a call to a group, unless the group is or becomes silent. The call may then still
+    /// take effect.
     pub async fn watch<F: Future>(
         self: &Arc<Self>,
         broker: &str,
         mut call: Pin<&mut F>,
     ) -> Result<F::Output, Failed> {
         loop {
-            self.check(broker).map_err(|it| unavailable(&it.message))?;
+            self.check(broker).map_err(|refusal| unavailable(&refusal.message))?;
             // A broker in this process is the only group, and a short timer costs a system call.
             if matches!(*self.backend, Backend::Local(_)) {
                 return Ok(call.await);
@@ -80,7 +83,8 @@ impl Outages {
         Ok(answer?)
     }
 
-    /// After a failure without a response, avoids the group until it responds or leaves the nameservers.
+    /// After a failure without a response, avoids the group until it responds or leaves the
+    /// nameservers.
     pub fn report(self: &Arc<Self>, broker: &str, failed: &Failed) {
         if matches!(failed, Failed::Call(_)) {
             self.probe(broker, true);
@@ -93,6 +97,7 @@ impl Outages {
             *known |= is_silent;
             return;
         }
+
         silent.insert(broker.to_owned(), is_silent);
         let outages = self.clone();
         let broker = broker.to_owned();
@@ -100,12 +105,8 @@ impl Outages {
             let mut probing = pin!(until_response(&outages.backend, &broker));
             if timeout(PROBE_TIMEOUT, probing.as_mut()).await.is_err() {
                 // If there is no other group, waiting calls delay nothing that could succeed.
-                if outages
-                    .backend
-                    .own_brokers()
-                    .await
-                    .is_ok_and(|it| it.iter().any(|it| *it != broker))
-                {
+                let others = outages.backend.own_brokers().await;
+                if others.is_ok_and(|groups| groups.iter().any(|group| *group != broker)) {
                     outages.silent.write().insert(broker.clone(), true);
                 }
                 probing.await;

@@ -1,5 +1,6 @@
 //! The appends of idempotent producers, which are conditional on their stored state.
 
+mod decision;
 mod state;
 
 use std::collections::HashMap;
@@ -17,7 +18,8 @@ use worker::Queue;
 use worker::topics::unavailable;
 
 use crate::error::Refusal;
-use crate::topics::Topic;
+use crate::topics::{Target, Topic};
+pub use decision::Decision;
 pub use state::{Sequence, Staging, State, Verdict};
 
 const CACHED_MAX: usize = 100_000;
@@ -25,14 +27,14 @@ const ATTEMPTS_MAX: usize = 5;
 
 /// Reads the states that the cache lacks.
 pub trait StateSource: std::fmt::Debug + Send + Sync {
-    /// Reads the newest state, also from the groups that had the partition before. Returns whether it is complete.
+    /// Reads the newest state, also from the groups that had the partition before.
     fn load<'a>(
         &'a self,
         topic: &'a Topic,
         queue: &'a Queue,
         producer: i64,
         key: &'a str,
-    ) -> BoxFuture<'a, Result<(Row, bool), AppendError>>;
+    ) -> BoxFuture<'a, Result<Loaded, AppendError>>;
 }
 
 #[derive(Debug)]
@@ -50,14 +52,28 @@ pub struct Row {
     pub state: State,
 }
 
-/// A broker group, and the key of a producer's state in one partition.
-pub type StateSlot = (String, String);
-
-pub fn slot(producer: i64, topic: &str, partition: i32, group: &str) -> StateSlot {
-    (group.to_owned(), format!("{producer}/{topic}/{partition}"))
+/// The newest state that could be found.
+#[derive(Debug)]
+pub struct Loaded {
+    pub row: Row,
+    /// No newer state can have expired or been lost.
+    pub is_complete: bool,
 }
 
-/// Supplies the state for each attempt to store a batch: first from the cache, and after a conflict from the brokers.
+/// The place of a producer's state for one partition.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct StateSlot {
+    /// The broker group.
+    pub group: String,
+    pub key: String,
+}
+
+pub fn slot(producer: i64, topic: &str, partition: i32, group: &str) -> StateSlot {
+    StateSlot { group: group.to_owned(), key: format!("{producer}/{topic}/{partition}") }
+}
+
+/// Supplies the state for each attempt to store a batch: first from the cache, and after a conflict
+/// from the brokers.
 #[derive(Debug)]
 pub struct Attempts<'a> {
     pub slot: StateSlot,
@@ -70,18 +86,18 @@ pub struct Attempts<'a> {
 }
 
 impl Attempts<'_> {
-    /// The state, and whether it is complete.
-    pub async fn row(&mut self) -> Result<(Row, bool), AppendError> {
+    /// The state for the next attempt. Fails when the attempts are used up.
+    pub async fn row(&mut self) -> Result<Loaded, AppendError> {
         if self.left.next().is_none() {
             return Err(AppendError::Conflict(
                 "other connections use the same producer id".to_owned(),
             ));
         }
         match self.cached.take() {
-            Some(row) => Ok((row, true)),
+            Some(row) => Ok(Loaded { row, is_complete: true }),
             None => {
                 let source = &self.producers.source;
-                source.load(self.topic, self.queue, self.producer, &self.slot.1).await
+                source.load(self.topic, self.queue, self.producer, &self.slot.key).await
             }
         }
     }
@@ -92,18 +108,21 @@ impl Producers {
         Self { backend, source, cache: Mutex::default() }
     }
 
-    /// Stores a batch unless its sequence number forbids that. The result is never [`Verdict::Append`].
+    /// Stores a batch unless its sequence number forbids that. The result is never
+    /// [`Verdict::Append`].
     pub(crate) async fn append(
         &self,
-        (topic, partition, queue): (&Topic, i32, &Queue),
+        target: Target<'_>,
         batch: Sequence,
         copies: &[CopyEntry<'_>],
     ) -> Result<Verdict, AppendError> {
-        let mut attempts = self.attempts((topic, partition, queue), batch);
+        let Target { topic, queue, .. } = target;
+        let mut attempts = self.attempts(target, batch);
         let id = topic.id as u64;
-        attempts.cached.take_if(|it| it.state.is_pending());
+        attempts.cached.take_if(|row| row.state.is_pending());
+
         loop {
-            let (mut row, is_complete) = attempts.row().await?;
+            let Loaded { mut row, is_complete } = attempts.row().await?;
             match row.state.judge(id, batch, is_complete) {
                 _ if row.state.is_pending() => {
                     let message =
@@ -113,12 +132,14 @@ impl Producers {
                 Verdict::Append => row.state.push(id, batch),
                 verdict => return Ok(verdict),
             }
-            let key = &attempts.slot.1;
+
+            let key = &attempts.slot.key;
             let written = write(&self.backend, &queue.broker, key, None, &row, copies).await;
             let appended = match written {
                 Err(AppendError::Conflict(_)) => continue,
                 appended => appended?,
             };
+
             let offset = appended.messages[1].queue_offset;
             row.state.set_last_offset(offset);
             self.keep(attempts.slot, Row { offset: appended.key_offset, ..row });
@@ -128,15 +149,17 @@ impl Producers {
 
     pub fn attempts<'a>(
         &'a self,
-        (topic, partition, queue): (&'a Topic, i32, &'a Queue),
+        Target { topic, partition, queue }: Target<'a>,
         batch: Sequence,
     ) -> Attempts<'a> {
         let producer = batch.producer;
         let id = topic.id as u64;
         let slot = slot(producer, &topic.name, partition, &queue.broker);
-        // Only an append proves that the cache is current, so all other verdicts need the stored state.
+
+        // Only an append proves that the cache is current, so all other verdicts need the stored
+        // state.
         let cached =
-            self.take(&slot).filter(|it| it.state.judge(id, batch, true) == Verdict::Append);
+            self.take(&slot).filter(|row| row.state.judge(id, batch, true) == Verdict::Append);
         Attempts { slot, cached, left: 0..ATTEMPTS_MAX, producers: self, topic, queue, producer }
     }
 
@@ -153,7 +176,8 @@ impl Producers {
     }
 }
 
-/// Appends a producer's state and `copies` atomically, unless the key has changed since `row` was read.
+/// Appends a producer's state and `copies` atomically, unless the key has changed since `row` was
+/// read.
 pub async fn write(
     backend: &Backend,
     broker: &str,
@@ -168,9 +192,11 @@ pub async fn write(
     if let Some(guard) = guard {
         properties::append(&mut keys, GUARD_PROPERTY, &coordinator::encode(guard));
     }
+
     let flag = if row.state.is_pending() { PENDING_FLAG } else { 0 };
     let state = GroupEntry { flag, ..GroupEntry::plain(&topic, -1, &value, &keys) };
     let all = [&[state.into()], copies].concat();
+
     let condition = Condition { topic: &topic, key, expected: row.offset };
     confirmed(backend.append_copies(broker, Some(condition), &all).await?)
 }

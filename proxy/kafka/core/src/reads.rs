@@ -19,7 +19,8 @@ use crate::outages::Outages;
 
 /// The time that a broker gets in addition to the wait. It may have to read from an object store.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// After this pause between two fetches, the end of a queue from an earlier read is no longer reported.
+/// After this pause between two fetches, the end of a queue from an earlier read is no longer
+/// reported.
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
 /// The result for one queue.
@@ -46,21 +47,28 @@ impl Slice {
         self.records.iter().map(Bytes::len).sum()
     }
 
-    /// Adds the result of a read from `next`. An end of -1 means that its broker group has not answered yet.
+    /// Adds the result of a read from `next`. An end of -1 means that its broker group has not
+    /// answered yet.
     pub(crate) fn extend(&mut self, more: &Self) {
         if more.end >= 0 {
             // Without the copy, a few records would keep the whole response of each read in memory.
             let mut last = Vec::from(self.records.pop().unwrap_or_default());
-            more.records.iter().for_each(|it| last.extend_from_slice(it));
+            for buffer in &more.records {
+                last.extend_from_slice(buffer);
+            }
             self.records.push(last.into());
-            (self.start, self.end, self.next) = (more.start, more.end, more.next);
+
+            self.start = more.start;
+            self.end = more.end;
+            self.next = more.next;
         }
     }
 }
 
 /// Returns one result for each queue of the request.
 pub fn read(
-    (backend, outages): (&Arc<Backend>, &Arc<Outages>),
+    backend: &Arc<Backend>,
+    outages: &Arc<Outages>,
     broker: &str,
     request: &ReadQueues,
 ) -> BoxFuture<'static, Slices> {
@@ -70,12 +78,15 @@ pub fn read(
     let count = request.queues.len();
     let request = request.clone();
     let timeout = Duration::from_millis(request.wait_ms.into()) + READ_TIMEOUT;
+
     let reading = async move {
         outages.check(&broker)?;
         let results = backend.read_queues(&broker, request, timeout).await;
-        Ok(results.inspect_err(|it| outages.report(&broker, it))?.into_iter().map(slice).collect())
+        let results = results.inspect_err(|failed| outages.report(&broker, failed))?;
+        Ok(results.into_iter().map(slice).collect())
     };
-    Box::pin(async move { reading.await.unwrap_or_else(|it: Refusal| vec![Err(it); count]) })
+    let fail_all = move |refusal: Refusal| vec![Err(refusal); count];
+    Box::pin(async move { reading.await.unwrap_or_else(fail_all) })
 }
 
 fn slice(result: QueueResult) -> Result<Slice, Refusal> {
@@ -108,53 +119,85 @@ impl OpenReads {
     /// Waits until a group has answered, and returns the answers so far.
     pub(crate) async fn first(
         &mut self,
-        brokers: (&Arc<Backend>, &Arc<Outages>),
+        backend: &Arc<Backend>,
+        outages: &Arc<Outages>,
         requests: BTreeMap<String, ReadQueues>,
     ) -> Vec<(Place, Result<Slice, Refusal>)> {
         let is_stale = self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER);
         let count = requests.len();
-        // librdkafka rotates its partitions. If that started a new read, a faster group could always win.
+
+        // librdkafka rotates its partitions. If that started a new read, a faster group could
+        // always win.
         self.reads.retain(|broker, (old, _)| {
             requests.get(broker).is_some_and(|new| set_of(&new.queues) == set_of(old))
         });
         let stale = Vec::from_iter(self.reads.keys().filter(|_| is_stale).cloned());
+
         for (broker, request) in requests {
             self.reads.entry(broker).or_insert_with_key(|broker| {
-                let mut reading = read(brokers, broker, &request);
+                let mut reading = read(backend, outages, broker, &request);
                 if count > 1 {
-                    // It must continue between fetches, because it may be opening a connection that others share.
+                    // It must continue between fetches, because it may be opening a connection that
+                    // others share.
                     let task = tokio::spawn(reading);
                     reading = Box::pin(async { task.await.unwrap_or_default() });
                 }
                 (request.queues, reading)
             });
         }
+
         let mut answers = Vec::new();
         std::future::poll_fn(|task| {
             self.reads.retain(|broker, (queues, reading)| {
                 let Poll::Ready(slices) = reading.as_mut().poll(task) else { return true };
-                for (QueueRead { topic, queue_id, offset, .. }, slice) in
-                    queues.drain(..).zip(slices)
-                {
-                    if !(stale.contains(broker) && slice.as_ref().is_ok_and(|it| it.next == offset))
-                    {
-                        answers.push((
-                            (Queue { topic, broker: broker.clone(), id: queue_id }, offset),
-                            slice,
-                        ));
+                for (read, slice) in queues.drain(..).zip(slices) {
+                    let QueueRead { topic, queue_id, offset, .. } = read;
+                    let is_outdated = stale.contains(broker)
+                        && slice.as_ref().is_ok_and(|slice| slice.next == offset);
+                    if !is_outdated {
+                        let queue = Queue { topic, broker: broker.clone(), id: queue_id };
+                        answers.push(((queue, offset), slice));
                     }
                 }
                 false
             });
-            // A group whose wait has ended is not watched any more, so the fetch must not wait for the others.
+            // A group whose wait has ended is not watched any more, so the fetch must not wait for
+            // the others.
             if count > 0 && self.reads.len() == count { Poll::Pending } else { Poll::Ready(()) }
         })
         .await;
+
         self.left_at = Some(clock::instant());
         answers
     }
 }
 
 fn set_of(queues: &[QueueRead]) -> BTreeSet<(i32, i64, &str)> {
-    queues.iter().map(|it| (it.queue_id, it.offset, it.topic.as_str())).collect()
+    queues.iter().map(|read| (read.queue_id, read.offset, read.topic.as_str())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_offset_outside_its_queue_makes_a_consumer_reset_its_position() {
+        use ResponseError::{NotLeaderOrFollower, OffsetOutOfRange};
+        for (code, expected) in [
+            (ReplyCode::Success, Ok((10, 20, 15))),
+            (ReplyCode::PullOffsetMoved, Err(OffsetOutOfRange)),
+            (ReplyCode::TopicNotExist, Err(NotLeaderOrFollower)),
+            (ReplyCode::NotLeaderForQueue, Err(NotLeaderOrFollower)),
+            (ReplyCode::SystemError, Err(NotLeaderOrFollower)),
+        ] {
+            let records = Vec::new();
+            let result =
+                QueueResult { code, min_offset: 10, max_offset: 20, next_offset: 15, records };
+
+            let answer = slice(result)
+                .map(|slice| (slice.start, slice.end, slice.next))
+                .map_err(|refusal| refusal.for_partition().code);
+            assert_eq!(answer, expected, "{code:?}");
+        }
+    }
 }

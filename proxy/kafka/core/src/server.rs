@@ -33,7 +33,8 @@ pub struct Config {
 
 /// The checks and counters that the proxy applies to clients of all protocols.
 pub trait Host: std::fmt::Debug + Send + Sync {
-    /// Fails with `MessageIllegal` if a message violates an enforced schema. Other failures are temporary.
+    /// Fails with `MessageIllegal` if a message violates an enforced schema. Other failures are
+    /// temporary.
     fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>>;
     /// Charges a user's quota. Returns false if the user must wait.
     fn charge(&self, user: &str, messages: u64, bytes: u64) -> bool;

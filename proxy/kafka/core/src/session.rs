@@ -23,7 +23,8 @@ pub struct Login {
     pub stage: Stage,
     /// After version 0 of the handshake, the frames of the exchange have no headers.
     pub is_bare: bool,
-    /// Each request checks these again, because the user can be changed and a temporary key expires.
+    /// Each request checks these again, because the user can be changed and a temporary key
+    /// expires.
     pub credentials: Option<Credentials>,
 }
 

@@ -1,7 +1,8 @@
 //! The offsets without records that the fetches of a connection have already passed.
 //!
-//! KafkaJS and kafka-go advance only behind a record, and otherwise repeat their offset. Such a fetch continues where
-//! the last one has stopped, so it passes a run of any length, and waits if the run reaches the end of the partition.
+//! KafkaJS and kafka-go advance only behind a record, and otherwise repeat their offset. Such a
+//! fetch continues where the last one has stopped, so it passes a run of any length, and waits if
+//! the run reaches the end of the partition.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -23,8 +24,9 @@ impl Skips {
         self.0.get(&key).filter(|run| run.contains(&offset)).map_or(offset, |run| run.end)
     }
 
-    /// Records the result of a read. Returns true if it passed only offsets without records, and more offsets follow.
-    pub(crate) fn note(&mut self, key: Key, offset: i64, read: &Result<Slice, Refusal>) -> bool {
+    /// Records the result of a read. Returns true if it passed only offsets without records, and
+    /// more offsets follow.
+    pub(crate) fn record(&mut self, key: Key, offset: i64, read: &Result<Slice, Refusal>) -> bool {
         let start = self.start(key, offset);
         match read {
             Ok(slice) if slice.next > offset && slice.bytes() == 0 => {
@@ -53,15 +55,15 @@ mod tests {
         let mut skips = Skips::default();
         let until = |next| Ok(Slice::empty(0, 100, next));
 
-        assert!(skips.note((1, 0), 10, &until(50)));
-        assert!(!skips.note((1, 0), 10, &until(50)), "the broker had no room");
+        assert!(skips.record((1, 0), 10, &until(50)));
+        assert!(!skips.record((1, 0), 10, &until(50)), "the broker had no room");
         assert_eq!([9, 10, 49, 60].map(|offset| skips.start((1, 0), offset)), [9, 50, 50, 60]);
         assert_eq!(skips.start((2, 0), 10), 10, "the topic was created again");
 
-        assert!(!skips.note((1, 0), 10, &until(100)), "the partition ends");
+        assert!(!skips.record((1, 0), 10, &until(100)), "the partition ends");
         assert_eq!(skips.start((1, 0), 10), 100);
 
-        skips.note((1, 0), 10, &Err(Refusal::unavailable("")));
+        skips.record((1, 0), 10, &Err(Refusal::unavailable("")));
         assert_eq!(skips.start((1, 0), 10), 10);
     }
 }

@@ -1,5 +1,6 @@
 //! The cache of topics with their partition tables.
 
+pub mod capabilities;
 pub mod names;
 pub mod table;
 
@@ -11,7 +12,7 @@ use remoting::cache::{Cache, Fetch, Rules};
 use tracing::warn;
 
 use crate::error::Refusal;
-pub use table::Topic;
+pub use table::{Target, Topic};
 
 const CACHE_RULES: Rules =
     Rules { refresh: Duration::from_secs(2), expire: Duration::from_secs(10), entries_max: 20_000 };
@@ -25,7 +26,8 @@ pub trait TopicSource: std::fmt::Debug + Send + Sync {
 #[derive(Debug)]
 pub struct TopicCache {
     source: Arc<dyn TopicSource>,
-    /// The keys are Kafka names. A missing topic is a value, so that it replaces a deleted one at once.
+    /// The keys are Kafka names. A missing topic is a value, so that it replaces a deleted one at
+    /// once.
     cache: Arc<Cache<Option<Arc<Topic>>>>,
 }
 
@@ -39,14 +41,15 @@ impl TopicCache {
             let source = self.source.clone();
             let name = name.to_owned();
             Box::pin(async move {
-                let topic = source.look_up(&name).await.map_err(|it| {
-                    warn!(topic = name, reason = it.message, "cannot look up a Kafka topic");
-                    worker::topics::unavailable(&it.message)
+                let topic = source.look_up(&name).await.map_err(|refusal| {
+                    warn!(topic = name, reason = refusal.message, "cannot look up a Kafka topic");
+                    worker::topics::unavailable(&refusal.message)
                 })?;
                 Ok(Some(topic.map(Arc::new)))
             })
         };
-        let found = self.cache.get(name, fetch).await?.and_then(|it| (*it).clone());
+
+        let found = self.cache.get(name, fetch).await?.and_then(|topic| (*topic).clone());
         found.ok_or_else(|| {
             self.doubt(name);
             Refusal::unknown_topic(name)

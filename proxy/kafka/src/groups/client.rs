@@ -26,7 +26,8 @@ const NAME_BYTES_MAX: usize = 1024;
 /// The coordinator may also wait for its replicas.
 const TIMEOUT: Duration = Duration::from_millis(POLL_MS + 5000);
 /// How often, and after which pause, a request is repeated while the coordinator loads its groups.
-const LOAD_RETRIES: (usize, Duration) = (20, Duration::from_millis(50));
+const LOAD_RETRIES_MAX: usize = 20;
+const LOAD_PAUSE: Duration = Duration::from_millis(50);
 
 /// Checks the name of a group and the permission for one of `actions`. Returns the stored name.
 pub(crate) async fn permit(
@@ -40,10 +41,12 @@ pub(crate) async fn permit(
         || internal::is_group(&stored)
     {
         let message = format!(
-            "group.id must have 1 to {NAME_BYTES_MAX} bytes, and must not begin with a dot or name a system group"
+            "group.id must have 1 to {NAME_BYTES_MAX} bytes, and must not begin with a dot or name \
+             a system group"
         );
         return Err(Refusal::new(ResponseError::InvalidGroupId, message));
     }
+
     context.authorize(Kind::Group, &stored, actions).await?;
     if actions == [Action::Sub] {
         context.session.profile.lock().group = Some(stored.clone());
@@ -100,7 +103,7 @@ pub(crate) fn command(call: &Call) -> Command<'static> {
 
 async fn send(server: &Server, call: &Call) -> Result<Command<'static>, Failed> {
     let broker = find(server).await?;
-    let mut retries = 0..LOAD_RETRIES.0;
+    let mut retries = 0..LOAD_RETRIES_MAX;
     loop {
         let polling = std::pin::pin!(server.backend.poll(&broker, command(call), TIMEOUT));
         let reply = match call {
@@ -111,7 +114,7 @@ async fn send(server: &Server, call: &Call) -> Result<Command<'static>, Failed> 
         if reply.code != ReplyCode::SystemBusy.to_wire() || retries.next().is_none() {
             return remoting::pool::successful(reply);
         }
-        tokio::time::sleep(LOAD_RETRIES.1).await;
+        tokio::time::sleep(LOAD_PAUSE).await;
     }
 }
 
@@ -121,23 +124,22 @@ async fn find(server: &Server) -> Result<String, Failed> {
     if let Some(route) = backend.route(COORDINATOR_TOPIC).await? {
         return Ok(route.readable_first().next().ok_or_else(topics::no_broker)?.broker.clone());
     }
+
     // A group without a master may be the coordinator.
-    let complete = server.topics.loader.groups().await.and_then(|it| require_masters(&it));
-    complete.map_err(|it| topics::unavailable(&it.message))?;
+    let complete = server.topics.loader.groups().await.and_then(|groups| require_masters(&groups));
+    complete.map_err(|refusal| topics::unavailable(&refusal.message))?;
+
     let brokers = backend.own_brokers().await?;
     let drained = topics::drained(backend, &brokers).await;
     let broker = brokers
         .iter()
-        .min_by_key(|it| (drained.contains(it), *it))
+        .min_by_key(|group| (drained.contains(group), *group))
         .ok_or_else(topics::no_broker)?;
+
     // A broker that cannot coordinate does not know the second attribute, and refuses the topic.
     let attributes = Some("+cleanup.policy=COMPACTION,+compaction.lag.ms=0".to_owned());
-    topics::create_on(
-        backend,
-        broker,
-        &CreateTopic { attributes, ..CreateTopic::plain(COORDINATOR_TOPIC, 1) },
-    )
-    .await?;
+    let request = CreateTopic { attributes, ..CreateTopic::plain(COORDINATOR_TOPIC, 1) };
+    topics::create_on(backend, broker, &request).await?;
     backend.refresh_route(COORDINATOR_TOPIC).await;
     Ok(broker.clone())
 }

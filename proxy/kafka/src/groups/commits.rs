@@ -1,7 +1,8 @@
-//! The recent commits of the member on a connection, which decide the answer for an unreachable partition.
+//! The recent commits of the member on a connection, which decide the answer for an unreachable
+//! partition.
 //!
-//! Java's consumer commits all its partitions together, and repeats the commit while one of them fails temporarily.
-//! Meanwhile it reads nothing, or holds up the rebalance of its group.
+//! Java's consumer commits all its partitions together, and repeats the commit while one of them
+//! fails temporarily. Meanwhile it reads nothing, or holds up the rebalance of its group.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 use coordinator::Sender;
 
 /// A failover ends within this time, and should cause no rebalance.
-const PATIENCE: Duration = Duration::from_secs(15);
+const FAILOVER_GRACE: Duration = Duration::from_secs(15);
 const PARTITIONS_MAX: usize = 20_000;
 
 #[derive(Debug, Default)]
@@ -30,7 +31,8 @@ enum Last {
 /// The answer to a commit whose broker cannot be reached.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// The member has stored the same offset in this generation, and no other client may have changed it since.
+    /// The member has stored the same offset in this generation, and no other client may have
+    /// changed it since.
     Stored,
     Repeat,
     /// The member should join again, which takes the partition from it.
@@ -49,7 +51,7 @@ impl Commits {
         self.last.insert(partition, Last::Stored(offset));
     }
 
-    /// Notes a failure after which the stored offset is unknown.
+    /// Records a failure after which the stored offset is unknown.
     pub(super) fn forget(&mut self, partition: u64) {
         self.last.remove(&partition);
     }
@@ -57,7 +59,7 @@ impl Commits {
     pub(super) fn unreachable(&mut self, partition: u64, offset: u64, now: Instant) -> Answer {
         match self.last.get(&partition) {
             Some(Last::Stored(stored)) if *stored == offset => Answer::Stored,
-            Some(Last::FailingSince(since)) if now - *since >= PATIENCE => Answer::GiveUp,
+            Some(Last::FailingSince(since)) if now - *since >= FAILOVER_GRACE => Answer::GiveUp,
             Some(Last::FailingSince(_)) => Answer::Repeat,
             _ => {
                 self.last.insert(partition, Last::FailingSince(now));

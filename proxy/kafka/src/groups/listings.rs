@@ -31,12 +31,17 @@ pub(crate) struct Filters {
 }
 
 pub(crate) struct Names(Vec<String>);
-/// The groups, and whether the caller asks for its permitted operations.
-pub(crate) struct Describe(Vec<String>, bool);
+
+pub(crate) struct Describe {
+    names: Vec<String>,
+    /// The caller asks for its permitted operations.
+    with_operations: bool,
+}
 
 impl Decode for Describe {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        Ok(Self(Names::decode(reader, version)?.0, version >= 3 && reader.bool()?))
+        let Names(names) = Names::decode(reader, version)?;
+        Ok(Self { names, with_operations: version >= 3 && reader.bool()? })
     }
 }
 
@@ -56,7 +61,7 @@ impl Decode for Names {
         // A repeated name must not multiply the size of the response.
         let mut names = reader.array(Reader::string)?;
         let mut seen = BTreeSet::new();
-        names.retain(|it| seen.insert(it.clone()));
+        names.retain(|name| seen.insert(name.clone()));
         Ok(Self(names))
     }
 }
@@ -68,6 +73,7 @@ pub(crate) async fn list(
     if !types.is_empty() && !types.contains(CLASSIC) {
         return ListGroupsResponse::default();
     }
+
     let mut response = ListGroupsResponse::default();
     let mut after = String::new();
     loop {
@@ -77,6 +83,7 @@ pub(crate) async fn list(
         };
         let Some(last) = page.last() else { return response };
         after = stored_group(&last.name);
+
         for Description { name, state, protocol_type, .. } in page {
             let state = format!("{state:?}");
             // Clients ask every node, and join the answers.
@@ -108,13 +115,13 @@ pub(super) async fn description(
 
 pub(crate) async fn describe(
     context: &Context,
-    Describe(names, with_operations): Describe,
+    Describe { names, with_operations }: Describe,
 ) -> DescribeGroupsResponse {
     let mut response = DescribeGroupsResponse::default();
     for name in names {
         let mut described = match description(context, &name, READ).await {
             Ok(group) => described(group),
-            Err(it) if it.code == ResponseError::GroupIdNotFound => {
+            Err(refusal) if refusal.code == ResponseError::GroupIdNotFound => {
                 DescribedGroup::default().with_group_state(text("Dead"))
             }
             failed => DescribedGroup::default().with_error_code(context.code(&failed)),
@@ -129,16 +136,18 @@ pub(crate) async fn describe(
 }
 
 fn described(group: Description) -> DescribedGroup {
-    let member = |it: MemberDescription| {
-        let assignment = if group.state == State::Stable { it.assignment.0 } else { Vec::new() };
+    let member = |member: MemberDescription| {
+        let assignment =
+            if group.state == State::Stable { member.assignment.0 } else { Vec::new() };
         DescribedGroupMember::default()
-            .with_member_id(text(it.id))
-            .with_group_instance_id(it.instance.map(text))
-            .with_client_id(text(it.client))
-            .with_client_host(text(format!("/{}", it.host)))
-            .with_member_metadata(it.metadata.0.into())
+            .with_member_id(text(member.id))
+            .with_group_instance_id(member.instance.map(text))
+            .with_client_id(text(member.client))
+            .with_client_host(text(format!("/{}", member.host)))
+            .with_member_metadata(member.metadata.0.into())
             .with_member_assignment(assignment.into())
     };
+
     DescribedGroup::default()
         .with_group_state(text(format!("{:?}", group.state)))
         .with_protocol_type(text(group.protocol_type))
@@ -164,11 +173,13 @@ async fn delete_one(context: &Context, group: &str) -> Result<(), Refusal> {
     let members = description(context, group, &[Action::Delete]).await?.members;
     let connected = admin.group_members(&stored).await.map_err(unavailable)?;
     // Brokers may still list a Kafka member that has just left.
-    if !members.is_empty() || connected.iter().any(|it| it.language != "KAFKA") {
+    if !members.is_empty() || connected.iter().any(|client| client.language != "KAFKA") {
         return Err(Refusal::new(ResponseError::NonEmptyGroup, "the group has members"));
     }
+
     let plan = admin.plan_delete_group(&stored).await.map_err(unavailable)?;
-    if let Some(hazard) = plan.hazards.iter().find(|it| it.summary().severity != Severity::Warning)
+    if let Some(hazard) =
+        plan.hazards.iter().find(|hazard| hazard.summary().severity != Severity::Warning)
     {
         return Err(unavailable(format_args!("the deletion would {}", hazard.summary().effect)));
     }

@@ -19,10 +19,27 @@ use crate::context::Context;
 /// A member id begins with at most this much of the instance id or the client id.
 const PREFIX_CHARS_MAX: usize = 200;
 
-pub(crate) struct JoinGroup(String, Join);
-pub(crate) struct SyncGroup(String, Sender, Vec<(String, Blob)>);
-pub(crate) struct Heartbeat(String, Sender);
-pub(crate) struct LeaveGroup(String, Vec<Sender>);
+pub(crate) struct JoinGroup {
+    group: String,
+    join: Join,
+}
+
+pub(crate) struct SyncGroup {
+    group: String,
+    sender: Sender,
+    /// By member id. Only the leader sends any.
+    assignments: Vec<(String, Blob)>,
+}
+
+pub(crate) struct Heartbeat {
+    group: String,
+    sender: Sender,
+}
+
+pub(crate) struct LeaveGroup {
+    group: String,
+    members: Vec<Sender>,
+}
 
 impl Decode for JoinGroup {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
@@ -33,28 +50,28 @@ impl Decode for JoinGroup {
         let Sender { member, instance, .. } = identity(reader, version >= 5)?;
         let protocol_type = reader.string()?;
         let protocols = reader.structs(named_blob)?;
+
         let profile =
             Profile { instance, session_ms, rebalance_ms, protocols, ..Profile::default() };
-        Ok(Self(
-            group,
-            Join { member, confirms_id: version >= 4, protocol_type, profile, ..Join::default() },
-        ))
+        let confirms_id = version >= 4;
+        let join = Join { member, confirms_id, protocol_type, profile, ..Join::default() };
+        Ok(Self { group, join })
     }
 }
 
 impl Decode for SyncGroup {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let Heartbeat(group, sender) = Heartbeat::decode(reader, version)?;
+        let Heartbeat { group, sender } = Heartbeat::decode(reader, version)?;
         if version >= 5 {
             let _protocol_type_and_name = (reader.nullable_string()?, reader.nullable_string()?);
         }
-        Ok(Self(group, sender, reader.structs(named_blob)?))
+        Ok(Self { group, sender, assignments: reader.structs(named_blob)? })
     }
 }
 
 impl Decode for Heartbeat {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        Ok(Self(reader.string()?, sender(reader, version >= 3)?))
+        Ok(Self { group: reader.string()?, sender: sender(reader, version >= 3)? })
     }
 }
 
@@ -63,15 +80,15 @@ impl Decode for LeaveGroup {
         let group = reader.string()?;
         let members = match version {
             ..3 => vec![identity(reader, false)?],
-            _ => reader.structs(|it| {
-                let member = identity(it, true)?;
+            _ => reader.structs(|fields| {
+                let member = identity(fields, true)?;
                 if version >= 5 {
-                    let _reason = it.nullable_string()?;
+                    let _reason = fields.nullable_string()?;
                 }
                 Ok(member)
             })?,
         };
-        Ok(Self(group, members))
+        Ok(Self { group, members })
     }
 }
 
@@ -83,7 +100,7 @@ pub(crate) fn sender(reader: &mut Reader, has_instance: bool) -> kafka_wire::Res
 fn identity(reader: &mut Reader, has_instance: bool) -> kafka_wire::Result<Sender> {
     let member = reader.string()?;
     let instance = if has_instance { reader.nullable_string()? } else { None };
-    Ok(Sender { member, instance: instance.filter(|it| !it.is_empty()), generation: -1 })
+    Ok(Sender { member, instance: instance.filter(|id| !id.is_empty()), generation: -1 })
 }
 
 fn named_blob(reader: &mut Reader) -> kafka_wire::Result<(String, Blob)> {
@@ -97,25 +114,27 @@ async fn as_member(context: &Context, group: &str, request: Request) -> Result<R
 
 pub(crate) async fn join(
     context: &Context,
-    JoinGroup(group, mut join): JoinGroup,
+    JoinGroup { group, mut join }: JoinGroup,
 ) -> JoinGroupResponse {
     let prefix = join.profile.instance.as_ref().unwrap_or(&context.client_id);
     join.new_id = format!("{prefix:.PREFIX_CHARS_MAX$}-{:032x}", rand::random::<u128>());
-    (join.profile.client, join.profile.host) =
-        (context.client_id.clone(), context.remote.ip().to_string());
+    join.profile.client = context.client_id.clone();
+    join.profile.host = context.remote.ip().to_string();
     let old_id = join.member.clone();
     let new_id = join.new_id.clone();
+
     let reply = as_member(context, &group, Request::Join(join)).await;
     let response = JoinGroupResponse::default().with_error_code(context.code(&reply));
     let Ok(Reply::Joined { member, group }) = reply else {
         let is_offer = response.error_code == ResponseError::MemberIdRequired.code();
         return response.with_member_id(text(if is_offer { new_id } else { old_id }));
     };
-    let listed = |it: MemberDescription| {
+
+    let listed = |member: MemberDescription| {
         JoinGroupResponseMember::default()
-            .with_member_id(text(it.id))
-            .with_group_instance_id(it.instance.map(text))
-            .with_metadata(it.metadata.0.into())
+            .with_member_id(text(member.id))
+            .with_group_instance_id(member.instance.map(text))
+            .with_metadata(member.metadata.0.into())
     };
     response
         .with_generation_id(group.generation)
@@ -128,12 +147,13 @@ pub(crate) async fn join(
 
 pub(crate) async fn sync(
     context: &Context,
-    SyncGroup(group, sender, assignments): SyncGroup,
+    SyncGroup { group, sender, assignments }: SyncGroup,
 ) -> SyncGroupResponse {
     let request = Request::Sync { sender: sender.clone(), assignments };
     let reply = as_member(context, &group, request).await;
     let response = SyncGroupResponse::default().with_error_code(context.code(&reply));
     let Ok(Reply::Synced { assignment, group }) = reply else { return response };
+
     let assignment = Box::pin(withholding::reduce(context, &group, sender, assignment.0)).await;
     response
         .with_protocol_type(Some(text(group.protocol_type)))
@@ -143,7 +163,7 @@ pub(crate) async fn sync(
 
 pub(crate) async fn heartbeat(
     context: &Context,
-    Heartbeat(group, sender): Heartbeat,
+    Heartbeat { group, sender }: Heartbeat,
 ) -> HeartbeatResponse {
     let reply = as_member(context, &group, Request::Heartbeat(sender.clone())).await;
     if reply.as_ref().is_err_and(|refusal| refusal.code == ResponseError::RebalanceInProgress)
@@ -156,19 +176,20 @@ pub(crate) async fn heartbeat(
 
 pub(crate) async fn leave(
     context: &Context,
-    LeaveGroup(group, members): LeaveGroup,
+    LeaveGroup { group, members }: LeaveGroup,
 ) -> LeaveGroupResponse {
     let reply = as_member(context, &group, Request::Leave(members.clone())).await;
     let response = LeaveGroupResponse::default().with_error_code(context.code(&reply));
     let Ok(Reply::Left(results)) = reply else { return response };
-    let mut codes = results.into_iter().map(|it| context.code(&it.map_err(refusal)));
+
+    let mut codes = results.into_iter().map(|result| context.code(&result.map_err(refusal)));
     if context.version < 3 {
         return response.with_error_code(codes.next().unwrap_or(0));
     }
-    let member = |(it, code): (Sender, i16)| {
+    let member = |(sender, code): (Sender, i16)| {
         MemberResponse::default()
-            .with_member_id(text(it.member))
-            .with_group_instance_id(it.instance.map(text))
+            .with_member_id(text(sender.member))
+            .with_group_instance_id(sender.instance.map(text))
             .with_error_code(code)
     };
     response.with_members(members.into_iter().zip(codes).map(member).collect())

@@ -29,18 +29,27 @@ use super::client::{ask, call_transactions, permit};
 use super::commits::Answer;
 use super::listings::{READ, description};
 use super::members::sender;
-use super::queues::{self, RETRY, Slot, Topics, named_slots, slots};
+use super::queues::{self, OffsetOwner, RETRY, Slot, Topics, named_slots, slots};
 use super::withholding;
 use crate::context::Context;
 
 /// The default of Kafka's `offset.metadata.max.bytes`.
 const METADATA_BYTES_MAX: usize = 4096;
 
-pub(crate) struct OffsetCommit(String, Sender, Topics);
-pub(crate) struct OffsetDelete(String, Topics);
+pub(crate) struct OffsetCommit {
+    group: String,
+    sender: Sender,
+    topics: Topics,
+}
+
+pub(crate) struct OffsetDelete {
+    group: String,
+    topics: Topics,
+}
 
 pub(crate) struct OffsetFetch {
-    /// A group without topics asks for all its offsets. Before version 8, there is exactly one group.
+    /// A group without topics asks for all its offsets. Before version 8, there is exactly one
+    /// group.
     groups: Vec<(String, Option<Topics>)>,
     wants_stable: bool,
 }
@@ -55,13 +64,14 @@ impl Decode for OffsetCommit {
         if (2..=4).contains(&version) {
             let _retention_ms = reader.i64()?;
         }
+
         // Version 1 has a time of the commit where later versions have a leader epoch.
         let unused_bytes = match version {
             1 => 8,
             6.. => 4,
             _ => 0,
         };
-        Ok(Self(group, sender, offsets_with(reader, unused_bytes)?))
+        Ok(Self { group, sender, topics: offsets_with(reader, unused_bytes)? })
     }
 }
 
@@ -85,7 +95,7 @@ impl Decode for OffsetFetch {
 
 impl Decode for OffsetDelete {
     fn decode(reader: &mut Reader, _version: i16) -> kafka_wire::Result<Self> {
-        Ok(Self(reader.string()?, reader.structs(partitions)?))
+        Ok(Self { group: reader.string()?, topics: reader.structs(partitions)? })
     }
 }
 
@@ -104,16 +114,16 @@ fn offsets_with(reader: &mut Reader, unused_bytes: usize) -> kafka_wire::Result<
         reader.skip(unused_bytes)?;
         Ok(Slot { offset, metadata: reader.string()?, ..Slot::new(partition) })
     };
-    reader.structs(|it| Ok((it.string()?, it.structs(slot)?)))
+    reader.structs(|topic| Ok((topic.string()?, topic.structs(slot)?)))
 }
 
 pub(crate) fn partitions(reader: &mut Reader) -> kafka_wire::Result<(String, Vec<Slot>)> {
-    Ok((reader.string()?, reader.array(|it| it.i32().map(Slot::new))?))
+    Ok((reader.string()?, reader.array(|fields| fields.i32().map(Slot::new))?))
 }
 
 pub(crate) async fn commit_offsets(
     context: &Context,
-    OffsetCommit(group, sender, mut topics): OffsetCommit,
+    OffsetCommit { group, sender, mut topics }: OffsetCommit,
 ) -> OffsetCommitResponse {
     let offsets = named_slots(&mut topics).map(|(name, slot)| {
         (partition_key(name, slot), hash(&[&slot.offset.to_be_bytes(), slot.metadata.as_bytes()]))
@@ -125,10 +135,10 @@ pub(crate) async fn commit_offsets(
         Box::pin(answer_unreachable(context, &group, &sender, &offsets, &mut topics)).await;
     }
 
-    let partition = |it: Slot| {
-        let code = context.code(&outcome.clone().and(it.queue));
+    let partition = |slot: Slot| {
+        let code = context.code(&outcome.clone().and(slot.queue));
         OffsetCommitResponsePartition::default()
-            .with_partition_index(it.partition)
+            .with_partition_index(slot.partition)
             .with_error_code(code)
     };
     let topics = topics.into_iter().map(|(name, slots)| {
@@ -146,12 +156,14 @@ async fn commit(
     topics: &mut Topics,
 ) -> Result<(), Refusal> {
     let stored = permit(context, group, &[Action::Sub]).await?;
-    let notes = validate(context, topics, false).await.into_iter().map(|it| it.note).collect();
+    let notes =
+        validate(context, topics, false).await.into_iter().map(|offset| offset.note).collect();
     let confirm = async { ask(context, group, Request::Commit { sender, notes }).await.map(drop) };
-    queues::commit(&context.server, (&stored, false), topics, Box::pin(confirm)).await
+    queues::commit(&context.server, OffsetOwner::consumer(&stored), topics, Box::pin(confirm)).await
 }
 
-/// Keeps the unreachable partitions of a member's commit from blocking it. `offsets` has the hash of each offset.
+/// Keeps the unreachable partitions of a member's commit from blocking it. `offsets` has the hash
+/// of each offset.
 async fn answer_unreachable(
     context: &Context,
     group: &str,
@@ -255,19 +267,20 @@ async fn fetch_group(
 ) -> OffsetFetchResponse {
     let wants_all = topics.is_none();
     let mut topics = topics.unwrap_or_default();
-    let outcome = fetch(context, group, (wants_all, wants_stable), &mut topics).await;
+    let outcome = fetch(context, group, wants_all, wants_stable, &mut topics).await;
     if outcome.is_err() && context.version >= 2 {
         return OffsetFetchResponse::default().with_error_code(context.code(&outcome));
     }
-    let partition = |it: Slot| {
+
+    let partition = |slot: Slot| {
         OffsetFetchResponsePartition::default()
-            .with_partition_index(it.partition)
-            .with_committed_offset(if outcome.is_ok() { it.offset } else { -1 })
-            .with_metadata(Some(text(it.metadata)))
-            .with_error_code(context.code(&outcome.clone().and(it.queue)))
+            .with_partition_index(slot.partition)
+            .with_committed_offset(if outcome.is_ok() { slot.offset } else { -1 })
+            .with_metadata(Some(text(slot.metadata)))
+            .with_error_code(context.code(&outcome.clone().and(slot.queue)))
     };
     let topics = topics.into_iter().map(|(name, mut slots)| {
-        slots.retain(|it| !wants_all || it.offset >= 0 || it.queue.is_err());
+        slots.retain(|slot| !wants_all || slot.offset >= 0 || slot.queue.is_err());
         OffsetFetchResponseTopic::default()
             .with_name(text(name).into())
             .with_partitions(slots.into_iter().map(partition).collect())
@@ -278,7 +291,8 @@ async fn fetch_group(
 async fn fetch(
     context: &Context,
     group: &str,
-    (wants_all, wants_stable): (bool, bool),
+    wants_all: bool,
+    wants_stable: bool,
     topics: &mut Topics,
 ) -> Result<(), Refusal> {
     let stored = permit(context, group, READ).await?;
@@ -286,13 +300,14 @@ async fn fetch(
         *topics = Box::pin(queues::consumed(context, &stored, READ)).await?;
     }
     queues::locate(context, topics, READ).await;
+
     // This comes before the read, because a transaction may complete between the two.
     let call = transactions::Call::Unstable(group.to_owned());
     if wants_stable
         && let Ok(transactions::Reply::Unstable(all)) =
             call_transactions(&context.server, call).await?
     {
-        let all = BTreeSet::from_iter(all.iter().map(|it| (&it.0, it.1)));
+        let all = BTreeSet::from_iter(all.iter().map(|(name, partition)| (name, *partition)));
         for (name, slot) in named_slots(topics) {
             if slot.queue.is_ok() && all.contains(&(name, slot.partition)) {
                 let message = "an open transaction has an offset for the partition";
@@ -300,12 +315,17 @@ async fn fetch(
             }
         }
     }
-    queues::apply(&context.server, (&stored, false), OffsetAction::Read, topics).await;
+
+    queues::apply(&context.server, OffsetOwner::consumer(&stored), OffsetAction::Read, topics)
+        .await;
     // A note applies only while its offset is the committed one.
     let mut texts = HashMap::new();
     if let Reply::Notes(notes) = ask(context, group, Request::Notes).await? {
-        texts.extend(notes.into_iter().map(|it| ((it.topic, it.partition, it.offset), it.text)));
+        texts.extend(
+            notes.into_iter().map(|note| ((note.topic, note.partition, note.offset), note.text)),
+        );
     }
+
     for slot in slots(topics) {
         match &slot.queue {
             Ok(Some(queue)) => {
@@ -315,7 +335,9 @@ async fn fetch(
             }
             // With -1, the consumer would start at its `auto.offset.reset`.
             Err(refusal) if refusal.code == RETRY => return Err(refusal.clone()),
-            Err(it) if it.code == ResponseError::UnknownTopicOrPartition => slot.queue = Ok(None),
+            Err(refusal) if refusal.code == ResponseError::UnknownTopicOrPartition => {
+                slot.queue = Ok(None)
+            }
             _ => {}
         }
     }
@@ -324,14 +346,15 @@ async fn fetch(
 
 pub(crate) async fn delete_offsets(
     context: &Context,
-    OffsetDelete(group, mut topics): OffsetDelete,
+    OffsetDelete { group, mut topics }: OffsetDelete,
 ) -> OffsetDeleteResponse {
     let outcome = delete(context, &group, &mut topics).await;
     context.audit("OffsetDelete", &format!("group={}", stored_group(&group)), &outcome);
-    let partition = |it: Slot| {
+
+    let partition = |slot: Slot| {
         OffsetDeleteResponsePartition::default()
-            .with_partition_index(it.partition)
-            .with_error_code(context.code(&it.queue))
+            .with_partition_index(slot.partition)
+            .with_error_code(context.code(&slot.queue))
     };
     let topics = topics.into_iter().filter(|_| outcome.is_ok()).map(|(name, slots)| {
         OffsetDeleteResponseTopic::default()
@@ -349,19 +372,22 @@ async fn delete(context: &Context, group: &str, topics: &mut Topics) -> Result<(
     for member in &known.members {
         let names = consumer::topics(&member.metadata.0)
             .filter(|_| known.protocol_type == consumer::PROTOCOL_TYPE);
-        subscribed.extend(
-            names.ok_or_else(|| {
-                Refusal::new(ResponseError::NonEmptyGroup, "the group has members")
-            })?,
-        );
+        let has_members = || Refusal::new(ResponseError::NonEmptyGroup, "the group has members");
+        subscribed.extend(names.ok_or_else(has_members)?);
     }
+
     queues::locate(context, topics, READ).await;
-    for slot in topics.iter_mut().filter(|it| subscribed.contains(&*it.0)).flat_map(|it| &mut it.1)
-    {
-        slot.queue =
-            Err(Refusal::new(ResponseError::GroupSubscribedToTopic, "members read the topic"));
+    for (name, slots) in topics.iter_mut() {
+        if subscribed.contains(name.as_str()) {
+            for slot in slots {
+                let code = ResponseError::GroupSubscribedToTopic;
+                slot.queue = Err(Refusal::new(code, "members read the topic"));
+            }
+        }
     }
-    queues::apply(&context.server, (&stored_group(group), false), OffsetAction::Remove, topics)
-        .await;
+
+    let stored = stored_group(group);
+    let owner = OffsetOwner::consumer(&stored);
+    queues::apply(&context.server, owner, OffsetAction::Remove, topics).await;
     Ok(())
 }

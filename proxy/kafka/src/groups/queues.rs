@@ -23,11 +23,28 @@ use super::client::unavailable;
 use crate::context::Context;
 use crate::server::Server;
 
-/// The error of a partition whose broker cannot answer. Clients repeat offset requests only after errors of a coordinator.
+/// The error of a partition whose broker cannot answer. Clients repeat offset requests only after
+/// errors of a coordinator.
 pub(crate) const RETRY: ResponseError = ResponseError::CoordinatorLoadInProgress;
 
 /// The partitions of a request, under the Kafka names of their topics.
 pub(crate) type Topics = Vec<(String, Vec<Slot>)>;
+
+/// The group whose offsets are read or changed.
+#[derive(Clone, Copy)]
+pub(crate) struct OffsetOwner<'a> {
+    /// The stored name.
+    pub(crate) group: &'a str,
+    /// The offsets come from a transaction that is committing.
+    pub(crate) is_transactional: bool,
+}
+
+impl<'a> OffsetOwner<'a> {
+    /// For the requests of consumers and tools.
+    pub(super) fn consumer(group: &'a str) -> Self {
+        Self { group, is_transactional: false }
+    }
+}
 
 /// A partition on its way from the request to the response.
 pub(crate) struct Slot {
@@ -35,7 +52,8 @@ pub(crate) struct Slot {
     /// -1 stands for no offset.
     pub(crate) offset: i64,
     pub(crate) metadata: String,
-    /// The queue, or the error for this partition. A partition whose queue was removed has no offset.
+    /// The queue, or the error for this partition. A partition whose queue was removed has no
+    /// offset.
     pub(crate) queue: Result<Option<Queue>, Refusal>,
     /// The low 64 bits of the topic's id.
     pub(crate) topic_id: u64,
@@ -64,12 +82,13 @@ impl Slot {
     }
 
     pub(crate) fn locate(&mut self, topic: &Result<Arc<Topic>, Refusal>) {
-        self.topic_id = topic.as_ref().map_or(0, |it| it.id as u64);
-        for (queue, end) in topic.iter().flat_map(|it| it.earlier(self.partition)) {
+        self.topic_id = topic.as_ref().map_or(0, |topic| topic.id as u64);
+        for (queue, end) in topic.iter().flat_map(|topic| topic.earlier(self.partition)) {
             self.earlier
                 .push((Self { queue: Ok(Some(queue.clone())), ..Self::new(self.partition) }, *end));
         }
-        let queue = topic.clone().and_then(|it| it.queue(self.partition).cloned());
+
+        let queue = topic.clone().and_then(|topic| topic.queue(self.partition).cloned());
         self.queue = queue.map(Some).or_else(|refusal| match refusal.code {
             ResponseError::PolicyViolation => Ok(None),
             ResponseError::InvalidTopicException => {
@@ -84,11 +103,16 @@ impl Slot {
 }
 
 pub(crate) fn slots(topics: &mut Topics) -> impl Iterator<Item = &mut Slot> {
-    topics.iter_mut().flat_map(|it| &mut it.1)
+    topics.iter_mut().flat_map(|(_, slots)| slots)
 }
 
 pub(super) fn named_slots(topics: &mut Topics) -> impl Iterator<Item = (&String, &mut Slot)> {
     topics.iter_mut().flat_map(|(name, slots)| std::iter::repeat(&*name).zip(slots))
+}
+
+/// The first error after which the request should be repeated.
+pub(crate) fn transient_failure(topics: &mut Topics) -> Option<Refusal> {
+    slots(topics).find_map(|slot| slot.queue.clone().err().filter(|refusal| refusal.code == RETRY))
 }
 
 fn retry(reason: impl Display) -> Refusal {
@@ -99,11 +123,12 @@ fn retry(reason: impl Display) -> Refusal {
 pub(crate) async fn locate(context: &Context, topics: &mut Topics, actions: &'static [Action]) {
     for (name, slots) in topics {
         let mut topic = context.topic(name, actions).await;
-        // Another proxy may have added the partition, and may already have committed an offset for it.
-        if topic
-            .as_ref()
-            .is_ok_and(|it| slots.iter().any(|slot| slot.partition as usize >= it.partitions.len()))
-        {
+        // Another proxy may have added the partition, and may already have committed an offset for
+        // it.
+        let lacks_partition = |topic: &Arc<Topic>| {
+            slots.iter().any(|slot| slot.partition as usize >= topic.partitions.len())
+        };
+        if topic.as_ref().is_ok_and(lacks_partition) {
             topic = context.current_topic(name, actions).await;
         }
         for slot in slots {
@@ -121,20 +146,25 @@ pub(crate) async fn consumed(
     let server = &context.server;
     let mut names = BTreeSet::new();
     let mut topics = Topics::new();
+
     if let Some(missing) = server.admin.cluster().missing_groups_if_known().await.pop() {
         return Err(retry(missing.error));
     }
+
     let request = QueryTopicsByConsumer { group: group.to_owned() };
     for broker in server.backend.own_brokers().await.map_err(retry)? {
         let (_, reply) = server.backend.ask(&broker, &request, Vec::new()).await.map_err(retry)?;
         names.extend(json::read::<TopicList>(&reply.body).map_err(retry)?.topic_list);
     }
+
     for stored in names {
         let Some(name) = server.topics.kafka_name(&stored) else { continue };
         match context.topic(&name, actions).await {
-            Ok(it) => topics.push((name, (0..it.partitions.len() as i32).map(Slot::new).collect())),
-            Err(it) if it.code == ResponseError::LeaderNotAvailable => {
-                return Err(retry(it.message));
+            Ok(topic) => {
+                topics.push((name, (0..topic.partitions.len() as i32).map(Slot::new).collect()))
+            }
+            Err(refusal) if refusal.code == ResponseError::LeaderNotAvailable => {
+                return Err(retry(refusal.message));
             }
             Err(_) => {}
         }
@@ -142,40 +172,48 @@ pub(crate) async fn consumed(
     Ok(topics)
 }
 
-/// Commits the offsets that have not changed since before `confirm`, which asks the coordinator. A proxy that stalls
-/// therefore cannot overwrite newer offsets.
+/// Commits the offsets that have not changed since before `confirm`, which asks the coordinator. A
+/// proxy that stalls therefore cannot overwrite newer offsets.
 pub(crate) async fn commit(
     server: &Server,
-    group: (&str, bool),
+    owner: OffsetOwner<'_>,
     topics: &mut Topics,
     confirm: BoxFuture<'_, Result<(), Refusal>>,
 ) -> Result<(), Refusal> {
-    let offsets = Vec::from_iter(slots(topics).map(|it| it.offset));
-    apply(server, group, OffsetAction::Read, topics).await;
-    slots(topics).zip(offsets).for_each(|(slot, offset)| slot.offset = offset);
-    confirm.await?;
-    for slot in slots(topics)
-        .filter(|it| it.seen.is_some_and(|seen| seen.topic_id != Some(it.topic_id.cast_signed())))
-    {
-        slot.queue = Err(retry("the topic was created again"));
+    let offsets = Vec::from_iter(slots(topics).map(|slot| slot.offset));
+    apply(server, owner, OffsetAction::Read, topics).await;
+    for (slot, offset) in slots(topics).zip(offsets) {
+        slot.offset = offset;
     }
+
+    confirm.await?;
+    for slot in slots(topics) {
+        if slot.seen.is_some_and(|seen| seen.topic_id != Some(slot.topic_id.cast_signed())) {
+            slot.queue = Err(retry("the topic was created again"));
+        }
+    }
+
     // Clients read a negative offset as none, and KafkaJS resets a group by committing one.
     let mut negative = Topics::new();
     for (name, slots) in topics.iter_mut() {
-        negative.push((name.clone(), slots.extract_if(.., |it| it.offset < 0).collect()));
+        negative.push((name.clone(), slots.extract_if(.., |slot| slot.offset < 0).collect()));
     }
-    apply(server, group, OffsetAction::Commit, topics).await;
-    apply(server, group, OffsetAction::Remove, &mut negative).await;
-    topics.iter_mut().zip(negative).for_each(|(all, removed)| all.1.extend(removed.1));
+
+    apply(server, owner, OffsetAction::Commit, topics).await;
+    apply(server, owner, OffsetAction::Remove, &mut negative).await;
+    for ((_, slots), (_, removed)) in topics.iter_mut().zip(negative) {
+        slots.extend(removed);
+    }
     Ok(())
 }
 
 /// Applies an action to each partition that has a queue, and stores the outcome in its slot.
 ///
-/// In each queue of a partition, the group has the nearest offset to its own, so that lag, resets and mirrors are right.
+/// A partition can consist of closed queues and a current one. Each of them stores the offset that
+/// is nearest to the group's own, so that lag, resets and mirrors are right.
 pub(crate) async fn apply(
     server: &Server,
-    (group, is_transactional): (&str, bool),
+    OffsetOwner { group, is_transactional }: OffsetOwner<'_>,
     action: OffsetAction,
     topics: &mut Topics,
 ) {
@@ -185,16 +223,20 @@ pub(crate) async fn apply(
         is_transactional,
         ..GroupOffsets::default()
     };
+
     let mut earlier = Vec::new();
     for Slot { offset, queue, earlier: parts, .. } in slots(topics) {
         for (part, end) in parts.iter_mut().filter(|_| queue.is_ok()) {
-            (part.offset, *offset) = (i64::min(*offset, *end), i64::max(*offset, *end));
+            part.offset = i64::min(*offset, *end);
+            *offset = i64::max(*offset, *end);
             earlier.push(part);
         }
     }
+
     apply_all(server, GroupOffsets { is_earlier: true, ..request.clone() }, earlier).await;
     let current = Vec::from_iter(slots(topics));
     apply_all(server, request, current).await;
+
     for slot in slots(topics) {
         for (part, end) in slot.earlier.iter().rev() {
             if part.queue.is_err() {
@@ -205,8 +247,10 @@ pub(crate) async fn apply(
             }
         }
     }
+
     for (name, slots) in topics {
-        if slots.iter().any(|it| it.queue.as_ref().is_err_and(|it| it.code == RETRY)) {
+        if slots.iter().any(|slot| slot.queue.as_ref().is_err_and(|refusal| refusal.code == RETRY))
+        {
             server.topic_cache.doubt(name);
         }
     }
@@ -216,22 +260,18 @@ async fn apply_all(server: &Server, request: GroupOffsets, slots: Vec<&mut Slot>
     let mut by_broker = BTreeMap::<String, Vec<(OffsetEntry, &mut Slot)>>::new();
     for slot in slots {
         if let Ok(Some(Queue { topic, broker, id })) = slot.queue.clone() {
-            by_broker.entry(broker).or_default().push((
-                OffsetEntry { topic, queue_id: id, offset: slot.offset, expected: slot.seen },
-                slot,
-            ));
+            let entry =
+                OffsetEntry { topic, queue_id: id, offset: slot.offset, expected: slot.seen };
+            by_broker.entry(broker).or_default().push((entry, slot));
         }
     }
+
     let mut calls = Vec::new();
     for (broker, entries) in &mut by_broker {
         for entries in entries.chunks_mut(GroupOffsets::QUEUES_MAX) {
-            let queues = entries.iter().map(|it| it.0.clone()).collect();
-            calls.push(apply_at(
-                server,
-                broker,
-                GroupOffsets { queues, ..request.clone() },
-                entries,
-            ));
+            let queues = entries.iter().map(|(entry, _)| entry.clone()).collect();
+            let request = GroupOffsets { queues, ..request.clone() };
+            calls.push(apply_at(server, broker, request, entries));
         }
     }
     join_all(calls).await;
@@ -247,19 +287,22 @@ async fn apply_at(
     let command = command.with_body(json::write(&request, Dialect::Standard));
     let mut call = Box::pin(server.backend.command(broker, command));
     let reply = server.outages.watch(broker, call.as_mut()).await.unwrap_or_else(Err);
-    let results = reply.and_then(|it| {
-        json::read::<Vec<OffsetResult>>(&it.body).map_err(|it| Failed::Unreadable(it.to_string()))
+    let results = reply.and_then(|reply| {
+        let results = json::read::<Vec<OffsetResult>>(&reply.body);
+        results.map_err(|error| Failed::Unreadable(error.to_string()))
     });
+
     for (at, (_, slot)) in entries.iter_mut().enumerate() {
-        slot.queue = Err(match results.as_ref().map(|it| it.get(at)) {
-            Ok(Some(it)) if it.code == 0 => {
-                (slot.offset, slot.seen) = (it.offset.unwrap_or(-1), Some(*it));
+        slot.queue = Err(match results.as_ref().map(|results| results.get(at)) {
+            Ok(Some(result)) if result.code == 0 => {
+                slot.offset = result.offset.unwrap_or(-1);
+                slot.seen = Some(*result);
                 continue;
             }
-            Ok(Some(it)) if it.code == ReplyCode::IllegalOperation.to_wire() => {
+            Ok(Some(result)) if result.code == ReplyCode::IllegalOperation.to_wire() => {
                 Refusal::new(ResponseError::GroupSubscribedToTopic, "the group pops the topic")
             }
-            Ok(Some(it)) if it.code == ReplyCode::PreconditionFailed.to_wire() => {
+            Ok(Some(result)) if result.code == ReplyCode::PreconditionFailed.to_wire() => {
                 retry("another commit has changed the offset")
             }
             Ok(_) => retry(format_args!("the queue is not on {broker}")),

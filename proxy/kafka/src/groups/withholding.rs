@@ -1,10 +1,12 @@
 //! Keeps the partitions whose offsets cannot be read out of a member's assignment.
 //!
-//! A consumer asks for the offsets of all its partitions together, and reads none until it has them all. No error of
-//! OffsetFetch makes it start with the others, and "no offset" would make it skip or repeat records.
+//! A consumer asks for the offsets of all its partitions together, and reads none until it has them
+//! all. No error of OffsetFetch makes it start with the others, and "no offset" would make it skip
+//! or repeat records.
 //!
-//! The coordinator stores the whole assignment, and a digest of the withheld partitions. Each heartbeat compares that
-//! digest with the partitions that are unreachable now, and a difference makes the member join again.
+//! The coordinator stores the whole assignment, and a digest of the withheld partitions. Each
+//! heartbeat compares that digest with the partitions that are unreachable now, and a difference
+//! makes the member join again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,13 +20,15 @@ use remoting::clock;
 use tracing::info;
 
 use super::client::ask;
-use super::queues::{self, Slot, Topics};
+use super::queues::{self, OffsetOwner, Slot, Topics};
 use crate::context::Context;
 
-/// The limit of a request's elements does not cover the bytes of an assignment. A larger one is left whole.
+/// The limit of a request's elements does not cover the bytes of an assignment. A larger one is
+/// left whole.
 const ASSIGNMENT_BYTES_MAX: usize = 400_000;
-/// A failure that ends within this time, such as an outdated route after a move, is not worth a second rebalance.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// A failure that ends within this time, such as an outdated route after a move, is not worth a
+/// second rebalance.
+const FAILURE_GRACE: Duration = Duration::from_secs(2);
 const PROBE_PAUSE: Duration = Duration::from_millis(200);
 
 /// The assignment that the member receives.
@@ -44,7 +48,7 @@ pub(super) async fn reduce(
         if partitions.is_empty() {
             return assignment;
         }
-        if started.elapsed() >= PATIENCE {
+        if started.elapsed() >= FAILURE_GRACE {
             break partitions;
         }
         tokio::time::sleep(PROBE_PAUSE).await;
@@ -52,10 +56,12 @@ pub(super) async fn reduce(
 
     let member = sender.member.clone();
     let request = Request::Withhold { sender, digest: digest(&withheld) };
-    // Without the record, the member would not get the partitions back. An earlier release refuses the request.
+    // Without the record, the member would not get the partitions back. An earlier release refuses
+    // the request.
     if ask(context, &group.name, request).await.is_err() {
         return assignment;
     }
+
     info!(
         group = group.name,
         member,
@@ -66,7 +72,8 @@ pub(super) async fn reduce(
     consumer::retain(&assignment, keep).unwrap_or(assignment)
 }
 
-/// Whether a member whose heartbeat was refused only lacks partitions, and exactly these are still unreachable.
+/// Whether a member whose heartbeat was refused only lacks partitions, and exactly these are still
+/// unreachable.
 pub(super) async fn continues(context: &Context, group: &str, sender: Sender) -> bool {
     match ask(context, group, Request::Withheld(sender)).await {
         Ok(Reply::Withheld { assignment, digest: recorded }) => {
@@ -95,9 +102,11 @@ async fn unreachable(context: &Context, group: &str, assignment: &[u8]) -> BTree
     for (name, partitions) in consumer::partitions(assignment).unwrap_or_default() {
         topics.push((name.to_owned(), partitions.into_iter().map(Slot::new).collect()));
     }
+
     queues::locate(context, &mut topics, &[Action::Sub]).await;
     let stored = stored_group(group);
-    queues::apply(&context.server, (&stored, false), OffsetAction::Read, &mut topics).await;
+    queues::apply(&context.server, OffsetOwner::consumer(&stored), OffsetAction::Read, &mut topics)
+        .await;
 
     let slots = queues::named_slots(&mut topics).filter(|(_, slot)| slot.is_unreachable());
     slots.map(|(name, slot)| (name.clone(), slot.partition)).collect()

@@ -1,4 +1,5 @@
-//! Finds a record by its own timestamp. Brokers index only the store time, so this reads the records.
+//! Finds a record by its own timestamp. Brokers index only the store time, so this reads the
+//! records.
 
 use std::time::{Duration, Instant};
 
@@ -14,21 +15,38 @@ use crate::server::Server;
 
 /// A search begins this much before the wanted time, for producers whose clocks are ahead.
 const CLOCK_LEAD_MS: i64 = 10_000;
-/// It also includes about this many bytes of the records before that, whose timestamps may be in any order.
+/// It also includes about this many bytes of the records before that, whose timestamps may be in
+/// any order.
 const LOOK_BACK_BYTES: usize = 2 << 20;
 const STEP_BYTES: u32 = 512 << 10;
 /// The time for all searches of a request. Java's clients give up on a request after 30 seconds.
 const TIME_MAX: Duration = Duration::from_secs(20);
-/// Each partition may read 64 MiB even after that time, so that one long search does not fail the others.
+/// Each partition may read 64 MiB even after that time, so that one long search does not fail the
+/// others.
 const STEPS_GRANTED: u32 = 128;
 
 /// A queue of a partition, with its first offset and its end.
-pub(super) type Span<'a> = (&'a Queue, i64, i64);
-
 #[derive(Clone, Copy)]
-pub(super) struct Found {
-    pub(super) offset: i64,
+pub(super) struct Span<'a> {
+    pub(super) queue: &'a Queue,
+    pub(super) start: i64,
+    pub(super) end: i64,
+}
+
+/// An offset, and the time of its record. Either is -1 if there is none.
+#[derive(Clone, Copy)]
+pub(crate) struct Found {
+    pub(crate) offset: i64,
     pub(super) time_ms: i64,
+}
+
+impl Found {
+    pub(super) const NONE: Self = Self::boundary(-1);
+
+    /// The first offset or the end of a partition, which is reported without a time.
+    pub(super) const fn boundary(offset: i64) -> Self {
+        Self { offset, time_ms: -1 }
+    }
 }
 
 /// The result of one read.
@@ -58,10 +76,10 @@ impl<'a> Search<'a> {
         spans: &[Span<'_>],
         time_ms: i64,
     ) -> Result<Option<Found>, Refusal> {
-        for &(queue, start, end) in spans {
-            let mut offset = self.beginning((queue, start, end), time_ms).await?;
-            while offset < end {
-                let step = self.step(queue, offset, STEP_BYTES).await?;
+        for &span in spans {
+            let mut offset = self.beginning(span, time_ms).await?;
+            while offset < span.end {
+                let step = self.step(span.queue, offset, STEP_BYTES).await?;
                 if let Some(found) = step.records.iter().find(|record| record.time_ms >= time_ms) {
                     return Ok(Some(*found));
                 }
@@ -74,7 +92,7 @@ impl<'a> Search<'a> {
     /// The first record with the largest time.
     pub(super) async fn latest(mut self, spans: &[Span<'_>]) -> Result<Option<Found>, Refusal> {
         let mut latest = None::<Found>;
-        for &(queue, mut offset, end) in spans {
+        for &Span { queue, start: mut offset, end } in spans {
             while offset < end {
                 let step = self.step(queue, offset, STEP_BYTES).await?;
                 for record in step.records {
@@ -91,7 +109,7 @@ impl<'a> Search<'a> {
     /// The offset from which the records must be read.
     async fn beginning(
         &mut self,
-        (queue, start, end): Span<'_>,
+        Span { queue, start, end }: Span<'_>,
         time_ms: i64,
     ) -> Result<i64, Refusal> {
         let stored_ms = (time_ms - CLOCK_LEAD_MS).max(0);
@@ -101,7 +119,8 @@ impl<'a> Search<'a> {
             return Ok(near);
         }
 
-        // Timestamps can be any distance ahead of the store time, so go back until a record is earlier.
+        // Timestamps can be any distance ahead of the store time, so go back until a record is
+        // earlier.
         let record_bytes = self.step(queue, near - 1, 1).await?.bytes;
         let mut distance = LOOK_BACK_BYTES.checked_div(record_bytes).unwrap_or(1).max(1) as i64;
         while distance < near - start {
@@ -118,8 +137,8 @@ impl<'a> Search<'a> {
         self.steps += 1;
         if self.steps > STEPS_GRANTED && self.started.elapsed() > TIME_MAX {
             let message = format!(
-                "the search for a timestamp has reached offset {offset} within the limit of {} seconds; ask for fewer \
-                 partitions at once, or use offsets",
+                "the search for a timestamp has reached offset {offset} within the limit of {} \
+                 seconds; ask for fewer partitions at once, or use offsets",
                 TIME_MAX.as_secs()
             );
             // The response has no field for the message.

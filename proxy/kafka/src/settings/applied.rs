@@ -1,14 +1,15 @@
 //! The effective settings of a topic, as they are reported to clients.
 
 use admin::topics::kafka_settings::{self, HOUR_MS, LAG, RETENTION, is_unlimited};
+use kafka_core::topics::capabilities::Group;
 use protocol::attributes::{MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, number};
 use protocol::body::TopicConfig;
 use protocol::retention::Retention;
 
-use super::brokers::Group;
 use super::{KEYS, Settings};
 
-/// The settings of a topic on its broker groups. Where the groups differ, the weakest promise counts.
+/// The settings of a topic on its broker groups. Where the groups differ, the weakest promise
+/// counts.
 #[derive(Debug)]
 pub(crate) struct Applied {
     groups: Vec<Group>,
@@ -22,7 +23,8 @@ impl Applied {
     pub(crate) fn new(groups: Vec<Group>, recorded: &Settings, config: &TopicConfig) -> Self {
         let all = kafka_settings::given(recorded, config);
         let mut given = all.clone();
-        // The brokers may have changed since a value was checked. They enforce an attribute in any case.
+        // The brokers may have changed since a value was checked. They enforce an attribute in any
+        // case.
         given.retain(|key, _| {
             [RETENTION, MIN_INSYNC_REPLICAS].contains(&key.as_str())
                 || groups.iter().all(|group| group.check(key, &all).is_ok())

@@ -2,6 +2,7 @@
 
 use admin::topics::kafka_settings::{self, LAG, RETENTION, is_unlimited};
 use kafka_core::error::Refusal;
+use kafka_core::topics::capabilities::Group;
 use protocol::attributes::{
     COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS,
     RESERVE_TIME, RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED, number,
@@ -9,11 +10,11 @@ use protocol::attributes::{
 use protocol::body::TopicConfig;
 use protocol::retention::{Retention, Time};
 
-use super::brokers::{Brokers, Group};
+use super::brokers::Brokers;
 use super::{KEYS, POLICY, Settings, has_policy};
 
-/// Only the keys that a request names are checked and applied. A limit that an earlier release has only stored thus
-/// stays without effect when another setting changes.
+/// Only the keys that a request names are checked and applied. A limit that an earlier release has
+/// only stored thus stays without effect when another setting changes.
 #[derive(Debug, Clone)]
 pub(crate) struct Update {
     /// All settings of the topic after the change.

@@ -45,10 +45,21 @@ impl TopicSource for Loader {
 }
 
 impl Loader {
-    /// The local copy of a topic's record, with its revision.
-    pub(crate) fn record(&self, stored: &str) -> (Option<TopicRecord>, Option<i64>) {
+    /// The local copy of a topic's record.
+    pub(crate) fn record(&self, stored: &str) -> Option<TopicRecord> {
+        self.record_with_revision(stored).0
+    }
+
+    /// The revision of the local copy, which is the condition for replacing it.
+    pub(crate) fn revision(&self, stored: &str) -> Option<i64> {
+        self.store.get(&format!("{KEY_PREFIX}{stored}")).map(|entry| entry.revision)
+    }
+
+    /// Reads both from the same version of the local copy.
+    pub(crate) fn record_with_revision(&self, stored: &str) -> (Option<TopicRecord>, Option<i64>) {
         let entry = self.store.get(&format!("{KEY_PREFIX}{stored}"));
-        (entry.as_ref().and_then(|it| it.value.read().ok()), entry.map(|it| it.revision))
+        let record = entry.as_ref().and_then(|entry| entry.value.read().ok());
+        (record, entry.map(|entry| entry.revision))
     }
 
     pub(crate) async fn catch_up(&self) -> Result<(), Refusal> {
@@ -62,7 +73,8 @@ impl Loader {
         record: Option<&TopicRecord>,
         revision: Option<i64>,
     ) -> Result<i64, PutError> {
-        let value = record.map(|it| Exact::of(it).expect("a record has only strings as keys"));
+        let value =
+            record.map(|record| Exact::of(record).expect("a record has only strings as keys"));
         Box::pin(self.store.put(&format!("{KEY_PREFIX}{stored}"), value, revision)).await
     }
 
@@ -71,26 +83,28 @@ impl Loader {
         let now_ms = clock::now_ms();
         let mut changes = self.store.entries_under(DELETED_PREFIX);
         // Each deletion also removes two expired entries.
-        changes.retain(|it| it.1.as_i64() < Some(now_ms - PRODUCER_EXPIRY_MS));
-        let mut changes = Vec::from_iter(changes.into_iter().take(2).map(|it| (it.0, None)));
+        changes.retain(|(_, at_ms)| at_ms.as_i64() < Some(now_ms - PRODUCER_EXPIRY_MS));
+        let mut changes = Vec::from_iter(changes.into_iter().take(2).map(|(name, _)| (name, None)));
         changes.push((stored.to_owned(), Some(Exact::from(serde_json::Value::from(now_ms)))));
+
         for (name, value) in changes {
             let key = format!("{DELETED_PREFIX}{name}");
-            let revision = self.store.get(&key).map(|it| it.revision);
-            if let Err(PutError::Failed(it)) = Box::pin(self.store.put(&key, value, revision)).await
+            let revision = self.store.get(&key).map(|entry| entry.revision);
+            if let Err(PutError::Failed(failed)) =
+                Box::pin(self.store.put(&key, value, revision)).await
             {
-                return Err(it.into());
+                return Err(failed.into());
             }
         }
-        self.save(stored, None, self.record(stored).1).await.map(drop)
+        self.save(stored, None, self.revision(stored)).await.map(drop)
     }
 
-    /// The former groups of a new topic. A deleted namesake counts as a group that has left, because its producers
-    /// continue with their sequence numbers.
+    /// The former groups of a new topic. A deleted namesake counts as a group that has left,
+    /// because its producers continue with their sequence numbers.
     pub(crate) fn predecessor(&self, stored: &str) -> BTreeMap<String, i64> {
         let deleted = || self.store.get(&format!("{DELETED_PREFIX}{stored}"))?.value.as_i64();
-        let at_ms = self.record(stored).0.map(|_| clock::now_ms()).or_else(deleted);
-        BTreeMap::from_iter(at_ms.map(|it| (String::new(), it)))
+        let at_ms = self.record(stored).map(|_| clock::now_ms()).or_else(deleted);
+        BTreeMap::from_iter(at_ms.map(|at_ms| (String::new(), at_ms)))
     }
 
     /// Returns `None` if the topic does not exist, or if Kafka's clients cannot use it.
@@ -110,31 +124,40 @@ impl Loader {
     }
 
     async fn load_stored(&self, stored: &str) -> Result<Loaded, Refusal> {
-        if self.record(stored).0.is_some() {
-            // The local copy is enough while that broker is down, because every change is conditional.
+        if self.record(stored).is_some() {
+            // The local copy is enough while that broker is down, because every change is
+            // conditional.
             let _ = tokio::time::timeout(STORE_WAIT, self.catch_up()).await;
         } else {
             self.catch_up().await?;
         }
-        let (old, revision) = self.record(stored);
+
+        let (old, revision) = self.record_with_revision(stored);
         let route = self.route(stored).await?;
+
+        // The state of the groups matters for a new topic, and after a group has lost the topic.
         let lacks = |group: &String| !group.is_empty() && route.holder(group).is_none();
+        let needs_groups = old.as_ref().is_none_or(|old| {
+            holders(old).chain(old.former.keys()).any(lacks)
+                || old.former.keys().any(|group| self.heir(group).is_some())
+        });
         let mut groups = Groups::new();
-        if old.as_ref().is_none_or(|it| {
-            holders(it).chain(it.former.keys()).any(lacks)
-                || it.former.keys().any(|it| self.heir(it).is_some())
-        }) {
+        if needs_groups {
             groups = self.groups().await?;
             Box::pin(self.confirm_losses(stored, old.as_ref(), &route, &mut groups)).await?;
         }
+
         let configs = self.configs(stored, &route).await;
         let found = Vec::from_iter(configs.iter().flatten().flatten());
-        let failure = configs.iter().find_map(|it| it.as_ref().err().cloned());
+        let failure = configs.iter().find_map(|config| config.as_ref().err().cloned());
         let Some((_, config)) = found.first() else {
             failure.map_or(Ok(()), Err)?;
             return self.without_brokers(stored, old, &groups).await;
         };
-        let has_id = |id| found.iter().any(|it| it.1.attributes.get(KAFKA_ID) == Some(id));
+
+        // A record whose id no broker has belongs to a deleted topic with the same name.
+        let has_id =
+            |id| found.iter().any(|(_, config)| config.attributes.get(KAFKA_ID) == Some(id));
         let mut record = match &old {
             Some(old) if has_id(&old.id) => old.clone(),
             _ if is_lite(config) => return Ok(Loaded::Missing),
@@ -142,7 +165,8 @@ impl Loader {
                 return Ok(Loaded::Missing);
             }
             _ => {
-                // The partitions of a static or compacted topic are its queue ids, whichever groups are down.
+                // The partitions of a static or compacted topic are its queue ids, whichever groups
+                // are down.
                 if old.is_some() || route.leaders.is_empty() && !config.is_compacted() {
                     failure.map_or(Ok(()), Err)?;
                     require_masters(&self.groups().await?)?;
@@ -151,6 +175,7 @@ impl Loader {
                 TopicRecord { former: self.predecessor(stored), ..new_record(config, old.as_ref()) }
             }
         };
+
         for (address, config) in &found {
             if config.attributes.get(KAFKA_ID) != Some(&record.id) {
                 let attributes = BTreeMap::from([(format!("+{KAFKA_ID}"), record.id.clone())]);
@@ -158,6 +183,7 @@ impl Loader {
                 put_topic(&self.cluster, address, &marked).await?;
             }
         }
+
         Box::pin(self.forget_reopened(stored, &mut record, &route)).await?;
         follow(&mut record, &route, config.is_compacted(), clock::now_ms());
         if old.as_ref() != Some(&record) {
@@ -169,6 +195,7 @@ impl Loader {
                 groups = self.groups().await?;
             }
         }
+
         self.add_heirs(&mut record.former, &groups);
         Ok(Loaded::Topic(Box::new(Topic::new(record, config.clone(), &route, &groups))))
     }
@@ -182,13 +209,15 @@ impl Loader {
     ) -> Result<(), Refusal> {
         for holder in &route.brokers {
             // The route alone is no proof, because it can be outdated.
-            if holder.writable && record.earlier.iter().any(|it| it.broker == holder.broker) {
+            if holder.writable
+                && record.earlier.iter().any(|earlier| earlier.broker == holder.broker)
+            {
                 let reply = self
                     .cluster
                     .plain(&holder.address, RequestCode::GetGroupStatus, Vec::new())
                     .await?;
                 if !body::<GroupStatus>(&reply)?.closed_topics.contains_key(stored) {
-                    record.earlier.retain(|it| it.broker != holder.broker);
+                    record.earlier.retain(|earlier| earlier.broker != holder.broker);
                 }
             }
         }
@@ -204,7 +233,7 @@ impl Loader {
     fn add_heirs(&self, former: &mut BTreeMap<String, i64>, groups: &Groups) {
         let mut rest = Vec::from_iter(former.clone());
         while let Some((group, at_ms)) = rest.pop() {
-            if let Some(heir) = self.heir(&group).filter(|it| former.get(it) < Some(&at_ms)) {
+            if let Some(heir) = self.heir(&group).filter(|heir| former.get(heir) < Some(&at_ms)) {
                 former.insert(heir.clone(), at_ms);
                 rest.push((heir, at_ms));
             }
@@ -212,7 +241,8 @@ impl Loader {
         former.retain(|group, _| groups.contains_key(group) || self.heir(group).is_none());
     }
 
-    /// A route can lag behind a broker that starts. A group therefore counts as down, unless it says that it lacks the topic.
+    /// A route can lag behind a broker that starts. A group therefore counts as down, unless it
+    /// says that it lacks the topic.
     async fn confirm_losses(
         &self,
         stored: &str,
@@ -223,7 +253,7 @@ impl Loader {
         let Some(record) = record else { return Ok(()) };
         for (name, group) in self.cluster.info().await?.broker_addr_table {
             if route.holder(&name).is_none()
-                && holders(record).any(|it| *it == name)
+                && holders(record).any(|holder| *holder == name)
                 && let Some(master) = group.broker_addrs.get(&0)
             {
                 let config =
@@ -234,13 +264,16 @@ impl Loader {
         Ok(())
     }
 
-    /// Clusters that share nameservers also share the records, so one must not replace the record of another.
+    /// Clusters that share nameservers also share the records, so one must not replace the record
+    /// of another.
     pub(crate) async fn check_owner(&self, stored: &str) -> Result<(), Refusal> {
-        let Some(record) = self.record(stored).0 else { return Ok(()) };
+        let Some(record) = self.record(stored) else { return Ok(()) };
         let own = self.groups().await?;
         let all = self.cluster.with_scope(Scope::All);
         for (name, group) in Box::pin(all.known_info()).await?.broker_addr_table {
-            if !own.contains_key(&name) && record.partitions.iter().any(|it| it.0 == name) {
+            if !own.contains_key(&name)
+                && record.partitions.iter().any(|(holder, _)| *holder == name)
+            {
                 let cluster = group.cluster;
                 let message = format!(
                     "Kafka clients use this name in the cluster `{cluster}`; choose another"
@@ -264,9 +297,10 @@ impl Loader {
             }
             return Ok(Loaded::Missing);
         };
+
         let config = TopicConfig { topic_name: stored.to_owned(), ..TopicConfig::default() };
         let topic = Topic::new(record, config, &Route::default(), groups);
-        let is_down = topic.partitions.iter().any(|it| it.state == State::Offline);
+        let is_down = topic.partitions.iter().any(|partition| partition.state == State::Offline);
         Ok(if is_down { Loaded::Topic(Box::new(topic)) } else { Loaded::Missing })
     }
 
@@ -280,10 +314,13 @@ impl Loader {
         if all.is_empty() {
             return Err(Refusal::unavailable("no broker has registered with the nameservers"));
         }
+
         let responds = |name: &str| self.outages.check(name).is_ok();
         Ok(all
             .iter()
-            .map(|(name, it)| (name.clone(), it.broker_addrs.contains_key(&0) && responds(name)))
+            .map(|(name, group)| {
+                (name.clone(), group.broker_addrs.contains_key(&0) && responds(name))
+            })
             .collect())
     }
 
@@ -298,7 +335,7 @@ impl Loader {
         for holder in holders {
             let asking = self.cluster.topic_config(&holder.address, stored);
             let config = self.outages.ask(&holder.broker, asking).await;
-            configs.push(config.map(|it| Some((holder.address.clone(), it?))));
+            configs.push(config.map(|config| Some((holder.address.clone(), config?))));
         }
         configs
     }
@@ -306,8 +343,8 @@ impl Loader {
 
 /// The groups with the records of a topic.
 fn holders(record: &TopicRecord) -> impl Iterator<Item = &String> {
-    let earlier = record.earlier.iter().filter(|it| it.end > 0).map(|it| &it.broker);
-    record.partitions.iter().map(|it| &it.0).chain(earlier)
+    let earlier = record.earlier.iter().filter(|queue| queue.end > 0).map(|queue| &queue.broker);
+    record.partitions.iter().map(|(group, _)| group).chain(earlier)
 }
 
 enum Loaded {
@@ -322,7 +359,7 @@ fn new_record(config: &TopicConfig, previous: Option<&TopicRecord>) -> TopicReco
     let stored = &config.topic_name;
     let attributes = &config.attributes;
     // Attributes cannot be set conditionally, so proxies that race must arrive at the same id.
-    let derived = derived_id(stored, previous.map_or("", |it| &it.id));
+    let derived = derived_id(stored, previous.map_or("", |record| &record.id));
     TopicRecord {
         id: attributes.get(KAFKA_ID).cloned().unwrap_or(derived),
         name: names::of_stored(stored, attributes.get(KAFKA_NAME)).unwrap_or_default(),
@@ -332,12 +369,15 @@ fn new_record(config: &TopicConfig, previous: Option<&TopicRecord>) -> TopicReco
 
 /// A group without a master may have the topic, or queues of it.
 pub(crate) fn require_masters(groups: &Groups) -> Result<(), Refusal> {
-    let Some((group, _)) = groups.iter().find(|it| !it.1) else { return Ok(()) };
+    let Some((group, _)) = groups.iter().find(|(_, has_master)| !**has_master) else {
+        return Ok(());
+    };
     Err(Refusal::unavailable(format!(
-        "the broker group {group} has no master; start it, or run `ferromq cluster broker forget {group}` if it is lost"
+        "the broker group {group} has no master; start it, or run `ferromq cluster broker forget \
+         {group}` if it is lost"
     )))
 }
 
 pub(super) fn is_lite(config: &TopicConfig) -> bool {
-    config.attributes.get(MESSAGE_TYPE).is_some_and(|it| it == "LITE")
+    config.attributes.get(MESSAGE_TYPE).is_some_and(|kind| kind == "LITE")
 }

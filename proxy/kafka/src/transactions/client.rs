@@ -57,7 +57,8 @@ pub(super) async fn user(context: &Context) -> Result<Option<User>, Refusal> {
     let Some((key, principal)) = caller(context) else { return Ok(None) };
     let is_super = principal.is_super();
 
-    // Each name or pattern in the policies is tried as a topic, so that denials and source addresses count.
+    // Each name or pattern in the policies is tried as a topic, so that denials and source
+    // addresses count.
     let may_write = |access: &Access| {
         let permissions = access.permissions(principal);
         let source = context.remote.ip();
@@ -92,7 +93,9 @@ pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
 
 /// Refuses a transactional id to a user who could add nothing to a transaction.
 pub(super) async fn permit_id(context: &Context) -> Result<(), Refusal> {
-    let Some((key, user)) = caller(context).filter(|it| !it.1.is_super()) else { return Ok(()) };
+    let Some((key, user)) = caller(context).filter(|(_, user)| !user.is_super()) else {
+        return Ok(());
+    };
     let may_add = |access: &Access| {
         let permissions = access.permissions(user);
         let entries = permissions.in_order(context.remote.ip());
@@ -103,6 +106,7 @@ pub(super) async fn permit_id(context: &Context) -> Result<(), Refusal> {
     if Box::pin(context.server.backend.user(key, may_add)).await.map_err(groups::unavailable)? {
         return Ok(());
     }
+
     let message = "a transactional.id needs a policy that allows Pub or Sub";
     Err(Refusal::new(Code::TransactionalIdAuthorizationFailed, message))
 }
@@ -112,11 +116,11 @@ pub(super) fn unexpected() -> Refusal {
 }
 
 /// For the requests and versions that do not have `PRODUCER_FENCED`.
-pub(super) fn without_fenced(it: Refusal) -> Refusal {
-    if it.code == Code::ProducerFenced {
-        Refusal { code: Code::InvalidProducerEpoch, ..it }
+pub(super) fn without_fenced(refusal: Refusal) -> Refusal {
+    if refusal.code == Code::ProducerFenced {
+        Refusal { code: Code::InvalidProducerEpoch, ..refusal }
     } else {
-        it
+        refusal
     }
 }
 
@@ -124,7 +128,8 @@ pub(super) fn refusal(error: Error) -> Refusal {
     let (code, message): (_, &str) = match error {
         Error::NotOwner => (
             Code::TransactionalIdAuthorizationFailed,
-            "another user has this transactional.id; taking it over needs Pub on a topic, and no open transaction",
+            "another user has this transactional.id; taking it over needs Pub on a topic, and no \
+             open transaction",
         ),
         Error::UnknownProducer => (
             Code::InvalidProducerIdMapping,
@@ -152,7 +157,8 @@ pub(super) fn refusal(error: Error) -> Refusal {
         Error::TooManyIds => (
             Code::PolicyViolation,
             &format!(
-                "the cluster has {IDS_MAX} transactional ids, or the user {USER_IDS_MAX}; use existing ids again"
+                "the cluster has {IDS_MAX} transactional ids, or the user {USER_IDS_MAX}; use \
+                 existing ids again"
             ),
         ),
         Error::Incomplete(loss) => return Refusal::new(Code::InvalidTxnState, loss),

@@ -8,6 +8,7 @@ use coordinator::transactions::{Call, LEASE_MS, Offset, Reply, Request, State, T
 use futures_util::future::BoxFuture;
 use kafka_core::context::concurrently;
 use kafka_core::error::Refusal;
+use kafka_core::producers::Decision;
 use kafka_core::topics::Topic;
 use protocol::kafka::{COORDINATOR_TOPIC, stored_group};
 use tokio::task::JoinSet;
@@ -15,7 +16,7 @@ use tokio::task::JoinSet;
 use super::client::ask;
 use super::closing::Closing;
 use super::verification::Condition;
-use crate::groups::queues::{self, RETRY, Slot, Topics};
+use crate::groups::queues::{self, OffsetOwner, Slot, Topics};
 use crate::server::Server;
 
 const SWEEP_PERIOD: Duration = Duration::from_secs(1);
@@ -42,87 +43,107 @@ pub(super) async fn sweep(server: Arc<Server>) {
 }
 
 /// Makes one attempt, and reports its outcome to the coordinator.
-pub(super) fn complete(server: Arc<Server>, it: Transaction) -> BoxFuture<'static, ()> {
+pub(super) fn complete(server: Arc<Server>, transaction: Transaction) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let renewing = async {
             loop {
                 tokio::time::sleep(Duration::from_millis(LEASE_MS.unsigned_abs() / 3)).await;
-                let _ = report(&server, &it, Request::Renew).await;
+                let _ = report(&server, &transaction, Request::Renew).await;
             }
         };
+
         let request = tokio::select! {
             () = renewing => return,
-            outcome = Box::pin(apply(&server, &it)) => {
-                outcome.unwrap_or_else(|it| Request::Release { problem: it.message, aborts: false })
+            outcome = Box::pin(apply(&server, &transaction)) => {
+                outcome.unwrap_or_else(|refusal| Request::Release {
+                    problem: refusal.message,
+                    aborts: false,
+                })
             }
         };
+
         // Without the report, the lease ends, and the next attempt finds the work done.
-        let _ = report(&server, &it, request).await;
+        let _ = report(&server, &transaction, request).await;
     })
 }
 
-async fn report(server: &Server, it: &Transaction, request: Request) -> Result<(), Refusal> {
-    let id = it.id.clone();
+async fn report(
+    server: &Server,
+    transaction: &Transaction,
+    request: Request,
+) -> Result<(), Refusal> {
+    let id = transaction.id.clone();
     let request = Box::new(request);
-    ask(server, Call::Change { id, user: None, number: Some(it.number), request, receipt: None })
-        .await
-        .map(drop)
+    let number = Some(transaction.number);
+    ask(server, Call::Change { id, user: None, number, request, receipt: None }).await.map(drop)
 }
 
-/// Returns the report for the coordinator. After a loss, the offsets are not committed, so that the input is read again.
-async fn apply(server: &Server, it: &Transaction) -> Result<Request, Refusal> {
-    let commits = it.state == State::PrepareCommit;
-    // Another proxy deletes the batches that it has committed. A second look sees that it has begun.
+/// Returns the report for the coordinator. After a loss, the offsets are not committed, so that the
+/// input is read again.
+async fn apply(server: &Server, transaction: &Transaction) -> Result<Request, Refusal> {
+    let commits = transaction.state == State::PrepareCommit;
+    // A proxy that has already committed a partition has deleted its batches, which looks like a
+    // loss. The second check then sees that the commit has begun.
     if commits
-        && verify(server, it).await?.is_some()
-        && let Some(place) = verify(server, it).await?
+        && verify(server, transaction).await?.is_some()
+        && let Some(place) = verify(server, transaction).await?
     {
         let problem = format!("{place} has lost its queue or its staged batches");
         return Ok(Request::Release { problem, aborts: true });
     }
-    let outcomes = concurrently(partitions(server, it), |(name, closing)| async move {
-        let Closing { partition, written, .. } = closing;
+
+    let outcomes = concurrently(partitions(server, transaction), |(name, closing)| async move {
+        let Closing { partition, decision: Decision { written, .. }, .. } = closing;
         let closed = async { closing.run(find(server, name, partition, written).await?).await };
         located(server, name, partition, Box::pin(closed).await)
     });
     let outcomes = outcomes.await.into_iter().collect::<Result<Vec<_>, _>>()?;
     let loss = outcomes
         .into_iter()
-        .find(|it| it.0)
+        .find(|(is_lost, _)| *is_lost)
         .map(|(_, place)| format!("{place} has lost records, or is ahead of the coordinator"));
+
     if commits && loss.is_none() {
-        for (group, offsets) in &it.offsets {
-            Box::pin(commit_offsets(server, it, group, offsets)).await?;
+        for (group, offsets) in &transaction.offsets {
+            Box::pin(commit_offsets(server, transaction, group, offsets)).await?;
         }
     }
     Ok(Request::Complete { loss })
 }
 
 /// Names a partition that lacks batches, unless the commit has begun in any partition.
-async fn verify(server: &Server, it: &Transaction) -> Result<Option<String>, Refusal> {
-    let outcomes = concurrently(partitions(server, it), |(name, closing)| async move {
-        let Closing { partition, written, .. } = closing;
+async fn verify(server: &Server, transaction: &Transaction) -> Result<Option<String>, Refusal> {
+    let outcomes = concurrently(partitions(server, transaction), |(name, closing)| async move {
+        let Closing { partition, decision: Decision { written, .. }, .. } = closing;
         let verified = async {
             closing.verify(find(server, name, partition, written).await?.as_deref()).await
         };
         located(server, name, partition, Box::pin(verified).await)
     });
+
     let outcomes = outcomes.await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    Ok(outcomes.into_iter().max().filter(|it| it.0 == Condition::Lacking).map(|it| it.1))
+    let worst = outcomes.into_iter().max();
+    Ok(worst.filter(|(condition, _)| *condition == Condition::Lacking).map(|(_, place)| place))
 }
 
 /// The partitions of a transaction, each with the Kafka name of its topic.
-fn partitions<'a>(server: &'a Server, it: &'a Transaction) -> Vec<(&'a String, Closing<'a>)> {
+fn partitions<'a>(
+    server: &'a Server,
+    transaction: &'a Transaction,
+) -> Vec<(&'a String, Closing<'a>)> {
     let mut all = Vec::new();
-    for (name, added) in &it.topics {
+    for (name, added) in &transaction.topics {
         for (&partition, &written) in &added.partitions {
-            let closing = Closing {
-                number: it.number,
-                commits: it.state == State::PrepareCommit,
+            let decision = Decision {
+                number: transaction.number,
+                commits: transaction.state == State::PrepareCommit,
                 written,
-                was_recreated: added.was_recreated,
                 acknowledged: added.acknowledged.get(&partition),
-                ..Closing::new(server, it.producer.0, &added.stored, partition)
+            };
+            let closing = Closing {
+                decision,
+                was_recreated: added.was_recreated,
+                ..Closing::new(server, transaction.producer.0, &added.stored, partition)
             };
             all.push((name, closing));
         }
@@ -130,7 +151,8 @@ fn partitions<'a>(server: &'a Server, it: &'a Transaction) -> Vec<(&'a String, C
     all
 }
 
-/// Adds the description of a partition to its outcome. After a failure, its topic is looked up again.
+/// Adds the description of a partition to its outcome. After a failure, its topic is looked up
+/// again.
 fn located<T>(
     server: &Server,
     name: &str,
@@ -138,9 +160,9 @@ fn located<T>(
     outcome: Result<T, Refusal>,
 ) -> Result<(T, String), Refusal> {
     let place = format!("partition {partition} of `{name}`");
-    let value = outcome.map_err(|it| {
+    let value = outcome.map_err(|refusal| {
         server.topic_cache.doubt(name);
-        Refusal::unavailable(format!("{place}: {}", it.message))
+        Refusal::unavailable(format!("{place}: {}", refusal.message))
     })?;
     Ok((value, place))
 }
@@ -152,37 +174,42 @@ pub(super) async fn find(
     partition: i32,
     id: Option<u64>,
 ) -> Result<Option<Arc<Topic>>, Refusal> {
-    if let Ok(it) = server.topic_cache.get(name).await
-        && it.queue(partition).is_ok()
-        && id.is_none_or(|id| id == it.id as u64)
+    if let Ok(topic) = server.topic_cache.get(name).await
+        && topic.queue(partition).is_ok()
+        && id.is_none_or(|id| id == topic.id as u64)
     {
-        return Ok(Some(it));
+        return Ok(Some(topic));
     }
+
     server.topic_cache.doubt(name);
     Ok(Box::pin(server.topics.loader.load(name)).await?.map(Arc::new))
 }
 
 async fn commit_offsets(
     server: &Server,
-    it: &Transaction,
+    transaction: &Transaction,
     group: &str,
     offsets: &BTreeMap<String, Offset>,
 ) -> Result<(), Refusal> {
     let mut topics = Topics::new();
     for Offset { name, topic_id, note } in offsets.values() {
         let topic = find(server, name, note.partition, Some(*topic_id)).await?;
-        if let Some(topic) = topic.filter(|it| it.id as u64 == *topic_id) {
+        if let Some(topic) = topic.filter(|topic| topic.id as u64 == *topic_id) {
             let mut slot = Slot { offset: note.offset, ..Slot::new(note.partition) };
             slot.locate(&Ok(topic));
             topics.push((name.clone(), vec![slot]));
         }
     }
-    let confirm = Box::pin(report(server, it, Request::Renew));
-    queues::commit(server, (&stored_group(group), true), &mut topics, confirm).await?;
-    match queues::slots(&mut topics)
-        .find_map(|it| it.queue.clone().err().filter(|it| it.code == RETRY))
-    {
-        Some(it) => Err(Refusal::unavailable(format!("the offsets of `{group}`: {}", it.message))),
+
+    let confirm = Box::pin(report(server, transaction, Request::Renew));
+    let stored = stored_group(group);
+    let owner = OffsetOwner { group: &stored, is_transactional: true };
+    queues::commit(server, owner, &mut topics, confirm).await?;
+
+    match queues::transient_failure(&mut topics) {
+        Some(refusal) => {
+            Err(Refusal::unavailable(format!("the offsets of `{group}`: {}", refusal.message)))
+        }
         None => Ok(()),
     }
 }

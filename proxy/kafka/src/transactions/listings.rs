@@ -33,10 +33,16 @@ const STATES: &str =
 const SETTLE_MAX: Duration = Duration::from_secs(20);
 const SETTLE_PAUSE: Duration = Duration::from_millis(50);
 
-/// The wanted states and producer ids. An empty set selects all. Unless the number is negative, a transaction must have
-/// begun more than so many milliseconds ago.
-pub(crate) struct Filters(BTreeSet<String>, BTreeSet<i64>, i64);
-/// Repetitions are removed here and in [`Partitions`], so that they do not multiply the size of the response.
+/// An empty set selects all.
+pub(crate) struct Filters {
+    states: BTreeSet<String>,
+    producers: BTreeSet<i64>,
+    /// Unless it is negative, a transaction must have begun longer ago than this.
+    age_ms: i64,
+}
+
+/// Repetitions are removed here and in [`Partitions`], so that they do not multiply the size of the
+/// response.
 pub(crate) struct Ids(BTreeSet<String>);
 pub(crate) struct Partitions(BTreeMap<String, BTreeSet<i32>>);
 
@@ -51,7 +57,8 @@ impl Decode for Filters {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
         let states = set(reader, Reader::string)?;
         let producers = set(reader, Reader::i64)?;
-        Ok(Self(states, producers, if version >= 1 { reader.i64()? } else { -1 }))
+        let age_ms = if version >= 1 { reader.i64()? } else { -1 };
+        Ok(Self { states, producers, age_ms })
     }
 }
 
@@ -63,9 +70,8 @@ impl Decode for Ids {
 
 impl Decode for Partitions {
     fn decode(reader: &mut Reader, _: i16) -> kafka_wire::Result<Self> {
-        Ok(Self(
-            reader.structs(|it| Ok((it.string()?, set(it, Reader::i32)?)))?.into_iter().collect(),
-        ))
+        let topics = reader.structs(|topic| Ok((topic.string()?, set(topic, Reader::i32)?)))?;
+        Ok(Self(topics.into_iter().collect()))
     }
 }
 
@@ -90,34 +96,42 @@ pub(super) async fn scan<T>(
 /// The caller's name, unless it may also see the ids of other users.
 async fn restricted_user(context: &Context) -> Option<String> {
     context.authorize(Kind::Cluster, &context.server.config.cluster, &[Action::Get]).await.err()?;
-    context.caller.as_ref().map(|it| it.1.name().to_owned())
+    context.caller.as_ref().map(|(_, principal)| principal.name().to_owned())
 }
 
-fn is_visible(it: &Transaction, user: Option<&String>) -> bool {
-    it.owner.as_ref().zip(user).is_none_or(|(owner, user)| owner == user)
+fn is_visible(transaction: &Transaction, user: Option<&String>) -> bool {
+    transaction.owner.as_ref().zip(user).is_none_or(|(owner, user)| owner == user)
 }
 
 pub(crate) async fn list(
     context: &Context,
-    Filters(states, producers, age_ms): Filters,
+    Filters { states, producers, age_ms }: Filters,
 ) -> ListTransactionsResponse {
     let user = restricted_user(context).await;
-    let only_open =
-        !states.is_empty() && states.iter().all(|it| it == "Ongoing" || it.starts_with("Prepare"));
-    let listed = scan(&context.server, only_open, None, |it| {
-        let state = format!("{:?}", it.state);
+    let only_open = !states.is_empty()
+        && states.iter().all(|state| state == "Ongoing" || state.starts_with("Prepare"));
+
+    let listed = scan(&context.server, only_open, None, |transaction| {
+        let state = format!("{:?}", transaction.state);
         let is_wanted = (states.is_empty() || states.contains(&state))
-            && (producers.is_empty() || producers.contains(&it.producer.0))
-            && (age_ms < 0 || clock::now_ms() - it.started_ms > age_ms);
-        (is_wanted && is_visible(&it, user.as_ref()) && context.coordinates(&it.id)).then(|| {
-            let listing = Listing::default().with_transactional_id(text(it.id).into());
-            listing.with_producer_id(it.producer.0.into()).with_transaction_state(text(state))
+            && (producers.is_empty() || producers.contains(&transaction.producer.0))
+            && (age_ms < 0 || clock::now_ms() - transaction.started_ms > age_ms);
+        let is_listed = is_wanted
+            && is_visible(&transaction, user.as_ref())
+            && context.coordinates(&transaction.id);
+        is_listed.then(|| {
+            let listing = Listing::default().with_transactional_id(text(transaction.id).into());
+            listing
+                .with_producer_id(transaction.producer.0.into())
+                .with_transaction_state(text(state))
         })
     });
+
     // Java repeats this request only after that code.
-    let listed =
-        listed.await.map_err(|it| Refusal { code: ResponseError::CoordinatorLoadInProgress, ..it });
-    let unknown = states.iter().filter(|it| !STATES.split(' ').any(|known| known == *it));
+    let listed = listed
+        .await
+        .map_err(|refusal| Refusal { code: ResponseError::CoordinatorLoadInProgress, ..refusal });
+    let unknown = states.iter().filter(|state| !STATES.split(' ').any(|known| known == *state));
     ListTransactionsResponse::default()
         .with_error_code(context.code(&listed))
         .with_unknown_state_filters(unknown.map(text).collect())
@@ -148,24 +162,27 @@ async fn description(
     };
     let unknown =
         || Refusal::new(ResponseError::TransactionalIdNotFound, "no producer has used this id");
-    let it = found.pop().ok_or_else(unknown)?;
-    let mut topics = Vec::new();
-    if !is_visible(&it, user) {
+    let transaction = found.pop().ok_or_else(unknown)?;
+    if !is_visible(&transaction, user) {
         let message = "describing the transactional.id of another user needs Get on the cluster";
         return Err(Refusal::new(ResponseError::TransactionalIdAuthorizationFailed, message));
     }
-    for (name, added) in it.topics {
+
+    let mut topics = Vec::new();
+    for (name, added) in transaction.topics {
         if context.authorize(Kind::Topic, &added.stored, DESCRIBE).await.is_ok() {
             let topic = TopicData::default().with_topic(text(name).into());
             topics.push(topic.with_partitions(added.partitions.into_keys().collect()));
         }
     }
+
+    let started_ms = if transaction.state == State::Empty { -1 } else { transaction.started_ms };
     Ok(Description::default()
-        .with_transaction_state(text(format!("{:?}", it.state)))
-        .with_transaction_timeout_ms(it.timeout_ms)
-        .with_transaction_start_time_ms(if it.state == State::Empty { -1 } else { it.started_ms })
-        .with_producer_id(it.producer.0.into())
-        .with_producer_epoch(it.producer.1)
+        .with_transaction_state(text(format!("{:?}", transaction.state)))
+        .with_transaction_timeout_ms(transaction.timeout_ms)
+        .with_transaction_start_time_ms(started_ms)
+        .with_producer_id(transaction.producer.0.into())
+        .with_producer_epoch(transaction.producer.1)
         .with_topics(topics))
 }
 
@@ -179,21 +196,25 @@ pub(crate) async fn describe_producers(
         let found = async {
             let topic = context.topic(&name, DESCRIBE).await?;
             let open = scan(&context.server, true, Some(&name), Some).await;
-            Ok::<_, Refusal>((topic, open.map_err(|it| Refusal::unavailable(it.message))?))
+            let open = open.map_err(|refusal| Refusal::unavailable(refusal.message))?;
+            Ok::<_, Refusal>((topic, open))
         };
         let found = found.await;
-        let producer = |it: &Transaction| {
-            let state = ProducerState::default().with_producer_id(it.producer.0.into());
-            state.with_producer_epoch(it.producer.1.into()).with_last_timestamp(it.updated_ms)
+
+        let producer = |transaction: &Transaction| {
+            let state = ProducerState::default().with_producer_id(transaction.producer.0.into());
+            state
+                .with_producer_epoch(transaction.producer.1.into())
+                .with_last_timestamp(transaction.updated_ms)
         };
         let partitions = partitions.into_iter().map(|index| {
             let open = found.as_ref().map_err(Refusal::clone).and_then(|(topic, open)| {
-                topic
-                    .partitions
-                    .get(index as usize)
-                    .ok_or_else(|| Refusal::unknown_topic(&name))?;
-                let open =
-                    open.iter().filter(|it| it.topics[&name].partitions.contains_key(&index));
+                if topic.partitions.get(index as usize).is_none() {
+                    return Err(Refusal::unknown_topic(&name));
+                }
+                let open = open.iter().filter(|transaction| {
+                    transaction.topics[&name].partitions.contains_key(&index)
+                });
                 Ok(Vec::from_iter(open.map(producer)))
             });
             let open = open.map_err(Refusal::for_partition);
@@ -204,14 +225,25 @@ pub(crate) async fn describe_producers(
                 .with_error_code(context.code(&open))
                 .with_active_producers(open.unwrap_or_default())
         });
+
         let topic = TopicResponse::default().with_partitions(partitions.collect());
         response.topics.push(topic.with_name(text(name).into()));
     }
     response
 }
 
-/// Waits for the transactions that are committing to partitions of a topic, or that have offsets. A restore
-/// would otherwise miss changes whose input it then skips. Returns the partitions for which the time was too short.
+/// A transaction for which ListOffsets waits.
+struct Awaited {
+    id: String,
+    number: u64,
+    /// The requested partitions that it has added.
+    partitions: Vec<i32>,
+}
+
+/// Waits for the transactions in some partitions that are committing, or that have offsets. An
+/// application that restores its state would otherwise miss changes whose input it then skips.
+///
+/// Returns the partitions for which the time was too short.
 pub(crate) async fn unsettled(
     server: &Server,
     topic: &Topic,
@@ -220,33 +252,34 @@ pub(crate) async fn unsettled(
     // Clusters without transactions do not depend on the coordinator here.
     let name = &topic.kafka_name;
     let mut is_used = !topic.former.is_empty();
-    for group in
-        BTreeSet::from_iter(partitions.iter().filter_map(|it| Some(&topic.queue(*it).ok()?.broker)))
-    {
+    let groups = partitions.iter().filter_map(|index| Some(&topic.queue(*index).ok()?.broker));
+    for group in BTreeSet::from_iter(groups) {
         server.outages.check(group)?;
         is_used = is_used
             || worker::topics::config(&server.backend, group, &staged_topic(group))
                 .await?
                 .is_some();
     }
+
     if !is_used {
         return Ok(BTreeSet::new());
     }
-    let awaited = |it: Transaction| {
-        let has_offsets =
-            it.state == State::Ongoing && it.offsets.values().any(|it| !it.is_empty());
-        let own = Vec::from_iter(
-            it.topics[name].partitions.keys().copied().filter(|it| partitions.contains(it)),
-        );
-        ((has_offsets || it.state == State::PrepareCommit) && !own.is_empty())
-            .then_some((it.id, it.number, own))
+
+    let awaited = |open: Transaction| {
+        let has_offsets = open.state == State::Ongoing
+            && open.offsets.values().any(|offsets| !offsets.is_empty());
+        let added = open.topics[name].partitions.keys().copied();
+        let own = Vec::from_iter(added.filter(|index| partitions.contains(index)));
+        let is_awaited = (has_offsets || open.state == State::PrepareCommit) && !own.is_empty();
+        is_awaited.then_some(Awaited { id: open.id, number: open.number, partitions: own })
     };
+
     let started = clock::instant();
     let mut first = scan(server, true, Some(name), &awaited).await?;
     while !first.is_empty() && started.elapsed() < SETTLE_MAX {
         tokio::time::sleep(SETTLE_PAUSE).await;
         let now = scan(server, true, Some(name), &awaited).await?;
-        first.retain(|(id, number, _)| now.iter().any(|it| it.1 == *number && it.0 == *id));
+        first.retain(|old| now.iter().any(|new| new.number == old.number && new.id == old.id));
     }
-    Ok(first.into_iter().flat_map(|it| it.2).collect())
+    Ok(first.into_iter().flat_map(|late| late.partitions).collect())
 }

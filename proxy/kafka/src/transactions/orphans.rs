@@ -1,5 +1,6 @@
-//! Finds and ends the staged batches that no open transaction has. They remain when a broker group loses the end of a
-//! transaction, or the coordinator its beginning, and would hold back purges and retirements.
+//! Finds and ends the staged batches that no open transaction has. They remain when a broker group
+//! loses the end of a transaction, or the coordinator its beginning, and would hold back purges and
+//! retirements.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,8 +27,12 @@ pub(super) async fn sweep(server: &Server) {
         tokio::time::sleep(PERIOD).await;
         if matches!(server.backend.route(COORDINATOR_TOPIC).await, Ok(Some(_))) {
             for group in server.backend.own_brokers().await.unwrap_or_default() {
-                if let Err(it) = Box::pin(search(server, &group)).await {
-                    debug!(group, reason = it.message, "cannot end orphaned Kafka transactions");
+                if let Err(refusal) = Box::pin(search(server, &group)).await {
+                    debug!(
+                        group,
+                        reason = refusal.message,
+                        "cannot end orphaned Kafka transactions"
+                    );
                 }
             }
         }
@@ -41,26 +46,30 @@ async fn search(server: &Server, group: &str) -> Result<(), Refusal> {
     if keys.is_empty() {
         return Ok(());
     }
-    for it in scan(server, true, None, Some).await? {
-        for added in it.topics.values() {
+
+    for open in scan(server, true, None, Some).await? {
+        for added in open.topics.values() {
             for partition in added.partitions.keys() {
-                keys.remove(&slot(it.producer.0, &added.stored, *partition, group).1);
+                keys.remove(&slot(open.producer.0, &added.stored, *partition, group).key);
             }
         }
     }
+
     let mut suspects = Vec::new();
-    let mut outcome = Ok(());
     for key in &keys {
-        let Some(closing) = of_key(server, key) else { continue };
-        suspects.push(Closing { number: closing.row_on(group).await?.state.number(), ..closing });
+        let Some(mut closing) = of_key(server, key) else { continue };
+        closing.decision.number = closing.row_on(group).await?.state.number();
+        suspects.push(closing);
     }
     if !suspects.is_empty() {
         // Each transaction had begun before this listing, so one that it lacks has ended.
         let open = BTreeSet::from_iter(
-            scan(server, true, None, |it| Some((it.producer.0, it.number))).await?,
+            scan(server, true, None, |open| Some((open.producer.0, open.number))).await?,
         );
-        suspects.retain(|it| !open.contains(&(it.producer, it.number)));
+        suspects.retain(|suspect| !open.contains(&(suspect.producer, suspect.decision.number)));
     }
+
+    let mut outcome = Ok(());
     for closing in suspects {
         outcome = outcome.and(Box::pin(settle(closing, group)).await);
     }
@@ -69,28 +78,30 @@ async fn search(server: &Server, group: &str) -> Result<(), Refusal> {
 
 fn of_key<'a>(server: &'a Server, key: &'a str) -> Option<Closing<'a>> {
     let mut parts = key.split('/');
-    Some(Closing::new(
-        server,
-        parts.next()?.parse().ok()?,
-        parts.next()?,
-        parts.next()?.parse().ok()?,
-    ))
+    let producer = parts.next()?.parse().ok()?;
+    let stored_topic = parts.next()?;
+    let partition = parts.next()?.parse().ok()?;
+    Some(Closing::new(server, producer, stored_topic, partition))
 }
 
 async fn settle(mut closing: Closing<'_>, group: &str) -> Result<(), Refusal> {
-    let Closing { server, producer, stored_topic, partition, number, .. } = closing;
+    let Closing { server, producer, stored_topic, partition, .. } = closing;
     let mut row = closing.row_on(group).await?;
-    if let Some(orphan) =
-        row.state.orphan(producer, stored_topic, partition).filter(|it| it.number == number)
-    {
-        closing.commits = ask(server, Call::Orphan(orphan)).await? == Reply::Commits(true);
+    let orphan = row.state.orphan(producer, stored_topic, partition);
+
+    if let Some(orphan) = orphan.filter(|orphan| orphan.number == closing.decision.number) {
+        let commits = ask(server, Call::Orphan(orphan)).await? == Reply::Commits(true);
+        closing.decision.commits = commits;
+
         // This fails if a batch has arrived since the question.
         row.state.transaction.get_or_insert_default().is_closed = true;
         append(server, &closing.slot(group), None, &row, &[]).await?;
-        if let Some(name) = server.topics.kafka_name(stored_topic).filter(|_| closing.commits) {
+
+        if let Some(name) = server.topics.kafka_name(stored_topic).filter(|_| commits) {
             server.topic_cache.doubt(&name);
-            closing.written = Some(row.state.topic);
-            Box::pin(closing.run(find(server, &name, partition, closing.written).await?)).await?;
+            closing.decision.written = Some(row.state.topic);
+            let topic = find(server, &name, partition, closing.decision.written).await?;
+            Box::pin(closing.run(topic)).await?;
         }
     }
     Ok(Box::pin(closing.discard(group)).await?)

@@ -1,5 +1,5 @@
-//! Repeats this proxy's receipts to the coordinator. A commit can then notice that a broker group has lost writes, even if
-//! that group is the coordinator's.
+//! Repeats this proxy's receipts to the coordinator. A commit can then notice that a broker group
+//! has lost writes, even if that group is the coordinator's.
 
 use std::time::Duration;
 
@@ -12,14 +12,16 @@ use crate::server::Server;
 pub(super) async fn repeat(server: &Server) {
     loop {
         tokio::time::sleep(Duration::from_millis(RECEIPT_PERIOD_MS.unsigned_abs())).await;
+
         let mut rest = server.receipts.all();
         while !rest.is_empty() {
             let mut page = Vec::new();
             let mut bytes = 0;
-            while let Some(it) = rest.pop_if(|_| bytes < BYTES_MAX) {
-                bytes += coordinator::encode(&it).len();
-                page.push(it);
+            while let Some(receipt) = rest.pop_if(|_| bytes < BYTES_MAX) {
+                bytes += coordinator::encode(&receipt).len();
+                page.push(receipt);
             }
+
             let Ok(Reply::Open(open)) = ask(server, Call::Receipts(page.clone())).await else {
                 break;
             };

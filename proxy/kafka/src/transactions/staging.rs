@@ -4,8 +4,8 @@ use backend::append::{AppendError, CopyEntry, GroupEntry};
 use coordinator::transactions::Request;
 use kafka_core::error::Refusal;
 use kafka_core::handlers::StagedBatch;
-use kafka_core::producers::{self, Row, Staging, StateSlot, Verdict};
-use kafka_core::topics::Topic;
+use kafka_core::producers::{self, Loaded, Row, Staging, StateSlot, Verdict};
+use kafka_core::topics::{Target, Topic};
 use kafka_protocol::ResponseError;
 use protocol::header::topic::CreateTopic;
 use protocol::kafka::{Guard, staged_topic};
@@ -35,71 +35,81 @@ pub(super) fn guard(topic: &Topic, queue: &Queue, bytes: Option<usize>) -> Guard
     Guard { topic: queue.topic.clone(), queue: queue.id, id: topic.id as u64, bytes }
 }
 
-/// Like `Producers::append`. The offset is a forecast, which is exact if the partition has no other writer.
+/// Like `Producers::append`. The offset is a forecast, which is exact if the partition has no other
+/// writer.
 pub(crate) async fn stage(
     context: &Context,
-    (topic, partition, queue): (&Topic, i32, &Queue),
+    target: Target<'_>,
     batch: StagedBatch<'_>,
 ) -> Result<Verdict, AppendError> {
+    let Target { topic, partition, queue } = target;
     let server = &context.server;
     let sequence = batch.sequence;
     let id = topic.id as u64;
     if let Err(refusal) = check_id(batch.transactional_id) {
         return Ok(Verdict::Refused(refusal));
     }
-    let mut attempts = server.producers.attempts((topic, partition, queue), sequence);
+
+    let mut attempts = server.producers.attempts(target, sequence);
     let producer = (sequence.producer, sequence.epoch);
     loop {
-        let (mut row, is_complete) = attempts.row().await?;
+        let Loaded { mut row, is_complete } = attempts.row().await?;
         let state = &mut row.state;
         let mut orphan = None;
+
         // The state of an open transaction cannot have expired.
         let is_complete = is_complete || server.receipts.has(producer.0, topic, partition);
         match state.judge(id, sequence, is_complete) {
             Verdict::Append => {}
-            // The coordinator decides, because its epochs go back when it is restored from a backup.
+            // The coordinator decides, because its epochs go back when it is restored from a
+            // backup.
             Verdict::OldEpoch if sequence.first == 0 => {}
             verdict => return Ok(verdict),
         }
+
+        // The first batch of a transaction in this partition needs the transaction's number.
         if (state.topic, state.epoch) != (id, sequence.epoch) || !state.is_in_transaction() {
             let (number, end) = tokio::join!(
                 Box::pin(announce(context, topic, partition, &batch)),
                 Box::pin(worker::offsets::max(&server.backend, queue))
             );
             let number = match number {
-                Err(it) if it.code == ResponseError::CoordinatorNotAvailable => {
-                    return Err(unavailable(&it.message).into());
+                Err(refusal) if refusal.code == ResponseError::CoordinatorNotAvailable => {
+                    return Err(unavailable(&refusal.message).into());
                 }
-                Err(it) => return Ok(Verdict::Refused(without_fenced(it))),
+                Err(refusal) => return Ok(Verdict::Refused(without_fenced(refusal))),
                 Ok(number) => number,
             };
-            if state
-                .transaction
-                .as_ref()
-                .is_some_and(|it| (it.number, it.is_closed) > (number, false))
-            {
+
+            let has_ended =
+                |staging: &Staging| (staging.number, staging.is_closed) > (number, false);
+            if state.transaction.as_ref().is_some_and(has_ended) {
                 return Err(unavailable("the partition has already ended this transaction").into());
             }
             orphan = state
                 .orphan(producer.0, &topic.name, partition)
-                .filter(|it| it.number < number && state.topic == id);
+                .filter(|orphan| orphan.number < number && state.topic == id);
             state.transaction = Some(Staging { number, next_offset: end?, ..Staging::default() });
         }
-        if state.transaction.as_ref().is_some_and(|it| it.count >= PIECES_MAX) {
+
+        if state.transaction.as_ref().is_some_and(|staging| staging.count >= PIECES_MAX) {
             let message = format!(
                 "the transaction has {PIECES_MAX} batches in the partition; commit more often"
             );
             return Ok(Verdict::Refused(Refusal::new(ResponseError::PolicyViolation, message)));
         }
-        let guard =
-            guard(topic, queue, batch.converted.messages.iter().map(|it| it.body.len()).max());
+
+        let largest = batch.converted.messages.iter().map(|message| message.body.len()).max();
+        let guard = guard(topic, queue, largest);
         let number = state.number();
-        let (offset, count) = match write(context, &attempts.slot, &guard, row, &batch).await {
+        let written = write(context, &attempts.slot, &guard, row, &batch).await;
+        let Staged { offset, count } = match written {
             Err(AppendError::Conflict(_)) => continue,
             written => written?,
         };
-        server.receipts.update(batch.transactional_id, producer, number, |it| {
-            let counts = it.topics.entry(topic.kafka_name.clone()).or_default();
+
+        server.receipts.update(batch.transactional_id, producer, number, |receipt| {
+            let counts = receipt.topics.entry(topic.kafka_name.clone()).or_default();
             let known = counts.entry(partition).or_default().entry(id).or_default();
             *known = count.max(*known);
         });
@@ -109,7 +119,8 @@ pub(crate) async fn stage(
     }
 }
 
-/// Gets the transaction's number. If the transaction ends after this question, it changes the key, and the append fails.
+/// Gets the transaction's number. If the transaction ends after this question, it changes the key,
+/// and the append fails.
 async fn announce(
     context: &Context,
     topic: &Topic,
@@ -123,59 +134,73 @@ async fn announce(
     ask_number(&context.server, call).await
 }
 
-/// Returns the offset of the batch, and the new number of pieces.
+struct Staged {
+    /// The forecast for the offset of the batch.
+    offset: i64,
+    /// The number of pieces that the transaction now has in the partition.
+    count: u32,
+}
+
+/// Appends the pieces of a batch together with the producer's new state.
 async fn write(
     context: &Context,
     slot: &StateSlot,
     guard: &Guard,
     mut row: Row,
     batch: &StagedBatch<'_>,
-) -> Result<(i64, u32), AppendError> {
+) -> Result<Staged, AppendError> {
     let pieces = batch.bytes.chunks(PIECE_BYTES_MAX);
-    let topic = staged_topic(&slot.0);
+    let topic = staged_topic(&slot.group);
     let staging = row.state.transaction.as_mut().expect("the caller has begun it");
     let first = staging.count;
     let offset = staging.next_offset;
     let tag = staging.number.to_string();
-    if staging.sources.last().is_none_or(|it| it.0 != slot.0) {
-        staging.sources.push((slot.0.clone(), first));
+
+    if staging.sources.last().is_none_or(|(group, _)| *group != slot.group) {
+        staging.sources.push((slot.group.clone(), first));
     }
     staging.count += pieces.len() as u32;
     staging.next_offset += i64::from(batch.sequence.count);
     staging.largest = staging.largest.max(batch.bytes.len()).max(batch.converted.bytes);
+
     let keys = |index| {
-        properties::encode([(name::KEYS, &*piece_key(&slot.1, index)), (name::TAGS, &*tag)])
+        properties::encode([(name::KEYS, &*piece_key(&slot.key, index)), (name::TAGS, &*tag)])
     };
     let keys = Vec::from_iter((first..staging.count).map(keys));
     let copies = Vec::from_iter(pieces.zip(&keys).map(|(piece, keys)| CopyEntry {
         born_host: Some(context.remote),
         ..GroupEntry::plain(&topic, -1, piece, keys).into()
     }));
+
     let count = staging.count;
     row.state.pieces = row.state.pieces.max(count);
     row.state.push(guard.id, batch.sequence);
     row.state.set_last_offset(offset);
+
     row.offset = append(&context.server, slot, Some(guard), &row, &copies).await?;
     context.server.producers.keep(slot.clone(), row);
-    Ok((offset, count))
+    Ok(Staged { offset, count })
 }
 
-/// Appends messages with the producer's state, and returns its offset. Creates the topic for staged batches if needed.
+/// Appends messages with the producer's state, and returns its offset. Creates the topic for staged
+/// batches if needed.
 pub(super) async fn append(
     server: &Server,
-    (group, key): &StateSlot,
+    StateSlot { group, key }: &StateSlot,
     guard: Option<&Guard>,
     row: &Row,
     copies: &[CopyEntry<'_>],
 ) -> Result<Option<i64>, AppendError> {
     let write = || Box::pin(producers::write(&server.backend, group, key, guard, row, copies));
     let mut outcome = write().await;
-    if matches!(&outcome, Err(AppendError::Failed(it)) if it.has_code(ReplyCode::TopicNotExist)) {
+    if let Err(AppendError::Failed(failed)) = &outcome
+        && failed.has_code(ReplyCode::TopicNotExist)
+    {
         let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
         let request =
             CreateTopic { attributes, ..CreateTopic::plain(&staged_topic(group), QUEUES) };
         Box::pin(create_on(&server.backend, group, &request)).await?;
         outcome = write().await;
     }
-    outcome.map(|it| it.key_offset)
+    outcome.map(|appended| appended.key_offset)
 }

@@ -13,15 +13,27 @@ use crate::error::Refusal;
 use crate::reads::Slice;
 use crate::topics::Topic;
 
-/// Encodes the messages that fit into `room`, and at least one if this is the first partition with records. Also returns
-/// the size before compression, which is 0 without records.
+/// The space that a response has for one partition.
+pub(super) struct Room {
+    pub(super) bytes: usize,
+    /// The response has no record yet, so it takes one of any size.
+    pub(super) needs_one: bool,
+}
+
+pub(super) struct Encoded {
+    pub(super) batches: Vec<Bytes>,
+    /// The size before compression, which is 0 without records.
+    pub(super) bytes: usize,
+}
+
+/// Encodes the messages that fit into the room.
 pub(super) fn encode(
     topic: &Topic,
     from: i64,
     slice: &Slice,
-    (room, mut needs_one): (usize, bool),
+    Room { bytes: room, mut needs_one }: Room,
     codec: Codec,
-) -> Result<(Vec<Bytes>, usize), Refusal> {
+) -> Result<Encoded, Refusal> {
     let has_append_time = topic.has_append_time();
     let is_compacted = topic.config.is_compacted();
     let begin = |offset, capacity| {
@@ -29,19 +41,21 @@ pub(super) fn encode(
         builder.has_append_time = has_append_time;
         builder
     };
+
     let mut builder = begin(from, slice.bytes().min(room));
     let mut earlier = Vec::<u8>::new();
     let mut done = 0;
     let mut is_empty = true;
     let next = take_while(slice, from, &mut |stored| {
         let mut record = match records::to_record(stored, is_compacted) {
-            Ok(it) if needs_one || done + builder.bytes() + it.bytes() <= room => it,
+            Ok(record) if needs_one || done + builder.bytes() + record.bytes() <= room => record,
             Err(error) if is_empty => return Err(corrupt_at(stored, error)),
             _ => return Ok(false),
         };
         if has_append_time {
             record.time_ms = stored.store_timestamp;
         }
+
         if !builder.accepts(&record) {
             done += builder.bytes();
             let full = std::mem::replace(&mut builder, begin(record.offset, 0));
@@ -52,19 +66,25 @@ pub(super) fn encode(
         is_empty = false;
         Ok(true)
     })?;
+
     if next <= from || is_empty && slice.bytes() > 0 {
-        return Ok((Vec::new(), 0));
+        return Ok(Encoded { batches: Vec::new(), bytes: 0 });
     }
+
     // A batch without records takes the consumer over a gap.
     let bytes = done + builder.bytes();
     let last = builder.finish(next, codec)?;
-    // It must not count, or a large record of a later partition would never be the first of a response.
-    Ok((vec![earlier.into(), last.into()], if is_empty { 0 } else { bytes }))
+    // An empty batch must not count, or a large record of a later partition would never be the
+    // first of a response.
+    let bytes = if is_empty { 0 } else { bytes };
+    Ok(Encoded { batches: vec![earlier.into(), last.into()], bytes })
 }
 
-/// The header of a batch whose rest is missing, as at the size limit of a response from Kafka. Clients ignore it.
+/// The header of a batch whose rest is missing, as at the size limit of a response from Kafka.
+/// Clients ignore it.
 ///
-/// If a response ends with a batch without records, kafka-go returns to offset 1 and delivers the partition again.
+/// If a response ends with a batch without records, kafka-go returns to offset 1 and delivers the
+/// partition again.
 pub(super) fn cut_batch(offset: i64) -> Result<Bytes, Refusal> {
     let mut header = Builder::new(offset, 0).finish(offset + 1, Codec::None)?;
     let length = header.len() as i32;
@@ -73,7 +93,8 @@ pub(super) fn cut_batch(offset: i64) -> Result<Bytes, Refusal> {
     Ok(header.into())
 }
 
-/// Offers each message to `take` until it returns false. Returns the offset at which the consumer continues.
+/// Offers each message to `take` until it returns false. Returns the offset at which the consumer
+/// continues.
 fn take_while(
     slice: &Slice,
     from: i64,

@@ -24,14 +24,19 @@ impl Encode for Response {
     fn frame(self, correlation: i32, version: i16) -> kafka_wire::Result<Frame> {
         let is_flexible = version >= 12;
         let put_tags = |out: &mut Vec<u8>| out.put_bytes(0, is_flexible.into());
-        let put_length = |out: &mut Vec<u8>, length: usize, width| match is_flexible {
-            true => put_unsigned(out, length as u64 + 1),
-            false => out.put_uint(length as u64, width),
+        let put_length = |out: &mut Vec<u8>, length: usize, width| {
+            if is_flexible {
+                put_unsigned(out, length as u64 + 1);
+            } else {
+                out.put_uint(length as u64, width);
+            }
         };
+
         let throttle_ms = 0;
         let session = 0;
         let aborted_transactions = 0;
         let preferred_replica = -1;
+
         let mut frame = Frame::new();
         let mut out = Vec::with_capacity(512);
         out.put_i32(correlation);
@@ -41,6 +46,7 @@ impl Encode for Response {
             out.put_i16(self.error);
             out.put_i32(session);
         }
+
         put_length(&mut out, self.topics.len(), 4);
         for (name, partitions) in self.topics {
             put_length(&mut out, name.len(), 2);
@@ -59,17 +65,20 @@ impl Encode for Response {
                 if version >= 11 {
                     out.put_i32(preferred_replica);
                 }
+
                 put_length(&mut out, batches.bytes(), 4);
                 for part in batches.records {
-                    match part.len() {
-                        0..=COPY_BYTES_MAX => out.put_slice(&part),
-                        _ => frame.extend([Bytes::from(std::mem::take(&mut out)), part]),
+                    if part.len() <= COPY_BYTES_MAX {
+                        out.put_slice(&part);
+                    } else {
+                        frame.extend([Bytes::from(std::mem::take(&mut out)), part]);
                     }
                 }
                 put_tags(&mut out);
             }
             put_tags(&mut out);
         }
+
         put_tags(&mut out);
         frame.push(out.into());
         Ok(frame)

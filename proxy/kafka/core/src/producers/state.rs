@@ -1,4 +1,5 @@
-//! The stored state of an idempotent producer in one partition, and the rules for its sequence numbers.
+//! The stored state of an idempotent producer in one partition, and the rules for its sequence
+//! numbers.
 
 use coordinator::transactions::Orphan;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,8 @@ pub struct State {
     pub epoch: i16,
     /// Counts the appends, so that the newest of the states on several broker groups is known.
     pub serial: u64,
-    /// The first sequence number, the count and the first offset of each batch. The last offset is stored as -1.
+    /// The first sequence number, the count and the first offset of each batch. The last offset is
+    /// stored as -1.
     pub batches: Vec<(i32, i32, i64)>,
     /// The broker group that has taken over this state.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -32,7 +34,8 @@ fn is_zero(number: &u32) -> bool {
     *number == 0
 }
 
-/// The batches of the producer's last transaction. They are stored as numbered pieces, usually one for each batch.
+/// The batches of the producer's last transaction. They are stored as numbered pieces, usually one
+/// for each batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Staging {
@@ -81,16 +84,21 @@ impl State {
             Some(_) if self.topic != topic => return Verdict::Append,
             Some(_) if batch.epoch < self.epoch => return Verdict::OldEpoch,
             Some((first, count, _)) if batch.epoch == self.epoch => {
-                let same =
-                    self.batches.iter().find(|it| (it.0, it.1) == (batch.first, batch.count));
+                let same = self
+                    .batches
+                    .iter()
+                    .find(|(first, count, _)| (*first, *count) == (batch.first, batch.count));
                 if let Some((_, _, offset)) = same {
                     return Verdict::Stored(*offset);
                 }
+                // Sequence numbers continue with 0 after `i32::MAX`.
                 first.wrapping_add(*count) & i32::MAX
             }
-            // Otherwise a second batch could overtake a failed first one, which would then be refused.
+            // Otherwise a second batch could overtake a failed first one, which would then be
+            // refused.
             _ => 0,
         };
+
         if batch.first == expected || !is_complete { Verdict::Append } else { Verdict::OutOfOrder }
     }
 
@@ -100,7 +108,9 @@ impl State {
         }
         self.batches.push((batch.first, batch.count, -1));
         self.batches.drain(..self.batches.len().saturating_sub(BATCHES_KEPT));
-        (self.topic, self.epoch, self.moved) = (topic, batch.epoch, None);
+        self.topic = topic;
+        self.epoch = batch.epoch;
+        self.moved = None;
         self.serial += 1;
     }
 
@@ -115,22 +125,27 @@ impl State {
 
     /// The number of the last transaction, or 0.
     pub fn number(&self) -> u64 {
-        self.transaction.as_ref().map_or(0, |it| it.number)
+        self.transaction.as_ref().map_or(0, |staging| staging.number)
     }
 
     pub fn is_in_transaction(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|it| !it.is_closed)
+        self.transaction.as_ref().is_some_and(|staging| !staging.is_closed)
     }
 
     /// Whether the last transaction still needs an append here.
     pub fn is_pending(&self) -> bool {
         self.pieces > 0
-            || self.transaction.as_ref().is_some_and(|it| !it.is_closed || it.copied < it.count)
+            || self
+                .transaction
+                .as_ref()
+                .is_some_and(|staging| !staging.is_closed || staging.copied < staging.count)
     }
 
-    /// The batches that were neither copied nor discarded, for a caller that knows that their transaction has ended.
+    /// The batches that were neither copied nor discarded, for a caller that knows that their
+    /// transaction has ended.
     pub fn orphan(&self, producer: i64, topic: &str, partition: i32) -> Option<Orphan> {
-        let number = self.transaction.as_ref().filter(|it| it.copied < it.count)?.number;
+        let number =
+            self.transaction.as_ref().filter(|staging| staging.copied < staging.count)?.number;
         Some(Orphan {
             producer: (producer, self.epoch),
             number,
@@ -172,6 +187,33 @@ mod tests {
         ] {
             let batch = Sequence { producer: 0, epoch, first, count: 2 };
             assert_eq!(state.judge(topic, batch, is_complete), verdict, "{state:?} {batch:?}");
+        }
+    }
+
+    #[test]
+    fn only_the_last_five_batches_of_an_epoch_are_recognized_as_duplicates() {
+        use Verdict::{Append, OldEpoch, OutOfOrder, Stored};
+        let batch = |epoch, first, count| Sequence { producer: 0, epoch, first, count };
+        let mut six = State::default();
+        for first in [0, 2, 4, 6, 8, 10] {
+            six.push(1, batch(0, first, 2));
+            six.set_last_offset(100 + i64::from(first));
+        }
+        let mut bumped = six.clone();
+        bumped.push(1, batch(1, 0, 2));
+
+        for (state, batch, verdict) in [
+            (&six, batch(0, 0, 2), OutOfOrder),
+            (&six, batch(0, 2, 2), Stored(102)),
+            (&six, batch(0, 10, 2), Stored(110)),
+            (&six, batch(0, 10, 3), OutOfOrder),
+            (&six, batch(0, 12, 3), Append),
+            (&bumped, batch(0, 10, 2), OldEpoch),
+            (&bumped, batch(1, 0, 2), Stored(-1)),
+            (&bumped, batch(1, 2, 2), Append),
+            (&bumped, batch(1, 10, 2), OutOfOrder),
+        ] {
+            assert_eq!(state.judge(1, batch, true), verdict, "{batch:?}");
         }
     }
 }

@@ -6,12 +6,14 @@ use protocol::{internal, kafka};
 
 use crate::error::Refusal;
 
-/// The stored name of a topic. The second name applies if only that topic exists: buses write a dot as `|`.
+/// The stored name of a topic. The second name applies if only that topic exists: buses write a dot
+/// as `|`.
 pub fn stored(name: &str) -> Result<(String, Option<String>), Refusal> {
     let invalid = |message| Err(Refusal::new(ResponseError::InvalidTopicException, message));
     if !is_kafka_topic(name) {
         return invalid(format!(
-            "a topic's name must have 1 to {KAFKA_TOPIC_BYTES_MAX} ASCII letters, digits, `.`, `_` or `-`"
+            "a topic's name must have 1 to {KAFKA_TOPIC_BYTES_MAX} ASCII letters, digits, `.`, `_` \
+             or `-`"
         ));
     }
 
@@ -36,7 +38,8 @@ pub fn check_writable(name: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The Kafka name that leads to a stored topic, if there is one. `original` is its name before any shortening.
+/// The Kafka name that leads to a stored topic, if there is one. `original` is its name before any
+/// shortening.
 pub fn of_stored(topic: &str, original: Option<&String>) -> Option<String> {
     let leads_here = |name: &String| {
         stored(name).is_ok_and(|(first, other)| first == topic || other.as_deref() == Some(topic))

@@ -1,4 +1,5 @@
-//! A topic with its partitions, and the rules by which its partition table follows the route. It does no I/O.
+//! A topic with its partitions, and the rules by which its partition table follows the route. It
+//! does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -25,15 +26,25 @@ pub struct Topic {
     /// The configuration on one of its brokers.
     pub config: TopicConfig,
     pub is_static: bool,
-    /// The broker groups that have recently lost a partition, with the time. A group that has left has no name.
+    /// The broker groups that have recently lost a partition, with the time. A group that has left
+    /// has no name.
     pub former: Vec<(Option<String>, i64)>,
+}
+
+/// A partition that is online, as the destination of a batch.
+#[derive(Debug, Clone, Copy)]
+pub struct Target<'a> {
+    pub topic: &'a Topic,
+    pub partition: i32,
+    pub queue: &'a Queue,
 }
 
 #[derive(Debug)]
 pub struct Partition {
     pub queue: Queue,
     pub state: State,
-    /// The queues that a retirement has closed, oldest first, each with the offset at which the next one begins.
+    /// The queues that a retirement has closed, oldest first, each with the offset at which the
+    /// next one begins.
     pub earlier: Vec<(Queue, i64)>,
 }
 
@@ -42,7 +53,8 @@ pub enum State {
     Online,
     /// Its broker group has no master, or the queue is moving.
     Offline,
-    /// An operator has removed the queue. The partition stays, so that the others keep their numbers.
+    /// An operator has removed the queue. The partition stays, so that the others keep their
+    /// numbers.
     Removed,
 }
 
@@ -67,17 +79,21 @@ impl Topic {
                 earlier: Vec::new(),
             }
         };
+
         let mut partitions: Vec<_> = record.partitions.into_iter().map(partition).collect();
         for EarlierQueue { partition, broker, queue: id, end } in record.earlier {
             let exists = route.holder(&broker).is_some() || groups.get(&broker) == Some(&false);
-            let Some(it) = partitions.get_mut(partition).filter(|_| exists) else { continue };
+            let Some(current) = partitions.get_mut(partition).filter(|_| exists) else { continue };
             // The table names the new queue before the route has it.
-            if it.state == State::Removed {
-                it.state = State::Offline;
+            if current.state == State::Removed {
+                current.state = State::Offline;
             }
-            it.earlier.extend((end > 0).then(|| (Queue { topic: name.clone(), broker, id }, end)));
+            if end > 0 {
+                current.earlier.push((Queue { topic: name.clone(), broker, id }, end));
+            }
         }
-        let exists = |it: &String| groups.contains_key(it) || route.holder(it).is_some();
+
+        let exists = |group: &String| groups.contains_key(group) || route.holder(group).is_some();
         let former = |(group, at_ms)| (Some(group).filter(exists), at_ms);
         Self {
             partitions,
@@ -107,32 +123,33 @@ impl Topic {
             State::Removed => Err(Refusal::new(
                 ResponseError::PolicyViolation,
                 format!(
-                    "partition {partition} was queue {id} on {broker}, which was removed; restore it with `ferromq \
-                     topic update`, or use other partitions"
+                    "partition {partition} was queue {id} on {broker}, which was removed; restore \
+                     it with `ferromq topic update`, or use other partitions"
                 ),
             )),
         }
     }
 
     pub fn earlier(&self, partition: i32) -> &[(Queue, i64)] {
-        self.partitions.get(partition as usize).map_or(&[], |it| it.earlier.as_slice())
+        self.partitions.get(partition as usize).map_or(&[], |found| found.earlier.as_slice())
     }
 
     /// The queue that has an offset of a partition.
     pub(crate) fn queue_at(&self, partition: i32, offset: i64) -> Result<&Queue, Refusal> {
-        let earlier = self.earlier(partition).iter().find(|it| offset < it.1);
-        earlier.map_or_else(|| self.queue(partition), |it| Ok(&it.0))
+        let earlier = self.earlier(partition).iter().find(|(_, end)| offset < *end);
+        earlier.map_or_else(|| self.queue(partition), |(queue, _)| Ok(queue))
     }
 
     pub fn is_removed(&self, partition: i32) -> bool {
-        self.partitions.get(partition as usize).is_some_and(|it| it.state == State::Removed)
+        self.partitions.get(partition as usize).is_some_and(|found| found.state == State::Removed)
     }
 
     pub fn setting(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(String::as_str)
     }
 
-    /// The topic's limit for a batch as it was sent. Only the record has it if an earlier release has set it.
+    /// The topic's limit for a batch as it was sent. Only the record has it if an earlier release
+    /// has set it.
     pub(crate) fn batch_bytes_max(&self) -> Option<usize> {
         let limit = |of| attributes::number(of, MAX_MESSAGE_BYTES);
         limit(&self.config.attributes).or_else(|| limit(&self.settings))?.try_into().ok()
@@ -143,19 +160,23 @@ impl Topic {
     }
 }
 
-/// Adds new queues to a table, and follows those that have moved. No partition ever changes its number.
+/// Adds new queues to a table, and follows those that have moved. No partition ever changes its
+/// number.
 pub fn follow(record: &mut TopicRecord, route: &Route, is_compacted: bool, now_ms: i64) {
     record.former.retain(|_, at_ms| now_ms - *at_ms < PRODUCER_EXPIRY_MS);
     let leaders = match route.readable_first().next() {
         _ if !route.leaders.is_empty() => route.leaders.clone(),
-        Some(it) if is_compacted => {
-            vec![it.readable.then(|| it.broker.clone()); it.read_queues as usize]
+        Some(holder) if is_compacted => {
+            vec![holder.readable.then(|| holder.broker.clone()); holder.read_queues as usize]
         }
         _ => {
-            route.brokers.iter().for_each(|it| record.add_queues(&it.broker, it.read_queues));
+            for holder in &route.brokers {
+                record.add_queues(&holder.broker, holder.read_queues);
+            }
             return;
         }
     };
+
     for (id, leader) in (0..).zip(leaders) {
         match (record.partitions.get_mut(id as usize), leader) {
             (None, leader) => record.partitions.push((leader.unwrap_or_default(), id)),
