@@ -21,6 +21,8 @@ const HEADERS_MAX: i64 = 10_000;
 const PREFIX_BYTES: usize = 12;
 /// The checksum covers the batch from this byte on.
 const CHECKED_FROM: usize = 21;
+/// The version of the format.
+const MAGIC: u8 = 2;
 const HEADER_BYTES: usize = 61;
 const RECORD_BYTES_MIN: usize = 7;
 const CODEC_BITS: i16 = 0x07;
@@ -75,7 +77,8 @@ impl Iterator for Records {
 }
 
 impl Batch {
-    /// The size of the first batch, if it is complete. A broker cuts the last batch of a response at the size limit.
+    /// The size of the first batch, if it is complete. A broker cuts the last batch of a response
+    /// at the size limit.
     pub fn whole_length(bytes: &[u8]) -> Option<usize> {
         let length = u32::from_be_bytes(*bytes.get(8..)?.first_chunk()?) as usize + PREFIX_BYTES;
         (length <= bytes.len()).then_some(length)
@@ -85,16 +88,18 @@ impl Batch {
     pub fn split(bytes: &mut Bytes) -> Result<Option<Self>> {
         let Some(length) = Self::whole_length(bytes) else { return Ok(None) };
         let whole = bytes.split_to(length);
+
         let mut reader = Reader::new(whole.clone(), false);
         let base_offset = reader.i64()?;
         let _length = reader.i32()?;
         let leader_epoch = reader.i32()?;
-        if reader.take(1)?[0] != 2 {
+        if reader.take(1)?[0] != MAGIC {
             return Err(Error::OldFormat(base_offset));
         }
         if reader.i32()? as u32 != crc32c::crc32c(&whole[CHECKED_FROM..]) {
             return Err(Error::Checksum(base_offset));
         }
+
         let attributes = reader.i16()?;
         let last_delta = reader.i32()?;
         let base_time_ms = reader.i64()?;
@@ -135,7 +140,8 @@ impl Batch {
         self.records_within(DECOMPRESSED_BYTES_MAX)
     }
 
-    /// Like [`Self::records`], but returns `None` instead of an error or of work that would block the thread.
+    /// Like [`Self::records`], but returns `None` instead of an error or of work that would block
+    /// the thread.
     pub fn small_records(&self) -> Option<Records> {
         if self.is_compressed() && self.records.len() > SMALL_BYTES_MAX / 4 {
             return None;
@@ -158,6 +164,7 @@ impl Batch {
     fn record(&self, reader: &mut Reader) -> Result<Record> {
         let length = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
         let Some(after) = reader.len().checked_sub(length) else { return Err(Error::Malformed) };
+
         reader.skip(1)?;
         let created_ms = self.base_time_ms.saturating_add(reader.varint()?);
         let time_ms =
@@ -172,10 +179,12 @@ impl Batch {
         if count > HEADERS_MAX {
             return Err(Error::new(format!("a record has more than {HEADERS_MAX} headers")));
         }
+
         let mut headers = Vec::new();
         for _ in 0..count {
             headers.push((reader.field()?.unwrap_or_default(), reader.field()?));
         }
+
         // This fails if the fields are longer than their record.
         reader.skip(reader.len().checked_sub(after).unwrap_or(usize::MAX))?;
         Ok(Record { offset, time_ms, key, value, headers })
@@ -194,7 +203,8 @@ pub fn encode(records: &[Record], codec: Codec) -> Result<Bytes> {
 /// Encodes a batch without a producer id, record by record.
 #[derive(Debug)]
 pub struct Builder {
-    /// Marks the time as that of the server. Readers then give the latest time to all records of the batch.
+    /// Marks the time as that of the server. Readers then give the latest time to all records of
+    /// the batch.
     pub has_append_time: bool,
     base_offset: i64,
     /// The first and the latest time.
@@ -224,7 +234,8 @@ impl Builder {
     /// Whether the batch can represent the offset and the time of this record.
     pub fn accepts<F>(&self, record: &RecordOf<F>) -> bool {
         record.offset < self.end_max()
-            && (!self.has_append_time || self.times_ms.is_none_or(|it| it.0 == record.time_ms))
+            && (!self.has_append_time
+                || self.times_ms.is_none_or(|(first_ms, _)| first_ms == record.time_ms))
     }
 
     pub fn push(&mut self, offset: i64, record: &RecordOf<impl Deref<Target = [u8]>>) {
@@ -234,42 +245,50 @@ impl Builder {
         let delta = offset - self.base_offset;
         let key = record.key.as_deref();
         let value = record.value.as_deref();
-        let headers = record.headers.iter().flat_map(|it| [Some(&it.0[..]), it.1.as_deref()]);
+        let headers =
+            record.headers.iter().flat_map(|(name, value)| [Some(&name[..]), value.as_deref()]);
+
         let numbers = [time, delta, record.headers.len() as i64];
-        let fields = headers.clone().chain([key, value]);
-        let fields =
-            fields.map(|it| it.map_or(1, |it| varint::signed_size(it.len() as i64) + it.len()));
+        let field_sizes = headers.clone().chain([key, value]).map(|field| {
+            field.map_or(1, |bytes| varint::signed_size(bytes.len() as i64) + bytes.len())
+        });
+        let size: usize = field_sizes.chain(numbers.map(varint::signed_size)).sum();
+
+        // The length also counts one byte of attributes, which are unused.
         let out = &mut self.out;
-        varint::put_signed(
-            out,
-            1 + fields.chain(numbers.map(varint::signed_size)).sum::<usize>() as i64,
-        );
+        varint::put_signed(out, 1 + size as i64);
         out.push(0);
         varint::put_signed(out, time);
         varint::put_signed(out, delta);
         put_field(out, key);
         put_field(out, value);
         varint::put_signed(out, record.headers.len() as i64);
-        headers.for_each(|field| put_field(out, field));
+        for field in headers {
+            put_field(out, field);
+        }
         self.count += 1;
     }
 
-    /// Ends the batch before `next_offset`, where a reader continues even if the batch has no records.
+    /// Ends the batch before `next_offset`, where a reader continues even if the batch has no
+    /// records.
     pub fn finish(self, next_offset: i64, codec: Codec) -> Result<Vec<u8>> {
         let last_delta = next_offset.min(self.end_max()) - self.base_offset - 1;
         let mut out = self.out;
         let codec = if self.count == 0 { Codec::None } else { codec };
         if codec != Codec::None {
             let body = codec.compress(out.split_off(HEADER_BYTES));
-            out.extend(body.map_err(|it| Error::new(format!("cannot compress records: {it}")))?);
+            out.extend(
+                body.map_err(|error| Error::new(format!("cannot compress records: {error}")))?,
+            );
         }
+
         let (first_ms, latest_ms) = self.times_ms.unwrap_or((-1, -1));
         let length = out.len();
         let mut header = &mut out[..HEADER_BYTES];
         header.put_i64(self.base_offset);
         header.put_i32((length - PREFIX_BYTES) as i32);
         header.put_i32(-1);
-        header.put_u8(2);
+        header.put_u8(MAGIC);
         header.put_u32(0);
         header.put_i16(codec as i16 | if self.has_append_time { LOG_APPEND_TIME } else { 0 });
         header.put_i32(last_delta as i32);
@@ -278,6 +297,7 @@ impl Builder {
         // The producer's id, its epoch and the sequence number are all -1.
         header.put_bytes(0xff, 14);
         header.put_i32(self.count);
+
         let checksum = crc32c::crc32c(&out[CHECKED_FROM..]);
         out[CHECKED_FROM - 4..CHECKED_FROM].copy_from_slice(&checksum.to_be_bytes());
         Ok(out)

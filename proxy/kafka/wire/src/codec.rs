@@ -7,7 +7,8 @@ use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInf
 
 use crate::error::Error;
 
-/// The framing of the Java library snappy-java: a magic number and two versions. Other clients write one raw block.
+/// The framing of the Java library snappy-java: a magic number and two versions. Other clients
+/// write one raw block.
 const XERIAL: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
 
@@ -26,7 +27,8 @@ impl Codec {
     pub const NAMES: &[&str] = &["none", "gzip", "snappy", "lz4", "zstd"];
 
     pub fn named(name: Option<&str>) -> Self {
-        Self::NAMES.iter().position(|it| Some(*it) == name).map_or(Self::None, |it| Self::ALL[it])
+        let index = Self::NAMES.iter().position(|known| Some(*known) == name);
+        index.map_or(Self::None, |index| Self::ALL[index])
     }
 
     pub fn compress(self, bytes: Vec<u8>) -> io::Result<Vec<u8>> {
@@ -87,6 +89,7 @@ fn read_within(decoder: impl Read, limit: usize) -> io::Result<Vec<u8>> {
 fn unsnap(bytes: &[u8], limit: usize) -> io::Result<Vec<u8>> {
     /// Three bytes of Snappy produce at most 64.
     const RATIO_MAX: usize = 22;
+
     let mut out = Vec::new();
     let mut append = |block: &[u8]| -> io::Result<()> {
         let start = out.len();
@@ -97,10 +100,12 @@ fn unsnap(bytes: &[u8], limit: usize) -> io::Result<Vec<u8>> {
         if length > block.len() * RATIO_MAX {
             return Err(io::ErrorKind::InvalidData.into());
         }
+
         out.resize(start + length, 0);
         snap::raw::Decoder::new().decompress(block, &mut out[start..])?;
         Ok(())
     };
+
     if bytes.starts_with(&XERIAL[..8]) {
         let cut = || io::Error::from(io::ErrorKind::UnexpectedEof);
         let mut rest = bytes.get(XERIAL.len()..).ok_or_else(cut)?;

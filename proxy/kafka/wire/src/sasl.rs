@@ -24,7 +24,8 @@ impl Mechanism {
     pub const CHOICES: &[&str] = &["plain", "scram-sha-256", "scram-sha-512"];
 
     pub fn of(choice: Option<&str>) -> Self {
-        let is_chosen = |it: &Self| choice.is_some_and(|name| name.eq_ignore_ascii_case(it.name()));
+        let is_chosen =
+            |known: &Self| choice.is_some_and(|name| name.eq_ignore_ascii_case(known.name()));
         [Self::ScramSha256, Self::ScramSha512].into_iter().find(is_chosen).unwrap_or(Self::Plain)
     }
 
@@ -60,8 +61,10 @@ impl ScramKeys {
         };
         let hash = hmac.digest_algorithm();
         let key = |bytes: &[u8]| hmac::Key::new(hmac, bytes);
+
         let mut salted = vec![0; hash.output_len()];
         pbkdf2::derive(derivation, rounds, salt, password.as_bytes(), &mut salted);
+
         let client = hmac::sign(&key(&salted), b"Client Key");
         let server = key(hmac::sign(&key(&salted), b"Server Key").as_ref());
         Self { client, stored: key(digest::digest(hash, client.as_ref()).as_ref()), server }
@@ -102,13 +105,15 @@ impl Scram {
         format!("n,,{}", self.first)
     }
 
-    /// Returns the final message, and the answer by which the server proves that it knows the password.
+    /// Returns the final message, and the answer by which the server proves that it knows the
+    /// password.
     pub fn answer(&self, password: &str, challenge: &str) -> Result<(String, String)> {
-        let field = |name| challenge.split(',').find_map(|it| it.strip_prefix(name));
+        let field = |name| challenge.split(',').find_map(|field| field.strip_prefix(name));
         let nonce = field("r=").filter(|nonce| nonce.starts_with(&self.nonce));
         let salt = field("s=").and_then(|salt| BASE64.decode(salt).ok());
-        let iterations = field("i=").and_then(|it| it.parse().ok());
-        let iterations = iterations.filter(|it| ITERATIONS.contains(it)).and_then(NonZeroU32::new);
+        let iterations = field("i=").and_then(|count| count.parse().ok());
+        let iterations =
+            iterations.filter(|count| ITERATIONS.contains(count)).and_then(NonZeroU32::new);
         let (Some(nonce), Some(salt), Some(iterations)) = (nonce, salt, iterations) else {
             return Err(Error::new(format!(
                 "the broker's SCRAM challenge is invalid, or does not ask for {} to {} iterations",
@@ -116,6 +121,7 @@ impl Scram {
                 ITERATIONS.end()
             )));
         };
+
         let keys = ScramKeys::derive(self.mechanism, password, &salt, iterations);
         let last = format!("c=biws,r={nonce}");
         let (proof, expected) = keys.proofs(&format!("{},{challenge},{last}", self.first));

@@ -118,6 +118,7 @@ fn take_while(
             } else if !take(&stored)? {
                 return Ok(stored.queue_offset);
             }
+
             rest = &rest[size..];
             is_first = false;
         }
