@@ -1,4 +1,5 @@
-//! The work that one proxy does for a whole mirror: discovery, followers, groups, delayed messages, the lag, and switches.
+//! The work that one proxy does for a whole mirror: discovery, followers, groups, delayed messages,
+//! the lag, and switches.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ pub(crate) async fn run(
     relocation::run(&context, || work(&context, &gauge, &seat, &*host, &*flows)).await;
 }
 
+/// Runs the parts that the phase of the mirror calls for. It never returns.
 async fn work(
     context: &Arc<Context>,
     gauge: &Arc<Gauge>,
@@ -52,7 +54,10 @@ async fn work(
     flows: &dyn Flows,
 ) {
     // An earlier run may have been stopped by a relocation.
-    PARTS.iter().for_each(|it| context.problems.clear_task(it));
+    for part in PARTS {
+        context.problems.clear_task(part);
+    }
+
     let observing = || async {
         let observer = Box::pin(observer::run(context, gauge, seat));
         tokio::join!(observer, Box::pin(registrar::run(context)), Box::pin(guard_topics(context)));
@@ -60,6 +65,7 @@ async fn work(
     let following = async {
         tokio::join!(observing(), Box::pin(follow_source(context, host, flows)));
     };
+
     match context.mirror.phase {
         Phase::Running => following.await,
         Phase::Paused => observing().await,
@@ -71,8 +77,10 @@ async fn work(
     pending().await
 }
 
+/// Keeps everything but the messages up to date. Those are copied by the tasks of the queues.
 async fn follow_source(context: &Arc<Context>, host: &dyn Host, flows: &dyn Flows) {
     Box::pin(compare_sites(context)).await;
+
     let stop = Shutdown::new();
     tokio::join!(
         Box::pin(discovery::run(context.clone(), stop.clone())),
@@ -86,6 +94,7 @@ async fn follow_source(context: &Arc<Context>, host: &dyn Host, flows: &dyn Flow
     );
 }
 
+/// Keeps the topics at the target read-only, once the queue maps are loaded.
 async fn guard_topics(context: &Context) {
     while discovery::load(context).await.is_err() {
         tokio::time::sleep(COMPARISON_PAUSE).await;
@@ -93,7 +102,8 @@ async fn guard_topics(context: &Context) {
     read_only::run(context).await;
 }
 
-/// Waits until the two sides are known to differ. The source may not have answered when the mirror was created.
+/// Waits until the source and the target are known to be different clusters. The source may not
+/// have answered when the mirror was created.
 async fn compare_sites(context: &Context) {
     while discovery::load(context).await.is_err() || context.topics().is_empty() {
         let (kind, reason) = match Box::pin(context.source.is_same_cluster(&context.target)).await {

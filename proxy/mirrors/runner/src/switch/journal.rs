@@ -1,4 +1,5 @@
-//! The stored report of a switch. Its writes are conditional, so two proxies cannot take different decisions.
+//! The stored report of a switch. Its writes are conditional, so two proxies cannot take different
+//! decisions.
 
 use mirror::report::{Phase, SwitchReport, SwitchStep};
 use remoting::clock;
@@ -34,7 +35,8 @@ impl<'c> Journal<'c> {
     pub(crate) async fn open(context: &'c Context) -> worker::Result<Self> {
         let entry = read(context).await?;
         let mirror = &context.mirror;
-        let offset = entry.as_ref().and_then(|it| it.offset);
+        let offset = entry.as_ref().and_then(|entry| entry.offset);
+
         let new = begin(mirror);
         let stored = match entry {
             Some(entry) if is_same(&entry.report, &new) => Some(entry.report),
@@ -51,10 +53,12 @@ impl<'c> Journal<'c> {
         if self.stored.as_ref() == Some(&self.report) {
             return Ok(());
         }
+
         let revision = self.context.mirror.revision;
         let report = self.report.clone();
         let entry = Entry { revision, report, offset: None };
         let value = serde_json::to_vec(&entry).expect("a report has no maps");
+
         let written = self.context.home.write(KEY, self.offset, &value).await?;
         self.offset = Some(written.ok_or("another proxy has changed the report of the switch")?);
         self.stored = Some(entry.report);
@@ -78,19 +82,22 @@ pub(crate) async fn read(context: &Context) -> worker::Result<Option<Entry>> {
     let Some(row) = context.home.read(KEY).await? else { return Ok(None) };
     let entry: Entry = serde_json::from_slice(&row.value)
         .map_err(|error| format!("the stored report of the switch is invalid: {error}"))?;
+
     if entry.report.step == SwitchStep::Unknown {
         return Err("the stored report of the switch is invalid: its step is unknown".into());
     }
     Ok(Some(Entry { offset: Some(row.offset), ..entry }))
 }
 
-/// Returns the report to show. A switch that has just been requested must not show the report of an earlier one.
+/// Returns the report to show. A switch that has just been requested must not show the report of an
+/// earlier one.
 pub(crate) fn current(mirror: &Mirror, entry: Option<Entry>) -> Option<SwitchReport> {
     let report = entry.map(|entry| entry.report);
     if !mirror.phase.is_switching() {
         // A restart outdates the report of the switch that had ended the mirror.
-        return report.filter(|it| mirror.phase.has_ended() || it.step != SwitchStep::Done);
+        return report.filter(|report| mirror.phase.has_ended() || report.step != SwitchStep::Done);
     }
+
     let new = begin(mirror);
     report.filter(|report| is_same(report, &new)).or(Some(new))
 }
@@ -105,6 +112,7 @@ fn begin(mirror: &Mirror) -> SwitchReport {
     }
 }
 
+/// Whether two reports belong to the same request.
 fn is_same(one: &SwitchReport, other: &SwitchReport) -> bool {
     (one.is_failover, one.requested_ms) == (other.is_failover, other.requested_ms)
 }

@@ -28,7 +28,8 @@ const REQUESTS_AT_ONCE: usize = 64;
 const PAGE_TRANSACTIONS: usize = 1000;
 const PULL_MESSAGES: i32 = 32;
 
-/// Returns a blocker for each broker with open transactions. A broker that does not show them causes a warning.
+/// Returns a blocker for each broker with open transactions. A broker that does not show them
+/// causes a warning.
 pub(super) async fn open(
     context: &Context,
     warnings: &mut Vec<String>,
@@ -36,31 +37,33 @@ pub(super) async fn open(
     let source = &context.source;
     let topics = context.topics();
     let mut brokers = BTreeMap::<String, BTreeSet<&str>>::new();
-    for link in topics.values().filter(|it| !it.name.starts_with('%')).flat_map(|it| &it.links) {
+    let user_topics = topics.values().filter(|topic| !topic.name.starts_with('%'));
+    for link in user_topics.flat_map(|topic| &topic.links) {
         brokers.entry(source.current_broker(&link.source)).or_default().insert(&link.source.topic);
     }
-    let mut blockers = Vec::new();
+
     let mut outcomes = Vec::new();
     for (broker, topics) in &brokers {
         outcomes.push((broker.clone(), of_broker(source, broker, topics).await));
     }
+
     let route = match source.route_data(COORDINATOR_TOPIC).await {
         Err(Failed::Refused { .. }) => None,
-        route => route.map_err(|it| source.describe(&it))?,
+        route => route.map_err(|failed| source.describe(&failed))?,
     };
     let all = BTreeSet::from_iter(brokers.into_values().flatten());
-    for it in route.unwrap_or_default().broker_datas {
-        outcomes.push((
-            it.broker_name.clone(),
-            Box::pin(of_kafka(source, &it.broker_name, &all)).await,
-        ));
+    for coordinator in route.unwrap_or_default().broker_datas {
+        let outcome = Box::pin(of_kafka(source, &coordinator.broker_name, &all)).await;
+        outcomes.push((coordinator.broker_name, outcome));
     }
+
+    let mut blockers = Vec::new();
     for (broker, outcome) in outcomes {
         match outcome {
             Ok(blocker) => blockers.extend(blocker),
             Err(Failed::Refused { .. }) => warnings.push(format!(
-                "The broker `{broker}` does not show its open transactions. A transaction that is committed there now \
-                 is not copied."
+                "The broker `{broker}` does not show its open transactions. A transaction that is \
+                 committed there now is not copied."
             )),
             Err(failed) => return Err(source.describe(&failed)),
         }
@@ -82,7 +85,8 @@ async fn of_broker(
                 Some(0) => {}
                 Some(count) => {
                     return Ok(Some(format!(
-                        "{count} transactions of `{topic}` are open on the broker `{broker}`; commit them or roll them back"
+                        "{count} transactions of `{topic}` are open on the broker `{broker}`; \
+                         commit them or roll them back"
                     )));
                 }
             }
@@ -104,16 +108,19 @@ async fn of_kafka(
         let command = command.with_body(json::write(&query, Dialect::Standard));
         let reply = successful(site.call(broker, command, TIMEOUT).await?)?;
         let list = json::read::<TransactionList>(&reply.body)
-            .map_err(|it| Failed::Unreadable(it.to_string()))?;
-        let mut own = list.transactions.iter().filter(|it| topics.contains(&*it.topic));
-        if let Some(it) =
-            own.find(|it| matches!(it.kafka_state.as_deref(), Some("Ongoing" | "PrepareCommit")))
-        {
+            .map_err(|error| Failed::Unreadable(error.to_string()))?;
+
+        let open = list.transactions.iter().find(|transaction| {
+            topics.contains(&*transaction.topic)
+                && matches!(transaction.kafka_state.as_deref(), Some("Ongoing" | "PrepareCommit"))
+        });
+        if let Some(open) = open {
             return Ok(Some(format!(
                 "the Kafka transaction `{}` of `{}` is open; commit or abort it",
-                it.message_id, it.topic
+                open.message_id, open.topic
             )));
         }
+
         let Some(after @ ..0) = list.after else { return Ok(None) };
         query.after = Some(after);
     }
@@ -128,11 +135,13 @@ async fn count(site: &Site, broker: &str, topic: &str) -> Result<Option<i64>, Fa
         Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => return Ok(Some(0)),
         outcome => outcome?,
     };
-    Ok(reply.fields.read::<CountTransactionsReply>().ok().and_then(|it| it.open_transactions))
+
+    let counts = reply.fields.read::<CountTransactionsReply>().ok();
+    Ok(counts.and_then(|counts| counts.open_transactions))
 }
 
-/// Looks for a half message of these topics that a stock broker has not settled. The broker writes an open transaction
-/// again at each check, so it stays ahead of the checker's offset.
+/// Looks for a half message of these topics that a stock broker has not settled. The broker writes
+/// an open transaction again at each check, so it stays ahead of the checker's offset.
 async fn unsettled(
     site: &Site,
     broker: &str,
@@ -144,6 +153,7 @@ async fn unsettled(
     if end <= 0 {
         return Ok(None);
     }
+
     let request = QueryConsumerOffset {
         consumer_group: CHECKER.to_owned(),
         topic: queue.topic.clone(),
@@ -151,14 +161,15 @@ async fn unsettled(
         set_zero_if_not_found: None,
     };
     let mut next = site.ask(broker, &request).await?.0.offset;
+
     while next < end {
         let (records, after) = gauge::pull(site, &queue, next, PULL_MESSAGES).await?;
-        let mut real = topics::decode(&records)
-            .filter_map(|it| properties::get_str(it.properties, name::REAL_TOPIC));
-        if let Some(topic) = real.find(|topic| topics.contains(topic)) {
+        let mut real_topics = topics::decode(&records)
+            .filter_map(|record| properties::get_str(record.properties, name::REAL_TOPIC));
+        if let Some(topic) = real_topics.find(|topic| topics.contains(topic)) {
             return Ok(Some(format!(
-                "a transaction of `{topic}` may be open on the broker `{broker}`, which settles finished transactions \
-                 about twice a minute"
+                "a transaction of `{topic}` may be open on the broker `{broker}`, which settles \
+                 finished transactions about twice a minute"
             )));
         }
         next = if after > next { after } else { end };
