@@ -1,15 +1,21 @@
 //! Copies source queues to their target queues.
 //!
-//! Each queue has a task that fetches ranges of offsets in parallel and commits them in order. A commit stores the copies
-//! and the checkpoint under the condition that the checkpoint is unchanged. No task owns a queue: after any failure or
-//! conflict, a task reads the checkpoint and continues from there.
+//! Each queue has a task that fetches ranges of offsets in parallel and commits them in order. A
+//! commit stores the copies and the checkpoint under the condition that the checkpoint is
+//! unchanged. No task owns a queue: after any failure or conflict, a task reads the checkpoint and
+//! continues from there.
 
 mod budget;
 mod commit;
+mod continuity;
 mod fetch;
+mod history;
 mod lost;
+mod opening;
 mod outages;
+mod outcome;
 mod sends;
+mod session;
 mod source;
 mod status;
 mod task;
@@ -25,11 +31,12 @@ use crate::context::{Context, Link};
 use budget::Budget;
 use outages::Outages;
 pub(crate) use sends::send_run;
+pub(crate) use session::rename;
 use source::Source;
 use status::Status;
-pub(crate) use task::rename;
 
-/// The limit of tasks that read their checkpoints at the same time, for each pair of a source and a target broker.
+/// The limit of tasks that read their checkpoints at the same time, for each pair of a source and a
+/// target broker.
 const STARTING_MAX: usize = 128;
 
 /// The resources that the copy tasks of one mirror share in one proxy.
@@ -45,15 +52,22 @@ pub(crate) struct Copier {
 
 impl Copier {
     pub(crate) fn new(context: Arc<Context>) -> Arc<Self> {
-        let (outages, starting, failing) = Default::default();
-        Arc::new(Self { budget: Budget::new(context.clone()), context, outages, starting, failing })
+        Arc::new(Self {
+            budget: Budget::new(context.clone()),
+            context,
+            outages: Outages::default(),
+            starting: Mutex::default(),
+            failing: AtomicUsize::new(0),
+        })
     }
 
-    /// Copies one queue until the future is dropped. Failures are reported as problems, and the task repeats the work.
+    /// Copies one queue until the future is dropped. Failures are reported as problems, and the
+    /// task repeats the work.
     pub(crate) async fn run(self: Arc<Self>, link: Link) {
         let brokers = (link.source.broker.clone(), link.target.broker.clone());
         let new = || Arc::new(Semaphore::new(STARTING_MAX));
         let starting = self.starting.lock().entry(brokers).or_insert_with(new).clone();
+
         let task = task::Task {
             context: &self.context,
             link: &link,

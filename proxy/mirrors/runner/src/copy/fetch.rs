@@ -10,29 +10,32 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use mirror::window::{Extent, Pull, Window};
-use protocol::record::Record;
 use remoting::clock;
 use remoting::peer::CallError;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::budget::{Budget, Lease};
+use super::continuity::{Continuation, QueueTraits};
 use super::source::{Response, Source};
 use super::status::Status;
 
 /// The limit of pulls in flight for one queue.
 const PULLS_MAX: usize = 2048;
-/// The same for a compacted topic, in which the pulls for several ranges may all return the same messages.
+/// The same for a compacted topic, in which the pulls for several ranges may all return the same
+/// messages.
 const COMPACTED_PULLS_MAX: usize = 16;
 /// The memory of a pull or a response besides its messages.
 const OVERHEAD_BYTES: usize = 2048;
-/// A queue is assumed to be unchanged for this long after a response. A failover makes the pulls in flight fail.
-const TRUSTED: Duration = Duration::from_secs(1);
+/// A queue is assumed to be unchanged for this long after a response. A failover makes the pulls in
+/// flight fail.
+const TRUST_PERIOD: Duration = Duration::from_secs(1);
 /// From this round trip on, a busy queue is also read between two long polls.
-const FAR: Duration = Duration::from_millis(20);
+const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(20);
 /// Such reads transfer messages again, so they stop when a response has this size.
 const BUSY_BYTES_MAX: usize = 192 << 10;
 
-/// Consecutive messages of the source queue. The first ones may also have been in the previous piece.
+/// Consecutive messages of the source queue. The first ones may also have been in the previous
+/// piece.
 #[derive(Debug)]
 pub(super) struct Piece<'t> {
     pub(super) records: Bytes,
@@ -57,29 +60,21 @@ pub(super) enum End {
     Failed(Failed),
 }
 
-/// The facts about a source queue that decide how its responses are read.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Nature {
-    /// FerroMQ ends a long poll when its topic is deleted, and reports all deleted messages by the oldest offset.
-    pub(super) is_ferromq: bool,
-    pub(super) is_compacted: bool,
-    pub(super) round_trip: Duration,
-}
-
 pub(super) struct Fetcher<'t> {
     source: &'t Source<'t>,
     budget: &'t Budget,
     status: &'t Status<'t>,
-    nature: Nature,
+    traits: QueueTraits,
     pub(super) window: Window<Piece<'t>>,
     pulls: FuturesUnordered<BoxFuture<'t, Answer<'t>>>,
     is_polling: bool,
     epoch: u32,
     answered: Instant,
-    /// The times of the last two responses with new messages from the end of the queue, the older one first.
+    /// The times of the last two responses with new messages from the end of the queue, the older
+    /// one first.
     arrivals: [Option<Instant>; 2],
     /// The time of the last pull at the end of the queue.
-    looked: Instant,
+    end_pulled: Instant,
 }
 
 struct Answer<'t> {
@@ -95,7 +90,7 @@ impl<'t> Fetcher<'t> {
         source: &'t Source<'t>,
         budget: &'t Budget,
         status: &'t Status<'t>,
-        nature: Nature,
+        traits: QueueTraits,
         window: Window<Piece<'t>>,
     ) -> Self {
         let now = clock::instant();
@@ -103,18 +98,19 @@ impl<'t> Fetcher<'t> {
             source,
             budget,
             status,
-            nature,
+            traits,
             window,
             pulls: FuturesUnordered::new(),
             is_polling: false,
             epoch: 0,
             answered: now,
             arrivals: [None; 2],
-            looked: now,
+            end_pulled: now,
         }
     }
 
-    /// Sends pieces, and finally the reason why no more follow. Never returns. The budget bounds the channel.
+    /// Sends pieces, and finally the reason why no more follow. Never returns. The budget bounds
+    /// the channel.
     pub(super) async fn run(&mut self, pieces: UnboundedSender<Result<Piece<'t>, End>>) {
         let Err(end) = self.fetch(&pieces).await;
         self.pulls.clear();
@@ -127,16 +123,19 @@ impl<'t> Fetcher<'t> {
         pieces: &UnboundedSender<Result<Piece<'t>, End>>,
     ) -> Result<std::convert::Infallible, End> {
         let budget = self.budget;
-        let pulls_max = if self.nature.is_compacted { COMPACTED_PULLS_MAX } else { PULLS_MAX };
+        let pulls_max = if self.traits.is_compacted { COMPACTED_PULLS_MAX } else { PULLS_MAX };
         // The future keeps its place among the waiting queues while responses arrive.
         let mut leasing: Option<BoxFuture<'t, Lease<'t>>> = None;
+
         loop {
             if !self.is_polling
                 && let Some(pull) = self.window.at_end()
             {
-                (self.is_polling, self.looked) = (true, clock::instant());
+                self.is_polling = true;
+                self.end_pulled = clock::instant();
                 self.send(pull, true, None);
             }
+
             let range = self.window.next_range(budget.pull_bytes_max());
             let pulls_max = if self.window.sizes().is_known() { pulls_max } else { 1 };
             match range.filter(|_| self.pulls.len() < pulls_max) {
@@ -146,7 +145,8 @@ impl<'t> Fetcher<'t> {
                 Some(_) => {}
                 None => leasing = None,
             }
-            let look = self.next_look();
+
+            let extra_pull = self.next_extra_pull();
             tokio::select! {
                 biased;
                 Some(answer) = self.pulls.next() => self.receive(answer)?,
@@ -157,11 +157,12 @@ impl<'t> Fetcher<'t> {
                         self.send(pull, false, Some(lease));
                     }
                 }
-                pull = at(look) => {
-                    self.looked = clock::instant();
+                pull = at(extra_pull) => {
+                    self.end_pulled = clock::instant();
                     self.send(pull, false, None);
                 }
             }
+
             while let Some(piece) = self.window.pop() {
                 if piece.is_gap {
                     return Err(End::Gap { until: piece.until });
@@ -171,14 +172,14 @@ impl<'t> Fetcher<'t> {
         }
     }
 
-    /// A message that just misses a long poll waits a whole round trip for the next. While a distant queue is busy, an
-    /// additional pull halves that time.
-    fn next_look(&self) -> Option<(Instant, Pull)> {
-        let round_trip = self.nature.round_trip;
+    /// A message that just misses a long poll waits a whole round trip for the next. While a
+    /// distant queue is busy, an additional pull halves that time.
+    fn next_extra_pull(&self) -> Option<(Instant, Pull)> {
+        let round_trip = self.traits.round_trip;
         // A little more than half, so that a second one is not sent just before the next poll.
-        let due = self.looked + round_trip * 11 / 20;
+        let due = self.end_pulled + round_trip * 11 / 20;
         let is_busy = self.arrivals[0].is_some_and(|arrived| due < arrived + 4 * round_trip);
-        let is_wanted = is_busy && round_trip >= FAR && self.budget.rate().is_none();
+        let is_wanted = is_busy && round_trip >= DISTANT_ROUND_TRIP && self.budget.rate().is_none();
         Some((due, self.window.at_end().filter(|_| is_wanted)?))
     }
 
@@ -190,7 +191,8 @@ impl<'t> Fetcher<'t> {
             budget.bandwidth().pace(pull.bytes).await;
             let asked = clock::instant();
             let response = source.pull(pull.from, pull.count, budget.pull_bytes_max(), wait).await;
-            budget.bandwidth().settle(pull.bytes, response.as_ref().map_or(0, |it| it.bytes));
+            let received = response.as_ref().map_or(0, |response| response.bytes);
+            budget.bandwidth().settle(pull.bytes, received);
             Answer { pull, is_poll, lease, asked, response }
         }));
     }
@@ -203,17 +205,21 @@ impl<'t> Fetcher<'t> {
             }
             End::Failed(failed)
         })?;
+
         let now = clock::instant();
-        self.note_times(is_poll, asked, now);
+        self.record_times(is_poll, asked, now);
         self.status.saw_end(response.end);
         self.window.saw_end(response.end);
-        let (records, until, is_gap) = self.consecutive(pull.from, &response);
+
+        let Continuation { records, until, is_gap } =
+            Continuation::of(&response, pull.from, self.traits);
         if until <= pull.from {
-            let has_waited = is_poll && now - asked >= TRUSTED;
-            let is_look = !is_poll && pull.until == pull.from;
-            let is_expected = (has_waited || is_look) && response.end >= pull.from;
+            let has_waited = is_poll && now - asked >= TRUST_PERIOD;
+            let is_extra_pull = !is_poll && pull.until == pull.from;
+            let is_expected = (has_waited || is_extra_pull) && response.end >= pull.from;
             return if is_expected { Ok(()) } else { Err(End::Stalled) };
         }
+
         let bytes = response.records.len() + OVERHEAD_BYTES;
         self.window.learn(pull, Extent { until, bytes: records.len() });
         let lease = match lease {
@@ -221,11 +227,13 @@ impl<'t> Fetcher<'t> {
             None => {
                 let is_small = response.bytes < BUSY_BYTES_MAX;
                 self.arrivals = if is_small { [self.arrivals[1], Some(now)] } else { [None; 2] };
-                // Without memory, the messages are requested again as a range, which waits for its turn.
+                // Without memory, the messages are requested again as a range, which waits for its
+                // turn.
                 let Some(lease) = self.budget.admit(bytes) else { return Ok(()) };
                 lease
             }
         };
+
         let asked = if is_poll { now } else { asked };
         let piece = Piece { records, until, epoch: self.epoch, asked, is_gap, _lease: lease };
         for rest in self.window.insert(pull, until, piece, self.budget.pull_bytes_max()) {
@@ -235,47 +243,22 @@ impl<'t> Fetcher<'t> {
         Ok(())
     }
 
-    fn note_times(&mut self, is_poll: bool, asked: Instant, now: Instant) {
+    fn record_times(&mut self, is_poll: bool, asked: Instant, now: Instant) {
         if is_poll {
             self.is_polling = false;
         } else {
-            self.nature.round_trip = self.nature.round_trip.min(now - asked);
+            self.traits.round_trip = self.traits.round_trip.min(now - asked);
         }
-        let unobserved_until = if self.nature.is_ferromq { asked } else { now };
-        if unobserved_until.saturating_duration_since(self.answered) > TRUSTED {
+
+        let unobserved_until = if self.traits.is_ferromq { asked } else { now };
+        if unobserved_until.saturating_duration_since(self.answered) > TRUST_PERIOD {
             self.epoch += 1;
         }
         self.answered = now;
     }
-
-    /// Returns the records that follow `from` without a loss, and their end. If the source has deleted the message at
-    /// `from`, returns the end of the gap and true.
-    fn consecutive(&self, from: i64, response: &Response) -> (Bytes, i64, bool) {
-        let Nature { is_ferromq, is_compacted, .. } = self.nature;
-        if response.min > from && !is_compacted && response.records.is_empty() {
-            return (Bytes::new(), response.min, true);
-        }
-        if is_compacted || ((is_ferromq || response.is_static) && response.min <= from) {
-            return (response.records.clone(), response.next, false);
-        }
-        // RocketMQ deletes a log file before it raises the oldest offset, and meanwhile leaves out those messages.
-        let mut until = from;
-        let mut length = 0;
-        let mut found = response.next;
-        while let Ok((record, bytes)) = Record::decode(&response.records[length..]) {
-            if record.queue_offset > until {
-                found = record.queue_offset;
-                break;
-            }
-            (until, length) = (record.queue_offset + 1, length + bytes);
-        }
-        if until <= from && found > from {
-            return (Bytes::new(), found, true);
-        }
-        (response.records.slice(..length), until, false)
-    }
 }
 
+/// Waits for the future, or forever if there is none.
 async fn finish<F: Future + ?Sized>(future: Option<&mut Pin<Box<F>>>) -> F::Output {
     match future {
         Some(future) => future.await,
@@ -283,6 +266,7 @@ async fn finish<F: Future + ?Sized>(future: Option<&mut Pin<Box<F>>>) -> F::Outp
     }
 }
 
+/// Returns the value at its time, or never if there is none.
 async fn at<T>(event: Option<(Instant, T)>) -> T {
     let Some((due, value)) = event else { return pending().await };
     tokio::time::sleep_until(due.into()).await;

@@ -1,4 +1,5 @@
-//! Distinguishes a new queue from one whose checkpoint was deleted, by the marks in the target queue.
+//! Distinguishes a new queue from one whose checkpoint was deleted, by the marks in the target
+//! queue.
 
 use std::time::Duration;
 
@@ -27,7 +28,8 @@ struct Found {
     body: Vec<u8>,
 }
 
-/// Fails if a queue that has no checkpoint would copy a message for the second time by beginning at `first`.
+/// Fails if a queue that has no checkpoint would copy a message for the second time by beginning at
+/// `first`.
 pub(super) async fn refuse_second_copy(
     context: &Context,
     link: &Link,
@@ -40,17 +42,20 @@ pub(super) async fn refuse_second_copy(
         Err(failed) if is_unreadable(&failed) => return Ok(()),
         Err(failed) => return Err(Fault::target(link, failed)),
     };
+
     let source = Source::new(context, link);
     let pulled = source.pull(copy.source_offset, 1, PULL_BYTES, Duration::ZERO).await;
     let records = pulled.map_err(|failed| Fault::source(link, failed))?.records;
     // A mirror of another namespace writes the same marks for other messages.
     let is_original =
-        |it: &Record<'_>| it.queue_offset == copy.source_offset && it.body == copy.body;
+        |record: &Record<'_>| record.queue_offset == copy.source_offset && record.body == copy.body;
     let Some(original) = topics::decode(&records).find(is_original) else { return Ok(()) };
+
     let message = format!(
-        "queue {} of topic `{}` has no checkpoint, although the target has its messages up to offset {}, which was \
-         stored at {}. A topic `MIRROR_STATE_{}_*` was deleted, or another mirror copies the same queue. Delete this mirror; to \
-         continue, create it again with the oldest of these times as `start`",
+        "queue {} of topic `{}` has no checkpoint, although the target has its messages up to \
+         offset {}, which was stored at {}. A topic `MIRROR_STATE_{}_*` was deleted, or another \
+         mirror copies the same queue. Delete this mirror; to continue, create it again with the \
+         oldest of these times as `start`",
         link.source.text(),
         link.source.topic,
         copy.source_offset,
@@ -60,12 +65,14 @@ pub(super) async fn refuse_second_copy(
     Err(Fault { kind: ProblemKind::Stopped, message })
 }
 
-/// Whether the target does not let the mirror read, as opposed to a refusal that passes, such as that of a busy broker.
+/// Whether the target does not let the mirror read, as opposed to a transient refusal, such as that
+/// of a busy broker.
 fn is_unreadable(failed: &Failed) -> bool {
     held::is_refusal(failed) || failed.has_code(ReplyCode::SubscriptionGroupNotExist)
 }
 
-/// Returns the last copy of the source queue that the target has stored since the mirror was created.
+/// Returns the last copy of the source queue that the target has stored since the mirror was
+/// created.
 async fn newest_copy(context: &Context, link: &Link) -> Result<Option<Found>, Failed> {
     let Queue { topic, broker, id } = &link.target;
     let request = GetMaxOffset { topic: topic.clone(), queue_id: *id, committed: true };
@@ -73,6 +80,7 @@ async fn newest_copy(context: &Context, link: &Link) -> Result<Option<Found>, Fa
     let target = Source::target(context, link);
     let created_ms = context.mirror.identity.created_ms;
     let own = (context.source.name(), link.source.broker.as_str(), link.source.id);
+
     // For a new mirror, the last message is usually old enough to end the search.
     let mut until = end;
     let mut count = 1;
@@ -81,22 +89,27 @@ async fn newest_copy(context: &Context, link: &Link) -> Result<Option<Found>, Fa
         let mut next = from;
         let mut found = None;
         let mut is_complete = false;
+
         while next < until {
             let response = target.pull(next, until - next, PULL_BYTES, Duration::ZERO).await?;
             for record in topics::decode(&response.records) {
                 let place = Mark::of(&record).map(|mark| mark.from);
                 if record.store_timestamp < created_ms {
                     is_complete = true;
-                } else if let Some(it) = place.filter(|it| (it.site, it.broker, it.queue) == own) {
-                    found = Some(Found { source_offset: it.offset, body: record.body.to_vec() });
+                } else if let Some(place) = place
+                    && (place.site, place.broker, place.queue) == own
+                {
+                    found = Some(Found { source_offset: place.offset, body: record.body.to_vec() });
                 }
             }
             next = if response.next > next { response.next } else { until };
         }
+
         if found.is_some() || is_complete {
             return Ok(found);
         }
-        (until, count) = (from, PULL_MESSAGES);
+        until = from;
+        count = PULL_MESSAGES;
     }
     Ok(None)
 }

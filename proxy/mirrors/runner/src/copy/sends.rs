@@ -1,7 +1,8 @@
 //! Writes copies to a broker that cannot append them with a checkpoint, such as RocketMQ's.
 //!
-//! Such a broker reorders concurrent requests, so only one is in flight. A batch send has one born time for all its
-//! messages, so copies with different born times share a request only where single sends could not keep up.
+//! Such a broker reorders concurrent requests, so only one is in flight. A batch send has one born
+//! time for all its messages, so copies with different born times share a request only where single
+//! sends could not keep up.
 
 use std::time::Duration;
 
@@ -18,29 +19,29 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 
+use super::outcome::{Failure, Written};
 use crate::site::{Site, TIMEOUT};
 
 /// The checkpoint is written after this time, which limits the duplicates after a crash.
 const ROUND: Duration = Duration::from_millis(200);
 /// The first sends to a broker that has just started are slow, and say little about the link.
 const SAMPLES_MIN: u32 = 8;
-/// Born times are shared if the round trip is at least the first value, and single sends would need the second.
-const SHARING: [(Duration, Duration); 2] = [
-    (Duration::from_millis(20), Duration::from_millis(500)),
-    (Duration::from_millis(2), Duration::from_secs(10)),
+/// Born times are shared if one of these thresholds is reached.
+const SHARING: [Threshold; 2] = [
+    Threshold { round_trip: Duration::from_millis(20), backlog: Duration::from_millis(500) },
+    Threshold { round_trip: Duration::from_millis(2), backlog: Duration::from_secs(10) },
 ];
+
+struct Threshold {
+    round_trip: Duration,
+    /// The time that single sends would need for the backlog.
+    backlog: Duration,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Sender {
     round_trip: Option<Duration>,
     samples: u32,
-}
-
-/// A request that has failed.
-#[derive(Debug)]
-pub(super) struct Failure {
-    pub(super) messages: usize,
-    pub(super) error: AppendError,
 }
 
 impl Sender {
@@ -49,16 +50,16 @@ impl Sender {
         let Some(round_trip) = self.round_trip else { return false };
         let needed = round_trip.saturating_mul(u32::try_from(backlog.max(0)).unwrap_or(u32::MAX));
         self.samples >= SAMPLES_MIN
-            && SHARING.iter().any(|(far, long)| round_trip >= *far && needed >= *long)
+            && SHARING.iter().any(|least| round_trip >= least.round_trip && needed >= least.backlog)
     }
 
-    /// Sends some of the copies in order. Returns how many the broker has stored, and the failure that came next.
+    /// Sends copies in order, until one request fails or [`ROUND`] has passed.
     pub(super) async fn send(
         &mut self,
         site: &Site,
         broker: &str,
         copies: &[CopyEntry<'_>],
-    ) -> (usize, Option<Failure>) {
+    ) -> Written {
         let started = clock::instant();
         let mut sent = 0;
         for run in copies.chunk_by(fit_one_request) {
@@ -67,24 +68,27 @@ impl Sender {
                 break;
             }
             if let Err(error) = send_run(site, broker, run).await {
-                return (sent, Some(Failure { messages: run.len(), error }));
+                let failure = Some(Failure { messages: run.len(), error });
+                return Written { stored: sent, failure };
             }
+
             let took = asked.elapsed();
-            self.round_trip = Some(self.round_trip.map_or(took, |it| it.min(took)));
+            self.round_trip = Some(self.round_trip.map_or(took, |shortest| shortest.min(took)));
             self.samples = self.samples.saturating_add(1);
             sent += run.len();
         }
-        (sent, None)
+        Written { stored: sent, failure: None }
     }
 }
 
 fn fit_one_request(first: &CopyEntry<'_>, second: &CopyEntry<'_>) -> bool {
-    let shared = |it: &CopyEntry<'_>| (it.born_ms, it.reconsume_times, it.message.sys_flag);
+    let shared = |copy: &CopyEntry<'_>| (copy.born_ms, copy.reconsume_times, copy.message.sys_flag);
     // A broker acts on these properties only in a single send.
-    let is_plain = |it: &CopyEntry<'_>| {
+    let is_plain = |copy: &CopyEntry<'_>| {
         let special = [name::INNER_MULTI_DISPATCH, name::LITE_TOPIC, name::PRIORITY];
-        !special.iter().any(|name| properties::contains(it.message.properties, name))
+        !special.iter().any(|name| properties::contains(copy.message.properties, name))
     };
+
     shared(first) == shared(second)
         && !first.message.topic.starts_with(protocol::name::RETRY_PREFIX)
         && is_plain(first)
@@ -102,6 +106,7 @@ pub(crate) async fn send_run(
         code: reply.code,
         remark: reply.remark.as_deref().unwrap_or_default().to_owned(),
     };
+
     match ReplyCode::from_wire(reply.code) {
         // Without a slave, each repetition would only add a duplicate.
         Some(ReplyCode::Success | ReplyCode::SlaveNotAvailable) => Ok(()),
@@ -129,6 +134,7 @@ fn command(run: &[CopyEntry<'_>]) -> Result<Command<'static>, Failed> {
         batch: is_batch,
         ..Send::plain(names::GROUP, first.message.topic, first.message.queue_id)
     };
+
     let mut body = Vec::with_capacity(run.iter().map(CopyEntry::encoded_bytes).sum());
     if is_batch {
         for CopyEntry { message, .. } in run {
@@ -139,10 +145,12 @@ fn command(run: &[CopyEntry<'_>]) -> Result<Command<'static>, Failed> {
     } else {
         body.extend_from_slice(first.message.body);
     }
+
     let code = if is_batch { RequestCode::SendBatchMessage } else { RequestCode::SendMessageV2 };
     let mut fields = Fields::default();
     header.write_letters(&mut fields);
     let mut command = Command::request(code.to_wire(), &Empty {}).with_body(body);
-    (command.fields, command.encoding) = (fields, Encoding::Binary);
+    command.fields = fields;
+    command.encoding = Encoding::Binary;
     Ok(command)
 }

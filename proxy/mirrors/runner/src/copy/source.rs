@@ -16,18 +16,18 @@ use protocol::request::RequestCode;
 use remoting::clock;
 use worker::{Queue, topics};
 
+use super::history::{History, Probe, Step};
 use crate::context::{Context, Link};
 use crate::site::{Site, TIMEOUT, unusable};
 
 /// The flag that turns a pull into a long poll.
 const SUSPEND: i32 = 2;
-/// Long polls wait for this time and up to `POLL_SPREAD_MS` more. Brokers close connections that are idle for 120 s.
+/// Long polls wait for this time and up to `POLL_SPREAD_MS` more. Brokers close connections that
+/// are idle for 120 s.
 const POLL_MIN: Duration = Duration::from_secs(80);
 const POLL_SPREAD_MS: u64 = 30_000;
 /// After `remappingStaticTopic`, a queue continues at a multiple of this offset.
 const REMAPPING_BLOCK: i64 = 10_000;
-/// If the clock of a new master is behind, the messages of this period are copied again rather than lost.
-const SKEW_MAX_MS: i64 = 10_000;
 
 #[derive(Debug)]
 pub(super) struct Source<'t> {
@@ -47,21 +47,12 @@ pub(super) struct Response {
     pub(super) next: i64,
     pub(super) min: i64,
     pub(super) end: i64,
-    /// Whether the queue belongs to a static topic of RocketMQ, whose offsets jump when the queue moves.
+    /// Whether the queue belongs to a static topic of RocketMQ, whose offsets jump when the queue
+    /// moves.
     pub(super) is_static: bool,
 }
 
-/// The relation between a source queue and a checkpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum History {
-    /// The queue continues the messages that were read.
-    Same,
-    /// The queue ends before the checkpoint, and has no new messages yet. The broker may be a slave that lags.
-    Shorter,
-    /// The queue has other messages from this offset on.
-    Replaced(i64),
-}
-
+/// The state of a source queue at the beginning of a session.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Survey {
     pub(super) history: History,
@@ -81,7 +72,8 @@ impl<'t> Source<'t> {
         Self { context, site: &context.target, queue: &link.target }
     }
 
-    /// The duration of this queue's long polls. It differs between queues, so that their polls do not end together.
+    /// The duration of this queue's long polls. It differs between queues, so that their polls do
+    /// not end together.
     pub(super) fn poll_time(&self) -> Duration {
         let hash =
             protocol::flows::hash(&[self.queue.topic.as_bytes(), &self.queue.id.to_be_bytes()]);
@@ -104,6 +96,7 @@ impl<'t> Source<'t> {
         if !wait.is_zero() {
             make_long_poll(&mut request, wait);
         }
+
         Response::read(self.site.pull(broker, &request, wait + TIMEOUT).await?, from)
     }
 
@@ -122,12 +115,14 @@ impl<'t> Source<'t> {
                 self.site.ask(broker, &request).await?.0.offset.max(0)
             }
         };
+
         let mut last = None;
         if next > 0 {
             let stored_ms = since_ms.map_or(0, |since_ms| since_ms - 1);
             let missing = LastRead { offset: next - 1, stored_ms, body_crc: 0 };
             last = Some(self.read_one(next - 1).await?.0.unwrap_or(missing));
         }
+
         Ok(Checkpoint {
             next,
             first: next,
@@ -138,24 +133,22 @@ impl<'t> Source<'t> {
         })
     }
 
-    /// Finds out whether the queue was truncated or created again since `checkpoint`. Pull responses do not report it.
+    /// Finds out whether the queue was truncated or created again since `checkpoint`.
     pub(super) async fn survey(&self, checkpoint: &Checkpoint) -> Result<Survey, Failed> {
         let asked = clock::instant();
         let offset = checkpoint.last.map_or(checkpoint.next, |last| last.offset);
         let (found, Response { end, bytes: message_bytes, .. }) = self.read_one(offset).await?;
         let round_trip = asked.elapsed();
-        let replaced = match checkpoint.last {
-            None => (end < checkpoint.next).then_some(end),
-            Some(last) if found == Some(last) => None,
-            Some(last) => self.first_replaced(last, found.is_some()).await?,
+
+        let probe = Probe { next: checkpoint.next, last: checkpoint.last, found, end };
+        let mut searches = Vec::new();
+        let history = loop {
+            match probe.step(&searches) {
+                Step::Known(history) => break history,
+                Step::Search { since_ms } => searches.push(self.first_since(since_ms).await?.ok()),
+            }
         };
-        let unchanged = if end < checkpoint.next { History::Shorter } else { History::Same };
-        Ok(Survey {
-            history: replaced.map_or(unchanged, History::Replaced),
-            end,
-            round_trip,
-            message_bytes,
-        })
+        Ok(Survey { history, end, round_trip, message_bytes })
     }
 
     pub(super) async fn is_ferromq(&self) -> bool {
@@ -169,7 +162,8 @@ impl<'t> Source<'t> {
         config.is_compacted()
     }
 
-    /// Whether the offsets `from..until` never had messages, because `remappingStaticTopic` has moved the queue there.
+    /// Whether the offsets `from..until` never had messages, because `remappingStaticTopic` has
+    /// moved the queue there.
     pub(super) async fn is_jump(&self, from: i64, until: i64) -> Result<bool, Failed> {
         let is_static = self.context.topics().values().any(|topic| {
             topic.is_static && topic.links.iter().any(|link| link.source == *self.queue)
@@ -177,17 +171,20 @@ impl<'t> Source<'t> {
         if !is_static || until % REMAPPING_BLOCK != 0 {
             return Ok(false);
         }
+
         let Queue { topic, broker, id } = self.queue;
         let request = GetMinOffset { topic: topic.clone(), queue_id: *id };
         if self.site.ask(broker, &request).await?.0.offset <= from {
             return Ok(true);
         }
-        // One move adds at most one and a half blocks. After more, the leader itself may have had these offsets.
+
+        // One move adds at most one and a half blocks. After more, the leader itself may have had
+        // these offsets.
         Ok(until - from <= REMAPPING_BLOCK * 3 / 2 && self.has_ended_elsewhere(from).await?)
     }
 
-    /// Whether the queue ends at `offset` or earlier on all brokers but its leader. A mapping has no empty segments, so it
-    /// does not tell whether there were messages.
+    /// Whether the queue ends at `offset` or earlier on all brokers but its leader. A mapping has
+    /// no empty segments, so it does not tell whether there were messages.
     async fn has_ended_elsewhere(&self, offset: i64) -> Result<bool, Failed> {
         let backend = self.site.backend().map_err(unusable)?;
         let queue = self.queue;
@@ -195,11 +192,12 @@ impl<'t> Source<'t> {
             GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };
         let mut request = Command::request(RequestCode::GetMaxOffset.to_wire(), &header);
         request.fields = Fields::of(&header).with("ownSegments", "true");
+
         let leader = self.site.current_broker(queue);
         let mut has_answer = false;
-        for broker in self.site.brokers().await?.into_iter().filter(|it| *it != leader) {
+        for broker in self.site.brokers().await?.into_iter().filter(|broker| *broker != leader) {
             let end = match backend.command(&broker, request.clone()).await {
-                Ok(reply) => reply.fields.get("offset").and_then(|it| it.parse::<i64>().ok()),
+                Ok(reply) => reply.fields.get("offset").and_then(|text| text.parse::<i64>().ok()),
                 Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => continue,
                 Err(Failed::Refused { .. }) => None,
                 Err(failed) => return Err(failed),
@@ -212,19 +210,8 @@ impl<'t> Source<'t> {
         Ok(has_answer)
     }
 
-    /// New messages at old offsets are recognized by their store time. `differs` says that one is at `last.offset`.
-    async fn first_replaced(&self, last: LastRead, differs: bool) -> Result<Option<i64>, Failed> {
-        let newer = self.first_since(last.stored_ms + 1).await?.ok();
-        match newer.filter(|offset| *offset <= last.offset) {
-            None if differs => {
-                let earlier = self.first_since(last.stored_ms - SKEW_MAX_MS).await?;
-                Ok(Some(earlier.unwrap_or(last.offset).min(last.offset)))
-            }
-            newer => Ok(newer),
-        }
-    }
-
-    /// Returns the offset of the first message that was stored at `since_ms` or later, or else the end of the queue.
+    /// Returns the offset of the first message that was stored at `since_ms` or later, or else the
+    /// end of the queue.
     async fn first_since(&self, since_ms: i64) -> Result<Result<i64, i64>, Failed> {
         let request = SearchOffset {
             topic: self.queue.topic.clone(),
@@ -235,9 +222,11 @@ impl<'t> Source<'t> {
             boundary_type: None,
         };
         let mut offset = self.site.ask(&self.queue.broker, &request).await?.0.offset.max(0);
+
         loop {
             let response = self.pull(offset, 32, 256 << 10, Duration::ZERO).await?;
-            let first = topics::decode(&response.records).find(|it| it.store_timestamp >= since_ms);
+            let first =
+                topics::decode(&response.records).find(|record| record.store_timestamp >= since_ms);
             if let Some(record) = first {
                 return Ok(Ok(record.queue_offset));
             }
@@ -264,11 +253,13 @@ impl Response {
             let remark = reply.remark.as_deref().unwrap_or_default().to_owned();
             return Err(Failed::Refused { code: reply.code, remark });
         }
+
         let header: PullMessageReply =
-            reply.fields.read().map_err(|it| Failed::Unreadable(it.to_string()))?;
+            reply.fields.read().map_err(|error| Failed::Unreadable(error.to_string()))?;
         let mut body = if code == Some(Success) { reply.body.into_owned() } else { Vec::new() };
         let bytes = body.len();
         renumber(&mut body, header.offset_delta.unwrap_or(0))?;
+
         // A reset of the mirror's group also moves a pull, but must not move the mirror.
         let moved = from.max(header.min_offset);
         Ok(Self {
@@ -287,11 +278,12 @@ pub(super) fn make_long_poll(request: &mut PullMessage, wait: Duration) {
     request.suspend_timeout_millis = wait.as_millis() as i64;
 }
 
-/// Checks that all records can be decoded, and adds `delta` to their offsets, as the clients of a static topic do.
+/// Checks that all records can be decoded, and adds `delta` to their offsets, as the clients of a
+/// static topic do.
 fn renumber(mut records: &mut [u8], delta: i64) -> Result<(), Failed> {
     while !records.is_empty() {
         let (record, bytes) =
-            Record::decode(records).map_err(|it| Failed::Unreadable(it.to_string()))?;
+            Record::decode(records).map_err(|error| Failed::Unreadable(error.to_string()))?;
         let offset = record.queue_offset.saturating_add(delta);
         records[at::QUEUE_OFFSET..][..8].copy_from_slice(&offset.to_be_bytes());
         records = &mut records[bytes..];

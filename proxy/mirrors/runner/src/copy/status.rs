@@ -13,7 +13,8 @@ use crate::meter::copy_task;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Thousands of queues fail together when a link breaks. The longest pause grows by this much for each of them.
+/// Thousands of queues fail together when a link breaks. The longest pause grows by this much for
+/// each of them.
 const PAUSE_FOR_EACH: Duration = Duration::from_millis(1);
 
 /// A failure after which a task starts again from its checkpoint.
@@ -76,6 +77,7 @@ impl<'t> Status<'t> {
         let topic = self.context.source.short_name(&self.link.source.topic);
         let key = copy_task(&self.link.source);
         self.context.problems.set(&key, fault.kind, topic.as_deref(), fault.message);
+
         let mut state = self.state.lock();
         let pause = state.pause.unwrap_or_else(|| {
             self.failing.fetch_add(1, Ordering::Relaxed);
