@@ -1,9 +1,9 @@
 //! Translates a consumer group's offset in a source queue into an offset in the target queue.
 //!
-//! The target offset advances over a message only if the group has passed that message at the source. For a copy that
-//! this mirror made, the mark on the copy decides. Any other message is *foreign*: it was produced at the target, or came
-//! from a third site. The group has passed it if it has passed a copy of it, or of a later message of the same origin
-//! queue, at the source.
+//! The target offset advances over a message only if the group has passed that message at the
+//! source. For a copy that this mirror made, the mark on the copy decides. Any other message is
+//! *foreign*: it was produced at the target, or came from a third site. The group has passed it if
+//! it has passed a copy of it, or of a later message of the same origin queue, at the source.
 
 mod distance;
 mod history;
@@ -19,8 +19,8 @@ use pages::{Interrupt, PAGE, Pages};
 pub use places::Places;
 pub use scan::Scans;
 
-/// The distance from a scheduled message within which the copy of its original is looked for, and the reads for that in
-/// each direction.
+/// The distance from a scheduled message within which the copy of its original is looked for, and
+/// the reads for that in each direction.
 const ORIGINAL_DISTANCE: i64 = 8 * PAGE;
 const ORIGINAL_READS_MAX: usize = 12;
 
@@ -34,10 +34,11 @@ pub struct Progress {
     /// The current generation of the source queue, and the source offset at which it began.
     pub generation: u32,
     pub generation_start: i64,
-    /// The mirror has skipped no message from this source offset to `copied`, so copies of foreign messages lie before it.
+    /// The mirror has skipped no message from this source offset to `copied`, so copies of foreign
+    /// messages lie before it.
     pub skipped_before: i64,
-    /// The latest store time that the reader has passed, if it is known. A reader that has not noticed a new generation has
-    /// an offset of the earlier one.
+    /// The latest store time that the reader has passed, if it is known. A reader that has not
+    /// noticed a new generation has an offset of the earlier one.
     pub newest_ms: Option<i64>,
 }
 
@@ -47,8 +48,9 @@ impl Progress {
         self.has_passed(hop) && !(self.generation > 0 && is_newer)
     }
 
-    /// The source no longer has the tail of an earlier generation. That tail counts as passed once the group has passed a
-    /// message that replaced it; otherwise it would hold the offset back permanently.
+    /// The source no longer has the tail of an earlier generation. That tail counts as passed once
+    /// the group has passed a message that replaced it; otherwise it would hold the offset back
+    /// permanently.
     fn has_passed(&self, hop: Hop) -> bool {
         hop.offset < self.committed
             || (hop.generation < self.generation && self.committed > self.generation_start)
@@ -70,7 +72,8 @@ pub enum Stop {
 
 /// Translates the offsets of any number of groups for one pair of queues.
 ///
-/// It caches the messages that it reads. Use a new translator for each round, because a queue can lose its tail.
+/// It caches the messages that it reads. Use a new translator for each round, because a queue can
+/// lose its tail.
 #[derive(Debug)]
 pub struct Translator<R> {
     pages: Pages<R>,
@@ -82,8 +85,9 @@ impl<R: Reader> Translator<R> {
         Self { pages: Pages::new(reader) }
     }
 
-    /// Advances the target offset `from` as far as `progress` allows, with about `reads_max` reads at most. The result is
-    /// never less than `from`. Keep `scans` for the group and queue, so that no part of the source is read twice.
+    /// Advances the target offset `from` as far as `progress` allows, with about `reads_max` reads
+    /// at most. The result is never less than `from`. Keep `scans` for the group and queue, so that
+    /// no part of the source is read twice.
     pub async fn advance(
         &mut self,
         from: i64,
@@ -108,6 +112,7 @@ impl<R: Reader> Translator<R> {
     ) -> Result<Stop, Interrupt<R::Error>> {
         let mut is_first = true;
         let mut copies_in_a_row = 0;
+
         loop {
             let count = if is_first { 1 } else { PAGE };
             let message = match self.pages.at(Side::Target, *offset, count).await? {
@@ -118,6 +123,7 @@ impl<R: Reader> Translator<R> {
                 }
             };
             *offset = message.offset;
+
             match message.hop {
                 Some(hop) if !progress.has_passed_copy(hop, message.source_ms) => {
                     return Ok(Stop::Copy);
@@ -127,7 +133,8 @@ impl<R: Reader> Translator<R> {
                     copies_in_a_row += 1;
                     let run = Run { offset: message.offset, hop, progress };
                     if is_first {
-                        // Exact if the mirror has skipped nothing and the target has no foreign message.
+                        // Exact if the mirror has skipped nothing and the target has no foreign
+                        // message.
                         let guess = progress.committed.min(progress.copied) - 1 - hop.offset;
                         if guess > 0 {
                             self.jump(run, guess, 2, offset).await?;
@@ -150,8 +157,9 @@ impl<R: Reader> Translator<R> {
         }
     }
 
-    /// Whether a switch has scheduled this message, and the group has passed its original at the source. A restarted mirror
-    /// copies the original when it is due, so that copy is near the message.
+    /// Whether a switch has scheduled this message, and the group has passed its original at the
+    /// source. A restarted mirror copies the original when it is due, so that copy is near the
+    /// message.
     async fn has_passed_original(
         &mut self,
         scheduled: &Message,
@@ -160,31 +168,34 @@ impl<R: Reader> Translator<R> {
         if !scheduled.is_scheduled || scheduled.identity.is_none() {
             return Ok(false);
         }
+
         for start in [scheduled.offset + 1, scheduled.offset - ORIGINAL_DISTANCE] {
             let mut next = start.max(0);
             let reads = self.pages.reads_left();
             while next < start + ORIGINAL_DISTANCE
                 && reads - self.pages.reads_left() < ORIGINAL_READS_MAX
             {
-                let Ok(it) = self.pages.at(Side::Target, next, PAGE).await? else { break };
-                if (it.identity, it.born_ms) == (scheduled.identity, scheduled.born_ms)
-                    && let Some(hop) = it.hop
+                let Ok(found) = self.pages.at(Side::Target, next, PAGE).await? else { break };
+                if (found.identity, found.born_ms) == (scheduled.identity, scheduled.born_ms)
+                    && let Some(hop) = found.hop
                 {
                     return Ok(progress.has_passed(hop));
                 }
-                next = it.offset + 1;
+                next = found.offset + 1;
             }
         }
         Ok(false)
     }
 
-    /// Moves `offset` to within one page of the end of a run, by doubling and then halving the distance.
+    /// Moves `offset` to within one page of the end of a run, by doubling and then halving the
+    /// distance.
     async fn search(&mut self, run: Run, offset: &mut i64) -> Result<(), Interrupt<R::Error>> {
         let mut inside = 0;
         let mut outside = PAGE;
         while self.jump(run, outside, 1, offset).await? {
             (inside, outside) = (outside, outside.saturating_mul(2));
         }
+
         while outside - inside > PAGE {
             let middle = inside + (outside - inside) / 2;
             if self.jump(run, middle, 1, offset).await? {
@@ -196,7 +207,8 @@ impl<R: Reader> Translator<R> {
         Ok(())
     }
 
-    /// Moves `offset` behind the message at `distance` from the start of a run, if that message belongs to the run.
+    /// Moves `offset` behind the message at `distance` from the start of a run, if that message
+    /// belongs to the run.
     async fn jump(
         &mut self,
         run: Run,
@@ -205,7 +217,9 @@ impl<R: Reader> Translator<R> {
         offset: &mut i64,
     ) -> Result<bool, Interrupt<R::Error>> {
         let found = self.pages.at(Side::Target, run.offset.saturating_add(distance), count).await?;
-        let Some(last) = found.ok().filter(|it| run.includes(it)) else { return Ok(false) };
+        let Some(last) = found.ok().filter(|message| run.includes(message)) else {
+            return Ok(false);
+        };
         *offset = (last.offset + 1).max(*offset);
         Ok(true)
     }
@@ -220,7 +234,8 @@ struct Run {
 }
 
 impl Run {
-    /// A foreign message or a duplicate in between makes the offset grow by more than the sequence number.
+    /// A foreign message or a duplicate in between makes the offset grow by more than the sequence
+    /// number.
     fn includes(&self, message: &Message) -> bool {
         message.hop.is_some_and(|hop| {
             hop.generation == self.hop.generation

@@ -1,9 +1,10 @@
 //! Copies consumer groups and translates their offsets.
 //!
-//! One proxy runs the task. A round reads the offsets at the source (`offsets`), sets back those that may have passed
-//! messages in flight (`setback`), waits until the retries behind them are at the target (`barrier`), and moves the
-//! offsets at the target (`track`). The ledgers of groups that pop from FerroMQ (`pop_state`) pass the same barrier. The
-//! task keeps no position: another proxy continues from the target's offsets.
+//! One proxy runs the task. A round reads the offsets at the source (`offsets`), sets back those
+//! that may have passed messages in flight (`setback`), waits until the retries behind them are at
+//! the target (`barrier`), and moves the offsets at the target (`track`). The ledgers of groups
+//! that pop from FerroMQ (`pop_state`) pass the same barrier. The task keeps no position: another
+//! proxy continues from the target's offsets.
 
 mod backfill;
 mod barrier;
@@ -28,6 +29,7 @@ mod round;
 mod setback;
 mod snapshot;
 mod statuses;
+mod target;
 mod track;
 mod untranslated;
 
@@ -53,7 +55,8 @@ use round::{Mode, Round, concurrently};
 use statuses::Statuses;
 pub(crate) use statuses::{status, unread_warning};
 
-/// The time from the start of one round to the start of the next, and the shortest pause between them.
+/// The time from the start of one round to the start of the next, and the shortest pause between
+/// them.
 const PERIOD: Duration = Duration::from_millis(400);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Limit (Mirror switches): Wait of a switch's last pass for retries that are not copied. After it,
@@ -77,12 +80,13 @@ pub(crate) async fn run(context: Arc<Context>, stop: Shutdown) {
             sleep(PERIOD.saturating_sub(started.elapsed()).max(PAUSE_MIN)).await;
         }
     };
+
     let both = async { tokio::join!(Box::pin(rounds), Box::pin(leftovers::run(&context))) };
     stop.run_until_cancelled(both).await;
 }
 
-/// Sets the groups for the last time, after the queues are fenced. Without the source, it completes the offsets that the
-/// target already has. The call can be repeated.
+/// Sets the groups for the last time, after the queues are fenced. Without the source, it completes
+/// the offsets that the target already has. The call can be repeated.
 pub(crate) async fn finish(
     context: &Arc<Context>,
     with_source: bool,
@@ -100,10 +104,12 @@ pub(crate) async fn finish(
 async fn last_pass(context: &Context, mode: Mode) -> worker::Result<Vec<GroupStatus>> {
     let mut task = Task::new(context, mode);
     Box::pin(task.read()).await?;
+
     let started_ms = clock::now_ms();
     let waits_for_setback = context.definition().pop_safety.ms < FINAL_PASS_MS;
     loop {
         Box::pin(task.write()).await?;
+
         let elapsed_ms = clock::now_ms() - started_ms;
         let is_busy = |group: &Group| {
             group.is_unfinished()
@@ -126,6 +132,7 @@ pub(crate) async fn active_at_source(context: &Arc<Context>) -> worker::Result<V
     for group in &groups {
         checks.push(consumers::at_source(context, &topics, group));
     }
+
     let mut active = Vec::new();
     for (group, is_active) in groups.iter().zip(concurrently(checks).await) {
         if is_active.map_err(|failed| context.source.describe(&failed))? {
@@ -157,11 +164,21 @@ struct Task<'c> {
 
 impl<'c> Task<'c> {
     fn new(context: &'c Context, mode: Mode) -> Self {
-        let (topics, catalog, poller, groups, statuses, placements, placed) = Default::default();
-        Self { context, mode, topics, catalog, poller, groups, statuses, placements, placed }
+        Self {
+            context,
+            mode,
+            topics: Arc::default(),
+            catalog: Catalog::default(),
+            poller: Poller::default(),
+            groups: BTreeMap::new(),
+            statuses: Statuses::default(),
+            placements: Placements::default(),
+            placed: Vec::new(),
+        }
     }
 
-    /// Reads the groups and their offsets. If a broker fails, the offsets of the other brokers are still used.
+    /// Reads the groups and their offsets. If a broker fails, the offsets of the other brokers are
+    /// still used.
     async fn read(&mut self) -> worker::Result<()> {
         let context = self.context;
         let topics = self.context.topics();
@@ -170,6 +187,7 @@ impl<'c> Task<'c> {
             self.poller.set_topics(context, &topics, self.mode);
             self.topics = topics;
         }
+
         let listed = match self.mode {
             Mode::Failover => {
                 let statuses = status(context).await?;
@@ -182,27 +200,9 @@ impl<'c> Task<'c> {
         if self.mode != Mode::Failover {
             self.placements.load(context).await?;
         }
-        // A group that was created again has no offsets at the source, but keeps those at the target.
-        let placed = self.placements.groups().chain(moved::groups(&self.topics));
-        let placed = placed.filter(|it| self.catalog.config(it).is_some());
-        let placed: Vec<String> = placed.cloned().collect();
-        let is_new = placed != self.placed;
-        self.placed = placed;
-        if let Some(mut all) = self.poller.take_changed(is_new) {
-            for name in &self.placed {
-                all.entry(name.clone()).or_default();
-            }
-            // The target may have groups of its own.
-            all.retain(|name, _| {
-                self.mode != Mode::Failover || self.catalog.config(name).is_some()
-            });
-            self.groups.retain(|name, _| all.contains_key(name));
-            while let Some((name, offsets)) = all.pop_first() {
-                let new = |name: &String| Group::new(name, self.placements.of(name));
-                let group = self.groups.entry(name).or_insert_with_key(new);
-                group.set_offsets(context, self.mode, &self.topics, offsets, has_new_queues);
-            }
-        }
+
+        self.update_groups(has_new_queues);
+
         let now_ms = clock::now_ms();
         let mut reads = Vec::new();
         for group in self.groups.values_mut().filter(|group| group.must_read(now_ms)) {
@@ -212,22 +212,51 @@ impl<'c> Task<'c> {
         polled.and(listed).and(read)
     }
 
+    /// Gives the groups the offsets that were read, and adds and removes groups to match them.
+    fn update_groups(&mut self, has_new_queues: bool) {
+        // A group that was created again has no offsets at the source, but keeps those at the
+        // target.
+        let placed = self.placements.groups().chain(moved::groups(&self.topics));
+        let placed = placed.filter(|name| self.catalog.config(name).is_some());
+        let placed: Vec<String> = placed.cloned().collect();
+        let is_new = placed != self.placed;
+        self.placed = placed;
+
+        let Some(mut all) = self.poller.take_changed(is_new) else { return };
+        for name in &self.placed {
+            all.entry(name.clone()).or_default();
+        }
+        // The target may have groups of its own.
+        all.retain(|name, _| self.mode != Mode::Failover || self.catalog.config(name).is_some());
+
+        self.groups.retain(|name, _| all.contains_key(name));
+        for (name, offsets) in all {
+            let new = |name: &String| Group::new(name, self.placements.of(name));
+            let group = self.groups.entry(name).or_insert_with_key(new);
+            group.set_offsets(self.context, self.mode, &self.topics, offsets, has_new_queues);
+        }
+    }
+
     /// Creates the groups at the target, moves their offsets, and stores their states.
     async fn write(&mut self) -> worker::Result<()> {
         let context = self.context;
         let created = self.catalog.write(context, &self.topics).await;
+
         let round = Round::new(context, self.mode, &self.topics, &self.catalog);
         let mut steps = Vec::new();
         for group in self.groups.values_mut().filter(|group| group.has_work(&round)) {
             steps.push(Box::pin(group.step(&round)));
         }
         concurrently(steps).await;
+
         let current: Vec<_> = self.groups.values().map(|group| group.status(&round)).collect();
-        let failed = current.iter().find(|status| status.state == GroupState::Failed).map(|it| {
-            let reason = it.note.as_deref().unwrap_or_default();
-            format!("cannot translate the offsets of the group `{}`: {reason}", it.group).into()
+        let failed = current.iter().find(|status| status.state == GroupState::Failed);
+        let failed = failed.map(|GroupStatus { group, note, .. }| {
+            let reason = note.as_deref().unwrap_or_default();
+            format!("cannot translate the offsets of the group `{group}`: {reason}").into()
         });
         report(context, "groups/offsets", ProblemKind::Warning, failed.map_or(Ok(()), Err));
+
         let stored = self.statuses.store(&round, current, self.poller.is_complete()).await;
         for (name, group) in &self.groups {
             self.placements.store(&round, name, &group.placed).await?;

@@ -1,9 +1,10 @@
 //! Holds offsets back until the retries of the messages that they have passed are at the target.
 //!
-//! A consumer that fails returns the message to the broker, and then commits an offset behind it. The retry waits in a
-//! delay queue and later enters a retry topic. The barrier checks these two places in that order, and reads the end of
-//! each only after the previous step, so a retry that moves in the meantime is found in the second place.
-//! A message that has no attempts left enters the dead-letter topic, which is checked like a retry topic.
+//! A consumer that fails returns the message to the broker, and then commits an offset behind it.
+//! The retry waits in a delay queue and later enters a retry topic. The barrier checks these two
+//! places in that order, and reads the end of each only after the previous step, so a retry that
+//! moves in the meantime is found in the second place. A message that has no attempts left enters
+//! the dead-letter topic, which is checked like a retry topic.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -55,21 +56,21 @@ impl Barrier {
         let context = round.context;
         if let Stage::Delayed(ends) = &self.stage {
             let reached = Box::pin(held::reached(context, ends)).await;
-            if !reached.map_err(|it| round.context.target.describe(&it))? {
+            if !reached.map_err(|failed| context.target.describe(&failed))? {
                 return Ok(false);
             }
+
             let queues = self.retry_queues(round, group, popped);
             let reads: Vec<_> =
-                queues.iter().map(|it| self.open_end(&context.source, it)).collect();
+                queues.iter().map(|queue| self.open_end(&context.source, queue)).collect();
             let mut open = Vec::new();
             for (queue, end) in queues.iter().zip(concurrently(reads).await) {
-                open.extend(
-                    end.map_err(|it| round.context.source.describe(&it))?
-                        .map(|end| (queue.clone(), end)),
-                );
+                let end = end.map_err(|failed| context.source.describe(&failed))?;
+                open.extend(end.map(|end| (queue.clone(), end)));
             }
             self.stage = Stage::Retries(open);
         }
+
         let Stage::Retries(open) = &mut self.stage else { return Ok(false) };
         while let Some((queue, end)) = open.last() {
             let name = context.source.short_name(&queue.topic).unwrap_or_default();
@@ -79,6 +80,7 @@ impl Barrier {
                 Some(link) => round.progress(link, 0).await?.copied >= *end,
                 None => false,
             };
+
             if !is_copied && !Box::pin(is_left_out(&context.source, queue, *end)).await? {
                 if link.is_none() {
                     Box::pin(discovery::named(context, &[name])).await?;
@@ -90,7 +92,8 @@ impl Barrier {
         Ok(true)
     }
 
-    /// The queues that can contain retries or dead letters of the group, on the brokers from which it consumes.
+    /// The queues that can contain retries or dead letters of the group, on the brokers from which
+    /// it consumes.
     fn retry_queues(
         &self,
         round: &Round<'_>,
@@ -98,7 +101,7 @@ impl Barrier {
         popped: &BTreeSet<String>,
     ) -> BTreeSet<Queue> {
         let source = &round.context.source;
-        let count = round.catalog.config(group).map_or(1, |it| it.retry_queue_nums);
+        let count = round.catalog.config(group).map_or(1, |config| config.retry_queue_nums);
         let mut topics =
             vec![(source.full_name(&retry_topic(group)), count.clamp(1, UNMAPPED_QUEUES_MAX))];
         topics.push((source.full_name(&dead_letter_topic(group)), 1));
@@ -108,12 +111,13 @@ impl Barrier {
             };
             topics.extend(POP_SEPARATORS.map(|separator| (name(separator), 1)));
         }
+
         let read = self.snapshot.offsets.keys();
         let brokers: BTreeSet<String> = read.map(|queue| source.current_broker(queue)).collect();
         let mut queues = BTreeSet::new();
         for (topic, count) in topics {
             let mapped = source.short_name(&topic).and_then(|name| round.topics.get(&name));
-            let mapped = mapped.into_iter().flat_map(|it| &it.links).map(|link| &link.source);
+            let mapped = mapped.into_iter().flat_map(|topic| &topic.links).map(|link| &link.source);
             queues.extend(mapped.filter(|queue| brokers.contains(&queue.broker)).cloned());
             for broker in &brokers {
                 queues.extend((0..count).map(|id| Queue {
@@ -139,16 +143,19 @@ impl Barrier {
         if end <= self.snapshot.committed(queue) {
             return Ok(None);
         }
+
         let first = site.ask(&queue.broker, &GetMinOffset { topic, queue_id }).await?.0.offset;
         Ok((first < end).then_some(end))
     }
 }
 
-/// Whether a queue has dead letters that the mirror may not read. Offsets would wait for them without end.
+/// Whether a queue has dead letters that the mirror may not read. Offsets would wait for them
+/// without end.
 async fn is_left_out(site: &Site, queue: &Queue, end: i64) -> worker::Result<bool> {
     if !queue.topic.starts_with(DEAD_LETTER_PREFIX) {
         return Ok(false);
     }
+
     let request = PullMessage::everything(&site.reader_group(), &queue.topic, queue.id, end, 1);
     match site.pull(&queue.broker, &request, TIMEOUT).await.and_then(successful) {
         Ok(_) => Ok(false),

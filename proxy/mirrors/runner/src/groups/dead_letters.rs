@@ -1,8 +1,10 @@
-//! Purges the dead letters at the target that were redriven or purged at the source, so that they are not pending twice.
+//! Purges the dead letters at the target that were redriven or purged at the source, so that they
+//! are not pending twice.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
+use admin::text::counted;
 use backend::Failed;
 use mirror::ranges;
 use mirror::translate::{Message, Page, Reader as _, Side};
@@ -17,7 +19,6 @@ use protocol::request::Request as _;
 use remoting::pool::successful;
 use worker::Queue;
 
-use super::notes::counted;
 use super::reader::LinkReader;
 use super::round::Round;
 use crate::context::Link;
@@ -35,12 +36,14 @@ type Ids = BTreeMap<i64, Option<u64>>;
 pub(super) struct DeadLetters {
     /// The settled source offsets that the target has followed, with the generation of their queue.
     followed: HashMap<Queue, (u32, Ranges)>,
-    /// The ids of the pending dead letters in each target queue by their offsets, so that each is read once.
+    /// The ids of the pending dead letters in each target queue by their offsets, so that each is
+    /// read once.
     listed: HashMap<Queue, Ids>,
 }
 
 impl DeadLetters {
-    /// Returns the warnings for a switch, and the last failure. Without `purges`, it changes nothing.
+    /// Returns the warnings for a switch, and the last failure. Without `purges`, it changes
+    /// nothing.
     pub(super) async fn follow(
         &mut self,
         round: &Round<'_>,
@@ -64,19 +67,24 @@ impl DeadLetters {
             }
             warnings.extend((early > 0).then(|| {
                 let letters = counted(early, "dead letter");
-                format!("The group `{group}` has {letters} from before the mirror's `start`, which the target lacks.")
+                format!(
+                    "The group `{group}` has {letters} from before the mirror's `start`, which \
+                     the target lacks."
+                )
             }));
             warnings.extend((settled > 0).then(|| {
                 let letters = counted(settled, "dead letter");
                 format!(
-                    "The target still lists up to {letters} of the group `{group}` that the source has redriven or purged."
+                    "The target still lists up to {letters} of the group `{group}` that the \
+                     source has redriven or purged."
                 )
             }));
         }
         (warnings, failure)
     }
 
-    /// Returns the number of pending dead letters before the first copy, and of settled ones that the target keeps.
+    /// Returns the number of pending dead letters before the first copy, and of settled ones that
+    /// the target keeps.
     async fn follow_queue(
         &mut self,
         round: &Round<'_>,
@@ -130,7 +138,8 @@ impl DeadLetters {
     }
 }
 
-/// The links whose targets have the copies of a source queue: its own, and those from which a retirement has moved messages.
+/// The links whose targets have the copies of a source queue: its own, and those from which a
+/// retirement has moved messages.
 async fn holders(round: &Round<'_>, link: &Link) -> worker::Result<Vec<Link>> {
     let runs = round.checkpoint(link).await?.moved;
     let name = round.context.source.short_name(&link.source.topic).unwrap_or_default();
@@ -160,8 +169,8 @@ async fn pending(site: &Site, group: &str, queue: &Queue) -> Result<Option<Range
     Ok(Some(of_queue.map(|(_, offsets)| offsets).collect()))
 }
 
-/// Returns the `listed` offsets at the target whose messages are at the `settled` offsets of the source. `known` has the ids
-/// that earlier calls have read at the target.
+/// Returns the `listed` offsets at the target whose messages are at the `settled` offsets of the
+/// source. `known` has the ids that earlier calls have read at the target.
 async fn find_copies(
     round: &Round<'_>,
     (link, holder): (&Link, &Link),
@@ -242,7 +251,8 @@ fn id_at((site, broker, queue): (&str, &str, i32), offset: i64, born_ms: i64) ->
     hash(&[site.as_bytes(), broker.as_bytes(), numbers.as_flattened()])
 }
 
-/// Whether the mirror has passed the end of the queue to which a broker redrives. Until then, a failover needs the dead letters.
+/// Whether the mirror has passed the end of the queue to which a broker redrives. Until then, a
+/// failover needs the dead letters.
 async fn has_redriven_copies(round: &Round<'_>, group: &str, broker: &str) -> worker::Result<bool> {
     let source = &round.context.source;
     let name = retry_topic(group);

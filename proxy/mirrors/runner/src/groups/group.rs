@@ -19,16 +19,18 @@ use super::round::{Mode, Round, concurrently};
 use super::setback::Setback;
 use super::snapshot::Snapshot;
 use super::statuses::UNREAD_NOTE;
-use super::track::{Goal, Track};
+use super::track::{Goal, Track, Uncopied};
 use super::{consumers, moved};
 use crate::context::{Context, Link, Topics};
 
-/// How often the target is asked for consumers while the group has some there, or has pop retries to hand over.
+/// How often the target is asked for consumers while the group has some there, or has pop retries
+/// to hand over.
 const CONSUMERS_PERIOD_MS: i64 = 2000;
-/// A group that moves is always a little behind. It is reported as behind if it waits for this long.
+/// A group that moves is always a little behind. It is reported as behind if it waits for this
+/// long.
 const BEHIND_MS: i64 = 2000;
-/// A barrier may wait for an end that the source has lost, so it is replaced after this time. The time doubles with each
-/// replacement, so that a barrier also passes behind a slow link.
+/// A barrier may wait for an end that the source has lost, so it is replaced after this time. The
+/// time doubles with each replacement, so that a barrier also passes behind a slow link.
 const BARRIER_MS: i64 = 5000;
 const FAILURE_PAUSE_MS: i64 = 1000;
 
@@ -37,9 +39,11 @@ pub(super) struct Group {
     name: String,
     /// The topics that the group consumes, without its retry topics.
     topics: Vec<String>,
-    /// All queues of these topics and of the retry topics, including those in which the group has no offset.
+    /// All queues of these topics and of the retry topics, including those in which the group has
+    /// no offset.
     links: Vec<Link>,
-    /// The queues in which the mirror has set an offset, of topics in which the group has no offset at the source any more.
+    /// The queues in which the mirror has set an offset, of topics in which the group has no offset
+    /// at the source any more.
     former: Vec<Link>,
     pop_retries: Vec<PopRetries>,
     /// The offsets and the ledgers as they were read at the source.
@@ -63,7 +67,14 @@ pub(super) struct Group {
     consumers_ms: i64,
     behind_since_ms: Option<i64>,
     updated_ms: Option<i64>,
-    failure: Option<(String, i64)>,
+    failure: Option<Failure>,
+}
+
+/// The error of a group's last step.
+#[derive(Debug)]
+struct Failure {
+    reason: String,
+    at_ms: i64,
 }
 
 impl Group {
@@ -71,7 +82,8 @@ impl Group {
         Self { name: name.to_owned(), placed, ..Self::default() }
     }
 
-    /// In a failover, `offsets` are those at the target, and only show which topics the group consumes.
+    /// In a failover, `offsets` are those at the target, and only show which topics the group
+    /// consumes.
     pub(super) fn set_offsets(
         &mut self,
         context: &Context,
@@ -85,10 +97,11 @@ impl Group {
             let full: BTreeSet<&String> = offsets.keys().map(|queue| &queue.topic).collect();
             self.set_topics(
                 topics,
-                full.into_iter().filter_map(|it| site.short_name(it)).collect(),
+                full.into_iter().filter_map(|topic| site.short_name(topic)).collect(),
             );
             self.set_former(context, topics);
         }
+
         self.is_changed |= has_new_queues && mode != Mode::Failover;
         if offsets != self.offsets && mode != Mode::Failover {
             self.pops.set_offsets(&context.source, &self.offsets, &offsets);
@@ -101,7 +114,8 @@ impl Group {
         self.pops.is_due(now_ms)
     }
 
-    /// Reads the ledgers that are due. Call it after the offsets were read, and before the round begins.
+    /// Reads the ledgers that are due. Call it after the offsets were read, and before the round
+    /// begins.
     pub(super) async fn read_pops(&mut self, context: &Context) -> worker::Result<()> {
         let (is_changed, failure) = self.pops.read(&context.source, &self.name).await;
         if is_changed {
@@ -118,30 +132,40 @@ impl Group {
             if let Some(barrier) = &mut self.barrier {
                 barrier.snapshot.limit_to(&current);
             }
-            (self.current, self.is_changed, self.follow_ms) = (current, true, 0);
+            self.current = current;
+            self.is_changed = true;
+            self.follow_ms = 0;
         }
     }
 
     fn set_former(&mut self, context: &Context, topics: &Topics) {
-        let followed: BTreeSet<&String> = self.links.iter().map(|it| &it.source.topic).collect();
+        let followed: BTreeSet<&String> =
+            self.links.iter().map(|link| &link.source.topic).collect();
         let placed: BTreeSet<&String> = self.placed.keys().map(|queue| &queue.topic).collect();
-        let names = placed.difference(&followed).filter_map(|it| context.source.short_name(it));
+        let names =
+            placed.difference(&followed).filter_map(|topic| context.source.short_name(topic));
         let links = names.filter_map(|name| topics.get(&name)).flat_map(|topic| &topic.links);
-        self.former = links.filter(|it| self.placed.contains_key(&it.source)).cloned().collect();
+        self.former =
+            links.filter(|link| self.placed.contains_key(&link.source)).cloned().collect();
+
         let kept: BTreeSet<&Queue> =
-            self.links.iter().chain(&self.former).map(|it| &it.source).collect();
+            self.links.iter().chain(&self.former).map(|link| &link.source).collect();
         self.tracks.retain(|queue, _| kept.contains(queue));
     }
 
     fn set_topics(&mut self, topics: &Topics, mut names: BTreeSet<String>) {
         names.extend(moved::topics_of(topics, &self.name));
-        self.topics = names.iter().filter(|it| !it.starts_with(RETRY_PREFIX)).cloned().collect();
+        self.topics =
+            names.iter().filter(|name| !name.starts_with(RETRY_PREFIX)).cloned().collect();
+
         let links = |name: &String| topics.get(name).map_or(&[][..], |topic| &topic.links);
         names.insert(retry_topic(&self.name));
         self.pop_retries.clear();
         for topic in &self.topics {
             let Some(original) = links(topic).first() else { continue };
-            for name in POP_SEPARATORS.map(|it| pop_retry_topic(None, &self.name, it, topic)) {
+            for name in
+                POP_SEPARATORS.map(|separator| pop_retry_topic(None, &self.name, separator, topic))
+            {
                 self.pop_retries.extend(links(&name).iter().map(|link| PopRetries {
                     retries: link.target.clone(),
                     original: original.target.clone(),
@@ -149,15 +173,17 @@ impl Group {
                 names.insert(name);
             }
         }
+
         self.links = names.iter().flat_map(links).cloned().collect();
-        let retired = names.iter().filter_map(|it| topics.get(it)).flat_map(|it| &it.retired);
+        let retired =
+            names.iter().filter_map(|name| topics.get(name)).flat_map(|topic| &topic.retired);
         self.links.extend(retired.cloned());
         self.follow_ms = 0;
     }
 
     pub(super) fn has_work(&self, round: &Round<'_>) -> bool {
         let now_ms = round.now_ms;
-        if let Some((_, at_ms)) = self.failure {
+        if let Some(Failure { at_ms, .. }) = self.failure {
             return round.mode != Mode::Running || now_ms >= at_ms + FAILURE_PAUSE_MS;
         }
         self.is_changed
@@ -190,9 +216,11 @@ impl Group {
 
     pub(super) async fn step(&mut self, round: &Round<'_>) {
         let secured = self.secure(round).await;
-        // Offsets that are already safe, and the first offsets of a new group, need nothing more from the source.
+        // Offsets that are already safe, and the first offsets of a new group, need nothing more
+        // from the source.
         let followed = self.follow(round).await;
-        self.failure = secured.and(followed).err().map(|error| (error.into(), round.now_ms));
+        let error = secured.and(followed).err();
+        self.failure = error.map(|error| Failure { reason: error.into(), at_ms: round.now_ms });
     }
 
     /// Moves the current offsets through the setback and the barrier.
@@ -200,6 +228,7 @@ impl Group {
         if !self.pass_barrier(round).await? || !(self.is_changed || self.setback.is_active()) {
             return Ok(());
         }
+
         if self.is_changed {
             let (checked, ends) = tokio::join!(
                 self.setback.check(round, &self.name, &self.current.offsets),
@@ -207,11 +236,13 @@ impl Group {
             );
             self.setback.has_unreadable_retries = checked.and(ends)?.unreadable;
         }
+
         let offsets = self.setback.apply(round, &self.name, &self.current.offsets);
         let (offsets, retired) = Box::pin(moved::complete(round, &self.name, offsets)).await?;
         // A ledger would take its queue past an offset that is set back.
         let mut ledgers = self.current.ledgers.clone();
         ledgers.retain(|queue, _| offsets.get(queue) == self.current.offsets.get(queue));
+
         let snapshot = Snapshot { offsets, ledgers, retired };
         if snapshot != self.safe {
             self.barrier = Some(Barrier::new(snapshot, round.delay_ends().await?));
@@ -225,15 +256,20 @@ impl Group {
     async fn pass_barrier(&mut self, round: &Round<'_>) -> worker::Result<bool> {
         let Some(mut barrier) = self.barrier.take() else { return Ok(true) };
         let outcome = barrier.has_passed(round, &self.name, &self.setback.popped).await;
-        // After an error, a new barrier begins, because this one may wait for a broker that no longer exists.
+        // After an error, a new barrier begins, because this one may wait for a broker that no
+        // longer exists.
         self.is_changed |= outcome.is_err();
+
         if outcome? {
-            (self.safe, self.follow_ms, self.replaced_barriers) = (barrier.snapshot, 0, 0);
+            self.safe = barrier.snapshot;
+            self.follow_ms = 0;
+            self.replaced_barriers = 0;
         } else if round.now_ms - self.barrier_since_ms < BARRIER_MS << self.replaced_barriers {
             self.barrier = Some(barrier);
             return Ok(false);
         } else {
-            (self.is_changed, self.replaced_barriers) = (true, self.replaced_barriers + 1);
+            self.is_changed = true;
+            self.replaced_barriers += 1;
         }
         Ok(true)
     }
@@ -244,29 +280,35 @@ impl Group {
         let is_due = self.follow_ms <= now_ms;
         let is_check_due = self.consumers_ms <= now_ms || round.mode != Mode::Running;
         let has_retries = is_check_due && !self.pop_retries.is_empty();
+
         let must_check =
             if self.is_active_at_target { is_check_due } else { is_due || has_retries };
         if must_check {
             let is_active =
                 consumers::at_target(round.context, &self.name, &self.links, is_check_due).await;
             self.is_active_at_target =
-                is_active.map_err(|it| round.context.target.describe(&it))?;
+                is_active.map_err(|failed| round.context.target.describe(&failed))?;
             if is_check_due {
                 self.consumers_ms = now_ms + CONSUMERS_PERIOD_MS;
             }
         }
+
         if self.is_active_at_target {
             // The consumers take the target ahead, which must be found when they have left.
-            self.tracks.values_mut().for_each(|track| track.comparison = Default::default());
+            for track in self.tracks.values_mut() {
+                track.comparison = Default::default();
+            }
             self.follow_ms = self.follow_ms.min(self.consumers_ms);
         } else if is_due {
             self.move_offsets(round).await?;
         }
+
         if has_retries && (self.is_active_at_target || round.mode != Mode::Running) {
             for retries in &self.pop_retries {
                 retries.hand_over(round, &self.name).await?;
             }
         }
+
         let is_behind = self.links.iter().any(|link| {
             let goal = goal(&self.current, &self.safe, &link.source, false);
             self.tracks.get(&link.source).is_none_or(|track| track.is_behind(goal))
@@ -285,10 +327,11 @@ impl Group {
             let mut placed = self.placed.remove(&link.source).unwrap_or_default();
             let goal = goal(&self.current, &self.safe, &link.source, is_former);
             steps.push(async move {
-                let outcome = Box::pin(track.step(round, (name, link), goal, &mut placed)).await;
+                let outcome = Box::pin(track.step(round, name, link, goal, &mut placed)).await;
                 (link, track.due_ms(round.mode, goal), track, placed, outcome)
             });
         }
+
         let mut follow_ms = i64::MAX;
         let mut failure = None;
         for (link, due_ms, track, placed, outcome) in concurrently(steps).await {
@@ -309,15 +352,16 @@ impl Group {
 
     pub(super) fn status(&self, round: &Round<'_>) -> GroupStatus {
         let has_other_writer =
-            self.tracks.values().any(|it| it.follower.has_other_writer(round.now_ms));
+            self.tracks.values().any(|track| track.follower.has_other_writer(round.now_ms));
         let differences = self.differences(round.mode);
-        let patience_ms = if round.mode == Mode::Running { BEHIND_MS } else { 0 };
-        let is_long = |since_ms: i64| round.now_ms - since_ms >= patience_ms;
+        let tolerance_ms = if round.mode == Mode::Running { BEHIND_MS } else { 0 };
+        let is_long = |since_ms: i64| round.now_ms - since_ms >= tolerance_ms;
         let waits_long = self.safe.offsets.is_empty()
             || self.replaced_barriers > 0
             || is_long(self.barrier_since_ms);
+
         let (state, note) = match &self.failure {
-            Some((error, _)) => (GroupState::Failed, Some(error.clone())),
+            Some(failure) => (GroupState::Failed, Some(failure.reason.clone())),
             None if self.is_active_at_target || has_other_writer => {
                 (GroupState::ActiveAtTarget, None)
             }
@@ -331,6 +375,7 @@ impl Group {
             }
             None => (GroupState::Synchronized, self.note(&differences)),
         };
+
         let notes: Vec<String> = self.unread_note(round).into_iter().chain(note).collect();
         let note = (!notes.is_empty()).then(|| notes.join(" "));
         let group = self.name.clone();
@@ -343,6 +388,7 @@ impl Group {
         if round.context.definition().start == Start::Earliest || round.mode == Mode::Failover {
             return None;
         }
+
         let mut unread = Count::default();
         for (queue, track) in &self.tracks {
             unread.add(&queue.topic, track.follower.uncopied_from(self.current.committed(queue)));
@@ -353,14 +399,16 @@ impl Group {
     fn differences(&self, mode: Mode) -> Differences<'_> {
         let mut all = Differences::default();
         for (queue, track) in &self.tracks {
-            let [acknowledged, waiting] =
+            let Uncopied { acknowledged, waiting } =
                 track.uncopied(mode, goal(&self.current, &self.safe, queue, false));
             all.ahead.add(&queue.topic, track.ahead());
             all.acknowledged.add(&queue.topic, acknowledged);
             all.waiting.add(&queue.topic, waiting);
             all.blocked.add(&queue.topic, track.blocked);
         }
-        self.pops.uncopied().for_each(|(topic, messages)| all.delivered.add(topic, messages));
+        for (topic, messages) in self.pops.uncopied() {
+            all.delivered.add(topic, messages);
+        }
         all
     }
 

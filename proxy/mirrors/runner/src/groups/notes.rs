@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use admin::text::counted;
+
 /// The number of topics that a sentence names.
 const TOPICS_MAX: usize = 3;
 
@@ -37,7 +39,7 @@ impl<'a> Count<'a> {
     /// Returns a text such as "2 messages of `orders`", unless the number is 0.
     pub(super) fn text(&self) -> Option<String> {
         let names: Vec<_> =
-            self.topics.iter().take(TOPICS_MAX).map(|it| format!("`{it}`")).collect();
+            self.topics.iter().take(TOPICS_MAX).map(|topic| format!("`{topic}`")).collect();
         let more = match self.topics.len() - names.len() {
             0 => String::new(),
             more => format!(" and {more} more"),
@@ -53,32 +55,38 @@ impl Differences<'_> {
     }
 
     pub(super) fn sentences(&self) -> impl Iterator<Item = String> {
-        let ahead = self.ahead.text().map(|it| {
+        let ahead = self.ahead.text().map(|messages| {
             format!(
-                "The target is ahead by {it}, which the group skips after a switch. It was reset or created again at \
-                 the source, or has consumed at the target. To receive these messages, reset it at the target."
+                "The target is ahead by {messages}, which the group skips after a switch. It was \
+                 reset or created again at the source, or has consumed at the target. To receive \
+                 these messages, reset it at the target."
             )
         });
-        let acknowledged = self.acknowledged.text().map(|it| {
-            format!("The target lacks the pop state, so a switch repeats {it} that the group has acknowledged.")
-        });
-        let waiting = self.waiting.text().map(|it| {
-            format!("Without the pop state, the invisible time and the count of attempts are lost for {it}.")
-        });
-        let delivered = self.delivered.text().map(|it| {
-            format!("The pop state at the source cannot be copied, so a switch repeats up to {it}.")
-        });
-        let blocked = self.blocked.text().map(|it| {
+        let acknowledged = self.acknowledged.text().map(|messages| {
             format!(
-                "An offset stays before a message at the target that the group has not passed at the source, so a \
-                 switch repeats up to {it}."
+                "The target lacks the pop state, so a switch repeats {messages} that the group \
+                 has acknowledged."
             )
         });
+        let waiting = self.waiting.text().map(|messages| {
+            format!(
+                "Without the pop state, the invisible time and the count of attempts are lost for \
+                 {messages}."
+            )
+        });
+        let delivered = self.delivered.text().map(|messages| {
+            format!(
+                "The pop state at the source cannot be copied, so a switch repeats up to \
+                 {messages}."
+            )
+        });
+        let blocked = self.blocked.text().map(|messages| {
+            format!(
+                "An offset stays before a message at the target that the group has not passed at \
+                 the source, so a switch repeats up to {messages}."
+            )
+        });
+
         [ahead, acknowledged, waiting, delivered, blocked].into_iter().flatten()
     }
-}
-
-/// Returns a text such as "1 message" or "2 messages".
-pub(super) fn counted(count: i64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

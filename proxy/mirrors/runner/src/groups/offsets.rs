@@ -1,4 +1,5 @@
-//! Reads and commits the offsets of groups. A broker that permits it returns the offsets of all groups in one response.
+//! Reads and commits the offsets of groups. A broker that permits it returns the offsets of all
+//! groups in one response.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -22,7 +23,8 @@ use super::round::Mode;
 use crate::context::{Context, Topics};
 use crate::site::{self, Site, TIMEOUT, unless_denied};
 
-/// A large table of offsets is read less often, so that it takes no more than this share of the link.
+/// A large table of offsets is read less often, so that it takes no more than this share of the
+/// link.
 const TABLE_BYTES_PER_MS: usize = 512;
 /// How often a broker that refuses that table is asked for it again.
 const REFUSAL_PAUSE_MS: i64 = 10_000;
@@ -65,23 +67,27 @@ impl Poller {
     pub(super) fn set_topics(&mut self, context: &Context, topics: &Topics, mode: Mode) {
         let at_target = mode == Mode::Failover;
         self.site = Some(if at_target { &context.target } else { &context.source }.clone());
+
         for broker in self.brokers.values_mut() {
             let offsets = broker.offsets.take();
             let search = std::mem::take(&mut broker.search);
             *broker = Broker { offsets, search, ..Broker::default() };
             broker.search.hurry();
         }
+
         for link in topics.values().flat_map(|topic| &topic.links) {
             let queue = if at_target { &link.target } else { &link.source };
             let broker = self.brokers.entry(queue.broker.clone()).or_default();
             broker.searches_all = mode != Mode::Running;
             broker.queues.entry(queue.topic.clone()).or_default().push(queue.id);
         }
+
         self.brokers.retain(|_, broker| !broker.queues.is_empty());
         self.is_changed = true;
     }
 
-    /// Asks each broker that is due. `groups` are used for brokers that must be asked queue by queue.
+    /// Asks each broker that is due. `groups` are used for brokers that must be asked queue by
+    /// queue.
     pub(super) async fn poll(
         &mut self,
         context: &Context,
@@ -94,6 +100,7 @@ impl Poller {
                 polls.push(broker.poll(context, site, name, &groups));
             }
         }
+
         self.is_changed |= join_all(polls).await.contains(&true);
         let failure = self.brokers.values().find_map(|broker| broker.failure.as_ref());
         failure.map_or(Ok(()), |failed| Err(site.describe(failed)))
@@ -103,7 +110,8 @@ impl Poller {
     pub(super) fn take_changed(&mut self, anyway: bool) -> Option<ByGroup> {
         (std::mem::take(&mut self.is_changed) || anyway).then(|| {
             let mut all = ByGroup::new();
-            for (group, offsets) in self.brokers.values().flat_map(|it| it.offsets.iter().flatten())
+            for (group, offsets) in
+                self.brokers.values().flat_map(|broker| broker.offsets.iter().flatten())
             {
                 all.entry(group.clone()).or_default().extend(offsets.clone());
             }
@@ -128,11 +136,13 @@ impl Broker {
         groups: &[String],
     ) -> bool {
         let mut outcome = self.read(context, site, name, groups).await;
-        // The retries behind a slave's offsets may never arrive, and would hold back the offsets on all brokers.
+        // The retries behind a slave's offsets may never arrive, and would hold back the offsets on
+        // all brokers.
         if site.name() == context.source.name() && !self.has_moved(site, name) {
             outcome = site.require_master(name).await.and(outcome);
         }
         self.failure = outcome.as_ref().err().cloned();
+
         match outcome {
             Ok(Some(offsets)) if self.offsets.as_ref() != Some(&offsets) => {
                 self.offsets = Some(offsets);
@@ -165,33 +175,41 @@ impl Broker {
             let command = Command::request(RequestCode::GetAllConsumerOffset.to_wire(), &Empty {});
             table = unless_denied(site.call(name, command, TIMEOUT).await.and_then(successful))?;
             match &table {
-                Some(it) => self.poll_ms = now_ms + (it.body.len() / TABLE_BYTES_PER_MS) as i64,
+                Some(table) => {
+                    self.poll_ms = now_ms + (table.body.len() / TABLE_BYTES_PER_MS) as i64
+                }
                 None => self.refused_until_ms = now_ms + REFUSAL_PAUSE_MS,
             }
         }
+
         // The table of a broker lacks the offsets of queues that have moved away.
         let mut singles: BTreeSet<String> = match table {
             Some(_) => site.moved_topics().into_iter().collect(),
             None => self.queues.keys().cloned().collect(),
         };
         singles.retain(|topic| self.queues.contains_key(topic));
-        if singles.is_empty() && table.as_ref().is_some_and(|it| self.table == it.body[..]) {
+        if singles.is_empty() && table.as_ref().is_some_and(|table| self.table == table.body[..]) {
             return Ok(None);
         }
+
         let mut all = match &table {
             Some(table) => self.parse(context, site, name, table)?,
             None => ByGroup::new(),
         };
-        all.values_mut().for_each(|it| it.retain(|queue, _| !singles.contains(&queue.topic)));
+        for offsets in all.values_mut() {
+            offsets.retain(|queue, _| !singles.contains(&queue.topic));
+        }
         for (group, offsets) in self.read_singles(site, name, groups, &singles).await? {
             all.entry(group).or_default().extend(offsets);
         }
         all.retain(|_, offsets| !offsets.is_empty());
-        self.table = table.map(|it| it.body.to_vec()).unwrap_or_default();
+
+        self.table = table.map(|table| table.body.to_vec()).unwrap_or_default();
         Ok(Some(all))
     }
 
-    /// Whether all queues belong to static topics and have left the broker, which may then be switched off.
+    /// Whether all queues belong to static topics and have left the broker, which may then be
+    /// switched off.
     fn has_moved(&self, site: &Site, name: &str) -> bool {
         self.queues.iter().all(|(topic, ids)| {
             let queue = |id: &i32| Queue { topic: topic.clone(), broker: name.to_owned(), id: *id };
@@ -210,10 +228,12 @@ impl Broker {
         let mut all = ByGroup::new();
         for (key, offsets) in site::read::<ConsumerOffsetFile>(table)?.offset_table {
             // RocketMQ keeps the offsets of broadcasting consumers under `TOPIC@GROUP@broadcast`.
-            let Some((topic, group)) = key.split_once('@').filter(|it| !it.1.contains('@')) else {
+            let Some((topic, group)) =
+                key.split_once('@').filter(|(_, group)| !group.contains('@'))
+            else {
                 continue;
             };
-            let group = site.short_name(group).filter(|it| context.definition().has_group(it));
+            let group = site.short_name(group).filter(|name| context.definition().has_group(name));
             let (Some(group), Some(ids)) = (group, self.queues.get(topic)) else { continue };
             for (id, offset) in ids.iter().filter_map(|id| Some((*id, *offsets.get(id)?))) {
                 let queue = Queue { topic: topic.to_owned(), broker: name.to_owned(), id };
@@ -223,7 +243,8 @@ impl Broker {
         Ok(all)
     }
 
-    /// Returns the offsets in these topics. It reads a limited number of them, and the others keep their last values.
+    /// Returns the offsets in these topics. It reads a limited number of them, and the others keep
+    /// their last values.
     async fn read_singles(
         &mut self,
         site: &Site,
@@ -234,26 +255,33 @@ impl Broker {
         let queues = &self.queues;
         let mut known = BTreeMap::<Pair, Offsets>::new();
         for (group, offsets) in self.offsets.iter().flatten() {
-            for (queue, offset) in offsets.iter().filter(|it| topics.contains(&it.0.topic)) {
+            for (queue, offset) in offsets.iter().filter(|(queue, _)| topics.contains(&queue.topic))
+            {
                 if queues[&queue.topic].contains(&queue.id) {
                     let pair = (group.clone(), queue.topic.clone());
                     known.entry(pair).or_default().insert(queue.clone(), *offset);
                 }
             }
         }
-        let sizes: Sizes<'_> = topics.iter().map(|it| (it.as_str(), queues[it].len())).collect();
+
+        let sizes: Sizes<'_> =
+            topics.iter().map(|topic| (topic.as_str(), queues[topic].len())).collect();
         let groups = groups.iter().cloned().collect();
         // A group has no offsets in the retry topics of other groups.
         let is_wanted = |group: &str, topic: &str| {
             !topic.starts_with(RETRY_PREFIX)
                 || topic.starts_with(&site.full_name(&retry_topic(group)))
         };
+
         let mut pairs = self.search.due(&known.keys().cloned().collect(), &sizes, clock::now_ms());
         loop {
             let slice = self.search.slice(&groups, &sizes, is_wanted, clock::now_ms());
-            let unknown =
-                slice.iter().flat_map(|it| &it.pairs).filter(|it| !known.contains_key(it));
+            let unknown = slice
+                .iter()
+                .flat_map(|slice| &slice.pairs)
+                .filter(|pair| !known.contains_key(pair));
             pairs.extend(unknown.cloned());
+
             let mut found = self.read_each(site, name, &pairs).await?;
             for pair in pairs.drain(..) {
                 let before = known.remove(&pair);
@@ -262,11 +290,15 @@ impl Broker {
                 self.search.record(pair.clone(), is_changed, clock::now_ms());
                 known.insert(pair, offsets);
             }
-            slice.into_iter().for_each(|slice| self.search.pass(slice, clock::now_ms()));
+
+            if let Some(slice) = slice {
+                self.search.pass(slice, clock::now_ms());
+            }
             if self.search.is_complete || !self.searches_all {
                 break;
             }
         }
+
         let mut all = ByGroup::new();
         for ((group, _), offsets) in known {
             all.entry(group).or_default().extend(offsets);
@@ -287,6 +319,7 @@ impl Broker {
                 reads.push(async move { (pair, committed(site, group, &queue).await, queue) });
             }
         }
+
         let mut answers = stream::iter(reads).buffer_unordered(READS_AT_ONCE);
         let mut all = BTreeMap::<Pair, Offsets>::new();
         while let Some((pair, offset, queue)) = answers.next().await {
@@ -311,6 +344,7 @@ pub(super) async fn committed(
         queue_id: queue.id,
         set_zero_if_not_found: Some(false),
     };
+
     let absent =
         [ReplyCode::QueryNotFound, ReplyCode::SubscriptionGroupNotExist, ReplyCode::TopicNotExist];
     match site.ask(&queue.broker, &request).await {

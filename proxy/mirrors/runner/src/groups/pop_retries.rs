@@ -1,7 +1,8 @@
 //! Hands the copied retries of a group that popped from RocketMQ to that group at a FerroMQ target.
 //!
-//! RocketMQ keeps them in `%RETRY%GROUP_TOPIC`, and FerroMQ delivers only from `%RETRY%GROUP`. They are moved when the
-//! group consumes at the target, or at a switch. Until then, the translated offset shows which of them are still open.
+//! RocketMQ keeps them in `%RETRY%GROUP_TOPIC`, and FerroMQ delivers only from `%RETRY%GROUP`. They
+//! are moved when the group consumes at the target, or at a switch. Until then, the translated
+//! offset shows which of them are still open.
 
 use backend::append::CopyEntry;
 use mirror::rewrite;
@@ -11,11 +12,12 @@ use protocol::properties::{self, name};
 use worker::{Commit, Outcome, Output, Queue, topics};
 
 use super::round::Round;
-use super::{follower, reader};
+use super::{reader, target};
 
 const BATCH_MESSAGES: i64 = 32;
 
-/// A copied pop retry queue, and a queue of the topic whose retries it contains. Both are at the target.
+/// A copied pop retry queue, and a queue of the topic whose retries it contains. Both are at the
+/// target.
 #[derive(Debug)]
 pub(super) struct PopRetries {
     pub(super) retries: Queue,
@@ -23,7 +25,8 @@ pub(super) struct PopRetries {
 }
 
 impl PopRetries {
-    /// Moves the retries behind the group's offset. A cursor in the same append makes sure that each is moved once.
+    /// Moves the retries behind the group's offset. A cursor in the same append makes sure that
+    /// each is moved once.
     pub(super) async fn hand_over(&self, round: &Round<'_>, group: &str) -> worker::Result<()> {
         let site = &round.context.target;
         let broker = &self.original.broker;
@@ -36,10 +39,10 @@ impl PopRetries {
         loop {
             let row = table.read(&key).await?;
             let handed = row.as_ref().and_then(|it| str::from_utf8(&it.value).ok()?.parse().ok());
-            let committed = follower::current(round, group, &self.retries).await?;
+            let committed = target::current(round, group, &self.retries).await?;
             if let Some(handed) = handed.filter(|it| Some(*it) > committed) {
                 // A broker that starts moves the retries behind this offset itself.
-                follower::commit(round, group, &self.retries, handed).await?;
+                target::commit(round, group, &self.retries, handed).await?;
             }
             let offset = handed.max(committed).unwrap_or(0);
             let pulled = reader::pull(site, &self.retries, offset, BATCH_MESSAGES).await;

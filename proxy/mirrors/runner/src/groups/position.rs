@@ -10,8 +10,9 @@ use crate::context::{Context, Link};
 /// The reads after which a translation discards the messages that it has cached.
 const READS_MAX: usize = 64;
 
-/// Advances the target offset `from` over the messages that a reader at the source offset `committed` has passed, and over
-/// the other sites' messages before `own_offset`. Also returns whether such a message stops the translation.
+/// Advances the target offset `from` over the messages that a reader at the source offset
+/// `committed` has passed, and over the other sites' messages before `own_offset`. Also returns
+/// whether such a message stops the translation.
 pub(crate) async fn translate(
     context: &Context,
     link: &Link,
@@ -24,6 +25,7 @@ pub(crate) async fn translate(
     let mut scans = Scans::default();
     let round = Round::new(context, Mode::Running, &topics, &catalog);
     let progress = Progress { newest_ms, ..round.progress(link, committed).await? };
+
     let mut translator = Translator::new(LinkReader { round: &round, link });
     loop {
         let (to, stop) = translator.advance(from, progress, &mut scans, READS_MAX).await?;

@@ -37,6 +37,7 @@ impl Reader for LinkReader<'_> {
         if side == Side::Source && super::moved::is_retired(round, &link.source) {
             return Ok(Page::End(offset));
         }
+
         let (site, queue) = match side {
             Side::Source => (&*round.context.source, &link.source),
             Side::Target => (&*round.context.target, &link.target),
@@ -45,6 +46,7 @@ impl Reader for LinkReader<'_> {
             Side::Source => round.context.source.describe(&failed),
             Side::Target => round.context.target.describe(&failed),
         })?;
+
         Ok(match pulled {
             Ok(records) => {
                 let describe = |record| self.describe(side, site, queue, &record);
@@ -65,26 +67,30 @@ impl LinkReader<'_> {
                 && (from.site, from.broker, from.queue)
                     == (context.source.name(), &source.broker, source.id)
         });
+
         // The copy of a dead letter names the place that it had before a retirement moved it.
-        let moved = Moved::of(record, &queue.broker).filter(|it| {
+        let moved = Moved::of(record, &queue.broker).filter(|moved| {
             side == Side::Source
                 && queue.topic.starts_with(DEAD_LETTER_PREFIX)
-                && it.mirrors.split(',').any(|id| id == context.id())
+                && moved.mirrors.split(',').any(|id| id == context.id())
         });
         let (origin_site, broker, id, offset) = match mark {
             Some(Mark { origin, .. }) => (origin.site, origin.broker, origin.queue, origin.offset),
             None => match moved {
-                Some(it) => (site.name(), it.broker, it.queue, it.offset),
+                Some(moved) => (site.name(), moved.broker, moved.queue, moved.offset),
                 None => (site.name(), queue.broker.as_str(), queue.id, record.queue_offset),
             },
         };
-        // The retries and dead letters of other topics are in the same queues, and stay at their site.
+
+        // The retries and dead letters of other topics are in the same queues, and stay at their
+        // site.
         let is_shared =
-            [RETRY_PREFIX, DEAD_LETTER_PREFIX].iter().any(|it| queue.topic.starts_with(it));
+            [RETRY_PREFIX, DEAD_LETTER_PREFIX].iter().any(|prefix| queue.topic.starts_with(prefix));
         let is_unmirrored = mark.is_none()
             && rewrite::original_topic(record).filter(|_| is_shared).is_some_and(|topic| {
-                site.short_name(topic).is_none_or(|it| !context.definition().has_topic(&it))
+                site.short_name(topic).is_none_or(|name| !context.definition().has_topic(&name))
             });
+
         let origin = Origin { site: origin_site.to_owned(), broker: broker.to_owned(), queue: id };
         // The copies in a batch send share one born time.
         let own_born_ms = properties::get_number(record.properties, name::BORN_TIMESTAMP);
@@ -137,9 +143,11 @@ pub(super) async fn pull(
         let request =
             PullMessage::everything(&group, &queue.topic, queue.id, offset, count).with_replaced();
         let reply = site.pull(&queue.broker, &request, TIMEOUT).await?;
-        let field = |key| reply.fields.get(key).and_then(|it| it.parse::<i64>().ok());
+
+        let field = |key| reply.fields.get(key).and_then(|text| text.parse::<i64>().ok());
         let next = field("nextBeginOffset");
         let end = field("maxOffset");
+
         let empty =
             [ReplyCode::PullNotFound, ReplyCode::PullRetryImmediately, ReplyCode::PullOffsetMoved];
         if !empty.iter().any(|code| code.to_wire() == reply.code) {
@@ -149,6 +157,7 @@ pub(super) async fn pull(
                 return Ok(Ok(records));
             }
         }
+
         match next {
             Some(next) if next > offset => offset = next,
             _ => return Ok(Err(end.unwrap_or(offset).min(offset))),

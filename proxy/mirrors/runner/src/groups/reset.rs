@@ -1,7 +1,9 @@
-//! Finds out whether a group's offset at the target has passed messages that still wait for the group at the source.
+//! Finds out whether a group's offset at the target has passed messages that still wait for the
+//! group at the source.
 //!
-//! That happens after a reset at the source, and when the group has consumed at the target. The offset is moved back only
-//! in the first case, which is certain if the target still has the state that the mirror has written.
+//! That happens after a reset at the source, and when the group has consumed at the target. The
+//! offset is moved back only in the first case, which is certain if the target still has the state
+//! that the mirror has written.
 
 use backend::Failed;
 use mirror::checkpoint::{Checkpoint, LastRead};
@@ -13,7 +15,7 @@ use worker::topics;
 use super::placed::Placed;
 use super::reader::{self, LinkReader};
 use super::round::Round;
-use super::{follower, offsets, pop_state};
+use super::{offsets, pop_state, target};
 use crate::checkpoints::Slot;
 use crate::context::Link;
 use crate::gauge;
@@ -44,10 +46,13 @@ pub(super) struct Comparison {
 
 /// A target that is ahead.
 struct Lead {
-    /// The offset at the source, the offset at the target, and the offset that the target should have.
+    /// The offset at the source.
     source: Option<i64>,
+    /// The offset at the target.
     from: i64,
+    /// The offset that the target should have.
     to: i64,
+    /// The messages that the group would skip after a switch.
     messages: i64,
 }
 
@@ -58,17 +63,20 @@ enum Finding {
 }
 
 impl Comparison {
-    /// The time from which [`Self::check`] has work. An offset that only grows needs no further comparison.
+    /// The time from which [`Self::check`] has work. An offset that only grows needs no further
+    /// comparison.
     pub(super) fn due_ms(&self, current: Current) -> i64 {
         let is_back = |seen: Current| current.offset < seen.offset || (seen.pops && !current.pops);
         if self.seen.is_none_or(is_back) { 0 } else { self.due_ms }
     }
 
-    /// Compares the sites, and returns true if it has moved the offset at the target back to the new value of `placed`.
+    /// Compares the sites, and returns true if it has moved the offset at the target back to the
+    /// new value of `placed`.
     pub(super) async fn check(
         &mut self,
         round: &Round<'_>,
-        (group, link): (&str, &Link),
+        group: &str,
+        link: &Link,
         current: Current,
         placed: &mut Placed,
     ) -> worker::Result<bool> {
@@ -77,11 +85,14 @@ impl Comparison {
         if !is_due {
             return Ok(false);
         }
-        (self.due_ms, self.is_unfinished) = (0, false);
+
+        self.due_ms = 0;
+        self.is_unfinished = false;
         let lead = match self.compare(round, group, link, current).await? {
             Finding::Ahead(lead) => lead,
             Finding::Level => {
-                (self.ahead, self.due_ms) = (0, i64::MAX);
+                self.ahead = 0;
+                self.due_ms = i64::MAX;
                 return Ok(false);
             }
             Finding::Unknown => {
@@ -89,19 +100,25 @@ impl Comparison {
                 return Ok(false);
             }
         };
-        // A group without an offset may start anywhere at the source, or may have been deleted there for good.
-        let reset = current.offset.filter(|_| lead.source.is_some_and(|it| it < placed.source));
+
+        // A group without an offset may start anywhere at the source, or may have been deleted
+        // there for good.
+        let has_moved_back = lead.source.is_some_and(|source| source < placed.source);
+        let reset = current.offset.filter(|_| has_moved_back);
         if let Some(source) = reset
             && lead.to < lead.from
             && is_untouched(round, group, link, lead.from, placed).await?
         {
-            follower::commit(round, group, &link.target, lead.to).await?;
+            target::commit(round, group, &link.target, lead.to).await?;
             round.context.counters.offset_updates.add(1);
             *placed = Placed { source, target: lead.to, ..Placed::default() };
-            (self.ahead, self.due_ms) = (0, i64::MAX);
+            self.ahead = 0;
+            self.due_ms = i64::MAX;
             return Ok(true);
         }
-        (self.ahead, self.due_ms) = (lead.messages, round.now_ms + PERIOD_MS);
+
+        self.ahead = lead.messages;
+        self.due_ms = round.now_ms + PERIOD_MS;
         Ok(false)
     }
 
@@ -116,18 +133,22 @@ impl Comparison {
         if is_retired && current.offset.is_none() {
             return Ok(Finding::Level);
         }
+
         let progress = round.progress(link, current.offset.unwrap_or(0)).await?;
         if progress.committed >= progress.copied {
             // No copy waits for the group at the source.
             return Ok(Finding::Level);
         }
-        let from = follower::current(round, group, &link.target).await?.unwrap_or(0);
+
+        let from = target::current(round, group, &link.target).await?.unwrap_or(0);
         let ledger =
             if current.pops || is_retired { None } else { ledger(round, group, link).await? };
-        let end = ledger.filter(|it| it.acknowledged_ahead() > 0).map_or(from, |it| it.next);
+        let ledger = ledger.filter(|ledger| ledger.acknowledged_ahead() > 0);
+        let end = ledger.map_or(from, |ledger| ledger.next);
         if end == 0 {
             return Ok(Finding::Level);
         }
+
         let mut translator = Translator::new(LinkReader { round, link });
         let to = translator.retreat(end, progress, &mut self.scans, READS_MAX).await?;
         self.is_unfinished = to.is_none();
@@ -139,11 +160,15 @@ impl Comparison {
             let source = current.offset;
             return Ok(Finding::Ahead(Lead { source, from, to, messages: from - to }));
         }
-        // `current` may be outdated, or absent only because its broker is. The poller reports a failure of the source.
+
+        // `current` may be outdated, or absent only because its broker is. The poller reports a
+        // failure of the source.
         let checkpoint = Slot::read(round.context, link).await?.checkpoint.unwrap_or_default();
-        Ok(match waiting(&round.context.source, group, link, &checkpoint).await {
-            Ok((source, _)) if source.is_some() != current.offset.is_some() => Finding::Unknown,
-            Ok((source, messages @ 1..)) => {
+        Ok(match backlog(&round.context.source, group, link, &checkpoint).await {
+            Ok(Backlog { source, .. }) if source.is_some() != current.offset.is_some() => {
+                Finding::Unknown
+            }
+            Ok(Backlog { source, messages: messages @ 1.. }) => {
                 Finding::Ahead(Lead { source, from, to, messages: messages.min(end - to) })
             }
             Ok(_) => Finding::Level,
@@ -152,32 +177,43 @@ impl Comparison {
     }
 }
 
-/// Returns the group's offset at the source, and the number of copied messages that wait for the group there.
-async fn waiting(
+/// A group's work at the source.
+struct Backlog {
+    /// The group's offset.
+    source: Option<i64>,
+    /// The number of copied messages that wait for the group.
+    messages: i64,
+}
+
+async fn backlog(
     site: &Site,
     group: &str,
     Link { source: queue, .. }: &Link,
     checkpoint: &Checkpoint,
-) -> Result<(Option<i64>, i64), Failed> {
+) -> Result<Backlog, Failed> {
     site.require_master(&site.current_broker(queue)).await?;
     let committed = offsets::committed(site, group, queue).await?;
+
     if gauge::end(site, queue).await? < checkpoint.next {
         // The queue was deleted or has lost its end, and the checkpoint does not show it yet.
-        return Ok((committed, 0));
+        return Ok(Backlog { source: committed, messages: 0 });
     }
     if let Some(last) = checkpoint.last
         && let Ok(records) = reader::pull(site, queue, last.offset, 1).await?
         && topics::decode(&records)
-            .any(|it| it.queue_offset == last.offset && LastRead::of(&it) != last)
+            .any(|record| record.queue_offset == last.offset && LastRead::of(&record) != last)
     {
-        return Ok((committed, 0));
+        return Ok(Backlog { source: committed, messages: 0 });
     }
+
     let request = GetMinOffset { topic: queue.topic.clone(), queue_id: queue.id };
     let first = site.ask(&queue.broker, &request).await?.0.offset;
-    Ok((committed, checkpoint.next - committed.unwrap_or(0).max(first)))
+    let messages = checkpoint.next - committed.unwrap_or(0).max(first);
+    Ok(Backlog { source: committed, messages })
 }
 
-/// Whether the target is as the mirror has left it. A consumer that pops can work without moving the offset.
+/// Whether the target is as the mirror has left it. A consumer that pops can work without moving
+/// the offset.
 async fn is_untouched(
     round: &Round<'_>,
     group: &str,
@@ -188,10 +224,11 @@ async fn is_untouched(
     if offset != placed.target {
         return Ok(false);
     }
+
     let own_version = placed.ledgers.get(&link.source.topic).copied();
     let ledger = ledger(round, group, link).await?;
-    Ok(ledger.is_none_or(|it| it.next == offset || Some(it.version) == own_version)
-        && follower::current(round, group, &link.target).await? == Some(offset))
+    Ok(ledger.is_none_or(|ledger| ledger.next == offset || Some(ledger.version) == own_version)
+        && target::current(round, group, &link.target).await? == Some(offset))
 }
 
 /// The group's pop ledger in the target queue.
@@ -199,6 +236,6 @@ async fn ledger(round: &Round<'_>, group: &str, link: &Link) -> worker::Result<O
     let site = &round.context.target;
     let queue = &link.target;
     let state = pop_state::read(site, group, &queue.topic, &queue.broker, None).await;
-    let ledgers = state.map_err(|it| site.describe(&it))?.unwrap_or_default().ledgers;
-    Ok(ledgers.into_iter().find(|it| !it.is_retry && it.queue_id == queue.id))
+    let ledgers = state.map_err(|failed| site.describe(&failed))?.unwrap_or_default().ledgers;
+    Ok(ledgers.into_iter().find(|ledger| !ledger.is_retry && ledger.queue_id == queue.id))
 }

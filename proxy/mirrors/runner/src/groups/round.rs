@@ -47,8 +47,15 @@ impl<'a> Round<'a> {
         topics: &'a Topics,
         catalog: &'a Catalog,
     ) -> Self {
-        let (delay_ends, checkpoints) = Default::default();
-        Self { context, mode, topics, catalog, now_ms: clock::now_ms(), delay_ends, checkpoints }
+        Self {
+            context,
+            mode,
+            topics,
+            catalog,
+            now_ms: clock::now_ms(),
+            delay_ends: OnceCell::new(),
+            checkpoints: Mutex::default(),
+        }
     }
 
     /// The ends of the source's delay queues, which contain the retries that still wait.
@@ -58,7 +65,7 @@ impl<'a> Round<'a> {
             .get_or_init(read)
             .await
             .clone()
-            .map_err(|it| self.context.source.describe(&it))
+            .map_err(|failed| self.context.source.describe(&failed))
     }
 
     /// The checkpoint of a queue, which is read once in a round.

@@ -1,8 +1,9 @@
-//! Counts the state at the source that a mirror cannot carry over: positions that it cannot translate, and delayed messages
-//! that it does not hold.
+//! Counts the state at the source that a mirror cannot carry over: positions that it cannot
+//! translate, and delayed messages that it does not hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin::text::counted;
 use backend::Failed;
 use protocol::body::{ConsumerOffsetFile, TimerList};
 use protocol::frame::Command;
@@ -13,7 +14,7 @@ use protocol::request::RequestCode;
 use remoting::pool::successful;
 
 use super::consumers::Broadcasting;
-use super::notes::{Count, counted};
+use super::notes::Count;
 use super::round::{Round, concurrently};
 use super::{catalog, consumers};
 use crate::context::Context;
@@ -29,7 +30,8 @@ const TIMER_TOPICS_MAX: usize = 64;
 pub(super) struct Found {
     /// One sentence for each group or kind of message that a switch leaves behind.
     pub(super) warnings: Vec<String>,
-    /// The groups without a known offset at the source. Nothing else shows a broadcasting consumer that is stopped.
+    /// The groups without a known offset at the source. Nothing else shows a broadcasting consumer
+    /// that is stopped.
     idle: Vec<String>,
 }
 
@@ -44,8 +46,9 @@ impl Found {
         }
         (!self.idle.is_empty()).then(|| {
             format!(
-                "The groups {} have no offsets at the source. If they have broadcasting consumers, delete the offset \
-                 files of these and choose their start at the target, or they miss or repeat messages.",
+                "The groups {} have no offsets at the source. If they have broadcasting \
+                 consumers, delete the offset files of these and choose their start at the target, \
+                 or they miss or repeat messages.",
                 list(&self.idle)
             )
         })
@@ -75,23 +78,25 @@ pub(super) async fn warnings(round: &Round<'_>) -> Result<Found, Failed> {
             }
         };
         warnings.push(format!(
-            "The group `{group}` has {} of `{}`, whose own offsets are not translated. Delete their offset files and \
-             choose their start at the target, or they miss or repeat messages.",
-            counted(count as i64, "broadcasting consumer"),
+            "The group `{group}` has {} of `{}`, whose own offsets are not translated. Delete \
+             their offset files and choose their start at the target, or they miss or repeat \
+             messages.",
+            counted(count, "broadcasting consumer"),
             topics.join("`, `")
         ));
     }
     warnings.extend((!hidden.is_empty()).then(|| {
         format!(
-            "The source does not show the consumers of the groups {}. Messages that they still consume there are \
-             repeated at the target.",
+            "The source does not show the consumers of the groups {}. Messages that they still \
+             consume there are repeated at the target.",
             list(&hidden)
         )
     }));
     Ok(Found { warnings, idle })
 }
 
-/// Describes the positions in light queues, and adds the groups that have any offset to `with_offsets`.
+/// Describes the positions in light queues, and adds the groups that have any offset to
+/// `with_offsets`.
 async fn light_queues(
     context: &Context,
     brokers: &BTreeSet<&str>,
@@ -124,8 +129,9 @@ async fn light_queues(
     }
     let describe = |(group, (queues, consumed))| {
         format!(
-            "The group `{group}` has {} in lite topics or light queues, which a mirror does not translate. At the target \
-             it starts as a new group, and can repeat {} or miss unread ones.",
+            "The group `{group}` has {} in lite topics or light queues, which a mirror does not \
+             translate. At the target it starts as a new group, and can repeat {} or miss unread \
+             ones.",
             counted(queues, "position"),
             counted(consumed, "consumed message")
         )
@@ -174,7 +180,8 @@ async fn delayed(round: &Round<'_>, brokers: &BTreeSet<&str>) -> Result<Option<S
     )))
 }
 
-/// Adds the delayed messages of mirrored topics on one broker. Returns whether it has seen all, or `None` after a refusal.
+/// Adds the delayed messages of mirrored topics on one broker. Returns whether it has seen all, or
+/// `None` after a refusal.
 async fn count_timers(
     context: &Context,
     broker: &str,
