@@ -1,14 +1,16 @@
 //! Lets the rules and flows at the target follow their namesakes at the source.
 //!
-//! The target's configuration lists the source's rules and flows, so that its own leave the copies alone. The coordinator
-//! stores how far the source's rules have come (`positions`). A promotion stops them (`handover`), and every switch gives
-//! the rest of their work to the target (`takeover`).
+//! The target's configuration lists the source's rules and flows, so that its own leave the copies
+//! alone. The coordinator stores how far the source's rules have come (`positions`). A promotion
+//! stops them (`handover`), and every switch gives the rest of their work to the target
+//! (`takeover`).
 
 pub(crate) mod cache;
 pub(crate) mod configuration;
 pub(crate) mod definitions;
 mod handover;
 mod positions;
+mod spans;
 mod takeover;
 
 use std::time::Duration;
@@ -26,7 +28,8 @@ pub(crate) const TASK: &str = "followers";
 const POLLING: Duration = Duration::from_secs(15);
 /// The pause after a failure.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The pause between two looks at a source without records. Namesakes that both sites get meanwhile both run.
+/// The pause between two looks at a source without records. Namesakes that both sites get meanwhile
+/// both run.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 const POSITIONS_PERIOD: Duration = Duration::from_millis(500);
 /// The number of followers that a status or a report lists.
@@ -116,14 +119,18 @@ pub(crate) async fn status(context: &Context) -> worker::Result<Vec<FollowerStat
 /// The number of copies on a broker of the target that a switch would give to its rules.
 pub(crate) async fn unprocessed_on(context: &Context, broker: &str) -> worker::Result<i64> {
     let announced = configuration::announced(context).await?;
-    let Some((target, source)) = announced.filter(|it| it.1.is_following) else { return Ok(0) };
+    let Some((target, source)) = announced.filter(|(_, source)| source.is_following) else {
+        return Ok(0);
+    };
+
     let mut all = takeover::Work::plan(context, &target, &source).await?.takeovers;
-    all.retain(|it| it.queue.rsplit_once('/').is_some_and(|it| it.0 == broker));
-    Ok(all.iter().map(|it| it.span.offsets.end - it.span.offsets.start).sum())
+    all.retain(|takeover| takeover.queue.rsplit_once('/').is_some_and(|(name, _)| name == broker));
+    let ranges = all.iter().map(|takeover| &takeover.span.offsets);
+    Ok(ranges.map(|offsets| offsets.end - offsets.start).sum())
 }
 
-/// The last step of a switch, after the queues are fenced. It can be repeated. `has_retries` is false if some of the
-/// source's waiting messages could not be scheduled at the target.
+/// The last step of a switch, after the queues are fenced. It can be repeated. `has_retries` is
+/// false if some of the source's waiting messages could not be scheduled at the target.
 pub(crate) async fn switch(
     context: &Context,
     report: &mut SwitchReport,
@@ -132,16 +139,22 @@ pub(crate) async fn switch(
     let Some((target, source)) = configuration::announced(context).await? else { return Ok(()) };
     let work = takeover::Work::plan(context, &target, &source).await?;
     let switches = context.mirror.restarts + 1;
+
     let mut warnings = work.warnings(report.is_failover);
     if !report.is_failover {
         warnings.extend(Box::pin(handover::complete(context, &work, has_retries)).await?);
     }
+
     if source.switches < switches {
         Box::pin(work.store(context, &target)).await?;
         handover::welcome_back(&target, &source.site).await?;
-        let end = |it: &mut Source| (it.is_following, it.switches) = (false, switches);
+        let end = |source: &mut Source| {
+            source.is_following = false;
+            source.switches = switches;
+        };
         configuration::change_source(context, &target, &end).await?;
     }
+
     report.warnings.extend(warnings);
     report.followers = work.statuses;
     report.followers.truncate(LISTED_MAX);
@@ -151,5 +164,5 @@ pub(crate) async fn switch(
 /// Ends the following when the mirror is deleted.
 pub(crate) async fn end(context: &Context) -> worker::Result<()> {
     let Some((target, _)) = configuration::announced(context).await? else { return Ok(()) };
-    configuration::change_source(context, &target, &|it| it.is_following = false).await
+    configuration::change_source(context, &target, &|source| source.is_following = false).await
 }

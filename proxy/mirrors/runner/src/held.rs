@@ -1,8 +1,11 @@
-//! Holds the delayed messages and retries that still wait at the source, and schedules them at a switch.
+//! Holds the delayed messages and retries that still wait at the source, and schedules them at a
+//! switch.
 //!
-//! One task for each mirror reads the delay queues of all source brokers, and stores the messages on the home broker.
-//! The tasks that copy queues leave a note when a delivered message arrives at the target, which removes it again.
+//! One task for each mirror reads the delay queues of all source brokers, and stores the messages
+//! on the home broker. The tasks that copy queues leave a note when a delivered message arrives at
+//! the target, which removes it again.
 
+mod cursor;
 mod feeds;
 mod follow;
 mod holder;
@@ -120,16 +123,19 @@ pub(crate) async fn ends(context: &Context) -> Result<Ends, Failed> {
     Ok(Ends { queues: queues.into_iter().flatten().collect(), unreadable })
 }
 
-/// Whether each message before these ends is held or was delivered at the source. It does not ask the source.
+/// Whether each message before these ends is held or was delivered at the source. It does not ask
+/// the source.
 pub(crate) async fn reached(context: &Context, ends: &Ends) -> Result<bool, Failed> {
     let (state, _) = Log::new(context).state().await.map_err(|it| Failed::Unreadable(it.into()))?;
     // A refusal that became known after `ends` must not count as progress.
     Ok(unread(context, &state, ends) == 0 && (ends.unreadable || state.unreadable.is_empty()))
 }
 
-/// Returns the number of records in the delay queues that were there before this call and are not read.
+/// Returns the number of records in the delay queues that were there before this call and are not
+/// read.
 ///
-/// Other topics and pop consumers may keep these queues busy, so the holder gets a moment to reach the ends.
+/// Other topics and pop consumers may keep these queues busy, so the holder gets a moment to reach
+/// the ends.
 pub(crate) async fn lag(context: &Context) -> worker::Result<u64> {
     let ends = ends(context).await.map_err(|it| context.source.describe(&it))?;
     let log = Log::new(context);

@@ -1,4 +1,5 @@
-//! Finds the copies that the source's rules have not processed, and gives them to the rules of the target.
+//! Finds the copies that the source's rules have not processed, and gives them to the rules of the
+//! target.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -12,6 +13,7 @@ use worker::{ConfigStore, Queue};
 
 use super::configuration::{bus_topic, change, get, retry_group};
 use super::positions::Positions;
+use super::spans::{self, Unprocessed};
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link, Topics};
 use crate::wording::{list, skipped_copies};
@@ -48,25 +50,28 @@ impl Work {
         if source.rules.is_empty() {
             return Ok(work);
         }
+
         discovery::load(context).await?;
         let topics = context.topics();
         let positions = Positions::stored(context).await?;
         let mut checkpoints = checkpoints::read_all(context).await?;
-        for link in topics.values().flat_map(|it| &it.removed) {
+        for link in topics.values().flat_map(|topic| &topic.removed) {
             let is_known = checkpoints.contains_key(&link.source);
-            if !is_known && source.rules.values().any(|it| it.topic == link.source.topic) {
+            if !is_known && source.rules.values().any(|rule| rule.topic == link.source.topic) {
                 let found = Slot::read(context, link).await?.checkpoint;
-                checkpoints.extend(found.map(|it| (link.source.clone(), it)));
+                checkpoints.extend(found.map(|checkpoint| (link.source.clone(), checkpoint)));
             }
         }
         let progress = Progress { context, topics: &topics, checkpoints, positions };
+
         // The targets that continue the work of each reader at the source.
         let mut successors: BTreeMap<(&str, &str), BTreeSet<String>> = BTreeMap::new();
         let retries = retry_group();
         for (path, theirs) in &source.rules {
             let rule = get::<Rule>(target, &format!("rule/{path}"));
-            let rule = rule.filter(|it| it.state != State::Disabled && it.copies != Copies::Ignore);
-            let rule = rule.filter(|it| bus_topic(target, &it.bus) == theirs.topic);
+            let rule =
+                rule.filter(|rule| rule.state != State::Disabled && rule.copies != Copies::Ignore);
+            let rule = rule.filter(|rule| bus_topic(target, &rule.bus) == theirs.topic);
             let Some(rule) = rule else {
                 work.left_behind.extend((!theirs.readers.is_empty()).then(|| path.clone()));
                 continue;
@@ -74,33 +79,44 @@ impl Work {
             if rule.copies == Copies::Process {
                 continue;
             }
+
             for target in &rule.targets {
-                let readers = reader_of(theirs, &target.name).map(|it| (it, &*theirs.topic));
+                let readers = reader_of(theirs, &target.name).map(|group| (group, &*theirs.topic));
                 for reader in readers.into_iter().chain([(&*retries, EVENT_RETRY_TOPIC)]) {
                     successors.entry(reader).or_default().insert(format!("{path}/{}", target.name));
                 }
             }
             work.add(path, &rule, theirs, &progress);
         }
+
         for ((group, topic), targets) in successors {
             let all = progress.unprocessed(group, topic).into_iter();
-            work.takeovers.extend(all.map(|it| Takeover { targets: targets.clone(), ..it }));
+            work.takeovers
+                .extend(all.map(|takeover| Takeover { targets: targets.clone(), ..takeover }));
         }
         Ok(work)
     }
 
     fn add(&mut self, path: &str, rule: &Rule, theirs: &SourceRule, progress: &Progress<'_>) {
         let count = |group: &String| -> u64 {
-            let spans = progress.unprocessed(group, &theirs.topic).into_iter();
-            spans.map(|it| it.span.offsets.end.abs_diff(it.span.offsets.start)).sum()
+            let takeovers = progress.unprocessed(group, &theirs.topic).into_iter();
+            takeovers
+                .map(|Takeover { span, .. }| span.offsets.end.abs_diff(span.offsets.start))
+                .sum()
         };
-        let is_missing = |name: &&String| rule.targets.iter().all(|it| it.name != **name);
+
+        let is_missing = |name: &&String| rule.targets.iter().all(|target| target.name != **name);
         let missing: Vec<String> = theirs.readers.keys().filter(is_missing).cloned().collect();
         let note = (!missing.is_empty()).then(|| {
-            format!("The waiting retries of {} stay at the source, because the rule has no such target here.", list(&missing))
+            format!(
+                "The waiting retries of {} stay at the source, because the rule has no such \
+                 target here.",
+                list(&missing)
+            )
         });
         let notes: Vec<String> = note.into_iter().chain(progress.skipped(theirs)).collect();
         let note = (!notes.is_empty()).then(|| notes.join(" "));
+
         self.statuses.push(FollowerStatus {
             kind: FollowerKind::Rule,
             name: path.to_owned(),
@@ -108,6 +124,7 @@ impl Work {
             note,
         });
         self.rules.insert(path.to_owned());
+
         if let Some(at_ms) = progress.positions.fired_ms.get(path).copied() {
             let claim = Claim { since_ms: rule.scheduled_ms, at_ms, done: true };
             self.claims.insert(path.to_owned(), claim);
@@ -118,42 +135,47 @@ impl Work {
         let mut warnings = Vec::new();
         if !self.left_behind.is_empty() {
             warnings.push(format!(
-                "The rules {} do not continue at the target, where they are missing, disabled, set to ignore copies, or \
-                 on a bus with another topic. Their unprocessed events and waiting retries stay at the source.",
+                "The rules {} do not continue at the target, where they are missing, disabled, \
+                 set to ignore copies, or on a bus with another topic. Their unprocessed events \
+                 and waiting retries stay at the source.",
                 list(&self.left_behind)
             ));
         }
-        let behind = self.statuses.iter().filter(|it| is_failover || it.unprocessed > 0);
-        let behind: Vec<String> = behind.map(|it| it.name.clone()).collect();
+
+        let behind = self.statuses.iter().filter(|status| is_failover || status.unprocessed > 0);
+        let behind: Vec<String> = behind.map(|status| status.name.clone()).collect();
         if !behind.is_empty() {
-            let what = match is_failover {
-                true => {
-                    "the last known positions of the source, where their dead letters stay. Deliveries and \
-                         retries that the source made after these positions, or makes when it returns,"
-                }
-                false => {
-                    "the oldest event that the source had not finished. Later events that it had delivered"
-                }
+            let what = if is_failover {
+                "the last known positions of the source, where their dead letters stay. \
+                 Deliveries and retries that the source made after these positions, or makes when \
+                 it returns,"
+            } else {
+                "the oldest event that the source had not finished. Later events that it had \
+                 delivered"
             };
             warnings.push(format!(
-                "The rules {} continue at {what} repeat with the same delivery id, or as new messages in topics and buses.",
+                "The rules {} continue at {what} repeat with the same delivery id, or as new \
+                 messages in topics and buses.",
                 list(&behind)
             ));
         }
-        let retries =
-            self.takeovers.iter().map(|it| &it.span).filter(|it| it.topic == EVENT_RETRY_TOPIC);
-        let due: i64 = retries.map(|it| it.offsets.end - it.offsets.start).sum();
+
+        let spans = self.takeovers.iter().map(|takeover| &takeover.span);
+        let retries = spans.filter(|span| span.topic == EVENT_RETRY_TOPIC);
+        let due: i64 = retries.map(|span| span.offsets.end - span.offsets.start).sum();
         if due > 0 && !is_failover {
             warnings.push(format!(
-                "The rules {} continue with up to {due} due retries. Those that the source was attempting when it stopped \
-                 repeat with the same delivery id, or as new messages in topics and buses.",
+                "The rules {} continue with up to {due} due retries. Those that the source was \
+                 attempting when it stopped repeat with the same delivery id, or as new messages \
+                 in topics and buses.",
                 list(&Vec::from_iter(self.rules.iter().cloned()))
             ));
         }
         warnings
     }
 
-    /// Writes the records, which the target ignores until its list of the source counts this switch.
+    /// Writes the records, which the target ignores until its list of the source counts this
+    /// switch.
     pub(super) async fn store(
         &self,
         context: &Context,
@@ -164,19 +186,21 @@ impl Work {
             let key =
                 format!("{}/{}.{}.{number}", standby::TAKEOVER, context.id(), takeover.switch);
             let mut takeover = takeover.clone();
-            if let Some((broker, Ok(id))) =
-                takeover.queue.rsplit_once('/').map(|it| (it.0, it.1.parse()))
+            if let Some((broker, id)) = takeover.queue.rsplit_once('/')
+                && let Ok(id) = id.parse()
             {
                 let queue =
                     Queue { topic: takeover.span.topic.clone(), broker: broker.to_owned(), id };
                 takeover.queue = context.target.name_of(queue).await?.text();
             }
+
             let replace = |stored: &mut Takeover| stored.clone_from(&takeover);
             change(target, &key, &replace).await.map_err(describe)?;
         }
+
         for (path, claim) in &self.claims {
             let advance = |stored: &mut Option<Claim>| {
-                if stored.is_none_or(|it| it.at_ms < claim.at_ms) {
+                if stored.is_none_or(|known| known.at_ms < claim.at_ms) {
                     *stored = Some(*claim);
                 }
             };
@@ -194,48 +218,50 @@ impl Progress<'_> {
         };
         let links = self.topics.get(&rule.topic)?.removed.iter().filter(is_unknown);
         let checkpoints = links.filter_map(|link| self.checkpoints.get(&link.source));
-        skipped_copies(checkpoints.map(|it| (rule.topic.clone(), it.sequence)).collect())
+        skipped_copies(
+            checkpoints.map(|checkpoint| (rule.topic.clone(), checkpoint.sequence)).collect(),
+        )
     }
 
     /// The copies of a topic that a reader at the source has not passed, without their targets.
     fn unprocessed(&self, group: &str, topic: &str) -> Vec<Takeover> {
         let mut all = Vec::new();
         let Some(known) = self.topics.get(topic) else { return all };
+
         // A reader that is newer than the removal of a queue has no work in it.
-        let has_read = |it: &&Link| self.positions.offset(group, &it.source).is_some();
+        let has_read = |link: &&Link| self.positions.offset(group, &link.source).is_some();
         for link in known.links.iter().chain(known.removed.iter().filter(has_read)) {
             let Some(checkpoint) = self.checkpoints.get(&link.source) else { continue };
             let position = self.positions.offset(group, &link.source).unwrap_or(0);
-            let offsets = position.max(checkpoint.first)..checkpoint.next;
-            if offsets.is_empty() {
-                continue;
+            let last_ms = checkpoint.last.map_or(0, |last| last.stored_ms);
+
+            for unprocessed in spans::unprocessed(checkpoint, position) {
+                let Unprocessed { offsets, generation, former } = unprocessed;
+                let queue = match former {
+                    Some(former) => link.former(former).text(),
+                    None => link.target.text(),
+                };
+                all.push(Takeover {
+                    mirror_id: self.context.id().to_owned(),
+                    switch: self.context.mirror.restarts + 1,
+                    span: Span {
+                        topic: topic.to_owned(),
+                        queue: link.source.text(),
+                        offsets,
+                        last_ms,
+                    },
+                    generation,
+                    queue,
+                    targets: BTreeSet::new(),
+                });
             }
-            let last_ms = checkpoint.last.map_or(0, |it| it.stored_ms);
-            // A reader that is still before a truncation has not seen the messages that the source lost in it.
-            let is_before = position <= checkpoint.first;
-            let mut takeover = Takeover {
-                mirror_id: self.context.id().to_owned(),
-                switch: self.context.mirror.restarts + 1,
-                span: Span { topic: topic.to_owned(), queue: link.source.text(), offsets, last_ms },
-                generation: checkpoint.generation.saturating_sub(u32::from(is_before)),
-                queue: link.target.text(),
-                targets: BTreeSet::new(),
-            };
-            let start = takeover.span.offsets.start;
-            if let Some(former) = checkpoint.former.as_ref().filter(|it| it.until > start) {
-                let mut earlier =
-                    Takeover { queue: link.former(former).text(), ..takeover.clone() };
-                (earlier.span.offsets.end, takeover.span.offsets.start) =
-                    (former.until, former.until);
-                all.push(earlier);
-            }
-            all.extend(Some(takeover).filter(|it| !it.span.offsets.is_empty()));
         }
         all
     }
 }
 
-/// The reader at the source whose position a target continues. A target without a namesake takes that of the first.
+/// The reader at the source whose position a target continues. A target without a namesake takes
+/// that of the first.
 fn reader_of<'a>(rule: &'a SourceRule, target: &str) -> Option<&'a str> {
     rule.readers.get(target).or_else(|| rule.readers.values().next()).map(String::as_str)
 }

@@ -1,8 +1,9 @@
 //! Schedules the held messages at the target during a switch.
 //!
-//! The switch first makes the held messages final. Each target broker then gets its messages in the order of the topic,
-//! with a cursor in the same conditional append, so every message is scheduled once even if a proxy is killed. For a
-//! stock broker the cursor is on the home broker, and the last messages before a kill may be scheduled again.
+//! The switch first makes the held messages final. Each target broker then gets its messages in the
+//! order of the topic, with a cursor in the same conditional append, so every message is scheduled
+//! once even if a proxy is killed. For a stock broker the cursor is on the home broker, and the
+//! last messages before a kill may be scheduled again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +15,9 @@ use mirror::held::{Delay, Entry, Phase, Scheduled, scheduled_properties};
 use mirror::report;
 use mirror::rewrite::{kept_sys_flag, original_topic};
 use protocol::record::Record;
-use protocol::reply::ReplyCode;
-use serde::{Deserialize, Serialize};
 use worker::{Commit, Outcome, Output};
 
+use super::cursor::{Cursor, FINAL};
 use super::follow::Follower;
 use super::holder::{Holder, Interruption, source_queue};
 use super::log::Log;
@@ -31,8 +31,6 @@ use crate::table::Table;
 /// The values that are read before they are scheduled.
 const BATCH_BYTES: usize = 512 << 10;
 const STOCK_SENDS_MAX: usize = 32;
-/// After these refusals, repeating a send cannot help. A missing permission is not final, because an operator can grant it.
-const FINAL: [ReplyCode; 2] = [ReplyCode::MessageIllegal, ReplyCode::TopicNotExist];
 
 /// A held message with its target queue.
 struct Message<'a> {
@@ -41,14 +39,6 @@ struct Message<'a> {
     source_broker: &'a str,
     record: Record<'a>,
     to: &'a Destination,
-}
-
-/// The progress of one target broker.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-struct Cursor {
-    /// The offset of the first held message that is not handled.
-    next: i64,
-    result: Scheduled,
 }
 
 /// One target broker.
@@ -61,8 +51,9 @@ struct Target {
     delays: Option<Delays>,
 }
 
-/// Schedules all held messages, and returns their number and the warnings for the operator. All queues must be fenced.
-/// The call can be repeated after an error. Only a promotion reads the source a last time.
+/// Schedules all held messages, and returns their number and the warnings for the operator. All
+/// queues must be fenced. The call can be repeated after an error. Only a promotion reads the
+/// source a last time.
 pub(crate) async fn schedule(context: &Arc<Context>) -> worker::Result<(u64, Vec<String>)> {
     loop {
         let (state, _) = Log::new(context).state().await?;
@@ -89,20 +80,24 @@ async fn attempt(context: &Arc<Context>) -> Result<(), Interruption> {
     if state.restarts < restarts {
         return restart::reopen(&mut Holder::load(context).await?).await;
     }
+
     if state.phase == Phase::Holding {
         state.phase = Phase::Stopped;
         log.append(offset, &[], &state).await?.ok_or(Interruption::Conflict)?;
     }
+
     let mut holder = Holder::load(context).await?;
     if holder.state.restarts != restarts {
         return Err(Interruption::Conflict);
     }
+
     if holder.state.phase == Phase::Stopped {
         let reads_source = context.mirror.phase == report::Phase::Promoting;
         Follower::new(&mut holder).drain(reads_source).await?;
         holder.state.phase = Phase::Scheduling;
         holder.commit().await?;
     }
+
     if holder.state.phase == Phase::Scheduling {
         let plan = plan::settle(context, &holder.queues).await?;
         holder.state.phase = Phase::Scheduled(send_all(&holder, &plan).await?);
@@ -119,25 +114,32 @@ async fn send_all(holder: &Holder, plan: &Plan) -> Result<Scheduled, Interruptio
             targets.insert(broker.clone(), Target::open(context, broker).await?);
         }
     }
-    let first = targets.values().map(|it| it.cursor.next).min().unwrap_or(i64::MAX);
+
+    let first = targets.values().map(|target| target.cursor.next).min().unwrap_or(i64::MAX);
     let mut scan = holder.log.scan(first.max(holder.state.floor), holder.end());
     let mut values = Vec::new();
     let mut bytes = 0;
     while let Some(entries) = scan.next().await? {
-        for (_, offset, value) in
-            entries.into_iter().filter(|it| holder.ledger.is_current(&it.0, it.1))
-        {
+        for (key, offset, value) in entries {
+            if !holder.ledger.is_current(&key, offset) {
+                continue;
+            }
+
             bytes += value.len();
             values.push((offset, value));
             if bytes >= BATCH_BYTES {
                 send_batch(context, plan, &mut targets, &values).await?;
-                (values, bytes) = (Vec::new(), 0);
+                values = Vec::new();
+                bytes = 0;
             }
         }
     }
     send_batch(context, plan, &mut targets, &values).await?;
+
     let mut total = Scheduled::default();
-    for Scheduled { scheduled, left, reason } in targets.into_values().map(|it| it.cursor.result) {
+    for Scheduled { scheduled, left, reason } in
+        targets.into_values().map(|target| target.cursor.result)
+    {
         total.scheduled += scheduled;
         total.left += left;
         total.reason = total.reason.or(reason);
@@ -164,9 +166,10 @@ async fn send_batch(
             messages.entry(&to.broker).or_default().push(message);
         }
     }
+
     for (broker, target) in targets {
         let mut messages = messages.remove(broker.as_str()).unwrap_or_default();
-        messages.retain(|it| it.offset >= target.cursor.next);
+        messages.retain(|message| message.offset >= target.cursor.next);
         match target.delays {
             Some(_) => target.send_to_stock(context, &messages).await?,
             None => target.append_all(context, &messages).await?,
@@ -185,16 +188,19 @@ impl Target {
             let levels = feeds::levels(&context.target, broker).await.map_err(describe)?;
             (context.home.clone(), Some(Delays { version: kind.version, levels }))
         };
+
         table.ensure().await?;
         let key = plan::key(context.mirror.restarts, &format!("cursor/{broker}"));
         let row = table.read(&key).await?;
-        let cursor = row.as_ref().map(|it| serde_json::from_slice(&it.value)).transpose();
-        let cursor =
-            cursor.map_err(|it| format!("the key `{key}` is invalid: {it}"))?.unwrap_or_default();
-        Ok(Self { table, key, cursor, offset: row.map(|it| it.offset), delays })
+        let cursor = row.as_ref().map(|row| serde_json::from_slice(&row.value)).transpose();
+        let cursor = cursor
+            .map_err(|error| format!("the key `{key}` is invalid: {error}"))?
+            .unwrap_or_default();
+        Ok(Self { table, key, cursor, offset: row.map(|row| row.offset), delays })
     }
 
-    /// Appends the messages together. If the broker refuses one of them, they are appended one by one.
+    /// Appends the messages together. If the broker refuses one of them, they are appended one by
+    /// one.
     async fn append_all(
         &mut self,
         context: &Context,
@@ -203,10 +209,11 @@ impl Target {
         if messages.is_empty() || self.append(context, messages).await?.is_none() {
             return Ok(());
         }
+
         for message in messages {
             if let Some(failed) = self.append(context, std::slice::from_ref(message)).await? {
                 let mut cursor = self.cursor.clone();
-                cursor.note(message, Some(&failed));
+                cursor.give_up(message.offset, &message.to.topic, &failed);
                 self.store(cursor).await?;
             }
         }
@@ -220,17 +227,24 @@ impl Target {
         messages: &[Message<'_>],
     ) -> Result<Option<Failed>, Interruption> {
         let mut cursor = self.cursor.clone();
-        messages.iter().for_each(|it| cursor.note(it, None));
-        let value = serde_json::to_vec(&cursor).map_err(|it| it.to_string())?;
+        for message in messages {
+            cursor.accept(message.offset);
+        }
+        let value = serde_json::to_vec(&cursor).map_err(|error| error.to_string())?;
+
         // Applications and the SDK read the delivery time from this property.
-        let all: Vec<_> =
-            messages.iter().map(|it| it.properties(context, Delay::Until(it.due_ms))).collect();
-        let copies = messages.iter().zip(&all).map(|(it, properties)| {
-            let mut copy = CopyEntry::of(&it.record, &it.to.topic, it.to.queue, properties);
-            copy.message.sys_flag = kept_sys_flag(it.record.sys_flag);
-            CopyEntry { due_ms: Some(it.due_ms), ..copy }
+        let all: Vec<_> = messages
+            .iter()
+            .map(|message| message.properties(context, Delay::Until(message.due_ms)))
+            .collect();
+        let copies = messages.iter().zip(&all).map(|(message, properties)| {
+            let mut copy =
+                CopyEntry::of(&message.record, &message.to.topic, message.to.queue, properties);
+            copy.message.sys_flag = kept_sys_flag(message.record.sys_flag);
+            CopyEntry { due_ms: Some(message.due_ms), ..copy }
         });
         let copies = Vec::from_iter(copies);
+
         let Table { site, stored, .. } = &*self.table;
         let commit = Commit {
             output: Output::Copies(&copies),
@@ -238,7 +252,8 @@ impl Target {
         };
         match stored.commit(&*site.backend()?, commit).await {
             Ok(committed) => {
-                (self.cursor, self.offset) = (cursor, Some(committed.offset));
+                self.cursor = cursor;
+                self.offset = Some(committed.offset);
                 Ok(None)
             }
             Err(error) if error.outcome == Outcome::Conflict => Err(Interruption::Conflict),
@@ -261,27 +276,28 @@ impl Target {
         for messages in messages.chunks(STOCK_SENDS_MAX) {
             let Some(delays) = &self.delays else { break };
             let mut sends = Vec::new();
-            for it in messages {
-                let properties = move |delay| it.properties(context, delay);
+            for message in messages {
+                let Message { record, due_ms, to, .. } = message;
+                let properties = move |delay| message.properties(context, delay);
                 sends.push(stock::schedule(
                     &context.target,
                     delays,
-                    (&it.record, it.due_ms),
-                    it.to,
+                    record,
+                    *due_ms,
+                    to,
                     properties,
                 ));
             }
+
             let mut cursor = self.cursor.clone();
             let mut failure = None;
             for (message, outcome) in messages.iter().zip(join_all(sends).await) {
-                match outcome {
-                    Err(failed) if !FINAL.into_iter().any(|code| failed.has_code(code)) => {
-                        failure = Some(context.target.describe(&failed));
-                        break;
-                    }
-                    outcome => cursor.note(message, outcome.err().as_ref()),
+                if let Err(failed) = cursor.record(message.offset, &message.to.topic, outcome) {
+                    failure = Some(context.target.describe(&failed));
+                    break;
                 }
             }
+
             self.store(cursor).await?;
             failure.map_or(Ok(()), Err)?;
         }
@@ -289,29 +305,19 @@ impl Target {
     }
 
     async fn store(&mut self, cursor: Cursor) -> Result<(), Interruption> {
-        let value = serde_json::to_vec(&cursor).map_err(|it| it.to_string())?;
+        let value = serde_json::to_vec(&cursor).map_err(|error| error.to_string())?;
         let offset = self.table.write(&self.key, self.offset, &value).await?;
-        (self.cursor, self.offset) = (cursor, Some(offset.ok_or(Interruption::Conflict)?));
+        self.offset = Some(offset.ok_or(Interruption::Conflict)?);
+        self.cursor = cursor;
         Ok(())
-    }
-}
-
-impl Cursor {
-    fn note(&mut self, message: &Message<'_>, refusal: Option<&Failed>) {
-        self.next = message.offset + 1;
-        let Some(failed) = refusal else { return self.result.scheduled += 1 };
-        self.result.left += 1;
-        let reason = || {
-            format!("the target refuses a message for the topic `{}`: {failed}", message.to.topic)
-        };
-        self.result.reason.get_or_insert_with(reason);
     }
 }
 
 impl Message<'_> {
     fn properties(&self, context: &Context, delay: Delay) -> Vec<u8> {
-        let original = original_topic(&self.record).and_then(|it| context.source.short_name(it));
-        let original = original.map(|it| context.target.full_name(&it));
+        let original =
+            original_topic(&self.record).and_then(|topic| context.source.short_name(topic));
+        let original = original.map(|topic| context.target.full_name(&topic));
         let from = (context.source.name(), self.source_broker);
         scheduled_properties(&self.record, from, (&self.to.topic, original.as_deref()), delay)
     }
