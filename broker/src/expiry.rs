@@ -1,7 +1,8 @@
 //! Purges the messages that have passed the retention of their topic.
 //!
-//! Only the master looks at a clock. A purge is part of the broker's state, so all replicas, and a restored backup, agree
-//! on the first message of each queue. The store frees the space of purged messages.
+//! Only the master looks at a clock. A purge is part of the broker's state, so all replicas, and a
+//! restored backup, agree on the first message of each queue. The store frees the space of purged
+//! messages.
 
 pub(crate) mod window;
 
@@ -22,7 +23,8 @@ use tracing::{error, warn};
 use self::window::Window;
 
 const PERIOD: Duration = Duration::from_secs(1);
-/// A queue is purged by time at most this many times within its retention, and at least once in `PAUSE_MAX_MS`.
+/// A queue is purged by time at most this many times within its retention, and at least once in
+/// `PAUSE_MAX_MS`.
 const PURGES_MAX: i64 = 20;
 const PAUSE_MAX_MS: i64 = 60_000;
 /// The number of purges in one record of the state.
@@ -31,7 +33,8 @@ const EVENTS_MAX: usize = 1000;
 /// The topics that have a limit, with the progress in their queues.
 #[derive(Debug, Default)]
 struct Watched {
-    /// The generation of the table of topics, and the broker's own retention, for which `topics` was made.
+    /// The generation of the table of topics, and the broker's own retention, for which `topics`
+    /// was made.
     version: Option<(u64, i64)>,
     topics: Vec<Limited>,
     checked_ms: i64,
@@ -138,7 +141,10 @@ impl Limited {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    warn!(topic = %self.topic.name, queue_id, %error, "cannot find the expired messages of a queue")
+                    warn!(
+                        topic = %self.topic.name, queue_id, %error,
+                        "cannot find the expired messages of a queue"
+                    )
                 }
             }
         }
@@ -188,8 +194,8 @@ impl Limited {
         Ok((end > first).then_some(end))
     }
 
-    /// Limits a purge to the segment of a moved queue that has the message `first`. The next segment is on another
-    /// broker, and may have newer messages.
+    /// Limits a purge to the segment of a moved queue that has the message `first`. The next
+    /// segment is on another broker, and may have newer messages.
     fn within_segment(&self, queue_id: i32, first: i64, end: i64) -> i64 {
         let segments = self.topic.segments(queue_id);
         let next = segments.iter().map(|segment| segment.logic_offset).find(|start| *start > first);
@@ -198,7 +204,8 @@ impl Limited {
 }
 
 impl Progress {
-    /// The offset after the messages that are older than `time_ms`. It also notes when the next one will be.
+    /// The offset after the messages that are older than `time_ms`. It also notes when the next one
+    /// will be.
     fn end_by_time(
         &mut self,
         store: &Store,
@@ -206,7 +213,8 @@ impl Progress {
         time_ms: i64,
         now_ms: i64,
     ) -> io::Result<i64> {
-        // A store time in the future comes from a wrong clock, and says nothing about the later messages.
+        // A store time in the future comes from a wrong clock, and says nothing about the later
+        // messages.
         let is_plausible =
             |time_ms: &i64| *time_ms <= now_ms.saturating_add(STORE_TIME_LEAD_MAX_MS);
         let first_ms = store.earliest_store_time(queue)?.filter(is_plausible);
@@ -227,7 +235,8 @@ impl Progress {
     }
 }
 
-/// The first offset after the message `first` that has no message, unless that is the end of the queue.
+/// The first offset after the message `first` that has no message, unless that is the end of the
+/// queue.
 fn first_gap(store: &Store, queue: QueueRef, first: i64) -> Option<i64> {
     let is_gapless = |end: i64| {
         let [all, later] = store.backlog(queue, [first, end]);
@@ -247,7 +256,7 @@ fn first_gap(store: &Store, queue: QueueRef, first: i64) -> Option<i64> {
 }
 
 /// Records purges, unless the topic has changed meanwhile.
-fn record(broker: &Broker, topic: &Arc<Topic>, events: &[Event]) -> Result<(), Refusal> {
+pub(crate) fn record(broker: &Broker, topic: &Arc<Topic>, events: &[Event]) -> Result<(), Refusal> {
     for events in events.chunks(EVENTS_MAX) {
         let _deciding = broker.deciding.lock();
         let current = broker.state.topics.made(&topic.name);

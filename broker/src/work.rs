@@ -1,7 +1,8 @@
 //! Keeps the waiting work of flows, rules and mirrors until it is done, and purges it afterwards.
 //!
-//! Proxies mark the finished messages of a topic with the offsets of its [`work_group`]. A topic without such an offset
-//! has no proxy that will ever mark it, so it has the broker's retention. A topic that names its retention has that one.
+//! Proxies mark the finished messages of a topic with the offsets of its [`work_group`]. A topic
+//! without such an offset has no proxy that will ever mark it, so it has the broker's retention. A
+//! topic that names its retention has that one.
 
 use std::collections::HashMap;
 use std::io;
@@ -20,11 +21,14 @@ use store::{Boundary, QueueRef, Store};
 use timer::Entry;
 use tracing::{error, warn};
 
+use crate::expiry;
+
 const PERIOD: Duration = Duration::from_secs(5);
-/// Finished messages stay for at least this long while the disk has room. A failover or a restored backup can take a
-/// reader on another broker group back by a moment.
+/// Finished messages stay for at least this long while the disk has room. A failover or a restored
+/// backup can take a reader on another broker group back by a moment.
 const GRACE_MS: i64 = 5 * 60_000;
-/// The size of a long queue is estimated from this many places, with up to `SAMPLE` messages at each.
+/// The size of a long queue is estimated from this many places, with up to `SAMPLE` messages at
+/// each.
 const PLACES: i64 = 16;
 const SAMPLE: i64 = 4096;
 /// No retry waits for longer than an hour, or than the longest delay level.
@@ -42,7 +46,8 @@ struct Mark {
 
 type Marks = HashMap<QueueRef, Mark>;
 
-/// The group that marks the finished messages of a topic, if the broker keeps the other messages for it.
+/// The group that marks the finished messages of a topic, if the broker keeps the other messages
+/// for it.
 pub(crate) fn marking_group(broker: &Broker, topic: &Topic) -> Option<&'static str> {
     let group = work_group(&topic.name).filter(|_| !topic.retention.is_named())?;
     let has_marks = !broker.state.offsets.of_topic(group, &topic.name).is_empty();
@@ -78,9 +83,7 @@ fn marked_topics(broker: &Broker) -> Vec<(Arc<Topic>, &'static str)> {
 fn round(broker: &Broker, topics: &[(Arc<Topic>, &str)], earlier: &Marks, now_ms: i64) -> Marks {
     let store = &broker.store;
     let stats = store.stats();
-    let clean_ratio = store.retention().clean_ratio;
-    let is_short =
-        stats.disk_full || stats.room.is_some_and(|room| room.used_ratio() > clean_ratio);
+    let is_short = store.is_short_of_space();
     let grace_ms = if is_short { 0 } else { GRACE_MS.min(store.default_retention_ms()) };
 
     let mut marks = Marks::new();
@@ -95,11 +98,16 @@ fn round(broker: &Broker, topics: &[(Arc<Topic>, &str)], earlier: &Marks, now_ms
             marks.insert(queue, mark);
             let Some(due) = due else { continue };
 
-            let end = match *group == protocol::flows::GROUP || stats.disk_full {
-                true => Ok(due),
-                false => expired_end(store, queue, is_short, now_ms),
+            let end = if *group == protocol::flows::GROUP || stats.disk_full {
+                Ok(due)
+            } else {
+                expired_end(store, queue, is_short, now_ms)
             };
-            let purged = end.and_then(|end| purge(broker, topic, (queue_id, queue), end.min(due)));
+            let purged = end.and_then(|end| {
+                let offset = end.min(due).min(store.max_offset(queue));
+                let event = Event::Purged { topic: topic.name.to_string(), queue_id, offset };
+                expiry::record(broker, topic, &[event])
+            });
             if let Err(error) = purged {
                 warn!(topic = %topic.name, queue_id, %error, "cannot purge finished work");
             }
@@ -109,7 +117,8 @@ fn round(broker: &Broker, topics: &[(Arc<Topic>, &str)], earlier: &Marks, now_ms
 }
 
 impl Mark {
-    /// Returns the mark for the next round, and the offset up to which messages have been finished for long enough.
+    /// Returns the mark for the next round, and the offset up to which messages have been finished
+    /// for long enough.
     fn next(earlier: Option<Self>, offset: i64, grace_ms: i64, now_ms: i64) -> (Self, Option<i64>) {
         let current = Self { offset, seen_ms: now_ms };
         match earlier.filter(|mark| mark.seen_ms <= now_ms && mark.offset <= offset) {
@@ -120,9 +129,9 @@ impl Mark {
     }
 }
 
-/// The offset up to which a topic without a retention would have lost its messages. Finished retries stay until then,
-/// because mirrors copy them, and they are the only record of the events of schedules. A mirror that has lost its state
-/// reads its notes of arrivals again.
+/// The offset up to which a topic without a retention would have lost its messages. Finished
+/// retries stay until then, because mirrors copy them, and they are the only record of the events
+/// of schedules. A mirror that has lost its state reads its notes of arrivals again.
 fn expired_end(
     store: &Store,
     queue: QueueRef,
@@ -132,23 +141,6 @@ fn expired_end(
     let oldest_ms = now_ms.saturating_sub(store.default_retention_ms());
     let by_time = store.offset_by_time(queue, oldest_ms, Boundary::Lower).map_err(unreadable)?;
     Ok(if is_short { by_time.max(store.local_min_offset(queue)) } else { by_time })
-}
-
-fn purge(
-    broker: &Broker,
-    topic: &Arc<Topic>,
-    (queue_id, queue): (i32, QueueRef),
-    end: i64,
-) -> Result<(), Refusal> {
-    let _deciding = broker.deciding.lock();
-    let current = broker.state.topics.made(&topic.name);
-    let offset = end.min(broker.store.max_offset(queue));
-    if current.is_some_and(|current| Arc::ptr_eq(&current, topic))
-        && offset > broker.store.purged(queue)
-    {
-        broker.record(&[Event::Purged { topic: topic.name.to_string(), queue_id, offset }])?;
-    }
-    Ok(())
 }
 
 /// The estimated size of the unfinished work in a topic. Reads the disk.

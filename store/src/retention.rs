@@ -118,6 +118,11 @@ pub(crate) fn plan(
 }
 
 impl Store {
+    /// Whether the disk is full, or above the ratio at which expired files are deleted at any hour.
+    pub fn is_short_of_space(&self) -> bool {
+        self.core.is_short_of_space()
+    }
+
     /// Protects the log from `position` on against deletion, regardless of its age and of disk usage. On a replica the hold
     /// starts inactive; the caller moves it to the position that the master holds.
     pub fn hold(&self, position: u64) -> Hold {
