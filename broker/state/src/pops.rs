@@ -1,4 +1,47 @@
-//! The pop state: one [`ledger::Ledger`] for each group, topic and queue, and the journal that persists them.
+//! The pop state: one [`ledger::Ledger`] for each group, topic and queue, and the journal that
+//! persists them.
+//!
+//! # States
+//!
+//! A ledger has `next`, the first offset that was never delivered, and a [`ledger::Hold`] for each
+//! run of messages in flight. A message of the queue is in one of these states:
+//!
+//! | state | in the ledger | next state, and its [`event::Event`] |
+//! | --- | --- | --- |
+//! | new | at or after `next` | invisible, or done if filtered out (`Popped`) |
+//! | invisible | in a hold that ends later | done (`Acked`), early (`AckedInOrder`), due |
+//! | due | in a hold that has ended | invisible (`Popped`); done or early, as above |
+//! | early | in a hold marked `early` | done; due if an earlier one is redelivered |
+//! | done | before `next`, in no hold | none |
+//!
+//! `InvisibleTimeChanged` gives a message in flight a new end of its invisible time. A message is
+//! early if an ordered consumer has acknowledged it before an earlier one; it is done when all
+//! earlier ones are. `Advanced` makes all messages before an offset done. `Moved` drops all holds
+//! and sets `next`, as a reset of the group does; it can make a done message new again.
+//!
+//! # Invariant
+//!
+//! A message before `next` is either done or in exactly one hold, and the group's committed offset
+//! is the first one in a hold, or `next`. An acknowledgement counts only if it names the pop time
+//! of that hold, so the handle of an earlier delivery acknowledges nothing.
+//!
+//! [`Pops::record`] adds an event to the journal and then applies it, both under the lock of the
+//! ledger. The journal therefore has the events of a ledger in their order, and a replay gives the
+//! same ledger.
+//!
+//! # After a crash
+//!
+//! [`replay::load`] applies the [`journal`] from its newest complete sweep on. Only the newest
+//! events can be missing, which can repeat a delivery but cannot skip a message.
+//!
+//! - If the process ends, every answered acknowledgement and change of an invisible time is kept,
+//!   because its answer waits for [`journal::Journal::keep`]. A delivery does not wait for that, so
+//!   its messages may be delivered again before their invisible time ends.
+//! - After a power loss or a failover, the events that were not yet flushed or replicated in the
+//!   log may be lost too, and acknowledged messages are then delivered again.
+//! - After a damaged record, the ledgers ignore their events until the journal declares them again.
+//! - A ledger that is ahead of its queue drops its holds, and continues at its committed offset or
+//!   at the end of the queue, whichever is lower.
 
 pub mod cancellations;
 pub mod event;
@@ -43,43 +86,43 @@ pub const LEDGERS_MAX: usize = 4_000_000;
 /// `popPollingSize` limits the requests in one wait queue.
 pub const WAITING_MAX: usize = 100_000;
 
-/// Everything that is taken by popping.
+/// The pop state of all groups on a broker.
 #[derive(Debug)]
 pub struct Pops {
     /// By group, then topic.
     groups: RwLock<HashMap<Box<str>, Topics>>,
-    /// Who takes from a topic, for those who put something there.
+    /// The subscriptions by topic, so that an append finds the requests to wake.
     by_topic: RwLock<HashMap<Box<str>, Vec<Arc<PopSubscription>>>>,
     last_id: AtomicU32,
     ledgers: AtomicUsize,
     pub waiting: Arc<AtomicUsize>,
     pub cancellations: Cancellations,
-    /// Groups that have acknowledged retries since their offset was last seen to.
+    /// Groups that have acknowledged retries since their retry offsets were last committed.
     pub acked_retries: Mutex<BTreeSet<Box<str>>>,
     pub journal: Journal,
 }
 
-/// What one group pops.
+/// The subscriptions of one group, by topic.
 type Topics = HashMap<Box<str>, Arc<PopSubscription>>;
 
-/// A group's taking of one topic.
+/// The pop state of one group for one topic.
 #[derive(Debug)]
 pub struct PopSubscription {
     pub group: Box<str>,
     pub topic: Box<str>,
-    /// Part of every handle; another one for each life of the topic.
+    /// A part of every receipt handle. It changes when the topic is recreated.
     pub nonce: i32,
     pop_queues: RwLock<BTreeMap<(Kind, i32), Arc<PopQueue>>>,
-    /// It is forgotten, and gets no more queues. Changes under the lock of the queues.
+    /// The subscription is deleted, and gets no more queues. Changes under the lock of the queues.
     gone: AtomicBool,
-    /// Where the next look at all queues starts.
+    /// Counts the attempts, so that each starts at another queue.
     pub turn: AtomicU32,
     /// Where requests wait for messages.
     pub wait_queues: WaitQueues,
     pub last_request: Mutex<LastRequest>,
 }
 
-/// One queue and what the group has taken of it.
+/// The pop state of one group for one queue.
 #[derive(Debug)]
 pub struct PopQueue {
     id: u32,
@@ -88,20 +131,20 @@ pub struct PopQueue {
     pub queue: QueueRef,
     pub ledger: Mutex<Ledger>,
     pub deliveries: Mutex<Deliveries>,
-    /// What members have that pull instead.
+    /// The holds that belong to members that pull instead.
     pulled: Mutex<Pulled>,
-    /// The ledger is forgotten, and nothing more is written of it. Changes under its lock.
+    /// The ledger is deleted, and its events are no longer recorded. Changes under its lock.
     gone: AtomicBool,
 }
 
-/// Which messages a queue holds: those of the topic, or what the group's members gave back while they pulled.
+/// Whether a queue belongs to the popped topic or to the group's retry topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Topic,
     Retry,
 }
 
-/// Entries that are not of a ledger have this in place of its number.
+/// Takes the place of the ledger's id in a journal entry that declares or deletes a ledger.
 const CONTROL: u64 = 0;
 const DECLARED: u8 = 1;
 const FORGOTTEN: u8 = 2;
@@ -125,7 +168,7 @@ impl Pops {
         self.groups.read().get(group)?.get(topic).cloned()
     }
 
-    /// A group begins to pop a topic, or has begun.
+    /// The subscription of a group to a topic, which is created if there is none.
     #[inline]
     pub fn subscription(&self, group: &str, topic: &str) -> Arc<PopSubscription> {
         if let Some(known) = self.find(group, topic) {
@@ -141,6 +184,7 @@ impl Pops {
         if let Some(known) = topics.get(topic) {
             return known.clone();
         }
+
         let subscription = Arc::new(PopSubscription {
             group: group.into(),
             topic: topic.into(),
@@ -152,6 +196,7 @@ impl Pops {
             last_request: Mutex::default(),
         });
         topics.insert(topic.into(), subscription.clone());
+
         let mut by_topic = self.by_topic.write();
         by_topic.entry(topic.into()).or_default().push(subscription.clone());
         // A group may have many lite topics, and none of them has retries.
@@ -162,7 +207,8 @@ impl Pops {
         subscription
     }
 
-    /// The ledger of a queue, which is opened at `from` if there is none, unless the topic `is_gone` meanwhile.
+    /// The ledger of a queue. If there is none, it is created at `from`, unless the topic
+    /// `is_gone`.
     #[inline]
     pub fn pop_queue(
         &self,
@@ -176,11 +222,13 @@ impl Pops {
         if let Some(pop_queue) = subscription.pop_queues.read().get(&(kind, queue_id)) {
             return Ok(pop_queue.clone());
         }
+
         let mut pop_queues = subscription.pop_queues.write();
         if let Some(pop_queue) = pop_queues.get(&(kind, queue_id)) {
             return Ok(pop_queue.clone());
         }
-        // A topic that goes after this finds the ledger and has it forgotten.
+
+        // If the topic is deleted after this check, the deletion finds the ledger and removes it.
         if subscription.is_gone() || is_gone() {
             let remark = "the group's pop state for this topic was just deleted; try again";
             return Err(Refusal::new(ReplyCode::SystemBusy, remark));
@@ -190,6 +238,7 @@ impl Pops {
                 format!("the broker has reached its limit of {LEDGERS_MAX} queues with pop state");
             return Err(Refusal::new(ReplyCode::SystemBusy, remark));
         }
+
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let pop_queue = PopQueue::new(id, (kind, queue_id), queue, Ledger::new(from, 0));
         self.declare(subscription, &pop_queue, &pop_queue.ledger.lock(), now_ms)?;
@@ -199,7 +248,7 @@ impl Pops {
         Ok(pop_queue)
     }
 
-    /// Writes a ledger down whole, unless it was forgotten.
+    /// Writes the whole state of a ledger to the journal, unless the ledger is deleted.
     fn declare(
         &self,
         subscription: &PopSubscription,
@@ -226,7 +275,7 @@ impl Pops {
         })
     }
 
-    /// Journals a change of a ledger and makes it.
+    /// Adds an event to the journal, and applies it to the ledger.
     pub fn record(
         &self,
         pop_queue: &PopQueue,
@@ -244,7 +293,7 @@ impl Pops {
         Ok(())
     }
 
-    /// What one group pops.
+    /// The subscriptions of one group.
     pub fn of_group(&self, group: &str) -> Vec<Arc<PopSubscription>> {
         self.groups.read().get(group).into_iter().flat_map(HashMap::values).cloned().collect()
     }
@@ -256,16 +305,17 @@ impl Pops {
             .get(topic)
             .into_iter()
             .flatten()
-            .map(|it| it.group.to_string())
+            .map(|subscription| subscription.group.to_string())
             .collect()
     }
 
-    /// Every subscription there is.
+    /// All subscriptions.
     pub fn all(&self) -> Vec<Arc<PopSubscription>> {
         self.groups.read().values().flat_map(HashMap::values).cloned().collect()
     }
 
-    /// Appends what waits, and all ledgers once more when that is due.
+    /// Appends the pending events to the log if they are due, or with `all` at once. Writes a sweep
+    /// if one is due.
     pub fn write(&self, store: &Store, now_ms: i64, all: bool) -> Result<(), JournalError> {
         if let Err(error) = self.journal.keep(store.appended_position()) {
             warn!(%error, "cannot save the latest pop state; messages may be redelivered early");
@@ -291,33 +341,36 @@ impl Pops {
         Ok(())
     }
 
-    /// Whether the log has all there is to write.
+    /// Whether all changes are in the log.
     pub fn is_written(&self) -> bool {
         self.acked_retries.lock().is_empty() && self.journal.is_written()
     }
 
-    /// About what all ledgers take in the log.
+    /// An estimate of the bytes that all ledgers take in the log.
     fn bytes_of_a_sweep(&self) -> u64 {
-        const OF_A_LEDGER: usize = 64;
-        const OF_A_HOLD: usize = 20;
-        let of = |subscription: &PopSubscription| {
+        const LEDGER_BYTES: usize = 64;
+        const HOLD_BYTES: usize = 20;
+
+        let mut bytes = 0;
+        for subscription in self.all() {
             let names = subscription.group.len() + subscription.topic.len();
-            let pop_queues = subscription.pop_queues();
-            let holds =
-                |pop_queue: &Arc<PopQueue>| pop_queue.ledger.lock().holds().len() * OF_A_HOLD;
-            pop_queues.iter().map(|pop_queue| OF_A_LEDGER + names + holds(pop_queue)).sum::<usize>()
-                as u64
-        };
-        self.all().iter().map(|subscription| of(subscription)).sum()
+            for pop_queue in subscription.pop_queues() {
+                let holds = pop_queue.ledger.lock().holds().len();
+                bytes += LEDGER_BYTES + names + holds * HOLD_BYTES;
+            }
+        }
+        bytes as u64
     }
 
-    /// Messages have entered this queue.
+    /// Wakes the pops that wait for these queues.
     pub fn arrived(&self, store: &Store, queues: impl Iterator<Item = QueueRef>) {
-        // With the fence of those who begin to wait: one of the two sees what the other has done.
+        // This pairs with the fence in `Ticket::take`: either the append sees the waiting pop, or
+        // the pop sees the message.
         fence(Ordering::SeqCst);
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
         }
+
         let by_topic = self.by_topic.read();
         let mut last = None;
         for queue in queues {
@@ -326,15 +379,14 @@ impl Pops {
             }
             let (topic, queue_id) = store.queue_name(queue);
             for subscription in by_topic.get(topic).into_iter().flatten() {
-                let own = *subscription.topic == *topic;
-                subscription
-                    .wait_queues
-                    .wake(if own { Kind::Topic } else { Kind::Retry }, queue_id);
+                let kind = if *subscription.topic == *topic { Kind::Topic } else { Kind::Retry };
+                subscription.wait_queues.wake(kind, queue_id);
             }
         }
     }
 
-    /// The group was put to another offset by somebody, or its members have pulled.
+    /// Records the `event` of a reset or a pull, if the group pops this queue. Returns whether
+    /// there was one.
     pub fn moved(
         &self,
         group: &str,
@@ -350,6 +402,7 @@ impl Pops {
         let Some(pop_queue) = subscription.pop_queue((Kind::Topic, queue_id)) else {
             return Ok(false);
         };
+
         let mut ledger = pop_queue.ledger.lock();
         let Some(event) = event(&ledger) else { return Ok(false) };
         self.record(&pop_queue, &mut ledger, &event, now_ms)?;
@@ -358,10 +411,11 @@ impl Pops {
         Ok(true)
     }
 
-    /// Forgets what groups have taken, as of a topic or group that goes. Whether there was anything.
+    /// Deletes the pop state of a topic, a group, or both together. Returns whether there was any.
     pub fn forget(&self, group: Option<&str>, topic: Option<&str>, now_ms: i64) -> bool {
         let gone = self.take_out(group, topic);
         let any = !gone.is_empty() | topic.is_some_and(|topic| self.forget_retries(topic, now_ms));
+
         for subscription in gone {
             let pop_queues = subscription.pop_queues.write();
             subscription.gone.store(true, Ordering::Relaxed);
@@ -374,15 +428,15 @@ impl Pops {
         any
     }
 
-    /// Removes subscriptions from the tables, of which there may be very many others.
+    /// Removes subscriptions from the tables, without visiting those of other topics or groups.
     fn take_out(&self, group: Option<&str>, topic: Option<&str>) -> Vec<Arc<PopSubscription>> {
         let mut groups = self.groups.write();
         let mut by_topic = self.by_topic.write();
         let gone: Vec<Arc<PopSubscription>> = match (group, topic) {
             (_, Some(topic)) => {
                 let of_topic = by_topic.get(topic).into_iter().flatten();
-                let is_meant = |it: &&Arc<PopSubscription>| {
-                    *it.topic == *topic && group.is_none_or(|group| *it.group == *group)
+                let is_meant = |known: &&Arc<PopSubscription>| {
+                    *known.topic == *topic && group.is_none_or(|group| *known.group == *group)
                 };
                 of_topic.filter(is_meant).cloned().collect()
             }
@@ -391,6 +445,7 @@ impl Pops {
             }
             (None, None) => groups.values().flat_map(HashMap::values).cloned().collect(),
         };
+
         for subscription in &gone {
             if let Some(topics) = groups.get_mut(&subscription.group) {
                 topics.remove(&subscription.topic);
@@ -401,7 +456,7 @@ impl Pops {
             let retries = name::retry_topic(&subscription.group);
             for topic in [&*subscription.topic, &retries] {
                 if let Some(of_topic) = by_topic.get_mut(topic) {
-                    of_topic.retain(|it| !Arc::ptr_eq(it, subscription));
+                    of_topic.retain(|known| !Arc::ptr_eq(known, subscription));
                     if of_topic.is_empty() {
                         by_topic.remove(topic);
                     }
@@ -411,7 +466,7 @@ impl Pops {
         gone
     }
 
-    /// Members of the group have pulled, and committed this.
+    /// Applies a commit of members that pull.
     pub fn pulled(&self, group: &str, topic: &str, queue_id: i32, to: i64, now_ms: i64) {
         if self.ledgers.load(Ordering::Relaxed) == 0 {
             return;
@@ -419,30 +474,36 @@ impl Pops {
         let Some(subscription) = self.find(group, topic) else { return };
         let Some(pop_queue) = subscription.pop_queue((Kind::Topic, queue_id)) else { return };
         let idle = subscription.wait_queues.waiting() == 0;
+
         let event = |ledger: &Ledger| match to.cmp(&ledger.committed()) {
             std::cmp::Ordering::Greater => {
                 let of_pulls = Self::committed_by_pull(&pop_queue, ledger, to);
                 Some(of_pulls.unwrap_or(Event::Advanced { to }))
             }
-            // While others pop, a member that is behind does not put them back.
+            // While other members pop, the commit of one that is behind does not rewind the group.
             std::cmp::Ordering::Less if idle && ledger.in_flight() == 0 => {
                 Some(Event::Moved { to, at_ms: now_ms })
             }
             _ => None,
         };
+
         if let Err(error) = self.moved(group, topic, queue_id, event, now_ms) {
-            warn!(group, topic, queue_id, to, %error, "cannot record a pull in the pop state; the pulled messages may also be delivered to pop consumers");
+            warn!(
+                group, topic, queue_id, to, %error,
+                "cannot record a pull in the pop state; the pulled messages may also be delivered \
+                 to pop consumers"
+            );
         }
     }
 
-    /// The next offset that will be handed out, if a group pops.
+    /// The first offset that was never delivered, if the group pops this queue.
     pub fn next(&self, group: &str, topic: &str, queue_id: i32) -> Option<i64> {
         let pop_queue = self.find(group, topic)?.pop_queue((Kind::Topic, queue_id))?;
         let next = pop_queue.ledger.lock().next();
         Some(next)
     }
 
-    /// The retries of a group go: nobody has taken anything of what comes there next.
+    /// If `topic` is the retry topic of a group, deletes the ledgers of its queues.
     fn forget_retries(&self, topic: &str, now_ms: i64) -> bool {
         let Some(group) = name::retry_group(topic) else { return false };
         let topics = self.groups.read().get(group).cloned().unwrap_or_default();
@@ -462,7 +523,7 @@ impl Pops {
 
     fn forget_queue(&self, pop_queue: &PopQueue, now_ms: i64) {
         let _ledger = pop_queue.ledger.lock();
-        // Who has the queue at hand must not write it down behind this.
+        // A request that still has the queue must not record anything after the deletion.
         pop_queue.gone.store(true, Ordering::Relaxed);
         self.ledgers.fetch_sub(1, Ordering::Relaxed);
         self.forget_ledger(pop_queue.id.into(), now_ms);
@@ -479,15 +540,18 @@ impl Pops {
         }
     }
 
-    /// Wakes everyone, for the end of the process.
+    /// Wakes all waiting pops, at shutdown.
     pub fn wake_all(&self) {
-        self.all().iter().for_each(|subscription| subscription.wait_queues.wake_all());
+        for subscription in &self.all() {
+            subscription.wait_queues.wake_all();
+        }
     }
 }
 
-/// The number drawn for a group and a life of a topic. Clients send it back as the revive queue of a receipt handle.
+/// The number drawn for a group and a topic. Clients send it back as the revive queue of a receipt
+/// handle.
 fn nonce(random: u32) -> i32 {
-    // Above what other brokers number their revive queues with.
+    // The result is above the ids that stock brokers give their revive queues.
     (random & 0x3fff_ffff).cast_signed() | 0x4000_0000
 }
 
@@ -499,7 +563,7 @@ impl PopQueue {
         Self { id, kind, queue_id, queue, ledger, deliveries, pulled, gone }
     }
 
-    /// Whether its ledger is forgotten. The answer holds while the ledger is locked.
+    /// Whether its ledger is deleted. The answer holds while the ledger is locked.
     pub fn is_gone(&self) -> bool {
         self.gone.load(Ordering::Relaxed)
     }
@@ -515,7 +579,7 @@ impl PopSubscription {
         self.pop_queues.read().values().cloned().collect()
     }
 
-    /// Those with at least this number.
+    /// The queues of this kind whose id is at least `queue_id`.
     #[inline]
     pub fn pop_queues_from(&self, kind: Kind, queue_id: i32) -> Vec<Arc<PopQueue>> {
         let pop_queues = self.pop_queues.read();
@@ -525,7 +589,7 @@ impl PopSubscription {
             .collect()
     }
 
-    /// Whether it is forgotten, and nothing more comes of it.
+    /// Whether the subscription is deleted.
     pub fn is_gone(&self) -> bool {
         self.gone.load(Ordering::Relaxed)
     }

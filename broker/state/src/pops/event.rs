@@ -9,17 +9,17 @@ use super::ledger::{Hold, Ledger, Run, Runs};
 pub enum Event {
     Popped(Popped),
     Acked(Runs),
-    /// The same for what was taken in order.
+    /// An acknowledgement of ordered deliveries.
     AckedInOrder(Runs),
     /// The consumer changed the invisible time of one message.
     InvisibleTimeChanged {
         offset: i64,
         at_ms: i64,
         invisible_ms: i64,
-        /// Its holder did not try: this delivery does not count.
+        /// The consumer has not tried the message, so this delivery does not count.
         suspended: bool,
     },
-    /// The group was put somewhere else; what it holds is forgotten.
+    /// The group was reset to another offset. Its messages in flight are dropped.
     Moved {
         to: i64,
         at_ms: i64,
@@ -37,13 +37,13 @@ pub enum Event {
 pub struct Popped {
     pub at_ms: i64,
     pub invisible_ms: i64,
-    /// Who took it in order; 0 for nobody in particular.
+    /// The attempt id of an ordered pop, or 0.
     pub attempt: u32,
     /// The same attempt took the same messages once more.
     pub retaken: bool,
     pub again: Runs,
     pub fresh: Runs,
-    /// Where the new ones end; what lies before and is not delivered was not wanted.
+    /// The offset after the new messages. Earlier ones that are not in `fresh` were filtered out.
     pub next: i64,
 }
 
@@ -55,10 +55,10 @@ const ADVANCED: u8 = 5;
 const STATE: u8 = 6;
 const ACKED_IN_ORDER: u8 = 7;
 
-/// In a snapshot, beside the deliveries of a hold: it is early.
+/// In a snapshot, this bit of a hold's delivery count marks the hold as early.
 const EARLY: u64 = 1 << 16;
 
-/// In the byte that starts hiding anew.
+/// A bit of the first byte of `InvisibleTimeChanged`.
 const SUSPENDED: u8 = 0x10;
 
 /// Bits of the byte that starts a delivery.
@@ -75,7 +75,7 @@ fn get_byte(input: &mut &[u8]) -> Option<u8> {
     Some(*byte)
 }
 
-/// Runs, each relative to the end of the one before. A full one takes as few bytes as there can be.
+/// Appends runs, each relative to the end of the previous one. A run without gaps needs no bits.
 fn put_runs(out: &mut Vec<u8>, runs: &[Run], from: i64) {
     put(out, runs.len() as u64);
     let mut at = from;
@@ -103,7 +103,7 @@ fn get_runs(input: &mut &[u8], from: i64) -> Option<Runs> {
             (_, width @ 1..=64) => u64::MAX >> (64 - width),
             _ => return None,
         };
-        // Ends of the number range are never offsets; refusing them keeps sums from overflowing.
+        // These values are never offsets, and refusing them keeps sums from overflowing.
         if bits & 1 == 0 || !(0..i64::MAX - 64).contains(&first) {
             return None;
         }
@@ -115,7 +115,7 @@ fn get_runs(input: &mut &[u8], from: i64) -> Option<Runs> {
 }
 
 impl Event {
-    /// Appends this event of `ledger` as it is before. Times are counted from `base_ms`.
+    /// Appends this event. `ledger` is the state before it, and times are relative to `base_ms`.
     pub fn write(&self, out: &mut Vec<u8>, ledger: &Ledger, base_ms: i64) {
         match self {
             Self::Popped(popped) => popped.write(out, ledger, base_ms),
@@ -149,7 +149,7 @@ impl Event {
         }
     }
 
-    /// Takes an event of `ledger` from the front; `None` when it is none.
+    /// Reads an event of `ledger` from the start of `input`. Returns `None` if it is invalid.
     pub fn read(input: &mut &[u8], ledger: &Ledger, base_ms: i64) -> Option<Self> {
         let first = get_byte(input)?;
         Some(match first & 0x0f {
@@ -183,6 +183,7 @@ impl Popped {
                 | bit(!self.again.is_empty(), shape::AGAIN)
                 | bit(!self.fresh.is_empty(), shape::FRESH),
         );
+
         put_signed(out, self.at_ms.wrapping_sub(base_ms));
         put_signed(out, self.invisible_ms);
         if self.attempt != 0 {
@@ -206,13 +207,16 @@ impl Popped {
         let at_ms = base_ms.wrapping_add(get_signed(input)?);
         let invisible_ms = get_signed(input)?;
         let attempt = if has(shape::ATTEMPT) { u32::try_from(get(input)?).ok()? } else { 0 };
-        let mut of = |bit, from| if has(bit) { get_runs(input, from) } else { Some(Runs::new()) };
-        let again = of(shape::AGAIN, ledger.committed())?;
-        let fresh = of(shape::FRESH, ledger.next())?;
+        let mut runs_if =
+            |bit, from| if has(bit) { get_runs(input, from) } else { Some(Runs::new()) };
+        let again = runs_if(shape::AGAIN, ledger.committed())?;
+        let fresh = runs_if(shape::FRESH, ledger.next())?;
         let retaken = has(shape::RETAKEN);
+
         let mut popped = Self { at_ms, invisible_ms, attempt, retaken, again, fresh, next: 0 };
         popped.next = popped.end_of_fresh(ledger).wrapping_add(get_signed(input)?);
-        // A run that was handed out before belongs to another ledger than this.
+
+        // If a new message was already delivered, the event belongs to another state of the ledger.
         let known = popped.fresh.first().is_some_and(|run| run.first < ledger.next());
         (!known).then_some(popped)
     }
@@ -223,6 +227,7 @@ fn write_state(out: &mut Vec<u8>, ledger: &Ledger, base_ms: i64) {
     put_signed(out, ledger.floor_ms().wrapping_sub(base_ms));
     put(out, ledger.attempt().into());
     put(out, ledger.holds().len() as u64);
+
     let mut at = ledger.next();
     for hold in ledger.holds() {
         put_runs(out, &[hold.run], at);
@@ -238,6 +243,7 @@ fn read_state(input: &mut &[u8], base_ms: i64) -> Option<Ledger> {
     let floor_ms = base_ms.wrapping_add(get_signed(input)?);
     let attempt = u32::try_from(get(input)?).ok()?;
     let count = get(input)?;
+
     let mut holds: Vec<Hold> = Vec::new();
     for _ in 0..count {
         let at = holds.last().map_or(next, |hold| hold.run.last() + 1);
@@ -247,8 +253,9 @@ fn read_state(input: &mut &[u8], base_ms: i64) -> Option<Ledger> {
         let attempts = get(input)?;
         let early = attempts & EARLY != 0;
         let attempts = u16::try_from(attempts & !EARLY).ok()?;
+
         let in_order = holds.last().is_none_or(|hold| hold.run.last() < run.first);
-        // Something comes before what is early.
+        // An early hold always follows another hold.
         if !in_order || run.last() >= next || early && holds.is_empty() {
             return None;
         }

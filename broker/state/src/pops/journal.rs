@@ -1,8 +1,12 @@
-//! The pop journal: ledger events of many requests share a record of one system topic, and are replayed at startup.
+//! The pop journal: ledger events of many requests share a record of one system topic, and are
+//! replayed at startup.
 //!
-//! What was answered but is not in the log yet is in a tail file, written without waiting for the disk: it
-//! outlives this process, not a loss of power. Its frames are numbered on from the log, and each names the end
-//! of the log it presupposes, so that it is never taken for more than a log that was cut still holds.
+//! Events that are not yet in the log go to one of two tail files before their request is answered.
+//! A tail is not flushed, so it survives the end of the process, but not a power loss. Its frames
+//! continue the numbering of the log's records. Each frame also names the end of the log that it
+//! depends on, so it is ignored if the log was truncated before that position.
+//!
+//! A sweep writes the whole state of every ledger, so that a start need not read older records.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -21,29 +25,30 @@ use super::event::{get, get_signed, put, put_signed};
 use crate::checkpoint::{Age, Checkpoint};
 use crate::journal::{JournalError, check_room, each_record};
 
-/// Where the events are.
+/// The topic that holds the events.
 pub const TOPIC: &str = "rmq_sys_ferromq_pop";
-/// Events that wait are appended when they are this many bytes.
+/// Pending events are appended when they have this many bytes.
 pub const FLUSH_BYTES: usize = 32 * 1024;
-/// Or this old.
+/// Pending events are appended when the first of them is this old.
 pub const FLUSH_AFTER_MS: i64 = 1000;
-/// Bytes of one record; a last event may lead beyond.
+/// The size of one record. Its last event may exceed it.
 const PART_BYTES: usize = 256 * 1024;
-/// Bytes of a record that are not events: fixed fields, topic, and what a part says of itself.
+/// The bytes of a record that are not events: the fixed fields, the topic and the head of the part.
 const PART_HEAD_BYTES: usize = 256;
 /// Limit (Consuming): Changes of pop state that are buffered while the commit log rejects writes.
 /// Further requests are rejected.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Bytes of events after which all ledgers are written once more, so that a start need not read further back; or
-/// as many as that takes, if it takes more.
+/// A sweep is due after this many bytes of events, or after the size of a sweep if that is more.
 const SWEEP_AFTER_BYTES: u64 = 16 * 1024 * 1024;
-/// Length and checksum, and then what the checksum covers: number, time base and end of the log.
+/// The bytes of a frame's length and checksum.
 const FRAME_HEAD: usize = 8;
-const FRAME_FACTS: usize = 24;
-/// Numbers left out at a start, so that frames of another life are never taken for those of this one.
-const LIFE: u64 = 1 << 32;
+/// The bytes of a frame's number, time base and log end. The checksum covers them and the events.
+const FRAME_FIELDS: usize = 24;
+/// A start skips this many numbers, so that frames of an earlier run never continue those of this
+/// one.
+const RUN_GAP: u64 = 1 << 32;
 
-/// First and last record of a sweep.
+/// The marks of the first and the last record of a sweep.
 const BEGIN: u8 = 1;
 const END: u8 = 2;
 const VERSION: u8 = 1;
@@ -54,7 +59,7 @@ pub struct Journal {
     queue: QueueRef,
     host: SocketAddr,
     tails: [File; 2],
-    /// The newest whole sweep.
+    /// The newest complete sweep.
     checkpoint: Checkpoint,
     part_bytes: usize,
     event_bytes_max: usize,
@@ -65,17 +70,17 @@ pub struct Journal {
 
 #[derive(Debug, Default)]
 struct Writer {
-    /// What is added to.
+    /// The part to which events are added.
     open: Part,
     /// Complete parts that are not in the log yet, oldest first.
     closed: VecDeque<Arc<Part>>,
     closed_bytes: usize,
     /// Events before this number are in the log or in a tail.
     kept: u64,
-    /// Which tail is written, and where.
+    /// The index of the tail that is written, and the position of its next frame.
     tail: usize,
     tail_at: u64,
-    /// The number behind the last event in each tail.
+    /// The number after the last event in each tail.
     tail_ends: [u64; 2],
     frame: Vec<u8>,
 }
@@ -83,7 +88,7 @@ struct Writer {
 /// Events of one record.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part {
-    /// Bytes of events before these, since the first of all.
+    /// The total size of all earlier events, which numbers the parts without a gap.
     pub number: u64,
     pub base_ms: i64,
     pub events: Vec<u8>,
@@ -97,7 +102,7 @@ impl Part {
 }
 
 impl Writer {
-    /// What is open is complete, and what comes next is another part.
+    /// Completes the open part, so that the next event begins another one.
     fn close(&mut self, marks: u8) {
         self.open.marks |= marks;
         if self.open.events.is_empty() && self.open.marks == 0 {
@@ -109,7 +114,7 @@ impl Writer {
         self.closed.push_back(Arc::new(part));
     }
 
-    /// The oldest part is in the log.
+    /// Removes the oldest part, which is now in the log.
     fn logged(&mut self) {
         if let Some(part) = self.closed.pop_front() {
             self.closed_bytes -= part.events.len();
@@ -117,12 +122,13 @@ impl Writer {
         }
     }
 
-    /// Goes on in the other tail, unless that has something which is not in the log.
-    fn turn(&mut self) {
+    /// Switches to the start of the other tail, unless that has events which are not in the log.
+    fn switch_tail(&mut self) {
         let logged = self.closed.front().map_or(self.open.number, |part| part.number);
         let other = self.tail ^ 1;
         if self.tail_at > 0 && self.tail_ends[other] <= logged {
-            (self.tail, self.tail_at) = (other, 0);
+            self.tail = other;
+            self.tail_at = 0;
         }
     }
 }
@@ -135,6 +141,7 @@ impl Journal {
             let mut options = OpenOptions::new();
             options.create(true).truncate(false).read(true).write(true).open(folder.join(name))
         };
+
         let half = (store.record_bytes_max() - PART_HEAD_BYTES) / 2;
         let queue = store.queue(TOPIC, 0)?;
         let pointer = folder.join("pop.sweep");
@@ -150,8 +157,9 @@ impl Journal {
         })
     }
 
-    /// Adds what `write` appends, told the time that times count from. It is in the log soon, and outlives this
-    /// process once [`Journal::keep`] has been called.
+    /// Adds the events that `write` appends. `write` gets the base of their relative times. They
+    /// reach the log soon, and survive the end of the process once [`Journal::keep`] has been
+    /// called.
     pub fn add(&self, now_ms: i64, write: impl FnOnce(&mut Vec<u8>, i64)) -> Result<(), Refusal> {
         let mut writer = self.writer.lock();
         let busy = |remark: &'static str| Refusal::new(ReplyCode::SystemBusy, remark);
@@ -160,17 +168,20 @@ impl Journal {
                 "the log is not accepting writes, and too many pop state changes are pending",
             ));
         }
+
         let Part { base_ms, events, .. } = &mut writer.open;
         if events.is_empty() {
             *base_ms = now_ms;
         }
         let before = events.len();
         write(events, *base_ms);
+
         let added = events.len() - before;
         if added > self.event_bytes_max {
             events.truncate(before);
             return Err(busy("the pop state of the queue is too large for one log record"));
         }
+
         let is_full = events.len() >= self.part_bytes;
         self.checkpoint.add(added);
         if is_full {
@@ -185,7 +196,7 @@ impl Journal {
         writer.open.events.is_empty() && writer.closed.is_empty()
     }
 
-    /// Everything added so far outlives this process.
+    /// Writes the pending events to a tail, so that they survive the end of the process.
     pub fn keep(&self, log_end: u64) -> Result<(), Refusal> {
         let mut writer = self.writer.lock();
         let Writer { open, closed, kept, tail, tail_at, tail_ends, frame, .. } = &mut *writer;
@@ -193,8 +204,9 @@ impl Journal {
         if *kept == end {
             return Ok(());
         }
+
         frame.clear();
-        // Also what is on its way to the log, which it may not reach: a tail with a gap ends there.
+        // Closed parts are included, because their append may fail, and a replay stops at a gap.
         for part in closed.iter().map(Arc::as_ref).chain([&*open]) {
             put_frame(frame, part, *kept, log_end);
         }
@@ -202,8 +214,10 @@ impl Journal {
             let remark = format!("cannot save the pop state: {error}");
             Refusal::new(ReplyCode::SystemBusy, remark)
         })?;
+
         *tail_at += frame.len() as u64;
-        (*kept, tail_ends[*tail]) = (end, end);
+        *kept = end;
+        tail_ends[*tail] = end;
         Ok(())
     }
 
@@ -215,12 +229,12 @@ impl Journal {
         events.len() >= FLUSH_BYTES || old || !writer.closed.is_empty()
     }
 
-    /// Appends what waits to the log.
+    /// Appends the pending events to the log.
     pub fn flush(&self, store: &Store, now_ms: i64) -> Result<(), JournalError> {
         self.flush_marked(store, now_ms, 0).map(drop)
     }
 
-    /// The same, and says where the part is that got these marks.
+    /// Like [`Journal::flush`], but gives the open part these marks, and returns its location.
     fn flush_marked(
         &self,
         store: &Store,
@@ -231,8 +245,9 @@ impl Journal {
         {
             let mut writer = self.writer.lock();
             writer.close(marks);
-            writer.turn();
+            writer.switch_tail();
         }
+
         let mut marked = None;
         while let Some(part) = self.oldest() {
             let stored = self.append(store, &part, now_ms)?;
@@ -254,6 +269,7 @@ impl Journal {
         put(&mut body, part.number);
         put_signed(&mut body, part.base_ms);
         body.extend_from_slice(&part.events);
+
         let message = NewMessage::plain(self.host, now_ms, &body);
         let mut batch = Batch::new();
         store.push(&mut batch, self.queue, &message)?;
@@ -261,13 +277,14 @@ impl Journal {
         Ok(batch.entries().next().expect("it was just appended"))
     }
 
-    /// Whether enough was written since the last sweep, or it is old or in the way, for another one.
+    /// Whether a sweep is due: enough was written since the last one, or that one is old or holds
+    /// back retention.
     pub fn wants_sweep(&self, store: &Store, now_ms: i64) -> bool {
         self.checkpoint.is_due(store, now_ms)
     }
 
-    /// Has `write` add every ledger whole, some `bytes` in all. What happens meanwhile lies between them, in the
-    /// order of each.
+    /// Writes a sweep. `write` adds the state of every ledger, about `bytes` in all. Concurrent
+    /// events lie between these states, in the right order for each ledger.
     pub fn sweep(
         &self,
         store: &Store,
@@ -278,7 +295,7 @@ impl Journal {
         self.checkpoint.write(store, now_ms, || self.sweep_parts(store, now_ms, bytes, write))
     }
 
-    /// Returns where the first part is.
+    /// Returns the location of the first part.
     fn sweep_parts(
         &self,
         store: &Store,
@@ -293,13 +310,13 @@ impl Journal {
         self.checkpoint.begin(now_ms);
         write().map_err(|refusal| io::Error::other(refusal.to_string()))?;
         self.flush_marked(store, now_ms, END)?;
-        // What that took does not ask for the next sweep.
+        // The sweep's own bytes do not count towards the next sweep.
         self.checkpoint.own();
         Ok(begin)
     }
 
-    /// Reads everything back in order, from the newest whole sweep on: the log first, then the tails. `None` stands
-    /// for a part that cannot be read.
+    /// Replays all parts in order, from the newest complete sweep on: the log first, then the
+    /// tails. `None` stands for a part that cannot be read.
     pub fn load(
         &self,
         store: &Store,
@@ -307,6 +324,7 @@ impl Journal {
         mut replay: impl FnMut(Option<&Part>),
     ) -> Result<(), JournalError> {
         let from = self.checkpoint.start(store, |from| self.is_whole_at(store, from))?;
+
         let mut end = 0;
         let mut since = 0;
         let mut first_ms = None;
@@ -321,64 +339,77 @@ impl Journal {
                 before_sweep = since;
             }
             if part.marks & END != 0 {
-                (sweep_bytes, since) = (since.saturating_sub(before_sweep), 0);
+                sweep_bytes = since.saturating_sub(before_sweep);
+                since = 0;
             }
             replay(Some(&part));
         })?;
+
         let kept = self.kept(store, end)?;
-        let mut tails = [(0, 0); 2];
+        let mut tails = [TailEnd::default(); 2];
         {
             let mut writer = self.writer.lock();
             for Kept { part, tail, tail_end } in kept {
                 replay(Some(&part));
                 end = part.end();
-                tails[tail] = (tail_end, end);
+                tails[tail] = TailEnd { length: tail_end, number: end };
                 writer.closed_bytes += part.events.len();
                 writer.closed.push_back(Arc::new(part));
             }
-            (writer.open.number, writer.kept) = (end, end);
+            writer.open.number = end;
+            writer.kept = end;
         }
+
         let age = Age { since, bytes: sweep_bytes, written_ms: first_ms, rests_since_ms: None };
         self.checkpoint.set(age);
-        match self.begin_life(store, now_ms, end) {
+        match self.begin_run(store, now_ms, end) {
             Err(error) if error.is_passing() => {
-                warn!(%error, "cannot append the latest pop state to the log; the state remains on disk in the tail file");
-                self.go_on(tails)
+                warn!(
+                    %error,
+                    "cannot append the latest pop state to the log; the state remains on disk in \
+                     the tail file"
+                );
+                self.continue_tails(tails)
             }
             begun => begun,
         }
     }
 
-    /// Brings what the tails held into the log, and numbers on from where no frame of theirs does.
-    fn begin_life(&self, store: &Store, now_ms: i64, end: u64) -> Result<(), JournalError> {
+    /// Appends the events of the tails to the log, skips to a number that none of their frames has,
+    /// and empties them.
+    fn begin_run(&self, store: &Store, now_ms: i64, end: u64) -> Result<(), JournalError> {
         self.flush(store, now_ms)?;
-        let mut tailed = false;
+
+        let mut has_frames = false;
         for tail in &self.tails {
-            tailed |= tail.metadata()?.len() > 0;
+            has_frames |= tail.metadata()?.len() > 0;
         }
-        if end > 0 || tailed {
-            let life = Part { number: end + LIFE, base_ms: now_ms, ..Part::default() };
-            self.append(store, &life, now_ms)?;
+        if end > 0 || has_frames {
+            let first = Part { number: end + RUN_GAP, base_ms: now_ms, ..Part::default() };
+            self.append(store, &first, now_ms)?;
             let mut writer = self.writer.lock();
-            (writer.open.number, writer.kept) = (life.number, life.number);
+            writer.open.number = first.number;
+            writer.kept = first.number;
         }
+
         for tail in &self.tails {
             tail.set_len(0)?;
         }
         Ok(())
     }
 
-    /// Goes on in the tails as they are, behind what counts in each and the number it ends with; what does not
-    /// count is gone before any frame could be taken for the one behind it.
-    fn go_on(&self, tails: [(u64, u64); 2]) -> Result<(), JournalError> {
-        for (file, (length, _)) in self.tails.iter().zip(tails) {
+    /// Continues in the existing tails, after their last replayed frames. The rest is removed from
+    /// the disk first, so that an old frame cannot appear to follow a new one.
+    fn continue_tails(&self, tails: [TailEnd; 2]) -> Result<(), JournalError> {
+        for (file, TailEnd { length, .. }) in self.tails.iter().zip(tails) {
             file.set_len(length)?;
             file.sync_all()?;
         }
+
         let mut writer = self.writer.lock();
-        writer.tail = usize::from(tails[1].1 > tails[0].1);
-        writer.tail_at = tails[writer.tail].0;
-        writer.tail_ends = tails.map(|(_, end)| end);
+        writer.tail = usize::from(tails[1].number > tails[0].number);
+        writer.tail_at = tails[writer.tail].length;
+        writer.tail_ends = tails.map(|end| end.number);
         Ok(())
     }
 
@@ -400,32 +431,33 @@ impl Journal {
         &self,
         store: &Store,
         from: i64,
-        mut see: impl FnMut(Option<Part>, i64),
+        mut visit: impl FnMut(Option<Part>, i64),
     ) -> Result<(), JournalError> {
         let read = each_record(store, self.queue, from, |record| {
             let time = record.map_or(0, |record| record.store_timestamp);
-            see(record.and_then(|record| part(record.body)), time);
+            visit(record.and_then(|record| part(record.body)), time);
         });
         read.map(drop)
     }
 
-    /// What the tails hold beyond the log, as far as it goes on without a gap.
+    /// The frames of the tails that continue the log from the number `end` on, up to the first gap.
     fn kept(&self, store: &Store, mut end: u64) -> Result<Vec<Kept>, JournalError> {
         let mut frames = Vec::new();
         for (tail, file) in self.tails.iter().enumerate() {
             let mut bytes = vec![0; usize::try_from(file.metadata()?.len()).unwrap_or(0)];
             file.read_exact_at(&mut bytes, 0)?;
             let mut rest = bytes.as_slice();
-            while let Some((part, presupposed)) = frame(&mut rest) {
+            while let Some((part, needed_end)) = frame(&mut rest) {
                 let tail_end = (bytes.len() - rest.len()) as u64;
-                frames.push((Kept { part, tail, tail_end }, presupposed));
+                frames.push((Kept { part, tail, tail_end }, needed_end));
             }
         }
+
         frames.sort_by_key(|(frame, _)| frame.part.number);
         let log_end = store.appended_position();
         let mut kept = Vec::new();
-        for (frame, presupposed) in frames {
-            if frame.part.number == end && presupposed <= log_end {
+        for (frame, needed_end) in frames {
+            if frame.part.number == end && needed_end <= log_end {
                 end = frame.part.end();
                 kept.push(frame);
             }
@@ -434,7 +466,16 @@ impl Journal {
     }
 }
 
-/// What a frame of a tail holds, and where it ends there.
+/// The end of the last replayed frame in a tail.
+#[derive(Clone, Copy, Debug, Default)]
+struct TailEnd {
+    /// Its position in the file.
+    length: u64,
+    /// The number after its last event.
+    number: u64,
+}
+
+/// The events of a frame, with the index of its tail and its end there.
 #[derive(Debug)]
 struct Kept {
     part: Part,
@@ -455,6 +496,7 @@ fn put_frame(out: &mut Vec<u8>, part: &Part, from: u64, log_end: u64) {
     let skip = usize::try_from(from.saturating_sub(part.number)).unwrap_or(usize::MAX);
     let Some(events) = part.events.get(skip..).filter(|events| !events.is_empty()) else { return };
     let length = u32::try_from(events.len()).expect("parts are limited");
+
     let start = out.len();
     out.extend_from_slice(&length.to_be_bytes());
     out.extend_from_slice(&[0; 4]);
@@ -466,20 +508,22 @@ fn put_frame(out: &mut Vec<u8>, part: &Part, from: u64, log_end: u64) {
     out[start + 4..start + FRAME_HEAD].copy_from_slice(&checksum.to_be_bytes());
 }
 
+/// Reads the next frame of a tail: its events, and the end of the log that it depends on.
 fn frame(input: &mut &[u8]) -> Option<(Part, u64)> {
     let (head, rest) = input.split_first_chunk::<FRAME_HEAD>()?;
     let (length, checksum) = head.split_first_chunk::<4>()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
-    let whole = rest.get(..length.checked_add(FRAME_FACTS)?)?;
+    let whole = rest.get(..length.checked_add(FRAME_FIELDS)?)?;
     if length == 0 || crc32fast::hash(whole).to_be_bytes() != checksum {
         return None;
     }
+
     let word = |at: usize| whole[at..at + 8].try_into().map(u64::from_be_bytes);
     let number = word(0).ok()?;
     let base_ms = word(8).ok()?;
     let log_end = word(16).ok()?;
     *input = &rest[whole.len()..];
-    let events = whole[FRAME_FACTS..].to_vec();
+    let events = whole[FRAME_FIELDS..].to_vec();
     Some((Part { number, base_ms: base_ms.cast_signed(), events, marks: 0 }, log_end))
 }
 

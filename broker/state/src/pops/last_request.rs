@@ -1,4 +1,5 @@
-//! The last pop request of a group for a topic. Pop consumers send their filter with each request, and send no heartbeat.
+//! The last pop request of a group for a topic. Pop consumers send their filter with each request,
+//! and send no heartbeat.
 
 use protocol::header::pop::PopMessage;
 
@@ -10,14 +11,16 @@ pub struct LastRequest {
     pub is_sql: bool,
     /// The filter expression; empty for all messages.
     pub filter: String,
-    /// When a request last returned to the previous filter, which shows that members use different filters.
+    /// When a request last returned to the previous filter, which shows that members use different
+    /// filters.
     pub conflict_ms: i64,
     previous_filter: Option<u32>,
 }
 
 impl LastRequest {
     pub fn record(&mut self, request: &PopMessage, now_ms: i64) {
-        let filter = request.exp.as_deref().map(str::trim).filter(|it| *it != "*").unwrap_or("");
+        let filter =
+            request.exp.as_deref().map(str::trim).filter(|text| *text != "*").unwrap_or("");
         if filter != self.filter {
             let old = digest(&self.filter);
             let new = digest(filter);

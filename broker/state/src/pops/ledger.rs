@@ -1,10 +1,12 @@
-//! The pop ledger: a group's invisible messages in one queue, with start and end of the invisible time and delivery count.
+//! The pop ledger: a group's invisible messages in one queue, with start and end of the invisible
+//! time and delivery count.
 //!
-//! A ledger does no I/O and reads no clock. Whoever drives it asks what may be delivered or acknowledged, gets an
-//! [`Event`], journals that and applies it; a replay of the journal gives the same ledger.
+//! A ledger does no I/O and reads no clock. Its caller asks what may be delivered or acknowledged,
+//! and records the result as an [`Event`]. [`crate::pops`] has the states and the invariant.
 //!
-//! Offsets before `next` that are in no hold are acknowledged: what is acknowledged out of order costs nothing. Only
-//! taking in order remembers it, since there all that follows a message comes again with it.
+//! Offsets before `next` that are in no hold are acknowledged, so an acknowledgement out of order
+//! takes no memory. Only ordered deliveries remember it, because a redelivery repeats all later
+//! messages too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +25,7 @@ pub struct Run {
     pub bits: u64,
 }
 
-/// Few enough not to need the heap, in most cases.
+/// A list of runs, usually short enough to need no allocation.
 pub type Runs = SmallVec<[Run; 2]>;
 
 /// Messages that were delivered together and are not acknowledged.
@@ -31,44 +33,46 @@ pub type Runs = SmallVec<[Run; 2]>;
 pub struct Hold {
     pub run: Run,
     pub popped_ms: i64,
-    /// The pop time of the handle that the last change of the invisible time replaced. Snapshots omit it.
+    /// The pop time of the handle that the last change of the invisible time replaced. Snapshots
+    /// omit it.
     pub replaced_ms: Option<i64>,
-    /// From then on they may be delivered again.
+    /// The time from which the messages may be delivered again.
     pub invisible_until_ms: i64,
     /// Deliveries so far.
     pub attempts: u16,
-    /// Taken in order and acknowledged before one that comes first: committed together with that one, unless
-    /// that one is delivered again, for then these follow it once more.
+    /// The messages were delivered in order, and acknowledged before an earlier one. They are
+    /// committed together with that one. If it is delivered again, they follow it once more.
     pub early: bool,
-    /// The consumer has chosen the time of the redelivery, so a proxy must not change it. Snapshots omit this.
+    /// The consumer has chosen the time of the redelivery, so a proxy must not change it. Snapshots
+    /// omit this.
     pub returned: bool,
 }
 
-/// What a group has taken of one queue.
+/// The deliveries of one queue to one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
-    /// The first offset that was never handed out.
+    /// The first offset that was never delivered.
     next: i64,
     /// By first offset. Their ranges do not overlap.
     holds: BTreeMap<i64, Hold>,
-    /// When each hold ends that is not early, with its first offset.
+    /// The end of the invisible time and the first offset of each hold that is not early.
     deadlines: BTreeSet<(i64, i64)>,
     in_flight: usize,
-    /// Which attempt took the last batch in order; 0 for none.
+    /// The attempt id of the last ordered delivery, or 0.
     attempt: u32,
-    /// Nothing is delivered before this: what was handed out before a move must not share a time with
-    /// what is handed out after it.
+    /// Nothing is delivered before this time, so that deliveries before and after a reset never
+    /// have the same pop time.
     floor_ms: i64,
 }
 
-/// What can be delivered now.
+/// The messages that can be delivered now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Offer {
     /// To be delivered again, with the deliveries each had so far.
     pub again: SmallVec<[(Run, u16); 2]>,
-    /// How many messages that were never handed out may follow.
+    /// The number of new messages that may follow.
     pub fresh: usize,
-    /// The same attempt asks again for what it has: not one more delivery.
+    /// The same attempt repeats its request, which does not count as another delivery.
     pub retaken: bool,
 }
 
@@ -87,12 +91,12 @@ pub struct Change {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stale;
 
-/// What an acknowledgement does.
+/// The effect of an acknowledgement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acked {
-    /// What is to be acknowledged by it.
+    /// The messages that it acknowledges.
     pub runs: Runs,
-    /// Messages that were delivered again since, or never.
+    /// The number of messages that were redelivered since, or never delivered.
     pub stale: u32,
 }
 
@@ -123,7 +127,8 @@ impl Run {
         })
     }
 
-    /// The messages of this run as bits counted from `first`, and those that lie outside.
+    /// The messages of this run as bits counted from `first`. Those outside the 64 bits are
+    /// dropped.
     fn seen_from(self, first: i64) -> u64 {
         match self.first.checked_sub(first) {
             Some(up @ 0..64) => self.bits << up,
@@ -142,18 +147,19 @@ impl Run {
         (Self::new(self.first, below), self.without(below))
     }
 
-    /// The messages that are among `bits`, counted from the first, as runs none of which spans another message.
+    /// The messages that are among `bits`, counted from the first, as runs none of which spans
+    /// another message.
     pub fn pieces(self, bits: u64) -> Runs {
         let mut pieces = Runs::new();
-        let mut goes_on = false;
+        let mut was_wanted = false;
         for offset in self.offsets() {
             let wanted = bits >> (offset - self.first) & 1 == 1;
-            match pieces.last_mut().filter(|_| wanted && goes_on) {
+            match pieces.last_mut().filter(|_| wanted && was_wanted) {
                 Some(piece) => piece.bits |= 1 << (offset - piece.first),
                 None if wanted => pieces.push(Run { first: offset, bits: 1 }),
                 None => {}
             }
-            goes_on = wanted;
+            was_wanted = wanted;
         }
         pieces
     }
@@ -187,7 +193,7 @@ pub fn runs(offsets: impl IntoIterator<Item = i64>) -> Runs {
 }
 
 impl Ledger {
-    /// A group that goes on from `next`.
+    /// The ledger of a group that starts at `next`.
     pub fn new(next: i64, floor_ms: i64) -> Self {
         Self { next, floor_ms, ..Self::default() }
     }
@@ -198,7 +204,7 @@ impl Ledger {
         self.holds.first_key_value().map_or(self.next, |(first, _)| *first)
     }
 
-    /// The first offset that was never handed out.
+    /// The first offset that was never delivered.
     pub fn next(&self) -> i64 {
         self.next
     }
@@ -219,7 +225,7 @@ impl Ledger {
         self.holds.values()
     }
 
-    /// Whether a message was handed out, or passed over, and nobody holds it.
+    /// Whether a message was delivered or skipped, and is in no hold.
     pub fn is_acked(&self, offset: i64) -> bool {
         let before = self.holds.range(..=offset).next_back();
         let one = Run { first: offset, bits: 1 };
@@ -228,10 +234,11 @@ impl Ledger {
         offset < self.next && !is_held
     }
 
-    /// When there may be more to deliver without anybody's doing: the next hold ends, or the rest after a move.
+    /// The next time at which there may be more to deliver: the end of a hold, or of the pause
+    /// after a reset.
     #[inline]
     pub fn due_ms(&self, now_ms: i64) -> Option<i64> {
-        if self.rests(now_ms) { Some(self.floor_ms) } else { self.next_due_ms() }
+        if self.is_paused(now_ms) { Some(self.floor_ms) } else { self.next_due_ms() }
     }
 
     /// When the next hold ends, or has ended.
@@ -244,19 +251,19 @@ impl Ledger {
         self.due(now_ms).map(|hold| hold.run.count()).sum()
     }
 
-    /// Whether everything that was handed out is acknowledged or ready again, as taking in order demands.
+    /// Whether an ordered pop must wait, because a delivery of another attempt is still invisible.
     pub fn is_blocked(&self, now_ms: i64, attempt: u32) -> bool {
         let hidden = self.deadlines.last().is_some_and(|(until, _)| *until > now_ms);
         hidden && (attempt == 0 || attempt != self.attempt)
     }
 
-    /// The latest time anything was handed out at.
+    /// The latest pop time of a delivery.
     pub fn last_popped_ms(&self) -> i64 {
         self.holds.values().map(|hold| hold.popped_ms).max().unwrap_or(0).max(self.floor_ms - 1)
     }
 
-    fn rests(&self, now_ms: i64) -> bool {
-        // A floor far ahead is that of a clock that was wrong.
+    fn is_paused(&self, now_ms: i64) -> bool {
+        // A floor that is far ahead comes from a wrong clock, and is ignored.
         (1..1000).contains(&(self.floor_ms.saturating_sub(now_ms)))
     }
 
@@ -266,13 +273,15 @@ impl Ledger {
         due.map(|(_, first)| &self.holds[first])
     }
 
-    /// Up to `max` messages: those whose invisible time has expired, oldest deadline first, then new ones.
+    /// Up to `max` messages: those whose invisible time has expired, oldest deadline first, then
+    /// new ones.
     #[inline]
     pub fn offer(&self, now_ms: i64, max: usize) -> Offer {
         let mut offer = Offer::default();
-        if self.rests(now_ms) {
+        if self.is_paused(now_ms) {
             return offer;
         }
+
         let mut room = max;
         for hold in self.due(now_ms) {
             if room == 0 {
@@ -283,23 +292,25 @@ impl Ledger {
                 offer.again.push((run, hold.attempts));
             }
         }
+
         offer.fresh = room.min(IN_FLIGHT_MAX.saturating_sub(self.in_flight));
         offer
     }
 
-    /// Only new ones.
+    /// Like [`Self::offer`], but without redeliveries.
     pub fn offer_fresh(&self, now_ms: i64, max: usize) -> Offer {
-        let room = if self.rests(now_ms) { 0 } else { max };
+        let room = if self.is_paused(now_ms) { 0 } else { max };
         Offer { fresh: room.min(IN_FLIGHT_MAX.saturating_sub(self.in_flight)), ..Offer::default() }
     }
 
-    /// The same in order: by offset, and nothing while a delivery is hidden, unless the attempt that took
-    /// it asks again.
+    /// The offer for an ordered pop: the messages by offset. While a delivery is invisible, only
+    /// the attempt that took it gets an offer.
     pub fn offer_in_order(&self, now_ms: i64, max: usize, attempt: u32) -> Offer {
         let mut offer = Offer::default();
-        if self.rests(now_ms) || self.is_blocked(now_ms, attempt) {
+        if self.is_paused(now_ms) || self.is_blocked(now_ms, attempt) {
             return offer;
         }
+
         offer.retaken = self.deadlines.last().is_some_and(|(until, _)| *until > now_ms);
         let mut room = max;
         for hold in self.holds.values() {
@@ -311,14 +322,15 @@ impl Ledger {
                 offer.again.push((run, hold.attempts));
             }
         }
+
         if !offer.retaken {
             offer.fresh = room.min(IN_FLIGHT_MAX.saturating_sub(self.in_flight));
         }
         offer
     }
 
-    /// What becomes of an acknowledgement of a delivery at `popped_ms`. What is acknowledged already is no error:
-    /// an answer may have been lost.
+    /// The effect of acknowledging a delivery at `popped_ms`. A repeated acknowledgement is not an
+    /// error, because its answer may have been lost.
     pub fn check_ack(&self, run: Run, popped_ms: i64) -> Acked {
         let mut acked = Acked::default();
         let mut left = Some(run);
@@ -333,6 +345,7 @@ impl Ledger {
                 left = run.without(1);
                 continue;
             };
+
             let asked = run.seen_from(hold.run.first);
             let hit = Run::new(hold.run.first, hold.run.bits & asked);
             match hit {
@@ -341,7 +354,7 @@ impl Ledger {
                 Some(hit) => acked.stale += hit.count() as u32,
                 None => {}
             }
-            // What lies in the range of this hold is done with, acknowledged before or now.
+            // Skip the whole range of this hold. Its other offsets were acknowledged before.
             let reach = hold.run.last() - run.first;
             left = if reach >= 63 { None } else { run.without((1 << (reach + 1)) - 1) };
         }
@@ -350,8 +363,8 @@ impl Ledger {
 
     /// Gives a message of a delivery at `popped_ms` a new invisible time.
     ///
-    /// A consumer that missed the response repeats the change with the handle that was replaced. The repetition sets
-    /// the invisible time again, and results in the same handle.
+    /// A consumer that missed the response repeats the change with the handle that was replaced.
+    /// The repetition sets the invisible time again, and results in the same handle.
     pub fn change_invisible_time(
         &self,
         offset: i64,
@@ -366,19 +379,21 @@ impl Ledger {
         if hold.run.bits & bit == 0 || hold.popped_ms != popped_ms && !is_repeated || hold.early {
             return Err(Stale);
         }
+
         let at_ms = if keeps_handle || is_repeated {
             invisible_ms = now_ms.saturating_add(invisible_ms).saturating_sub(hold.popped_ms);
             hold.popped_ms
         } else {
-            // Another time than that of the delivery it replaces, whatever the clock does.
+            // The new pop time must differ from the old one, even if the clock stands still or goes
+            // back.
             now_ms.max(popped_ms + 1)
         };
         let suspended = suspended && !is_repeated;
         Ok(Event::InvisibleTimeChanged { offset, at_ms, invisible_ms, suspended })
     }
 
-    /// Notes that the last change of a message's invisible time came from its consumer. The journal shows this only for a
-    /// suspension.
+    /// Notes that the last change of a message's invisible time came from its consumer. The journal
+    /// shows this only for a suspension.
     pub fn mark_returned(&mut self, offset: i64) {
         // That change has given the message a hold of its own.
         if let Some(hold) = self.holds.get_mut(&offset) {
@@ -390,9 +405,11 @@ impl Ledger {
         self.holds.get(&offset).is_some_and(|hold| hold.returned)
     }
 
-    /// Counts the invisible time of deliveries that lie in the future from now. The clock of an earlier master was ahead.
+    /// Counts the invisible time of deliveries that lie in the future from now. The clock of an
+    /// earlier master was ahead.
     pub fn not_after(&mut self, now_ms: i64) {
-        let ahead: Vec<Hold> = self.holds().filter(|it| it.popped_ms > now_ms).copied().collect();
+        let ahead: Vec<Hold> =
+            self.holds().filter(|hold| hold.popped_ms > now_ms).copied().collect();
         for hold in ahead {
             let invisible_ms = hold.invisible_until_ms.saturating_sub(hold.popped_ms);
             self.remove(hold.run.first);
@@ -400,7 +417,7 @@ impl Ledger {
         }
     }
 
-    /// Applies what was decided before, or by another process.
+    /// Applies an event that was just decided, or that is replayed from the journal.
     pub fn apply(&mut self, event: &Event) {
         match event {
             Event::Popped(popped) => self.popped(popped),
@@ -419,7 +436,7 @@ impl Ledger {
                 let invisible_until_ms = at_ms.saturating_add(*invisible_ms);
                 let attempts = hold.attempts.saturating_sub(u16::from(*suspended));
                 let replaced_ms =
-                    Some(hold.popped_ms).filter(|it| it != at_ms).or(hold.replaced_ms);
+                    Some(hold.popped_ms).filter(|old_ms| old_ms != at_ms).or(hold.replaced_ms);
                 self.insert(Hold {
                     popped_ms: *at_ms,
                     replaced_ms,
@@ -436,7 +453,8 @@ impl Ledger {
             Event::Advanced { to } => self.advance(*to),
             Event::State(state) => *self = (**state).clone(),
         }
-        // Nothing is before these any more.
+
+        // Early messages are done once no other hold precedes them.
         while let Some((first, _)) = self.holds.first_key_value().filter(|(_, hold)| hold.early) {
             self.remove(*first);
         }
@@ -459,7 +477,7 @@ impl Ledger {
         let invisible_until_ms = at_ms.saturating_add(*invisible_ms);
         let more = u16::from(!retaken);
         for run in again {
-            // What stays behind of its hold lies before it or after it.
+            // Split the hold, so that its remaining messages do not span the redelivered run.
             self.split_at(run.first);
             self.split_at(run.last() + 1);
             let Some(hold) = self.take(*run) else { continue };
@@ -478,6 +496,7 @@ impl Ledger {
         if !again.is_empty() {
             self.follow_once_more(*at_ms);
         }
+
         for run in fresh {
             let popped_ms = *at_ms;
             self.insert(Hold {
@@ -490,11 +509,12 @@ impl Ledger {
                 returned: false,
             });
         }
+
         self.next = self.next.max(*next);
         self.attempt = *attempt;
     }
 
-    /// One that comes before the early ones was delivered again: they may be, too.
+    /// Makes the early messages due, because an earlier message was delivered again.
     fn follow_once_more(&mut self, at_ms: i64) {
         let early: Vec<Hold> = self.holds.values().filter(|hold| hold.early).copied().collect();
         for hold in early {
@@ -503,7 +523,7 @@ impl Ledger {
         }
     }
 
-    /// Everything before `to` is acknowledged, by whatever way.
+    /// Acknowledges all messages before `to`.
     fn advance(&mut self, to: i64) {
         while let Some((first, hold)) = self.holds.first_key_value()
             && *first < to
@@ -514,7 +534,7 @@ impl Ledger {
         self.next = self.next.max(to);
     }
 
-    /// Removes a run that lies in one hold, which it leaves with the rest of its messages.
+    /// Removes a run from the hold that contains it. The hold keeps its other messages.
     #[inline]
     fn take(&mut self, run: Run) -> Option<Hold> {
         let (first, hold) = self.holds.range(..=run.first).next_back()?;
@@ -524,6 +544,7 @@ impl Ledger {
         if bits == 0 || hold.run.bits & bits != bits {
             return None;
         }
+
         self.remove(first);
         if let Some(rest) = hold.run.without(bits) {
             self.insert(Hold { run: rest, ..hold });
@@ -531,14 +552,14 @@ impl Ledger {
         Some(Hold { run, ..hold })
     }
 
-    /// Removes one message from its hold; none spans it after this.
+    /// Removes one message from its hold, and splits the hold at that offset.
     fn take_one(&mut self, offset: i64) -> Option<Hold> {
         let hold = self.take(Run { first: offset, bits: 1 })?;
         self.split_at(offset);
         Some(hold)
     }
 
-    /// No hold spans `offset` after this.
+    /// Splits the hold that spans `offset`, if there is one.
     fn split_at(&mut self, offset: i64) {
         let Some((first, hold)) = self.holds.range(..offset).next_back() else { return };
         let first = *first;
@@ -546,6 +567,7 @@ impl Ledger {
         if hold.run.last() < offset {
             return;
         }
+
         let (below, above) = hold.run.split_at(offset);
         self.remove(first);
         for run in [below, above].into_iter().flatten() {
@@ -572,7 +594,7 @@ impl Ledger {
         }
     }
 
-    /// A ledger as a snapshot has it.
+    /// A ledger with the state from a snapshot.
     pub(super) fn restored(
         next: i64,
         floor_ms: i64,
@@ -580,7 +602,9 @@ impl Ledger {
         holds: impl IntoIterator<Item = Hold>,
     ) -> Self {
         let mut ledger = Self { attempt, ..Self::new(next, floor_ms) };
-        holds.into_iter().for_each(|hold| ledger.insert(hold));
+        for hold in holds {
+            ledger.insert(hold);
+        }
         ledger
     }
 }

@@ -1,6 +1,7 @@
 //! Describes a ledger for another site, and merges such a description into a ledger.
 //!
-//! A message stays acknowledged if either side has acknowledged it, so a merge cannot set back a group that consumes here.
+//! A message stays acknowledged if either side has acknowledged it, so a merge cannot set back a
+//! group that consumes here.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +12,8 @@ use super::ledger::{Hold, IN_FLIGHT_MAX, Ledger, Run};
 
 /// The pop time of a delivery that happened at another site. No receipt handle has it.
 pub const ELSEWHERE_MS: i64 = 0;
-/// A copied invisible time is not corrected by less than this, which covers the time that the requests take.
+/// A copied invisible time is not corrected by less than this, which covers the time that the
+/// requests take.
 const TOLERANCE_MS: u64 = 1000;
 
 /// A number that changes with the progress in a ledger, and survives a restart.
@@ -46,8 +48,11 @@ pub fn check(other: &PopLedger, end: i64) -> Result<(), String> {
     if open.len() > IN_FLIGHT_MAX {
         return Err(format!("`unacknowledged` has more than {IN_FLIGHT_MAX} messages"));
     }
-    let is_valid = |it: &Unacknowledged| {
-        (0..next).contains(&it.offset) && u16::try_from(it.attempts).is_ok() && it.wait_ms >= 0
+
+    let is_valid = |message: &Unacknowledged| {
+        (0..next).contains(&message.offset)
+            && u16::try_from(message.attempts).is_ok()
+            && message.wait_ms >= 0
     };
     if !open.iter().all(is_valid) || !open.is_sorted_by(|a, b| a.offset < b.offset) {
         let rule = "ascending offsets below `next`, at most 65535 attempts, and no negative number";
@@ -56,10 +61,10 @@ pub fn check(other: &PopLedger, end: i64) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns `own` with the progress of `other`, which has passed [`check`], or `None` if that changes nothing. With
-/// `replaces`, the acknowledgements that only `own` has are dropped.
+/// Returns `own` with the progress of `other`, which has passed [`check`], or `None` if that
+/// changes nothing. With `replaces`, the acknowledgements that only `own` has are dropped.
 pub fn merge(own: &Ledger, other: &PopLedger, replaces: bool, now_ms: i64) -> Option<Ledger> {
-    let before: BTreeMap<i64, Hold> = singles(own).map(|it| (it.run.first, it)).collect();
+    let before: BTreeMap<i64, Hold> = singles(own).map(|hold| (hold.run.first, hold)).collect();
     let mut holds = Vec::new();
     for open in &other.unacknowledged {
         let copy = Hold {
@@ -77,17 +82,22 @@ pub fn merge(own: &Ledger, other: &PopLedger, replaces: bool, now_ms: i64) -> Op
             _ => holds.push(copy),
         }
     }
+
     let next = if replaces { other.next } else { other.next.max(own.next()) };
     holds.extend(before.range(other.next..next).map(|(_, hold)| *hold));
     // An early message is acknowledged once no other precedes it.
     holds.drain(..holds.iter().take_while(|hold| hold.early).count());
+
     let is_same = next == own.next() && holds.iter().eq(before.values());
     (!is_same).then(|| Ledger::restored(next, own.floor_ms(), own.attempt(), holds))
 }
 
 /// The number of messages that are acknowledged in `own`, and not in `other`.
 pub fn ahead(own: &Ledger, other: &PopLedger) -> i64 {
-    let open = other.unacknowledged.iter().filter(|it| !it.is_early && own.is_acked(it.offset));
+    let open = other
+        .unacknowledged
+        .iter()
+        .filter(|message| !message.is_early && own.is_acked(message.offset));
     let held = singles(own).filter(|hold| hold.run.first >= other.next).count() as i64;
     open.count() as i64 + (own.next() - other.next - held).max(0)
 }

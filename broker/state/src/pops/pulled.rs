@@ -1,5 +1,5 @@
-//! Supports groups in which some members pull and others pop, as during every client upgrade. They share one ledger of
-//! deliveries, so that each message goes to one of them.
+//! Supports groups in which some members pull and others pop, as during every client upgrade. They
+//! share one ledger of deliveries, so that each message goes to one of them.
 
 use smallvec::SmallVec;
 use tracing::warn;
@@ -8,28 +8,29 @@ use super::event::{Event, Popped};
 use super::ledger::{IN_FLIGHT_MAX, Ledger, Run, Runs, runs};
 use super::{Kind, PopQueue, Pops};
 
-/// How long what was pulled is kept from those who pop, if it is not committed.
+/// How long pulled messages that are not committed stay invisible to members that pop.
 pub const HELD_MS: i64 = 60_000;
 
-/// How long messages that are due again may wait for somebody who pops.
+/// How long due messages wait for a pop, before members that pull get them.
 const LEFT_MS: i64 = 30_000;
 
-/// Where a pull goes on.
+/// The offset at which a pull reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PullFrom {
-    /// Where it wants to.
+    /// At the requested offset.
     Here,
-    /// Behind what others have.
+    /// At this offset, after the messages that other members have popped.
     At(i64),
-    /// The consumer has to go back.
+    /// The consumer must go back to this offset.
     Back(i64),
 }
 
-/// Messages that a member pulled and has not committed, with the time that tells this delivery from others.
+/// Messages that a member pulled and has not committed, with the time that tells this delivery from
+/// others.
 pub type Pulled = SmallVec<[(Run, i64); 2]>;
 
 impl Pops {
-    /// Where a pull of a group begins that wants to go on at `offset`.
+    /// Decides where a pull reads that asks for `offset`.
     pub fn pull_from(
         &self,
         group: &str,
@@ -41,19 +42,21 @@ impl Pops {
         let Some(pop_queue) = self.popped(group, topic, queue_id) else { return PullFrom::Here };
         let mut ledger = pop_queue.ledger.lock();
         if ledger.holds().any(|hold| hold.invisible_until_ms > now_ms) {
-            // Others have popped what lies before, and still work on it.
+            // Other members have popped the earlier messages, and are still processing them.
             return if offset < ledger.next() {
                 PullFrom::At(ledger.next())
             } else {
                 PullFrom::Here
             };
         }
-        let left = ledger.next_due_ms().is_some_and(|due_ms| due_ms + LEFT_MS < now_ms);
+
+        let is_abandoned = ledger.next_due_ms().is_some_and(|due_ms| due_ms + LEFT_MS < now_ms);
         let committed = ledger.committed();
-        if !left || offset <= committed {
+        if !is_abandoned || offset <= committed {
             return PullFrom::Here;
         }
-        // Nobody pops any more what they have left: it is for those who pull.
+
+        // No member pops these messages any more, so the members that pull get them.
         let event = Event::Moved { to: committed, at_ms: now_ms };
         match self.record(&pop_queue, &mut ledger, &event, now_ms) {
             Ok(()) => PullFrom::Back(committed),
@@ -61,20 +64,21 @@ impl Pops {
         }
     }
 
-    /// A member was given everything before `next` by a pull.
+    /// Records that a pull has returned the messages before `next`.
     pub fn given(&self, group: &str, topic: &str, queue_id: i32, next: i64, now_ms: i64) {
         if let Some(pop_queue) = self.popped(group, topic, queue_id) {
             self.hold(&pop_queue, &mut pop_queue.ledger.lock(), next, now_ms);
         }
     }
 
-    /// Keeps what was pulled before `next` from those who pop.
+    /// Makes the pulled messages before `next` invisible to members that pop.
     pub fn hold(&self, pop_queue: &PopQueue, ledger: &mut Ledger, next: i64, now_ms: i64) {
         let first = ledger.next();
         let room = IN_FLIGHT_MAX.saturating_sub(ledger.in_flight());
         if next <= first || usize::try_from(next - first).is_ok_and(|count| count > room) {
             return;
         }
+
         let fresh: Runs = runs(first..next);
         // Deliveries are told apart by their time.
         let at_ms = now_ms.max(ledger.last_popped_ms() + 1);
@@ -90,13 +94,17 @@ impl Pops {
         match self.record(pop_queue, ledger, &event, now_ms) {
             Ok(()) => pop_queue.pulled.lock().extend(fresh.into_iter().map(|run| (run, at_ms))),
             Err(error) => {
-                warn!(%error, "cannot record a pull in the pop state; the pulled messages may also be delivered to pop consumers")
+                warn!(
+                    %error,
+                    "cannot record a pull in the pop state; the pulled messages may also be \
+                     delivered to pop consumers"
+                )
             }
         }
     }
 
-    /// What members that pull have committed with `to`, without what others hold. `None` where nobody else holds
-    /// anything, so that all before `to` is done with.
+    /// Acknowledges the pulled messages before `to`, but not those that other members have popped.
+    /// Returns `None` if no other message is in flight, so that all messages before `to` are done.
     pub(super) fn committed_by_pull(
         pop_queue: &PopQueue,
         ledger: &Ledger,

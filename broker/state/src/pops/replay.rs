@@ -24,7 +24,8 @@ pub(super) struct Known {
     queue_id: i32,
     nonce: i32,
     pub(super) ledger: Ledger,
-    /// Changes of it may have been lost: it stays as it was before, and what was taken since is taken again.
+    /// Some of its events may be lost. It keeps its earlier state, so later deliveries are
+    /// repeated.
     frozen: bool,
 }
 
@@ -44,17 +45,19 @@ impl Replay {
             readable = self.entry(&mut rest, part.map_or(0, |part| part.base_ms)).is_some();
         }
         if !readable {
-            // Events mean something only to the ledger they were written for: those that follow cannot be read
-            // until it is written down whole again.
+            // An event is encoded relative to the state of its ledger, so later events cannot be
+            // applied until the whole ledger is written again.
             self.damaged += 1;
-            self.known.values_mut().for_each(|known| known.frozen = true);
+            for known in self.known.values_mut() {
+                known.frozen = true;
+            }
         }
     }
 
     fn entry(&mut self, input: &mut &[u8], base_ms: i64) -> Option<()> {
         let id = get(input)?;
         if id != CONTROL {
-            // Before the ledger was declared in a sweep, its events cannot be read, but have to be passed over.
+            // The events of a ledger that is not yet declared are decoded only to skip them.
             let blank = Ledger::default();
             let known = self.known.get_mut(&id).filter(|known| !known.frozen);
             let event =
@@ -64,6 +67,7 @@ impl Replay {
             }
             return Some(());
         }
+
         let (kind, rest) = input.split_first()?;
         *input = rest;
         let id = get(input)?;
@@ -71,6 +75,7 @@ impl Replay {
             self.known.remove(&id);
             return Some(());
         }
+
         let (retry, rest) = input.split_first()?;
         *input = rest;
         let queue_id = i32::try_from(get(input)?).ok()?;
@@ -83,6 +88,7 @@ impl Replay {
         };
         let group = text()?;
         let topic = text()?;
+
         let kind = if *retry == 1 { Kind::Retry } else { Kind::Topic };
         let ledger = Ledger::default();
         let known = Known { group, topic, kind, queue_id, nonce, ledger, frozen: false };
@@ -92,7 +98,7 @@ impl Replay {
     }
 }
 
-/// Reads the ledgers back, once topics, groups and offsets are there.
+/// Restores the ledgers. Topics, groups and offsets must be loaded first.
 pub fn load(
     state: &State,
     store: &Store,
@@ -104,46 +110,53 @@ pub fn load(
     if replay.damaged > 0 {
         error!(
             records = replay.damaged,
-            "part of the pop state is damaged; messages popped after the damaged record are redelivered"
+            "part of the pop state is damaged; messages popped after the damaged record are \
+             redelivered"
         );
     }
+
     let pops = &state.pops;
     pops.last_id.store(u32::try_from(replay.last_id).unwrap_or(u32::MAX), Ordering::Relaxed);
     let mut count = 0;
     for (id, known) in replay.known {
         let Known { group, topic, kind, queue_id, nonce, mut ledger, frozen } = known;
         let retries = name::retry_topic(&group);
-        let of = if kind == Kind::Retry { &retries } else { &topic };
-        let queue = state.topics.get(of).and_then(|topic| topic.queue(store, queue_id).ok());
+        let queue_topic = if kind == Kind::Retry { &retries } else { &topic };
+        let queue =
+            state.topics.get(queue_topic).and_then(|topic| topic.queue(store, queue_id).ok());
         let Some(queue) = queue.filter(|_| state.topics.get(&topic).is_some()) else {
-            // Another life of the topic has nothing to do with it.
+            // A new topic with the same name must not inherit this ledger.
             pops.forget_ledger(id, now_ms);
             continue;
         };
+
         let end = store.max_offset(queue);
         let mut changed = frozen;
         if frozen && kind == Kind::Topic {
-            // The file of offsets may know more.
+            // The committed offset may be ahead of the frozen ledger.
             let known = state.offsets.committed(&group, &topic, queue_id).unwrap_or(0).min(end);
             ledger.apply(&Event::Advanced { to: known });
         }
+
         if ledger.next() > end {
-            // Never beyond what is there: the next messages of this queue are others.
+            // The log has lost messages, and new ones will get their offsets.
             warn!(
                 group,
                 topic,
                 queue_id,
                 next = ledger.next(),
                 end,
-                "a group's pop offset was beyond the end of the queue; resetting the pop state of the queue"
+                "a group's pop offset was beyond the end of the queue; resetting the pop state of \
+                 the queue"
             );
             ledger = Ledger::new(ledger.committed().min(end), ledger.floor_ms());
             changed = true;
         }
+
         if kind == Kind::Topic {
             let known = state.offsets.committed(&group, &topic, queue_id);
             match known.filter(|known| replaced_offsets && *known != ledger.committed()) {
-                // A stock broker ran here in between: it knows better.
+                // A stock broker has run on this store meanwhile, so its offset is newer.
                 Some(known) => {
                     ledger = Ledger::new(known, now_ms + 1);
                     changed = true;
@@ -151,6 +164,7 @@ pub fn load(
                 None => state.offsets.popped(&group, &topic, queue_id, ledger.committed()),
             }
         }
+
         ledger.not_after(now_ms);
         let subscription = pops.insert(&group, &topic, nonce);
         let id = u32::try_from(id).unwrap_or(u32::MAX);
@@ -162,6 +176,7 @@ pub fn load(
         subscription.pop_queues.write().insert((kind, queue_id), Arc::new(pop_queue));
         count += 1;
     }
+
     pops.ledgers.store(count, Ordering::Relaxed);
     if count > 0 {
         info!(ledgers = count, "pop state recovered");

@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::{Kind, PopSubscription, WAITING_MAX};
 
-/// One for each queue and one for all of them, and others for those who take in order.
+/// The wait queues of a subscription, by queue id and by whether the pops are ordered.
 #[derive(Debug, Default)]
 pub struct WaitQueues {
     waiting: AtomicUsize,
@@ -19,14 +19,15 @@ pub struct WaitQueues {
 /// The pops that wait for one queue, or for any.
 #[derive(Debug, Default)]
 pub struct WaitQueue {
-    /// Something may be there to take.
+    /// Notified when a message may be available.
     pub arrived: Notify,
     waiting: AtomicUsize,
-    /// Those among them that do not take whatever comes.
+    /// The number of waiting requests that must each be woken, because another one cannot take
+    /// their place.
     particular: AtomicUsize,
 }
 
-/// In place of a queue's number: whichever has something.
+/// The queue id of requests that accept any queue.
 const ANY_QUEUE: i32 = -1;
 
 impl WaitQueues {
@@ -39,7 +40,7 @@ impl WaitQueues {
         self.by_queue.write().entry(key).or_default().clone()
     }
 
-    /// Those who wait for messages of this queue shall check again: one in each wait queue that it matters to.
+    /// Wakes a request in each wait queue that accepts messages of this queue.
     pub fn wake(&self, kind: Kind, queue_id: i32) {
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
@@ -50,17 +51,25 @@ impl WaitQueues {
                 for key in
                     [queue_id, ANY_QUEUE].into_iter().flat_map(|id| [(id, false), (id, true)])
                 {
-                    wait_queues.get(&key).into_iter().for_each(|wait_queue| wait_queue.wake());
+                    if let Some(wait_queue) = wait_queues.get(&key) {
+                        wait_queue.wake();
+                    }
                 }
             }
-            // Retries come to whoever asks, for whichever queue.
-            Kind::Retry => wait_queues.values().for_each(|wait_queue| wait_queue.wake()),
+            // Every pop accepts retries, whichever queue it asks for.
+            Kind::Retry => {
+                for wait_queue in wait_queues.values() {
+                    wait_queue.wake();
+                }
+            }
         }
     }
 
-    /// For the end of all waiting.
+    /// Wakes all requests, at shutdown or when the subscription is deleted.
     pub(super) fn wake_all(&self) {
-        self.by_queue.read().values().for_each(|wait_queue| wait_queue.arrived.notify_waiters());
+        for wait_queue in self.by_queue.read().values() {
+            wait_queue.arrived.notify_waiters();
+        }
     }
 
     pub fn waiting(&self) -> usize {
@@ -79,7 +88,7 @@ impl WaitQueues {
 }
 
 impl WaitQueue {
-    /// Somebody shall check again; everybody, when not everybody can take everything.
+    /// Wakes one request, or all if some of them are `particular`.
     pub fn wake(&self) {
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
@@ -95,17 +104,18 @@ impl WaitQueue {
 /// Counts one request in a wait queue until it is dropped.
 #[derive(Debug)]
 pub struct Ticket {
-    /// Of the whole broker.
+    /// The number of waiting pops of the whole broker.
     all: Arc<AtomicUsize>,
     subscription: Arc<PopSubscription>,
     wait_queue: Arc<WaitQueue>,
     particular: bool,
-    /// It was woken for what it has taken.
+    /// The request has taken the messages for which it was woken.
     served: bool,
 }
 
 impl Ticket {
-    /// Registers a request, unless too many wait. Check the queues once more after this: what arrives from now on is noticed.
+    /// Registers a request, unless too many wait. The caller must check the queues once more,
+    /// because only later arrivals wake it.
     pub fn take(
         all: &Arc<AtomicUsize>,
         here_max: usize,
@@ -119,16 +129,19 @@ impl Ticket {
         if particular {
             wait_queue.particular.fetch_add(1, Ordering::SeqCst);
         }
-        // With the loads of those who put something: one of the two sees what the other has done.
+
+        // This pairs with the fence in `Pops::arrived`: either the append sees this request, or the
+        // request sees the message.
         fence(Ordering::SeqCst);
+
         let wait_queue = wait_queue.clone();
         let subscription = subscription.clone();
         let ticket = Self { all: all.clone(), subscription, wait_queue, particular, served: false };
         (before < WAITING_MAX && before_here < here_max).then_some(ticket)
     }
 
-    /// Ends the wait of somebody who got something and has told others of what is left. To wake one of them
-    /// now would be for nothing, and costs as much as to serve one.
+    /// Ends the wait of a request that has taken messages, and has already woken another one if any
+    /// are left. A further wake-up would find nothing, and costs as much as serving a pop.
     pub fn served(mut self) {
         self.served = true;
     }
@@ -142,7 +155,7 @@ impl Drop for Ticket {
         }
         self.subscription.wait_queues.waiting.fetch_sub(1, Ordering::SeqCst);
         self.all.fetch_sub(1, Ordering::SeqCst);
-        // It may have been woken for something it did not take.
+        // Pass on a wake-up that this request may have received and not used.
         if !self.served {
             self.wait_queue.wake();
         }
