@@ -20,7 +20,7 @@ use self::connection::{Dialed, dial, introduce};
 pub use self::connection::{Ended, Target};
 use self::kept::Copier;
 use crate::frame::{Frame, Hello, Offer, Start};
-use crate::leader::{LeaderError, send, with_heartbeats};
+use crate::wire::{LeaderError, send, with_heartbeats};
 use crate::{BEAT, SILENCE_MAX, STOCK_SILENCE, evidence, incomplete, intact, stock};
 
 /// What a follower's owner is told.

@@ -1,8 +1,10 @@
-//! Decides where a follower continues its log, also if its epochs come from another history than the master's. Pure.
+//! Decides where a follower continues its log, also if its epochs come from another history than
+//! the master's. Pure.
 //!
-//! Epoch numbers can be compared only within one history. A conversion to controller mode, a new registration and a lost
-//! controller store each begin another history. Two such logs are compared by their records: a record contains its
-//! position and its store time, so logs that share a record are equal up to that record.
+//! Epoch numbers can be compared only within one history. A conversion to controller mode, a new
+//! registration and a lost controller store each begin another history. Two such logs are compared
+//! by their records: a record contains its position and its store time, so logs that share a record
+//! are equal up to that record.
 
 use store::{Epoch, Epochs};
 
@@ -21,15 +23,17 @@ pub struct Log<'a> {
     pub end: u64,
 }
 
-/// The epochs of a log that ends at `end`, after a new master has begun its own. A controller gives the number; with
-/// fixed roles it is the time, so that two masters that were started by mistake have different ones.
+/// The epochs of a log that ends at `end`, after a new master has begun its own. A controller gives
+/// the number; with fixed roles it is the time, so that two masters that were started by mistake
+/// have different ones.
 pub fn with_next_epoch(epochs: &Epochs, given: Option<i32>, end: u64, now_ms: i64) -> Epochs {
     let last = epochs.last().map(|last| last.number);
     let number = given.unwrap_or_else(|| {
         let by_time = i32::try_from(now_ms / 1000 - FIXED_EPOCHS_SINCE).unwrap_or(0);
         by_time.max(FIXED_EPOCH_MIN).max(last.map_or(0, |last| last + 1))
     });
-    // A log without epochs, or with epochs that this controller has not issued, becomes a part of the new epoch.
+    // A log without epochs, or with epochs that this controller has not issued, becomes a part of
+    // the new epoch.
     let mut next = epochs.clone();
     if last.is_none() || next.begin(Epoch { number, start: end }).is_err() {
         return Epochs::new([Epoch { number, start: 0 }]);
@@ -37,18 +41,19 @@ pub fn with_next_epoch(epochs: &Epochs, given: Option<i32>, end: u64, now_ms: i6
     next
 }
 
-/// The position that a member of the in-sync set reports for an election, if it has run with fixed roles since its last
-/// epoch under the controller. It is the end of that epoch plus one, so that the log beats the logs that it continues.
+/// The position that a member of the in-sync set reports for an election, if it has run with fixed
+/// roles since its last epoch under the controller. It is the end of that epoch plus one, so that
+/// the log beats the logs that it continues.
 pub fn before_fixed_roles(epochs: &Epochs) -> Option<(i32, u64)> {
     let is_change =
         |pair: &&[Epoch]| pair[0].number < FIXED_EPOCH_MIN && pair[1].number >= FIXED_EPOCH_MIN;
     epochs.all().windows(2).find(is_change).map(|pair| (pair[0].number, pair[1].start + 1))
 }
 
-/// Where a follower begins, or nothing if it must be refused because it would lose its log.
+/// Where a follower begins, or `None` if it must be refused because it would lose its log.
 ///
-/// `looks_unrelated` is set if the length or the age of the follower's log suggests that the master has lost its store.
-/// `has` tells whether the master's log contains a record.
+/// `looks_unrelated` is set if the length or the age of the follower's log suggests that the master
+/// has lost its store. `has` tells whether the master's log contains a record.
 pub fn start(
     hello: &Hello,
     own: Log<'_>,

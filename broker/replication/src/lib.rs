@@ -18,6 +18,7 @@ mod slow_follower;
 mod stock;
 pub mod transfer;
 
+mod wire;
 use std::time::Duration;
 
 pub use replica::{Order, OrderError, Replica, Role, Status};

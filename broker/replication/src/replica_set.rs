@@ -1,12 +1,42 @@
-//! Tracks each replica's position in the master's log, and from that the replicated messages and the in-sync set.
+//! Tracks each replica's position in the master's log, and from that the replicated messages and
+//! the in-sync set.
 //!
-//! Pure: times are told in milliseconds of a clock that never goes back.
+//! Pure: the caller passes the time, in milliseconds of a monotonic clock.
+//!
+//! # States
+//!
+//! With a controller ([`Rule::InSync`]), the master proposes changes of the in-sync set, and the
+//! controller decides. The election is described in `controller::election`. A follower is in one of
+//! these states:
+//!
+//! | state | waited for | next state |
+//! | --- | --- | --- |
+//! | outside | no | awaited when it is nearly caught up; joining when it has all safe messages |
+//! | awaited | yes | joining or outside, at the next [`ReplicaSet::ask`] |
+//! | joining | yes | member if the controller agrees, outside if it refuses |
+//! | member | yes | leaving if it is late or slow, or lacks kept files |
+//! | leaving | yes | outside if the controller agrees, member if it refuses |
+//!
+//! # Invariant
+//!
+//! Every replica that the controller may count as a member has the log up to [`ReplicaSet::safe`],
+//! and that position never decreases. So a follower joins only if it has all safe messages, and the
+//! master waits for both the agreed set and the proposed one. A proposal whose answer is lost stays
+//! open, because the controller may have accepted it.
+//!
+//! # After a crash
+//!
+//! Nothing here is stored. A new master gets the in-sync set from the controller, and begins a new
+//! epoch at the end of its log. Earlier masters may have confirmed any part of that log, so a
+//! follower must have all of it to join. [`crate::history`] decides where the log of each follower
+//! continues.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::slow_follower::LagTimer;
 
-/// A follower that had everything so short a time ago is waited for, so that it can join while messages keep coming.
+/// A follower that had the whole log this recently is waited for, so that it can join while
+/// messages keep coming.
 const NEAR_MS: u64 = 200;
 
 /// How many must have a message before its sender is told that it is stored.
@@ -14,22 +44,22 @@ const NEAR_MS: u64 = 200;
 pub enum Rule {
     /// `ASYNC_MASTER`: the master alone.
     Own,
-    /// `SYNC_MASTER` with fixed roles: so many, the master among them.
+    /// `SYNC_MASTER` with fixed roles: this number of replicas, including the master.
     Copies(usize),
-    /// The same with `enableAutoInSyncReplicas`: at most `copies`, and fewer while slaves are disconnected or more than
-    /// `gap_max` bytes behind. With fewer than `min` nothing is taken.
+    /// The same with `enableAutoInSyncReplicas`: at most `copies`, and fewer while slaves are
+    /// disconnected or more than `gap_max` bytes behind. With fewer than `min` writes are refused.
     Available { copies: usize, min: usize, gap_max: u64 },
-    /// With a controller: every member of the in-sync set; with fewer than `min` of them nothing is taken. Without a
-    /// number it depends on how many replicas the group has.
+    /// With a controller: every member of the in-sync set. With fewer than `min` members, writes
+    /// are refused. Without a value, the minimum depends on the number of replicas in the group.
     InSync { min: Option<usize> },
 }
 
-/// How much of the log somebody has.
+/// How much of the log a replica has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Progress {
     /// Everything before this position is in its log.
     pub received: u64,
-    /// And everything before this one on its disk.
+    /// Everything before this position is on its disk.
     pub synced: u64,
 }
 
@@ -39,14 +69,14 @@ impl Progress {
     }
 }
 
-/// Limits of being in sync.
+/// The times after which a follower is no longer in sync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// `haMaxTimeSlaveNotCatchup`: who has not had all there was for so long is not in sync any more.
+    /// `haMaxTimeSlaveNotCatchup`: how long a connected follower may go without catching up.
     pub behind_max_ms: u64,
-    /// The same for one that has not come since this master began.
+    /// The same for a follower that has not connected since this master began.
     pub away_max_ms: u64,
-    /// And for one that has left: it comes back much sooner if it can.
+    /// The same for a follower that has disconnected. A healthy one reconnects much sooner.
     pub gone_max_ms: u64,
 }
 
@@ -60,41 +90,52 @@ impl Default for Limits {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InSync {
     pub members: BTreeSet<i64>,
-    /// Counts its changes.
+    /// Increases with each change of the set.
     pub epoch: i32,
-    /// How many the group has, also those that are away or lack something.
+    /// The number of replicas in the group, including those that are absent or behind.
     pub replicas: usize,
 }
 
 impl InSync {
-    /// How many have to be in sync where nobody has said it: of three or more two, so that nothing is lost with a disk.
+    /// The default minimum of members: two in a group of three or more, so that the loss of one
+    /// disk loses no message.
     fn min(&self) -> usize {
         if self.replicas.max(self.members.len()) >= 3 { 2 } else { 1 }
     }
+}
+
+/// The end of the master's log at some time.
+#[derive(Clone, Copy, Debug, Default)]
+struct Target {
+    at_ms: u64,
+    end: u64,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Follower {
     progress: Progress,
     connected: bool,
-    /// It was connected to this master before.
-    came: bool,
+    /// It has connected to this master at least once.
+    has_connected: bool,
     /// Its last connection did not close, but fell silent.
     silent: bool,
-    /// When it last had everything there was.
+    /// The latest time whose whole log it has.
     caught_up_ms: u64,
-    /// Where the log ended at a time after that.
-    mark: (u64, u64),
+    /// When it reaches this position, it has caught up to that time.
+    target: Target,
     lag_timer: LagTimer,
-    /// It is no member, and nothing more becomes safe without it: next time it has all that was promised.
+    /// It is not a member, but no further position becomes safe without it, so that it can join at
+    /// the next check.
     awaited: bool,
     /// How often the controller has refused a set in which it was new.
     refusals: u32,
-    /// It lacks older messages that are in kept files, so it cannot be a member however much of the log it has.
+    /// It lacks older messages that are in kept files, so it cannot be a member however much of the
+    /// log it has.
     lacks_kept: bool,
 }
 
-/// What a master knows of its followers, by broker id. Stock slaves have none, and get a negative one for each connection.
+/// What a master knows of its followers, by broker id. Stock slaves have none, and get a negative
+/// one for each connection.
 #[derive(Clone, Debug)]
 pub struct ReplicaSet {
     me: i64,
@@ -105,19 +146,22 @@ pub struct ReplicaSet {
     own: Progress,
     followers: BTreeMap<i64, Follower>,
     in_sync: InSync,
-    /// With fewer members in sync nothing is taken.
+    /// With fewer members, writes are refused.
     min: usize,
-    /// Asked of the controller and not answered: who could be a member after the answer counts as one, too.
+    /// The set that was proposed to the controller and not yet answered. Its members are waited for
+    /// too.
     asked: Option<BTreeSet<i64>>,
-    /// Where the log ended when this master began: up to there, masters before it may have promised anything.
+    /// The end of the log when this master began. Earlier masters may have confirmed any message
+    /// before it.
     begun_at: u64,
     safe: u64,
-    /// What was safe when the set was looked at last.
+    /// The safe position at the last [`Self::ask`].
     safe_before: u64,
 }
 
 impl ReplicaSet {
-    /// `begun_at` is where the log ends when the master begins, `now_ms` from when on followers are expected.
+    /// `begun_at` is the end of the log when the master begins. Followers are expected from
+    /// `now_ms` on.
     pub fn new(
         me: i64,
         rule: Rule,
@@ -145,25 +189,27 @@ impl ReplicaSet {
         set
     }
 
-    /// The master's own log has grown, or is on its disk. Returns whether more is safe.
+    /// Records the progress of the master's own log. Returns whether the safe position has
+    /// advanced.
     pub fn advanced(&mut self, own: Progress) -> bool {
         self.own.received = self.own.received.max(own.received);
         self.own.synced = self.own.synced.max(own.synced);
         self.advance_safe()
     }
 
-    /// Somebody follows, and has this much that is the same.
+    /// Records that a follower has connected, and that its log equals the master's up to
+    /// `progress`.
     pub fn joined(&mut self, id: i64, progress: Progress, now_ms: u64) {
-        let mark = (now_ms, self.own.received);
+        let target = Target { at_ms: now_ms, end: self.own.received };
         let new = Follower { caught_up_ms: now_ms, ..Follower::default() };
         let follower = self.followers.entry(id).or_insert(new);
-        // It may have been cut since, and have less than it once had.
+        // Its log may have been truncated, so the earlier progress is replaced.
         *follower = Follower {
             progress,
             connected: true,
-            came: true,
+            has_connected: true,
             silent: false,
-            mark,
+            target,
             ..follower.clone()
         };
     }
@@ -176,19 +222,25 @@ impl ReplicaSet {
         self.followers.get(&id).is_some_and(|follower| follower.lacks_kept)
     }
 
-    /// Nothing comes from a follower any more. That may as well be the fault of this master's network.
+    /// Records that a follower's connection has timed out. The cause may also be this master's
+    /// network.
     pub fn fell_silent(&mut self, id: i64) {
         self.followers.entry(id).and_modify(|follower| follower.silent = true);
     }
 
-    /// The member that should lead in this master's place: the set it has asked for is too small to take anything, while
-    /// enough of those that it does not hear are alive. A master that nobody has reached stays, or the role would go round.
+    /// The member that should lead in this master's place. There is one if the proposed set is too
+    /// small to accept writes, while enough silent followers are alive. A master that no follower
+    /// has reached stays, or the role would rotate endlessly.
     pub fn better_master(&self, is_alive: impl Fn(i64) -> bool) -> Option<i64> {
         let Rule::InSync { min } = self.rule else { return None };
         let min = min.unwrap_or(self.min);
         let unheard = || {
-            self.followers.iter().filter(|(id, it)| it.silent && is_alive(**id)).map(|(id, _)| *id)
+            self.followers
+                .iter()
+                .filter(|(id, follower)| follower.silent && is_alive(**id))
+                .map(|(id, _)| *id)
         };
+
         if self.asked.as_ref()?.len() >= min || unheard().count() < min {
             return None;
         }
@@ -200,7 +252,8 @@ impl ReplicaSet {
             // It comes back under another id, and must not count as two copies then.
             self.followers.remove(&id);
         } else if let Some(follower) = self.followers.get_mut(&id) {
-            (follower.connected, follower.awaited) = (false, false);
+            follower.connected = false;
+            follower.awaited = false;
         }
         self.advance_safe();
     }
@@ -210,44 +263,51 @@ impl ReplicaSet {
         self.followers.retain(|other, follower| *other != id || follower.connected);
     }
 
-    /// A follower says what it has. Returns whether more is safe; nothing for what it cannot have.
+    /// Records a follower's acknowledgement. Returns whether the safe position has advanced, or
+    /// `None` if the position is impossible or the follower is not connected.
     pub fn acked(&mut self, id: i64, progress: Progress, now_ms: u64) -> Option<bool> {
         let own = self.own;
         let has = self.counted(progress);
         if progress.received > own.received || progress.synced > progress.received {
             return None;
         }
+
         let follower = self.followers.get_mut(&id).filter(|follower| follower.connected)?;
         follower.progress.received = follower.progress.received.max(progress.received);
         follower.progress.synced = follower.progress.synced.max(progress.synced);
-        if has >= follower.mark.1 {
-            follower.caught_up_ms = follower.mark.0;
-            follower.mark = (now_ms, own.received);
+
+        if has >= follower.target.end {
+            follower.caught_up_ms = follower.target.at_ms;
+            follower.target = Target { at_ms: now_ms, end: own.received };
         }
         if has == own.received {
             follower.caught_up_ms = now_ms;
         }
+
         self.observe_paces(now_ms);
         Some(self.advance_safe())
     }
 
-    /// The controller has agreed to this set. An older one than known changes nothing.
+    /// Takes the set to which the controller has agreed. A set with an older epoch is ignored.
     pub fn agreed(&mut self, in_sync: InSync, now_ms: u64) {
         if in_sync.epoch < self.in_sync.epoch {
             return;
         }
+
         for id in in_sync.members.iter().filter(|id| **id != self.me) {
-            // Who was a member before this master was has its time to come.
-            let mark = (now_ms, self.own.received);
-            let new = Follower { caught_up_ms: now_ms, mark, ..Follower::default() };
+            // A member that has not connected to this master yet gets time to do so.
+            let target = Target { at_ms: now_ms, end: self.own.received };
+            let new = Follower { caught_up_ms: now_ms, target, ..Follower::default() };
             self.followers.entry(*id).or_insert(new).refusals = 0;
         }
-        // A group that grows goes on with those it has until enough others have all of the log.
+
+        // A growing group keeps its old minimum until enough replicas have the whole log.
         let min = in_sync.min();
         if min <= in_sync.members.len() || min < self.min {
             self.min = min;
         }
-        // The same set as before is no answer: what was asked for may still be agreed on.
+
+        // An unchanged epoch is no answer: the controller may still accept the proposal.
         if in_sync.epoch > self.in_sync.epoch {
             self.asked = None;
         }
@@ -255,16 +315,19 @@ impl ReplicaSet {
         self.advance_safe();
     }
 
-    /// The change that was asked for was refused, for certain: it will not be made.
+    /// Drops the proposal, which the controller has definitely refused.
     pub fn refused(&mut self) {
         for id in self.asked.take().unwrap_or_default().difference(&self.in_sync.members) {
-            self.followers.entry(*id).and_modify(|it| it.refusals = it.refusals.saturating_add(1));
+            self.followers
+                .entry(*id)
+                .and_modify(|follower| follower.refusals = follower.refusals.saturating_add(1));
         }
         self.advance_safe();
     }
 
-    /// The set that the controller should agree to, if that is another one. What is returned counts as asked for
-    /// until [`ReplicaSet::agreed`] or [`ReplicaSet::refused`]: an answer that was lost may have been a yes.
+    /// The set to propose to the controller, if it differs from the agreed one. The proposal stays
+    /// open until [`ReplicaSet::agreed`] or [`ReplicaSet::refused`], because a lost answer may have
+    /// been a yes.
     pub fn ask(&mut self, now_ms: u64) -> Option<BTreeSet<i64>> {
         if !matches!(self.rule, Rule::InSync { .. }) {
             return None;
@@ -272,6 +335,7 @@ impl ReplicaSet {
         if let Some(asked) = &self.asked {
             return Some(asked.clone());
         }
+
         self.asked = Some(self.wanted(now_ms)).filter(|wanted| *wanted != self.in_sync.members);
         for (id, follower) in self.followers.range_mut(0..) {
             let is_near = now_ms.saturating_sub(follower.caught_up_ms) <= NEAR_MS
@@ -283,27 +347,29 @@ impl ReplicaSet {
                 && is_near
                 && !follower.lag_timer.is_slow(now_ms);
         }
+
         self.safe_before = self.safe;
         self.advance_safe();
         self.asked.clone()
     }
 
-    /// Everything before this position is kept by as many as the rule wants. Never goes back.
+    /// The position up to which the log is on as many replicas as the rule requires. It never
+    /// decreases.
     pub fn safe(&self) -> u64 {
         self.safe
     }
 
-    /// Up to where so many have the log, the master among them.
+    /// The position up to which `copies` replicas have the log, including the master.
     pub fn kept_by(&self, copies: usize) -> u64 {
         let own = self.counted(self.own);
-        let followers = self.followers.values().map(|it| self.counted(it.progress));
+        let followers = self.followers.values().map(|follower| self.counted(follower.progress));
         let mut all: Vec<u64> = followers.chain([own]).collect();
         all.sort_unstable_by(|a, b| b.cmp(a));
         all.get(copies.max(1) - 1).copied().unwrap_or(0).min(own)
     }
 
-    /// Up to where `copies - 1` followers have the log. With a controller only members count, because a failover
-    /// elects one of them.
+    /// Up to where `copies - 1` followers have the log. With a controller only members count,
+    /// because a failover elects one of them.
     pub fn copied_by(&self, copies: usize) -> u64 {
         let candidates = self.followers.keys().filter(|id| self.can_succeed(**id));
         let mut ends: Vec<u64> = candidates.map(|id| self.has(*id)).collect();
@@ -330,7 +396,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Why nothing is taken at the moment: there are `.0` members in sync of at least `.1`.
+    /// If writes are refused, the number of replicas in sync and the required minimum.
     pub fn lacks(&self) -> Option<(usize, usize)> {
         match self.rule {
             Rule::InSync { min } => {
@@ -345,7 +411,7 @@ impl ReplicaSet {
         }
     }
 
-    /// Whether there are followers enough to fulfil the rule at all.
+    /// Whether enough followers are connected to fulfil the rule.
     pub fn is_complete(&self) -> bool {
         let connected = self.followers.values().filter(|follower| follower.connected).count();
         match self.rule {
@@ -359,12 +425,12 @@ impl ReplicaSet {
         &self.in_sync
     }
 
-    /// Every follower with what it has, and whether it is connected.
+    /// The id and the progress of each follower, and whether it is connected.
     pub fn followers(&self) -> impl Iterator<Item = (i64, Progress, bool)> + '_ {
         self.followers.iter().map(|(id, follower)| (*id, follower.progress, follower.connected))
     }
 
-    /// For how long each follower has lacked something.
+    /// For each follower, the time since it last had the whole log.
     pub fn behind_ms(&self, now_ms: u64) -> impl Iterator<Item = (i64, u64)> + '_ {
         let behind = move |follower: &Follower| now_ms.saturating_sub(follower.caught_up_ms);
         self.followers.iter().map(move |(id, follower)| (*id, behind(follower)))
@@ -377,18 +443,20 @@ impl ReplicaSet {
         let mut wanted = BTreeSet::from([self.me]);
         let mut slow = Vec::new();
         let mut refused = Vec::new();
+
         for (id, follower) in self.followers.range(0..) {
             let max = match follower {
                 Follower { connected: true, .. } => self.limits.behind_max_ms,
-                Follower { came: true, .. } => self.limits.gone_max_ms,
+                Follower { has_connected: true, .. } => self.limits.gone_max_ms,
                 _ => self.limits.away_max_ms,
             };
             let late = now_ms.saturating_sub(follower.caught_up_ms) > max;
-            // Nobody joins who lacks what was promised.
+            // A follower joins only if it has every message that may have been confirmed.
             let has_all = follower.connected && self.has(*id) >= promised;
             if late || follower.lacks_kept || !(has_all || members.contains(id)) {
                 continue;
             }
+
             if follower.refusals > 0 {
                 refused.push((follower.refusals, *id));
             } else if follower.lag_timer.is_slow(now_ms) {
@@ -397,10 +465,13 @@ impl ReplicaSet {
                 wanted.insert(*id);
             }
         }
+
         slow.sort_by_key(|id| !members.contains(id));
         slow.truncate(self.enough().saturating_sub(wanted.len()));
         wanted.extend(slow);
-        // Whom the controller has refused is asked for alone, so that no other change fails with it.
+
+        // A follower that the controller has refused is proposed alone, so that no other change
+        // fails with it.
         if wanted == *members {
             wanted.extend(refused.iter().min().map(|(_, id)| id));
         }
@@ -409,8 +480,9 @@ impl ReplicaSet {
 
     /// The master and the connected followers that are at most `gap_max` bytes behind it.
     fn available(&self, gap_max: u64) -> usize {
-        let is_near = |it: &&Follower| {
-            it.connected && self.own.received.saturating_sub(it.progress.received) <= gap_max
+        let is_near = |follower: &&Follower| {
+            follower.connected
+                && self.own.received.saturating_sub(follower.progress.received) <= gap_max
         };
         1 + self.followers.values().filter(is_near).count()
     }
@@ -459,10 +531,15 @@ impl ReplicaSet {
             }
             Rule::InSync { .. } => {
                 let members = self.in_sync.members.iter().chain(self.asked.iter().flatten());
-                let awaited = self.followers.iter().filter(|(_, it)| it.awaited).map(|(id, _)| id);
+                let awaited = self
+                    .followers
+                    .iter()
+                    .filter(|(_, follower)| follower.awaited)
+                    .map(|(id, _)| id);
                 members.chain(awaited).map(|id| self.has(*id)).min().unwrap_or(0).min(own)
             }
         };
+
         let grown = safe > self.safe;
         self.safe = self.safe.max(safe);
         grown

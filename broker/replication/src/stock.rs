@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::follower::Ended;
-use crate::leader::LeaderError;
+use crate::wire::LeaderError;
 
 /// Position (8) and length (4) before each piece of the log.
 const HEAD_BYTES: usize = 12;

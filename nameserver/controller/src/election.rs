@@ -1,14 +1,50 @@
 //! Master election. Pure: it uses the controllers' replicated state and the liveness of brokers.
+//!
+//! # States
+//!
+//! The controllers agree on each [`Group`] through Raft. A group is in one of these states:
+//!
+//! | state | condition | how it ends |
+//! | --- | --- | --- |
+//! | new | epoch 0 | the first replica that asks becomes the master |
+//! | led | it has a master | the master is gone or leaves, or an operator names another |
+//! | no master | no candidate is alive | a member of the in-sync set returns |
+//! | recovering | every live member has restarted | [`crate::recovery`] compares the logs |
+//!
+//! Every election increases the group's epoch, and so does the loss of a master without a
+//! successor. Every change of the in-sync set increases the in-sync epoch. A [`Change`] of the
+//! master or the set names both epochs, and is refused if either has changed since it was decided.
+//!
+//! # Invariant
+//!
+//! An epoch has at most one master, and that master has every safe message. The master's side is
+//! `replication::replica_set`: a message is safe only when all members of the in-sync set have it,
+//! and only a member is elected. A deposed master can make no further message safe, because it
+//! needs the acknowledgement of its successor, and the controllers refuse its changes of the set.
+//!
+//! An election gives up this promise only if it is unclean, or if a recovery ends by its timeout or
+//! by an operator's choice before all replicas have reported. With `allAckInSyncStateSet=false`, a
+//! sender can be answered before its message is safe.
+//!
+//! # After a crash
+//!
+//! - A restarted broker is a new incarnation, so it does not continue as the master of its old
+//!   epoch. Its log is unverified until it has caught up with a master, because it may have lost an
+//!   end that was not flushed.
+//! - A follower finds the last position that it shares with the new master by their epochs, and
+//!   truncates its log there (`replication::history`).
+//! - A restarted controller has the groups from its Raft log, but no heartbeats. It waits for
+//!   [`crate::liveness::TIMEOUT_MS`] before it takes a master that it has not heard for gone.
 
 use std::collections::BTreeSet;
 
 use crate::groups::{BrokerId, Change, Elected, Group};
 use crate::liveness::Heartbeat;
 
-/// What an election is about.
+/// The reason for an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
-    /// The master is gone, or somebody thinks so.
+    /// The master is gone, or is suspected to be.
     Anybody,
     /// This replica asks, because it knows of no master.
     Asked(BrokerId),
@@ -21,75 +57,84 @@ pub enum Choice {
     /// There is a master, and it stays.
     Stays(BrokerId),
     New(Elected),
-    /// Nobody who may become master is alive.
+    /// No candidate is alive.
     Nobody,
     /// Every living member may have lost data, and these replicas have not reported their logs.
     Awaits(BTreeSet<BrokerId>),
 }
 
-/// Chooses among the replicas that are alive: those in sync only, or others too if `unclean` is allowed.
+/// Chooses among the replicas that are alive: those in sync only, or others too if `unclean` is
+/// allowed.
 ///
-/// The longest log of the newest epoch wins; the priority decides between equals. A member whose log is unverified is
-/// never chosen here: see [`crate::recovery`].
+/// The longest log of the newest epoch wins; the priority decides between equals. A member whose
+/// log is unverified is never chosen here: see [`crate::recovery`].
 pub fn choose<'b>(
     group: &Group,
     alive: impl Fn(BrokerId) -> Option<&'b Heartbeat>,
-    wish: Goal,
+    goal: Goal,
     unclean: bool,
 ) -> Choice {
     if group.epoch == 0
-        && let Goal::Asked(id) | Goal::Designated(id) = wish
+        && let Goal::Asked(id) | Goal::Designated(id) = goal
         && group.replicas.contains_key(&id)
     {
         let incarnation = alive(id).and_then(|beat| beat.incarnation);
         return Choice::New(Elected { id, in_sync: [id].into(), unclean: false, incarnation });
     }
-    let is_designated = matches!(wish, Goal::Designated(_));
+
+    let is_designated = matches!(goal, Goal::Designated(_));
     let unclean =
         unclean && (is_designated || !group.in_sync.iter().any(|id| alive(*id).is_some()));
-    let everybody: BTreeSet<BrokerId> = group.replicas.keys().copied().collect();
-    let rounds = [(&group.in_sync, false), (&everybody, true)];
+    // The first round is among the members. An unclean election has a second one among all
+    // replicas.
+    let all_replicas: BTreeSet<BrokerId> = group.replicas.keys().copied().collect();
+    let rounds = [(&group.in_sync, false), (&all_replicas, true)];
     for (members, unclean) in rounds.into_iter().take(if unclean { 2 } else { 1 }) {
         let living: Vec<(BrokerId, &Heartbeat)> =
             members.iter().filter_map(|id| Some((*id, alive(*id)?))).collect();
         let is_master =
             |(id, beat): &(BrokerId, &Heartbeat)| group.is_master(*id, beat.incarnation);
         let mut candidates = living.clone();
-        candidates.retain(|it @ (_, beat)| {
+        candidates.retain(|candidate @ (_, beat)| {
             !beat.unverified || is_master(it) || (unclean && beat.reported_in == Some(group.epoch))
         });
-        // Whoever is about to end is master only while nobody else can be.
+        // A broker that is shutting down is a candidate only if there is no other.
         if candidates.iter().any(|(_, beat)| !beat.leaves) {
             candidates.retain(|(_, beat)| !beat.leaves);
         }
-        let chosen = match wish {
+
+        let chosen = match goal {
             Goal::Designated(wanted) => candidates.iter().find(|(id, _)| *id == wanted),
-            Goal::Anybody | Goal::Asked(_) => {
-                candidates.iter().find(|it| is_master(it)).or_else(|| best(group, &candidates))
-            }
+            Goal::Anybody | Goal::Asked(_) => candidates
+                .iter()
+                .find(|candidate| is_master(candidate))
+                .or_else(|| best(group, &candidates)),
         };
         let Some(chosen @ (id, beat)) = chosen else { continue };
+
         if is_master(chosen) {
             return Choice::Stays(*id);
         }
-        // The other members stay in the set; those that are unverified cannot be elected before they have caught up.
-        // A stock master begins with itself alone.
-        let stays = |(other, its): &&(BrokerId, &Heartbeat)| {
-            let keeps = beat.keeps_in_sync && its.keeps_in_sync && !unclean;
-            other == id || (keeps && (beat.leaves || !its.leaves))
+
+        // The other members stay in the set; those that are unverified cannot be elected before
+        // they have caught up. A stock master begins with itself alone.
+        let stays = |(other, other_beat): &&(BrokerId, &Heartbeat)| {
+            let keeps = beat.keeps_in_sync && other_beat.keeps_in_sync && !unclean;
+            other == id || (keeps && (beat.leaves || !other_beat.leaves))
         };
         let in_sync = living.iter().filter(stays).map(|(id, _)| *id).collect();
         return Choice::New(Elected { id: *id, in_sync, unclean, incarnation: beat.incarnation });
     }
+
     match group.master {
-        // A wish that cannot be fulfilled takes nobody's place away.
+        // If the designated replica cannot be elected, a living master stays.
         Some(master) if is_designated && alive(master).is_some() => Choice::Stays(master),
         _ => Choice::Nobody,
     }
 }
 
-/// The replica with the most complete log; among equals, the one with the lowest priority value, then the lowest id. A log
-/// from another history comes after all others.
+/// The replica with the most complete log; among equals, the one with the lowest priority value,
+/// then the lowest id. A log from another history comes after all others.
 pub(crate) fn best<'a, 'b>(
     group: &Group,
     replicas: &'a [(BrokerId, &'b Heartbeat)],
@@ -99,8 +144,9 @@ pub(crate) fn best<'a, 'b>(
     })
 }
 
-/// Takes members that are about to end out of the in-sync set, so that their master waits for them no longer. Nobody has
-/// to ask the master: it waits for more of them than it must until it hears of this.
+/// Removes members that are shutting down from the in-sync set, so that their master stops waiting
+/// for them. The master's consent is not needed: until it learns of the change, it only waits for
+/// more replicas than it must.
 pub fn dismissal<'b>(
     name: &str,
     group: &Group,
@@ -118,7 +164,7 @@ pub fn dismissal<'b>(
     })
 }
 
-/// What has to be agreed on for the choice to hold.
+/// The change on which the controllers must agree for this choice to take effect.
 pub fn change(name: &str, group: &Group, choice: &Choice) -> Option<Change> {
     let master = match choice {
         Choice::Stays(_) => return None,

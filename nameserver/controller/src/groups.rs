@@ -1,6 +1,7 @@
 //! The controllers' replicated state: the broker groups, their members and their masters.
 //!
-//! Pure. The same changes in the same order give the same table, so nothing here asks the time or who is alive.
+//! Pure. The same changes in the same order give the same table, so nothing here depends on the
+//! time or on liveness. [`crate::election`] describes the protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,12 +28,14 @@ pub struct Group {
     pub replicas: BTreeMap<BrokerId, Replica>,
     pub next_id: BrokerId,
     pub master: Option<BrokerId>,
-    /// The run of the master's process that was elected. Stock brokers and earlier releases have none.
+    /// The run of the master's process that was elected. Stock brokers and earlier releases have
+    /// none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_incarnation: Option<u64>,
-    /// Counts masters, and times without one; 0 until the first is elected.
+    /// Increases with each election, and with each loss of the master. It is 0 until the first
+    /// election.
     pub epoch: i32,
-    /// Who has every acknowledged message. Only they may become master.
+    /// The replicas that have every acknowledged message. Only they may become the master.
     pub in_sync: BTreeSet<BrokerId>,
     pub in_sync_epoch: i32,
 }
@@ -40,20 +43,22 @@ pub struct Group {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replica {
     pub address: String,
-    /// What the broker wrote down when it asked for its id, so that it gets the same one if it asks again.
+    /// The code that the broker stored before it asked for its id, so that a repeated request gets
+    /// the same id.
     pub check_code: String,
 }
 
-/// What may be changed. Each says what it was decided upon, and is refused if that no longer holds.
+/// A change of a group. It names the state from which it was decided, and is refused if that has
+/// changed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// A new replica takes an id.
     TakeId { cluster: String, group: String, id: BrokerId, check_code: String },
-    /// A replica is found elsewhere.
+    /// A replica has a new address.
     Move { group: String, id: BrokerId, address: String },
     /// The group gets a master, or is without one.
     Elect { group: String, epoch: i32, in_sync_epoch: i32, master: Option<Elected> },
-    /// The master says who has everything.
+    /// The in-sync set changes.
     AlterInSync {
         group: String,
         master: Option<BrokerId>,
@@ -61,16 +66,17 @@ pub enum Change {
         in_sync_epoch: i32,
         in_sync: BTreeSet<BrokerId>,
     },
-    /// Replicas are gone for good; all of them if none is named.
+    /// Replicas are removed permanently. An empty set removes the whole group.
     Forget { group: String, ids: BTreeSet<BrokerId> },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elected {
     pub id: BrokerId,
-    /// Who has what it has.
+    /// The in-sync set of the new epoch.
     pub in_sync: BTreeSet<BrokerId>,
-    /// It was not in sync. Either the operator has allowed that, or its log is longer than those of all members.
+    /// It was not in sync. Either the operator has allowed that, or its log is longer than those of
+    /// all members.
     pub unclean: bool,
     /// The only run of its process that may lead in the new epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -83,7 +89,8 @@ pub enum Refused {
     #[error("Broker-set: {0} hasn't been registered in controller")]
     UnknownGroup(String),
     #[error(
-        "Broker-set: {group} hasn't been registered in controller, but broker try to apply brokerId: {id}"
+        "Broker-set: {group} hasn't been registered in controller, but broker try to apply \
+         brokerId: {id}"
     )]
     NotTheFirst { group: String, id: BrokerId },
     #[error("Fail to apply brokerId: {id} in broker-set: {group}")]
@@ -124,7 +131,7 @@ impl Groups {
                 self.take_id(cluster, group, *id, check_code)
             }
             Change::Move { group, id, address } => {
-                short("the address", address)?;
+                check_length("the address", address)?;
                 let unknown = || Refused::UnknownReplica { group: group.clone(), id: *id };
                 let replica = self.group(group)?.replicas.get_mut(id).ok_or_else(unknown)?;
                 replica.address.clone_from(address);
@@ -156,8 +163,9 @@ impl Groups {
             ("the cluster name", cluster),
             ("the check code", check_code),
         ] {
-            short(what, text)?;
+            check_length(what, text)?;
         }
+
         let count = self.0.len();
         let group = match self.0.get_mut(name) {
             Some(group) => group,
@@ -173,11 +181,12 @@ impl Groups {
                 ..Group::default()
             }),
         };
+
         match group.replicas.get(&id) {
-            // It asked before and did not hear the answer.
+            // The broker repeats a request whose answer was lost.
             Some(replica) if replica.check_code == check_code => return Ok(()),
             Some(_) => return Err(Refused::IdTaken { group: name.to_owned(), id }),
-            // The id of one that was forgotten is not given again: its log may be about.
+            // The id of a removed replica is not issued again, because its log may still exist.
             None if id != group.next_id => {
                 return Err(Refused::IdTaken { group: name.to_owned(), id });
             }
@@ -188,6 +197,7 @@ impl Groups {
             }
             None => {}
         }
+
         let address = check_code.split(';').next().unwrap_or_default().to_owned();
         group.replicas.insert(id, Replica { address, check_code: check_code.to_owned() });
         group.next_id = id + 1;
@@ -202,13 +212,15 @@ impl Groups {
             self.0.remove(name);
             return Ok(());
         }
+
         let before = group.in_sync.len();
         group.in_sync.retain(|id| !ids.contains(id));
         if group.in_sync.len() != before {
             group.in_sync_epoch += 1;
         }
         if group.master.is_some_and(|master| ids.contains(&master)) {
-            (group.master, group.master_incarnation) = (None, None);
+            group.master = None;
+            group.master_incarnation = None;
             group.epoch += 1;
         }
         Ok(())
@@ -216,8 +228,9 @@ impl Groups {
 }
 
 impl Group {
-    /// Whoever comes without an id to where another replica was has lost its disk: that one does not come back, and is
-    /// forgotten once nobody relies on it.
+    /// Removes the replicas whose address a newer replica has. Such a broker has lost its disk and
+    /// registered again, so its old id never returns. The master and the members of the in-sync set
+    /// are kept.
     fn forget_replaced(&mut self) {
         let replicas = &self.replicas;
         let in_sync = &self.in_sync;
@@ -242,8 +255,8 @@ impl Group {
             && (self.master_incarnation.is_none() || self.master_incarnation == incarnation)
     }
 
-    /// Whether this id was issued under another check code, so that a broker with `check_code` has its id from other
-    /// controllers or from an earlier registration of the group.
+    /// Whether this id was issued under another check code, so that a broker with `check_code` has
+    /// its id from other controllers or from an earlier registration of the group.
     pub fn has_reissued(&self, id: BrokerId, check_code: Option<&str>) -> bool {
         let issued = self.replicas.get(&id).map(|replica| replica.check_code.as_str());
         issued.zip(check_code).is_some_and(|(issued, shown)| issued != shown)
@@ -263,12 +276,14 @@ impl Group {
     ) -> Result<(), Refused> {
         self.check_epochs(epoch, in_sync_epoch)?;
         let Some(Elected { id, in_sync, unclean, incarnation }) = master else {
-            (self.master, self.master_incarnation) = (None, None);
+            self.master = None;
+            self.master_incarnation = None;
             self.epoch += 1;
             return Ok(());
         };
+
         self.check_members(in_sync, *id)?;
-        // The first master of a group has everything there is.
+        // The first master of a group has all messages.
         let first = self.epoch == 0 && self.in_sync.is_empty();
         if !first && !unclean {
             let stranger = in_sync.iter().find(|member| !self.in_sync.contains(member));
@@ -276,7 +291,9 @@ impl Group {
                 return Err(Refused::NotInSync(*stranger));
             }
         }
-        (self.master, self.master_incarnation) = (Some(*id), *incarnation);
+
+        self.master = Some(*id);
+        self.master_incarnation = *incarnation;
         self.epoch += 1;
         self.in_sync.clone_from(in_sync);
         self.in_sync_epoch += 1;
@@ -299,6 +316,7 @@ impl Group {
         };
         self.check_epochs(epoch, in_sync_epoch)?;
         self.check_members(in_sync, is)?;
+
         self.in_sync.clone_from(in_sync);
         self.in_sync_epoch += 1;
         self.forget_replaced();
@@ -326,7 +344,7 @@ impl Group {
     }
 }
 
-fn short(what: &str, text: &str) -> Result<(), Refused> {
+fn check_length(what: &str, text: &str) -> Result<(), Refused> {
     if text.len() <= TEXT_BYTES_MAX {
         return Ok(());
     }

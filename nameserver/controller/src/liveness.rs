@@ -4,37 +4,39 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::groups::{BrokerId, Group};
 
-/// How long a broker may be silent that does not say it.
+/// How long a broker may be silent if its heartbeat names no timeout.
 pub const TIMEOUT_MS: i64 = 10_000;
 /// Masters with fixed roles give their epochs at least this number.
 pub const FIXED_EPOCH_MIN: i32 = 1_000_000;
-/// Brokers of which heartbeats are kept.
+/// The most brokers whose heartbeats are kept.
 const BEATS_MAX: usize = 100_000;
 
-/// The newest epoch and the end of a log. Of two logs of one history, the greater is the more complete.
+/// The newest epoch and the end of a log. Of two logs of one history, the greater is the more
+/// complete.
 pub type Position = (i32, i64);
 
-/// What a broker says with each heartbeat.
+/// The contents of a broker's heartbeat.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Heartbeat {
     pub address: String,
     pub connection: u64,
     pub timeout_ms: i64,
-    /// Of the last master whose messages it has.
+    /// The epoch of the last master whose messages it has.
     pub epoch: i32,
     /// Where its log ends.
     pub end: i64,
     /// For a master: the whole in-sync set has the log up to here.
     pub confirmed: i64,
-    /// The lower, the rather it becomes master, among equals.
+    /// Among equal logs, the lowest value is elected.
     pub priority: i32,
-    /// It is one of ours, which follow their in-sync set from one master to the next.
+    /// It is a FerroMQ broker, which keeps the in-sync set from one master to the next.
     pub keeps_in_sync: bool,
-    /// It is about to end.
+    /// It is shutting down.
     pub leaves: bool,
     /// Identifies this run of the broker's process.
     pub incarnation: Option<u64>,
-    /// The broker has not caught up with a master since it started, so its log may lack acknowledged messages.
+    /// The broker has not caught up with a master since it started, so its log may lack
+    /// acknowledged messages.
     pub unverified: bool,
     /// The unverified log has lost nothing, unless its volume was restored from a snapshot.
     pub intact: bool,
@@ -47,9 +49,9 @@ impl Heartbeat {
         (self.epoch, self.end)
     }
 
-    /// Whether the position can be compared with others: the log is empty, or the controller has issued its last epoch.
-    /// A broker discards its epochs when it obtains an id, so a member can be ahead of the controller only if the
-    /// controller's store was restored.
+    /// Whether the position can be compared with others: the log is empty, or the controller has
+    /// issued its last epoch. A broker discards its epochs when it obtains an id, so a member can
+    /// be ahead of the controller only if the controller's store was restored.
     pub fn is_placed(&self, id: BrokerId, group: &Group) -> bool {
         let newest = if group.in_sync.contains(&id) { FIXED_EPOCH_MIN - 1 } else { group.epoch };
         self.end <= 0 || (1..=newest).contains(&self.epoch)
@@ -78,7 +80,7 @@ struct Heard {
     lost: bool,
 }
 
-/// Everybody's last heartbeat. Times are milliseconds since the start of this process.
+/// The last heartbeat of each broker. Times are milliseconds since the start of this process.
 #[derive(Debug, Default)]
 pub struct Liveness {
     heard: BTreeMap<(String, BrokerId), Heard>,
@@ -103,7 +105,8 @@ impl Liveness {
         effect
     }
 
-    /// Called after a heartbeat of the group's master. A replica that was silent by then has no more than the master.
+    /// Called after a heartbeat of the group's master. A replica that was silent by then has no
+    /// more than the master.
     pub fn note_limits(&mut self, name: &str, group: &Group, now: i64) {
         let Some(master) = group.master else { return };
         let leads = |beat: &&Heartbeat| beat.leads(group);
@@ -113,7 +116,8 @@ impl Liveness {
         };
         for id in group.replicas.keys() {
             let key = (name.to_owned(), *id);
-            // A closed connection is not enough: a broker that shuts down copies the log for a moment longer.
+            // A closed connection is not enough: a broker that shuts down copies the log for a
+            // moment longer.
             let is_silent = match self.heard.get(&key) {
                 Some(heard) => now - heard.at > heard.beat.timeout_ms,
                 None => now > TIMEOUT_MS,
@@ -140,7 +144,9 @@ impl Liveness {
     pub fn lacks_master(&self, name: &str, group: &Group, listening_since: i64, now: i64) -> bool {
         group.master.is_none_or(|id| {
             self.is_gone(name, id, listening_since, now)
-                || self.alive(name, id, now).is_some_and(|it| !group.is_master(id, it.incarnation))
+                || self
+                    .alive(name, id, now)
+                    .is_some_and(|beat| !group.is_master(id, beat.incarnation))
         })
     }
 
@@ -154,11 +160,13 @@ impl Liveness {
     pub fn any_with_history(&self, group: &str, now: i64) -> Option<&Heartbeat> {
         let all = (group.to_owned(), BrokerId::MIN)..=(group.to_owned(), BrokerId::MAX);
         let living = self.heard.range(all).filter(|(_, heard)| heard.is_alive(now));
-        living.map(|(_, heard)| &heard.beat).find(|it| it.incarnation.is_some() && it.epoch > 0)
+        living
+            .map(|(_, heard)| &heard.beat)
+            .find(|beat| beat.incarnation.is_some() && beat.epoch > 0)
     }
 
-    /// Whether the broker is gone. One that was never heard of has as long as one that fell silent when this
-    /// controller began to `listen`.
+    /// Whether the broker is gone. A broker without any heartbeat counts as silent since
+    /// `listening_since`.
     pub fn is_gone(&self, group: &str, id: BrokerId, listening_since: i64, now: i64) -> bool {
         match self.heard.get(&(group.to_owned(), id)) {
             Some(heard) => !heard.is_alive(now),
@@ -166,7 +174,7 @@ impl Liveness {
         }
     }
 
-    /// The connection is closed: whoever spoke over it is gone. Says who.
+    /// Marks the brokers of a closed connection as gone, and returns them.
     pub fn closed(&mut self, connection: u64) -> Vec<(String, BrokerId)> {
         let mut gone = Vec::new();
         for (key, heard) in &mut self.heard {
@@ -178,14 +186,14 @@ impl Liveness {
         gone
     }
 
-    /// This broker has started anew: what it said before no longer counts.
+    /// Invalidates the last heartbeat of a broker that has restarted.
     pub fn restarted(&mut self, group: &str, id: BrokerId) {
         if let Some(heard) = self.heard.get_mut(&(group.to_owned(), id)) {
             heard.lost = true;
         }
     }
 
-    /// This broker is about to end. Its next heartbeats say so themselves.
+    /// Marks a broker as shutting down. Its next heartbeats report that too.
     pub fn leaves(&mut self, group: &str, id: BrokerId) {
         if let Some(heard) = self.heard.get_mut(&(group.to_owned(), id)) {
             heard.beat.leaves = true;

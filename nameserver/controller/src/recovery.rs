@@ -1,9 +1,10 @@
-//! Election of a master when every living member of the in-sync set has restarted, and so may have lost the end of its
-//! log. Pure.
+//! Election of a master when every living member of the in-sync set has restarted, and so may have
+//! lost the end of its log. Pure.
 //!
-//! No single log can be trusted then. The controller collects the positions of all replicas and elects the most complete
-//! log. Replicas outside the in-sync set are included, because one that left the set a moment before a power cut may
-//! hold messages that the members had not flushed. Such a replica must be of the same history as a member.
+//! No single log can be trusted then. The controller collects the positions of all replicas and
+//! elects the most complete log. Replicas outside the in-sync set are included, because one that
+//! left the set a moment before a power cut may hold messages that the members had not flushed.
+//! Such a replica must be of the same history as a member.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +14,14 @@ use crate::liveness::{Heartbeat, Position};
 
 /// Chooses after [`crate::election::choose`] has found no candidate.
 ///
-/// `limit` gives a position that the log of an absent replica cannot exceed. With `is_timed_out`, absent replicas are no
-/// longer awaited, but those that are still opening their stores are. An operator's designation also ends the wait.
+/// `limit` gives a position that the log of an absent replica cannot exceed. With `is_timed_out`,
+/// absent replicas are no longer awaited, but those that are still opening their stores are. An
+/// operator's designation also ends the wait.
 pub fn choose<'b>(
     group: &Group,
     alive: impl Fn(BrokerId) -> Option<&'b Heartbeat>,
     limit: impl Fn(BrokerId) -> Option<Position>,
-    wish: Goal,
+    goal: Goal,
     is_timed_out: bool,
 ) -> Choice {
     let is_member = |id: &BrokerId| group.in_sync.contains(id);
@@ -27,38 +29,46 @@ pub fn choose<'b>(
     if members.is_empty() || members.iter().any(|beat| !beat.unverified) {
         return Choice::Nobody;
     }
+
     let reported: Vec<(BrokerId, &Heartbeat)> = (group.replicas.keys())
         .filter_map(|id| Some((*id, alive(*id).filter(|beat| is_final(group, beat))?)))
         .collect();
     let has_placed_member =
-        reported.iter().any(|(id, it)| is_member(id) && it.is_placed(*id, group));
+        reported.iter().any(|(id, beat)| is_member(id) && beat.is_placed(*id, group));
     let mut candidates = reported.clone();
-    candidates.retain(|(id, it)| is_member(id) || (has_placed_member && it.is_placed(*id, group)));
+    candidates
+        .retain(|(id, beat)| is_member(id) || (has_placed_member && beat.is_placed(*id, group)));
     let longest = best(group, &candidates);
+
     let may_have_more = |id: &BrokerId| {
         let address = &group.replicas[id].address;
         // A newer id at the same address shows that the replica has lost its disk.
         let is_replaced = (group.replicas.range(id + 1..))
-            .any(|(newer, it)| it.address == *address && alive(*newer).is_some());
-        let is_behind = limit(*id).zip(longest).is_some_and(|(max, it)| max <= it.1.position());
+            .any(|(newer, replica)| replica.address == *address && alive(*newer).is_some());
+        let is_behind =
+            limit(*id).zip(longest).is_some_and(|(max, (_, beat))| max <= beat.position());
         let is_known_to_be_useless = alive(*id).is_none() && (is_replaced || is_behind);
         !is_known_to_be_useless && !reported.iter().any(|(other, _)| other == id)
     };
     let awaited: BTreeSet<BrokerId> =
         group.replicas.keys().copied().filter(may_have_more).collect();
-    let chosen = match wish {
+
+    let chosen = match goal {
         Goal::Designated(wanted) => (reported.iter().find(|(id, _)| *id == wanted))
-            .filter(|it| is_member(&wanted) || Some(*it) == longest),
+            .filter(|designated| is_member(&wanted) || Some(*designated) == longest),
         Goal::Anybody | Goal::Asked(_) => {
             longest.filter(|_| awaited.iter().all(|id| is_timed_out && alive(*id).is_none()))
         }
     };
     let Some((id, beat)) = chosen else { return Choice::Awaits(awaited) };
-    // A member with another history may hold other messages, so it must prove its log to the master first.
-    let stays = |other: BrokerId, its: &Heartbeat| {
-        !its.leaves && its.is_placed(other, group) && beat.is_placed(*id, group)
+
+    // A member with another history may hold other messages, so it must prove its log to the master
+    // first.
+    let stays = |other: BrokerId, other_beat: &Heartbeat| {
+        !other_beat.leaves && other_beat.is_placed(other, group) && beat.is_placed(*id, group)
     };
-    let others = reported.iter().filter(|(other, its)| is_member(other) && stays(*other, its));
+    let others =
+        reported.iter().filter(|(other, other_beat)| is_member(other) && stays(*other, other_beat));
     Choice::New(Elected {
         id: *id,
         in_sync: others.map(|(other, _)| *other).chain([*id]).collect(),
@@ -67,8 +77,8 @@ pub fn choose<'b>(
     })
 }
 
-/// A member that provably has every acknowledged message, so that absent replicas need not be awaited. `acknowledged` is
-/// the [position](crate::acknowledged) that its log must reach.
+/// A member that provably has every acknowledged message, so that absent replicas need not be
+/// awaited. `acknowledged` is the [position](crate::acknowledged) that its log must reach.
 pub fn complete_member<'b>(
     group: &Group,
     alive: impl Fn(BrokerId) -> Option<&'b Heartbeat>,
@@ -76,13 +86,12 @@ pub fn complete_member<'b>(
 ) -> Option<BrokerId> {
     // A member with a newer epoch than the controller's shows that the in-sync set is outdated.
     let is_ahead = |beat: &Heartbeat| beat.epoch > group.epoch;
-    if group
-        .replicas
-        .keys()
-        .any(|id| alive(*id).is_some_and(|it| is_ahead(it) && it.is_placed(*id, group)))
-    {
+    let is_set_outdated =
+        |id: &BrokerId| alive(*id).is_some_and(|beat| is_ahead(beat) && beat.is_placed(*id, group));
+    if group.replicas.keys().any(is_set_outdated) {
         return None;
     }
+
     let is_complete = |id: BrokerId, beat: &Heartbeat| {
         beat.intact
             && is_final(group, beat)
@@ -92,8 +101,8 @@ pub fn complete_member<'b>(
     group.in_sync.iter().copied().find(|id| alive(*id).is_some_and(|beat| is_complete(*id, beat)))
 }
 
-/// A position counts only when the replica knows that there is no master to copy from. Stock brokers and earlier releases
-/// do not report that.
+/// A position counts only when the replica knows that there is no master to copy from. Stock
+/// brokers and earlier releases do not report that.
 fn is_final(group: &Group, beat: &Heartbeat) -> bool {
     group.master.is_none() && (beat.reported_in == Some(group.epoch) || beat.incarnation.is_none())
 }

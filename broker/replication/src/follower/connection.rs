@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 
 use crate::authentication::{self, Side};
 use crate::frame::{Frame, GREETING, PROBE};
-use crate::leader::{LeaderError, send};
+use crate::wire::{LeaderError, send};
 use crate::{SILENCE_MAX, stock};
 
 /// Whom to follow, and as who.

@@ -22,7 +22,7 @@ use tracing::{info, warn};
 
 use super::connection::{Dialed, Ended, Target, dial, introduce, read_in_time};
 use crate::frame::{Frame, Hello};
-use crate::leader::{LeaderError, send};
+use crate::wire::{LeaderError, send};
 use crate::{SILENCE_MAX, incomplete};
 
 /// The pause between two comparisons. After a failure it begins at `RETRY_MIN`, and doubles.

@@ -1,4 +1,5 @@
-//! Decides whether a master accepts a follower: its credentials, its group and id, and whether its log would be lost.
+//! Decides whether a master accepts a follower: its credentials, its group and id, and whether its
+//! log would be lost.
 
 use std::net::SocketAddr;
 
@@ -9,10 +10,11 @@ use remoting::detect::{Prefixed, Stream};
 use store::Epochs;
 use tracing::{info, warn};
 
-use super::{Beginning, Leader, LeaderError, Settings, kept, read_frame, send};
+use super::{Beginning, Leader, Settings, kept};
 use crate::authentication::{self, Entry, Side};
 use crate::frame::{Frame, Hello, Offer, Start};
 use crate::history::{self, Log};
+use crate::wire::{LeaderError, read_frame, send};
 use crate::{SILENCE_MAX, evidence};
 
 /// Where a follower begins, and the state of the master's log from which that follows.
@@ -76,7 +78,8 @@ impl Leader {
             .await
     }
 
-    /// Has the follower prove that it belongs here, and proves the same. Says why it may not follow.
+    /// Has the follower prove that it belongs here, and proves the same. Says why it may not
+    /// follow.
     async fn ask_who_it_is(
         &self,
         hello: &Hello,
@@ -163,9 +166,9 @@ impl Leader {
         };
         Ok(start.map(|start| Admitted { start, epochs, min, end, held_from }).ok_or_else(|| {
             format!(
-                "the slave has a different log than the master (the slave's ends at {}, the master's at {end}). The \
-                 slave's log may be the only copy of its messages. To keep them, {promote}. To discard them, start \
-                 the slave with an empty directory",
+                "the slave has a different log than the master (the slave's ends at {}, the \
+                 master's at {end}). The slave's log may be the only copy of its messages. To \
+                 keep them, {promote}. To discard them, start the slave with an empty directory",
                 hello.end
             )
         }))
@@ -182,14 +185,14 @@ impl Leader {
         let mut unrelated = self.unrelated.lock();
         if !has_log || !has_common {
             unrelated.remove(&hello.id);
-            // With fixed roles, epochs are numbered by time. A slave with an older log shows that this master has lost
-            // its store.
+            // With fixed roles, epochs are numbered by time. A slave with an older log shows that
+            // this master has lost its store.
             let first = |epochs: &Epochs| epochs.all().first().map_or(i32::MAX, |it| it.number);
             let is_older = self.settings.epoch.is_none() && first(&hello.epochs) < first(&epochs);
             return is_far_longer || (has_log && is_older);
         }
-        // Every group begins with epoch 1, also under controllers that have lost their disks. Once the master's
-        // log has grown, nothing would tell the two apart.
+        // Every group begins with epoch 1, also under controllers that have lost their disks. Once
+        // the master's log has grown, nothing would tell the two apart.
         let is_later = hello.epochs.last().is_some_and(|last| last.number > 1);
         let is_other = self.settings.epoch == Some(1) && (is_far_longer || is_later);
         if is_other && unrelated.len() < REMEMBERED_MAX {

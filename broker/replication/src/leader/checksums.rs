@@ -1,4 +1,5 @@
-//! The checksums of the newest parts of the log, so that a master computes them once for all followers.
+//! The checksums of the newest parts of the log, so that a master computes them once for all
+//! followers.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -20,7 +21,8 @@ impl Checksums {
         let slice =
             |from: u64, to: u64| &bytes[(from - position) as usize..(to - position) as usize];
         let known: Vec<_> = {
-            // The new part is computed under the lock, because all followers need it at the same moment.
+            // The new part is computed under the lock, because all followers need it at the same
+            // moment.
             let mut parts = self.0.lock();
             let new = parts.back().map_or(position, |(last, _)| last.end.max(position));
             if new < end {

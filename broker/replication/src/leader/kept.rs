@@ -9,8 +9,8 @@ use remoting::blocking::spawn_blocking;
 use remoting::detect::{Prefixed, Stream};
 use store::Store;
 
-use super::{LeaderError, read_frame, send, with_heartbeats};
 use crate::frame::Frame;
+use crate::wire::{LeaderError, read_frame, send, with_heartbeats};
 
 /// The maximum size of one read.
 const READ_BYTES_MAX: u64 = 4 << 20;
@@ -26,7 +26,8 @@ pub(super) async fn needed_from(store: &Arc<Store>, is_follower_empty: bool) -> 
         return Ok(u64::MAX);
     }
 
-    // The follower gets messages before the settings of their topics, and must not delete any that have a retention.
+    // The follower gets messages before the settings of their topics, and must not delete any that
+    // have a retention.
     let store = store.clone();
     let promised =
         spawn_blocking(move || store.promised_bytes()).await.map_err(io::Error::other)?;
@@ -39,7 +40,8 @@ pub(super) async fn serve(
     mut stream: Prefixed<Stream>,
     mut input: BytesMut,
 ) -> Result<(), LeaderError> {
-    // The files are not pinned, because a slow follower could then fill this disk. It asks again if one is gone.
+    // The files are not pinned, because a slow follower could then fill this disk. It asks again if
+    // one is gone.
     let list = store.kept_files().archive.encode();
     send(&mut stream, &Frame::KeptBytes(list.into())).await?;
 
