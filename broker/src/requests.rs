@@ -210,7 +210,8 @@ pub const TABLE: &[Request] = &[
         .routine()
         .names(Body(resources::registration)),
     topic(GET, Code::ListMirrors, Blocking(scaling::mirrors::list)).master_only(),
-    // The list of broker groups. Every user may read it, because it shows whether a result is complete.
+    // The list of broker groups. Every user may read it, because it shows whether a result is
+    // complete.
     cluster(GET, Code::GetKnownGroups, AtOnce(known_groups::get)).names(Later),
     cluster(UPDATE, Code::ShareKnownGroups, Committed(known_groups::merge)).writes().routine(),
     cluster(UPDATE, Code::UpdateKnownGroups, Committed(known_groups::merge)).writes(),
@@ -337,7 +338,7 @@ pub const TABLE: &[Request] = &[
         .writes_progress()
         .routine(),
     cluster(GET, Code::GetAllDelayOffset, AtOnce(timers::level_offsets)),
-    // Of a replica, and of popping that is kept in a RocksDB: a master without one has nothing to do.
+    // These concern a replica, or pop state in RocksDB. A master without either has nothing to do.
     cluster(UPDATE, Code::ResetMasterFlushOffset, AtOnce(|_| Ok(done()))),
     cluster(UPDATE, Code::PopRollback, AtOnce(|_| Ok(done()))),
     // Backups

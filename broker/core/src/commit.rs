@@ -1,4 +1,4 @@
-//! The one rule for when a change is committed, so that success may be answered.
+//! Decides when a change is committed, so that its request may be answered with success.
 
 pub mod flush_waiters;
 
@@ -23,12 +23,13 @@ pub struct Committed {
     replicas: Option<WaitSafe>,
     /// The replicas that a topic demands.
     copies: Option<WaitSafe>,
-    /// Where anybody waits for replicas.
+    /// Set if senders wait for replicas.
     leader: Option<Arc<Leader>>,
-    patience: [Duration; 2],
+    disk_timeout: Duration,
+    replica_timeout: Duration,
 }
 
-/// Nobody can say that a change is kept.
+/// The reason why a change is not known to be committed.
 #[derive(Debug, thiserror::Error)]
 pub enum NotCommitted {
     #[error(transparent)]
@@ -37,7 +38,7 @@ pub enum NotCommitted {
     Replicas(#[from] NotMaster),
 }
 
-/// Refuses a change while too few replicas are in sync: what they have could be lost with them.
+/// Refuses a change while too few replicas are in sync, because it could be lost with them.
 pub fn may_begin(broker: &Broker) -> Result<(), Refusal> {
     let lack = broker.leader.get().and_then(|leader| leader.lacks());
     lack.map_or(Ok(()), |lack| Err(Refusal::new(ReplyCode::SystemError, lack)))
@@ -57,8 +58,8 @@ pub(crate) fn has_copies(broker: &Broker, topic: &Topic) -> Result<(), Refusal> 
         return Ok(());
     }
     let remark = format!(
-        "in-sync replicas not enough: the broker group {} has {in_sync}, and topic {} has min.insync.replicas={copies}; \
-         start the missing replicas, or lower that attribute",
+        "in-sync replicas not enough: the broker group {} has {in_sync}, and topic {} has \
+         min.insync.replicas={copies}; start the missing replicas, or lower that attribute",
         config.name, topic.name
     );
     Err(Refusal::new(ReplyCode::SystemError, remark))
@@ -73,16 +74,23 @@ pub(crate) fn with_copies(
     copies: usize,
 ) -> Committed {
     let config = broker.config.load();
-    let patience = [config.sync_flush_timeout, config.replicas.slave_timeout];
-    let nothing = Committed { disk: None, replicas: None, copies: None, leader: None, patience };
+    let nothing = Committed {
+        disk: None,
+        replicas: None,
+        copies: None,
+        leader: None,
+        disk_timeout: config.sync_flush_timeout,
+        replica_timeout: config.replicas.slave_timeout,
+    };
     let copies = broker.leader.get().map(|leader| leader.until_copied(end, copies));
     Committed { copies, ..committed.unwrap_or(nothing) }
 }
 
-/// Waits until the log is committed up to `end`; `None` if nobody has to wait for that.
+/// Waits until the log is committed up to `end`. Returns `None` if it already is.
 ///
-/// Committed means on disk with `SYNC_FLUSH`, and in the log without it; and the same at as many replicas as the
-/// configuration or the controller wants. With `flushes`, this broker's copy is on disk in either mode.
+/// Committed means on disk with `SYNC_FLUSH`, and in the log without it. The same must hold at as
+/// many replicas as the configuration or the controller requires. With `flushes`, this broker's
+/// copy is on disk in either mode.
 pub fn wait(
     broker: &Broker,
     waiters: &Arc<FlushWaiters>,
@@ -97,29 +105,36 @@ pub fn wait(
     if on_disk && leader.is_none_or(is_safe) {
         return None;
     }
+
     let disk = (!on_disk).then(|| waiters.durable(&broker.store, end));
-    let patience = [config.sync_flush_timeout, config.replicas.slave_timeout];
-    Some(Committed { disk, replicas, copies: None, leader: leader.cloned(), patience })
+    Some(Committed {
+        disk,
+        replicas,
+        copies: None,
+        leader: leader.cloned(),
+        disk_timeout: config.sync_flush_timeout,
+        replica_timeout: config.replicas.slave_timeout,
+    })
 }
 
 impl Committed {
-    /// How long a sender waits, and what it is told then: its message is stored, but others do not have it.
+    /// How long a sender waits before it is answered with [`Self::is_late`].
     pub fn timeout(&self) -> Duration {
-        let [disk, replicas] = self.patience;
-        if self.disk.is_some() { disk } else { replicas }
+        if self.disk.is_some() { self.disk_timeout } else { self.replica_timeout }
     }
 
     /// How long replicas may take, counted from the start of the wait.
     pub fn replica_timeout(&self) -> Duration {
-        self.patience[1]
+        self.replica_timeout
     }
 
+    /// The code for a message that is stored, but was not flushed or replicated in time.
     pub fn is_late(&self) -> ReplyCode {
         if self.disk.is_some() { ReplyCode::FlushDiskTimeout } else { ReplyCode::FlushSlaveTimeout }
     }
 
-    /// What a sender is told when this has resolved. The in-sync set may have become too small meanwhile: then what the
-    /// master alone has counts as safe, but is not what was promised.
+    /// The code for a sender after this future has resolved. If the in-sync set has become too
+    /// small meanwhile, the master's own copy counts as safe, which is less than was promised.
     pub fn when_done(&self) -> ReplyCode {
         let lacks = self.leader.as_ref().is_some_and(|leader| leader.lacks().is_some());
         if lacks { ReplyCode::FlushSlaveTimeout } else { ReplyCode::Success }
@@ -130,7 +145,7 @@ impl Future for Committed {
     type Output = Result<(), NotCommitted>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        // Both go on meanwhile, so that waiting for one after the other takes no longer.
+        // The disk and the replicas work in parallel, so waiting for them in turn takes no longer.
         if let Some(disk) = &mut self.disk {
             ready!(Pin::new(disk).poll(context))?;
             self.disk = None;
@@ -180,13 +195,13 @@ mod tests {
             entry: Entry::Anybody,
         };
         let leader = Leader::new(store.clone(), dir.path(), settings, |_| ()).unwrap();
-        let patience = [Duration::ZERO; 2];
         let committed = || Committed {
             disk: None,
             replicas: None,
             copies: None,
             leader: Some(leader.clone()),
-            patience,
+            disk_timeout: Duration::ZERO,
+            replica_timeout: Duration::ZERO,
         };
         assert_eq!(committed().when_done(), ReplyCode::Success);
         let alone = InSync { members: [1].into(), epoch: 2, replicas: 3 };

@@ -1,11 +1,13 @@
-//! POP: messages are taken one by one, invisible for a while, and acknowledged one by one.
+//! POP: each message is delivered, stays invisible for a while, and is acknowledged on its own.
 //!
-//! What is in flight is kept by [`broker_state::pops`].
+//! [`broker_state::pops`] tracks the messages in flight, and describes the protocol.
 
 pub mod ack;
 pub(crate) mod batch;
+mod deliver;
 pub mod handle;
 pub mod lite;
+mod queues;
 pub mod requests;
 pub mod retries;
 pub mod take;

@@ -3,11 +3,14 @@
 mod batch;
 mod checks;
 mod copy;
+mod counters;
 pub mod destination;
 pub mod group;
+mod message;
 pub mod properties;
 pub mod read_key;
 pub mod reply;
+mod response;
 pub mod rounds;
 pub mod send;
 mod unique_keys;

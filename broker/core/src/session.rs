@@ -1,4 +1,5 @@
-//! One connection to a broker: sends are collected and committed as a group, the rest is dispatched.
+//! One connection to a broker. Sends are collected and committed as a group, and other requests are
+//! dispatched to their handlers.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
@@ -37,7 +38,8 @@ use crate::produce::group::with_exact_code;
 use crate::produce::send::{Added, BEHIND_MAX, SendBatch};
 use crate::request::{Find, Request, Run};
 
-/// Opens the sessions of a broker. Its methods are not generic, so the loop of a connection is compiled in this crate.
+/// Opens the sessions of a broker. Its methods are not generic, so the loop of a connection is
+/// compiled in this crate.
 #[derive(Debug)]
 pub struct Sessions {
     pub broker: Arc<Broker>,
@@ -55,7 +57,8 @@ impl Sessions {
         Box::pin(async move { server.serve_on(&workers, Arc::new(self), shutdown).await })
     }
 
-    /// Connects a proxy in this process. The receiver yields the requests that the broker sends to it.
+    /// Connects a proxy in this process. The receiver yields the requests that the broker sends to
+    /// it.
     pub fn connect_inside(
         self,
         shutdown: Shutdown,
@@ -75,17 +78,17 @@ pub struct Session {
     threads: Arc<Semaphore>,
     /// Whether the peer came through the port that is for sends only.
     fast: bool,
-    /// A request that waits for the disk to catch up, as it must not pass what was sent before it.
+    /// A request that waits for the end of a pause. It must not overtake earlier requests.
     held: Option<Command<'static>>,
     /// The outcome of the check that the held request waits for.
     checked: Option<Arc<OnceLock<Result<(), Refusal>>>>,
-    /// Since when it has waited for the disk.
+    /// The time at which the held request began to wait for the disk.
     behind_since: Option<Instant>,
-    /// Since when sends wait that came too soon.
-    slowed: Option<Instant>,
-    /// Among the connections of whoever asked last.
+    /// The time at which a send began to wait for its quota.
+    throttled_since: Option<Instant>,
+    /// Counts this connection against the limit of the user who sent the last request.
     permit: Option<ConnectionPermit>,
-    /// What this broker serves first in its next role.
+    /// The requests that this broker serves first in its next role.
     carry_over: CarryOver,
 }
 
@@ -105,7 +108,7 @@ impl Service for Sessions {
             held: None,
             checked: None,
             behind_since: None,
-            slowed: None,
+            throttled_since: None,
             permit: None,
             carry_over: CarryOver::default(),
         }
@@ -115,7 +118,7 @@ impl Service for Sessions {
 impl connection::Session for Session {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
-        // A defect ends the request that met it, nothing else.
+        // A panic ends only this request and the sends that are not yet committed.
         let outcome = catch_unwind(AssertUnwindSafe(|| self.serve(&request, to, out)));
         if outcome.is_err() {
             error!(code = request.code, peer = %self.peer.remote, "a request handler panicked");
@@ -144,7 +147,7 @@ impl connection::Session for Session {
     fn closed(&mut self) {
         self.broker.grpc_consumers.closed(self.peer.id);
         let changes = self.broker.clients.closed(self.peer.id);
-        // At the end of the process everyone goes, and nobody has to look again.
+        // At shutdown all clients leave, so none of them needs to rebalance.
         if !self.broker.shutdown.is_cancelled() {
             self.broker.notify_changed(changes);
         }
@@ -182,7 +185,7 @@ impl Session {
         self.guard.admit(users, &config.cluster, source, request, row)
     }
 
-    /// The request signed for the user whom the certificate of the connection names, if that applies.
+    /// Signs the request for the user that the connection's certificate names, if there is one.
     fn certified(&self, request: &Command<'_>) -> Option<Command<'static>> {
         let user = self.peer.certified_user(request)?;
         let credentials = self.broker.state.users.access().credentials_of(user)?;
@@ -191,7 +194,7 @@ impl Session {
         Some(signed)
     }
 
-    /// One connection more for whoever asks.
+    /// Counts this connection against the user's limit of connections.
     fn take_permit(&mut self, principal: &Principal) -> Result<(), Refusal> {
         if self.permit.as_ref().is_none_or(|permit| !permit.is_of(principal.name())) {
             let max = self.broker.config.load().quotas.connections(principal.name());
@@ -201,8 +204,8 @@ impl Session {
         Ok(())
     }
 
-    /// Adds a message, or keeps it while it comes too soon. Nothing else of this connection is served meanwhile, which
-    /// slows its client down.
+    /// Adds a message, or holds it while its quota is spent. The connection serves nothing else
+    /// meanwhile, which slows its client down.
     fn send(
         &mut self,
         request: &Command<'_>,
@@ -212,15 +215,18 @@ impl Session {
         if self.broker.config.load().quotas.is_empty() {
             return self.add(request, principal, out).map(drop);
         }
+
         let send: Send<'_> = request.fields.read()?;
         if let Err(spent) = quotas::send_may_pass(&self.broker, principal, &send) {
-            let since = *self.slowed.get_or_insert_with(clock::instant);
-            // A proxy has many clients, who must not wait for one of them; an unsigned request may be one's.
+            let since = *self.throttled_since.get_or_insert_with(clock::instant);
+            // The other clients of a proxy must not wait for this one, and an unsigned request may
+            // come from a proxy.
             let is_user = principal.is_some_and(|principal| !principal.is_member());
             if !is_user || since.elapsed() >= quotas::WAIT_MAX {
-                self.slowed = None;
+                self.throttled_since = None;
                 return Err(quotas::too_fast(&spent));
             }
+
             self.sends.commit(&self.broker, out);
             if !out.is_paused() {
                 out.pause(tokio::time::sleep(spent.wait.min(quotas::WAIT_MAX)));
@@ -228,14 +234,16 @@ impl Session {
             self.held = Some(request.clone().into_owned());
             return Ok(());
         }
-        self.slowed = None;
+
+        self.throttled_since = None;
         if self.add(request, principal, out)? == Added::Yes {
             quotas::sent(&self.broker, principal, &send, request);
         }
         Ok(())
     }
 
-    /// Adds a message, or holds it until the nameservers have confirmed that its topic may be created here.
+    /// Adds a message, or holds it until the nameservers have confirmed that its topic may be
+    /// created here.
     fn add(
         &mut self,
         request: &Command<'_>,
@@ -247,11 +255,13 @@ impl Session {
         if added == Added::Yes {
             return Ok(added);
         }
+
         let plain = vec![request.fields.read::<Send<'_>>()?.topic.to_owned()];
         let new = NewTopics { plain, ..NewTopics::default() };
         let Some(check) = placement::before_creation(&self.broker, new) else {
             return self.sends.add(&self.broker, &self.peer, request, user, true, out);
         };
+
         self.sends.commit(&self.broker, out);
         self.hold_for(check, request, out);
         Ok(added)
@@ -285,22 +295,25 @@ impl Session {
         if self.peer.is_inside {
             return self.serve_row(request, row, to, out);
         }
+
         let authenticates = self.guard.authenticates;
         let certified = if authenticates { self.certified(request) } else { None };
         let request = certified.as_ref().unwrap_or(request);
+
         // A dry run must not appear in the list of changes.
         let is_plan = || match RequestCode::from_wire(request.code) {
             Some(RequestCode::PurgeTopic) => {
-                request.fields.read::<PurgeTopic>().is_ok_and(|it| it.dry_run)
+                request.fields.read::<PurgeTopic>().is_ok_and(|header| header.dry_run)
             }
             Some(RequestCode::ForgetTopic) => {
-                request.fields.read::<ForgetTopic>().is_ok_and(|it| it.dry_run)
+                request.fields.read::<ForgetTopic>().is_ok_and(|header| header.dry_run)
             }
             _ => false,
         };
         if !row.is_some_and(Request::is_audited) || is_plan() {
             return self.serve_row(request, row, to, out);
         }
+
         let entry = audit::Entry::of(request, self.peer.remote.ip()).logged(authenticates);
         entry.copied_to(&self.broker.history.changes).watch(request.code, out, |out| {
             self.serve_row(request, row, to, out);
@@ -315,7 +328,7 @@ impl Session {
         to: ReplyTo,
         out: &mut Outbox,
     ) {
-        // A proxy in this process has asked its clients.
+        // A proxy in this process has already authenticated its clients.
         let principal = match row.filter(|_| self.guard.authenticates && !self.peer.is_inside) {
             None => None,
             Some(row) => match self.admit(request, row) {
@@ -323,6 +336,7 @@ impl Session {
                 Err(refusal) => return out.now.refuse(to, &refusal),
             },
         };
+
         if self.broker.follows
             && let Some(row) = row
         {
@@ -336,8 +350,11 @@ impl Session {
                 return out.now.refuse(to, &refusal);
             }
         }
+
+        // During a handover, a write waits until it is known which broker is the master.
         if row.is_some_and(|row| row.needs_copies)
-            && let Some(handed_over) = self.broker.leader.get().and_then(|it| it.handed_over())
+            && let Some(handed_over) =
+                self.broker.leader.get().and_then(|leader| leader.handed_over())
         {
             self.sends.commit(&self.broker, out);
             if !out.is_paused() {
@@ -348,11 +365,13 @@ impl Session {
             self.held = Some(request.clone().into_owned());
             return;
         }
+
         if let Some(principal) = &principal
             && let Err(refusal) = self.take_permit(principal)
         {
             return out.now.refuse(to, &refusal);
         }
+
         if let Some(Request { run: Run::Send, .. }) = row {
             if let Err(refusal) = self.send(request, principal.as_ref(), out) {
                 out.now.refuse(to, &refusal);
@@ -362,7 +381,7 @@ impl Session {
         self.dispatch(request, row, principal.as_ref(), to, out);
     }
 
-    /// Serves what is no send, as soon as it may be.
+    /// Serves a request that is not a send, or holds it until it may be served.
     fn dispatch(
         &mut self,
         request: &Command<'_>,
@@ -371,16 +390,19 @@ impl Session {
         to: ReplyTo,
         out: &mut Outbox,
     ) {
-        // What was sent before counts for what is asked after it.
+        // Earlier sends are committed first, so that this request sees them.
         self.sends.commit(&self.broker, out);
+
         if row.is_some_and(|row| row.needs_copies)
             && let Err(refusal) = commit::may_begin(&self.broker)
         {
             let refusal = with_exact_code(request, ReplyCode::NotEnoughReplicas, refusal);
             return out.now.refuse(to, &refusal);
         }
+
         self.sends.has_consumer |= row.is_some_and(|row| !row.fast_port);
-        // Pops, acknowledgements and offsets do not wait: the store accepts them beyond its limit for messages.
+        // Pops, acknowledgements and offsets do not wait: the store accepts them beyond its limit
+        // for messages.
         let behind = self.broker.store.behind().filter(|_| row.is_some_and(|row| row.needs_copies));
         if let Some(position) = behind
             && !out.is_paused()
@@ -394,20 +416,24 @@ impl Session {
         } else if behind.is_none() {
             self.behind_since = None;
         }
+
         if out.is_paused() {
             self.held = Some(request.clone().into_owned());
             return;
         }
+
         if let Some(leader) = self.broker.leader.get()
             && !leader.is_ready()
             && row.is_some_and(|row| !row.for_replicas)
         {
-            // Readers see nothing that could be taken back: the others get it first.
+            // Wait until the replicas have the log, so that readers see nothing that a failover
+            // could remove.
             let leader = leader.clone();
             out.pause(async move { leader.ready().await });
             self.held = Some(request.clone().into_owned());
             return;
         }
+
         let Some(row) = row.filter(|row| row.fast_port || !self.fast) else {
             return out.now.refuse(to, &Refusal::unsupported(request.code));
         };
@@ -422,9 +448,11 @@ impl Session {
                 }
             }
         }
+
         if self.broker.process.get().is_some() {
             self.carry_over.note(row.code, request);
         }
+
         let Self { broker, peer, threads, .. } = self;
         let needs = row.needs;
         let needs_copies = row.needs_copies;

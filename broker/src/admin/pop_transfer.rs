@@ -135,7 +135,7 @@ fn open(
     let queue = topic.queue(&broker.store, queue_id)?;
     let end = broker.store.max_offset(queue);
     merge::check(other, end).map_err(invalid)?;
-    subscribed::note(broker, group, &topic.name);
+    subscribed::record_start(broker, group, &topic.name);
     let from = state.offsets.committed(group, &topic.name, queue_id).unwrap_or(0).min(end);
     let is_gone =
         || state.topics.get(&topic.name).is_none_or(|it| !Arc::ptr_eq(&it.life, &topic.life));

@@ -85,7 +85,7 @@ fn here(broker: &Broker, request: &ResetOffset) -> Outcome {
     if offsets.is_empty() && known.mapping.is_none() {
         return Err(failed("No queues to reset."));
     }
-    subscribed::note(broker, group, topic);
+    subscribed::record_start(broker, group, topic);
     let mut events = Vec::new();
     for (queue_id, offset) in offsets.iter().map(|(queue_id, offset)| (*queue_id, *offset)) {
         record(broker, group, topic, queue_id, offset);

@@ -67,7 +67,7 @@ fn take_over(broker: &Broker, commits: Vec<Commit>) -> Result<(), Refusal> {
             && broker.state.topics.get(&topic).is_some()
             && broker.group(&group).is_ok();
         if is_wanted {
-            subscribed::note(broker, &group, &topic);
+            subscribed::record_start(broker, &group, &topic);
         }
         if is_wanted && broker.follows {
             offsets.commit_with_pull(&group, &topic, queue_id, offset);

@@ -1,7 +1,8 @@
-//! Requests that wait for a flush: the flusher wakes one waiter of each thread, and that one wakes the others.
+//! Requests that wait for a flush: the flusher wakes one waiter of each thread, and that one wakes
+//! the others.
 //!
-//! To wake a task of another thread takes a microsecond or more, and a flusher that did so for every connection
-//! would flush the less often the more of them wait.
+//! Waking a task of another thread takes a microsecond or more. If the flusher did so for every
+//! connection, more waiters would mean fewer flushes.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -11,16 +12,16 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 use store::{FlushError, Store, WaitDurable};
 
-/// Where the waiters of one thread meet.
+/// The waiters of one thread.
 #[derive(Debug, Default)]
 pub struct FlushWaiters(Mutex<Waiting>);
 
 #[derive(Debug, Default)]
 struct Waiting {
-    /// Those that a leader wakes.
+    /// The waiters that the leader wakes, by position and id.
     followers: BTreeMap<(u64, u64), Waker>,
     next_id: u64,
-    /// Somebody here is woken by the flusher.
+    /// One waiter of this thread, the leader, is registered with the flusher.
     is_led: bool,
 }
 
@@ -50,6 +51,7 @@ impl Future for Durable {
             this.leave();
             return Poll::Ready(outcome);
         }
+
         if waiting.is_led && !this.leads {
             let id = *this.id.get_or_insert_with(|| {
                 waiting.next_id += 1;
@@ -58,11 +60,14 @@ impl Future for Durable {
             waiting.followers.insert((this.wait.position(), id), context.waker().clone());
             return Poll::Pending;
         }
-        (waiting.is_led, this.leads) = (true, true);
+
+        waiting.is_led = true;
+        this.leads = true;
         if let Some(id) = this.id.take() {
             waiting.followers.remove(&(this.wait.position(), id));
         }
         drop(waiting);
+
         let outcome = Pin::new(&mut this.wait).poll(context);
         if outcome.is_ready() {
             this.leave();
@@ -72,7 +77,8 @@ impl Future for Durable {
 }
 
 impl Durable {
-    /// Wakes those that are done too, and another one to lead the rest.
+    /// Unregisters this waiter. If no leader is left, wakes the waiters that are done, and one more
+    /// to lead the rest.
     fn leave(&mut self) {
         let mut waiting = self.of_thread.0.lock();
         if let Some(id) = self.id.take() {
@@ -84,11 +90,14 @@ impl Durable {
         if waiting.is_led {
             return;
         }
+
         let later = waiting.followers.split_off(&(self.wait.durable_position() + 1, 0));
         let done = std::mem::replace(&mut waiting.followers, later);
         let next = waiting.followers.first_key_value().map(|(_, waker)| waker.clone());
         drop(waiting);
-        done.into_values().chain(next).for_each(Waker::wake);
+        for waker in done.into_values().chain(next) {
+            waker.wake();
+        }
     }
 }
 
@@ -133,7 +142,8 @@ mod tests {
         let mut waiters = waiters(&of_thread, &store);
         assert!(waiters.iter_mut().all(|waiter| poll(waiter).is_pending()));
         assert!(waiters[0].0.leads && of_thread.0.lock().followers.len() == 3);
-        // Who goes unserved leaves the others a leader, also when the next one goes before it was polled.
+        // Who goes unserved leaves the others a leader, also when the next one goes before it was
+        // polled.
         drop(waiters.remove(0));
         assert!(*waiters[0].1.0.lock() && !*waiters[1].1.0.lock());
         drop(waiters.remove(0));

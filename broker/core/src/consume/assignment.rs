@@ -24,9 +24,9 @@ use tracing::debug;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 
-/// How long a nameserver may take to say where a topic is.
+/// How long a nameserver may take to return a route.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pairs of topic and group that may have a mode of their own.
+/// The most pairs of topic and group that may have their own request mode.
 const MODES_MAX: usize = 1_000_000;
 
 /// Code 401.
@@ -50,11 +50,12 @@ pub fn set_mode(context: &Context<'_>) -> Outcome {
             format!("the broker has reached its limit of {MODES_MAX} request mode settings");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
     }
+
     broker.record(&[Event::RequestMode(mode)])?;
     Ok(Command::reply(&Empty {}))
 }
 
-/// Code 402: every mode that was set, as the file has them.
+/// Code 402: all modes that were set, in the format of their file.
 pub fn modes(context: &Context<'_>) -> Outcome {
     let body = json::write(&context.broker.state.request_modes.file(), Dialect::Fastjson);
     Ok(Command::reply(&Empty {}).with_body(body))
@@ -73,17 +74,19 @@ pub fn query(context: &Context<'_>, out: &mut Outbox) {
     }
 }
 
-/// What a client shall work on; nothing at all when that cannot be told, and it shall go on as it does.
+/// The queues that a client should consume. Returns `None` if they cannot be determined, and the
+/// client then keeps its current ones.
 pub async fn assigned(
     broker: &Arc<Broker>,
     request: &QueryAssignmentRequestBody,
 ) -> Option<Vec<MessageQueueAssignment>> {
     let QueryAssignmentRequestBody { topic, consumer_group: group, client_id, .. } = request;
     let mode = mode_of(broker, topic, group);
-    // Without a nameserver's word nothing can be said of other brokers.
+
+    // Without a route from a nameserver, the queues of other brokers are unknown.
     let queues = queues_of(broker, topic).await?;
-    let shared_out = broker.config.load().server_load_balancer;
-    let queues = if request.message_model == MessageModel::Broadcasting || !shared_out {
+    let is_balanced_here = broker.config.load().server_load_balancer;
+    let queues = if request.message_model == MessageModel::Broadcasting || !is_balanced_here {
         queues
     } else {
         let members = broker.clients.consumer_group(group)?.client_ids();
@@ -95,6 +98,7 @@ pub async fn assigned(
             }
         }
     };
+
     let queues: BTreeSet<MessageQueue> = queues.into_iter().collect();
     let assignment = |queue| MessageQueueAssignment {
         attachments: None,
@@ -108,8 +112,9 @@ fn mode_of(broker: &Broker, topic: &str, group: &str) -> SetMessageRequestModeRe
     if let Some(mode) = broker.state.request_modes.get(topic, group) {
         return mode;
     }
+
     let config = broker.config.load();
-    // Retries are pulled whatever the default is.
+    // Retries are pulled, even if the default is to pop.
     let pops = config.pop_by_default && name::retry_group(topic).is_none();
     SetMessageRequestModeRequestBody {
         consumer_group: group.to_owned(),
@@ -119,14 +124,15 @@ fn mode_of(broker: &Broker, topic: &str, group: &str) -> SetMessageRequestModeRe
     }
 }
 
-/// The queues that can be read of a topic on all brokers, in order; what this broker has, if it knows no
-/// nameserver.
+/// The readable queues of a topic on all brokers, sorted. A broker without nameservers returns its
+/// own.
 async fn queues_of(broker: &Broker, topic: &str) -> Option<Vec<MessageQueue>> {
     let config = broker.config.load_full();
     if light::is_light(topic) && broker.state.topics.made(topic).is_none() {
-        // No nameserver knows of it.
+        // Light queues have no route.
         return Some(vec![MessageQueue::new(topic, &config.name, light::QUEUE_ID)]);
     }
+
     let mut queues = Vec::new();
     let mut add = |broker: &str, count: i32| {
         queues.extend((0..count).map(|queue_id| MessageQueue::new(topic, broker, queue_id)));
@@ -140,6 +146,7 @@ async fn queues_of(broker: &Broker, topic: &str) -> Option<Vec<MessageQueue>> {
             add(&data.broker_name, data.read_queue_nums.min(broker_state::topics::QUEUES_MAX));
         }
     }
+
     queues.sort();
     Some(queues)
 }
@@ -166,6 +173,7 @@ pub(crate) async fn try_route(
             },
             Err(error) => error,
         };
+
         debug!(topic, address, %error, "cannot get the route of a topic from a nameserver");
         let missing = ReplyCode::TopicNotExist.to_wire();
         is_missing |= matches!(error, Failed::Refused { code, .. } if code == missing);
@@ -192,7 +200,7 @@ impl Strategy {
         }
     }
 
-    /// What is the share of a member. Both lists are sorted.
+    /// The queues of one member. Both lists must be sorted.
     pub fn share(
         self,
         member: &str,
@@ -217,7 +225,8 @@ impl Strategy {
     }
 }
 
-/// The share of a member that pops: all queues of each broker, or its own and those of the next members.
+/// The share of a member that pops: all queues of each broker, or its own and those of the next
+/// members.
 pub fn share_for_pop(
     strategy: Strategy,
     member: &str,
@@ -227,10 +236,11 @@ pub fn share_for_pop(
 ) -> Vec<MessageQueue> {
     let next = usize::try_from(share_queues).unwrap_or(0);
     if next == 0 || next + 1 >= members.len() {
-        // Whoever pops queue −1 pops all of them.
+        // The queue id -1 stands for all queues of a broker.
         let all = |queue: &MessageQueue| MessageQueue { queue_id: -1, ..queue.clone() };
         return queues.iter().map(all).collect();
     }
+
     let Some(index) = members.iter().position(|known| known == member) else { return Vec::new() };
     if members.len() > queues.len() {
         let queue = (!queues.is_empty()).then(|| queues[index % queues.len()].clone());

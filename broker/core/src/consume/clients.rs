@@ -21,7 +21,7 @@ use tracing::{debug, warn};
 use crate::answer::{Context, Outcome};
 use crate::consume::filter::MessageFilter;
 
-/// Code 34. Makes the groups and their retry topics that it names.
+/// Code 34. Creates the groups that the heartbeat names, and their retry topics.
 pub fn heartbeat(context: &Context<'_>) -> Outcome {
     let mut data: HeartbeatData = context.body()?;
     let broker = context.broker;
@@ -35,12 +35,14 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
     let groups = data.consumer_data_set.len() + data.producer_data_set.len();
     if groups > GROUPS_PER_CLIENT_MAX {
         return Err(invalid(format_args!(
-            "the heartbeat of client {} lists {groups} groups; the limit is {GROUPS_PER_CLIENT_MAX}",
+            "the heartbeat of client {} lists {groups} groups; the limit is \
+             {GROUPS_PER_CLIENT_MAX}",
             data.client_id
         )));
     }
+
     let mut unknown = BTreeSet::new();
-    // What could not be written down now, which the client is told when the rest of its groups is known.
+    // A failure to record a group or a topic is returned after the other groups are registered.
     let mut unwritten = None;
     for consumer in &data.consumer_data_set {
         let group = &consumer.group_name;
@@ -48,16 +50,22 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
         let config = match found {
             Ok(config) => config,
             Err(refusal) => {
-                // The client's other groups count all the same; it is told when this one pulls.
-                debug!(group, client = data.client_id, %refusal, "skipping a consumer group in a heartbeat");
+                // The client's other groups are still registered. It gets this refusal when the
+                // group pulls.
+                debug!(
+                    group, client = data.client_id, %refusal,
+                    "skipping a consumer group in a heartbeat"
+                );
                 unknown.insert(group.clone());
-                if is_passing(refusal.code) {
+                if is_transient(refusal.code) {
                     unwritten = Some(refusal);
                 }
                 continue;
             }
         };
-        // Broadcasting groups give nothing back, but tools find a group by the route of its retries.
+
+        // Broadcasting groups send nothing back, but tools find a group by the route of its retry
+        // topic.
         if config.retry_queue_nums > 0 && !broker.follows {
             let unit_subscription = if consumer.unit_mode { 2 } else { 0 };
             let retry = name::retry_topic(group);
@@ -65,6 +73,7 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
             unwritten = made.err().or(unwritten);
         }
     }
+
     data.consumer_data_set.retain(|consumer| !unknown.contains(&consumer.group_name));
     let request = context.request;
     let heard = broker.clients.heard(
@@ -76,10 +85,14 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
         clock::now_ms(),
     );
     broker.notify_changed(heard.changed);
-    heard.doubts.iter().for_each(|doubt| warn!("{doubt}"));
+
+    for doubt in &heard.doubts {
+        warn!("{doubt}");
+    }
     if let Some(refusal) = unwritten {
         return Err(refusal);
     }
+
     let mut reply = Command::reply(&Empty {});
     reply.fields.put("IS_SUPPORT_HEART_BEAT_V2", b"true");
     if data.heartbeat_fingerprint != 0 {
@@ -89,7 +102,7 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
     Ok(reply)
 }
 
-/// What is kept for each group or queue of a client has to be short.
+/// Limits a name that the broker keeps in memory for each group or queue of a client.
 fn check_length(what: &str, text: &str, bytes_max: usize) -> Result<(), Refusal> {
     if text.len() <= bytes_max {
         return Ok(());
@@ -99,7 +112,7 @@ fn check_length(what: &str, text: &str, bytes_max: usize) -> Result<(), Refusal>
 }
 
 /// Whether the same request may be served later: the disk is full, or behind.
-fn is_passing(code: ReplyCode) -> bool {
+fn is_transient(code: ReplyCode) -> bool {
     matches!(code, ReplyCode::ServiceNotAvailable | ReplyCode::SystemBusy)
 }
 
@@ -115,7 +128,7 @@ pub fn unregister(context: &Context<'_>) -> Outcome {
     Ok(Command::reply(&Empty {}))
 }
 
-/// Code 46: whether a subscription can be read.
+/// Code 46: checks whether the filter of a subscription is valid.
 pub fn check_config(context: &Context<'_>) -> Outcome {
     let body: CheckClientRequestBody = context.body()?;
     if let Some(subscription) = body.subscription_data {
@@ -153,20 +166,24 @@ pub fn lock(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     // The locks of a queue that has moved are kept by its new broker.
     let topics = &broker.state.topics;
-    body.mq_set.retain(|it| topics.made(&it.topic).is_none_or(|topic| topic.leads(it.queue_id)));
-    let keeps = broker.has_replicas();
-    // What the log says of one queue comes in the order in which it was decided.
-    let _deciding = keeps.then(|| broker.deciding.lock());
+    body.mq_set
+        .retain(|queue| topics.made(&queue.topic).is_none_or(|topic| topic.leads(queue.queue_id)));
+
+    let records_locks = broker.has_replicas();
+    // The lock events of a queue must enter the log in the order of their decisions.
+    let _deciding = records_locks.then(|| broker.deciding.lock());
     let group = &body.consumer_group;
     let client = &body.client_id;
     let locks = &broker.state.locks;
     let granted = locks.lock(group, client, body.mq_set, clock::now_ms());
-    if keeps {
-        let news = locks.unlogged(group, client, &granted);
-        if !news.is_empty() {
-            broker.record(&news)?;
+
+    if records_locks {
+        let events = locks.unlogged(group, client, &granted);
+        if !events.is_empty() {
+            broker.record(&events)?;
         }
     }
+
     let body = LockBatchResponseBody { lock_ok_mq_set: granted };
     Ok(Command::reply(&Empty {}).with_body(json::write(&body, Dialect::Fastjson)))
 }
@@ -181,6 +198,7 @@ pub fn unlock(context: &Context<'_>) -> Outcome {
         unlock();
         return Ok(Command::reply(&Empty {}));
     }
+
     let _deciding = broker.deciding.lock();
     let ended = unlock();
     if !ended.is_empty() {

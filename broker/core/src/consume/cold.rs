@@ -1,4 +1,5 @@
-//! Cold data flow control: limits how fast groups read old messages, so that new ones are not slowed.
+//! Cold data flow control: limits how fast groups read old messages, so that new ones are not
+//! slowed.
 //!
 //! A message is cold if it is only in the object store, or far enough from the end of the log.
 
@@ -14,20 +15,21 @@ use store::{QueueRef, Read};
 use crate::broker::Broker;
 use meters::{Given, Turn};
 
-/// No turn is booked further ahead, whatever a request asks for.
+/// No turn is booked further ahead, even if a request would wait longer.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// All waiting pops of a group look again when the turn of a queue comes, but not more often than this.
+/// All waiting pops of a group try again when the turn of a queue comes, but not more often than
+/// this.
 const POP_PAUSE: Duration = Duration::from_millis(20);
-/// When they look again if the line is full.
+/// The pause of these pops if no turn is free within `WAIT_MAX`.
 const LINE_PAUSE: Duration = Duration::from_secs(1);
 
-/// What the pops of a group may take of a queue.
+/// How much the pops of a group may take from a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Allowance {
     Unlimited,
-    /// One answer of so many bytes, which is to be counted with [`popped`].
+    /// One answer of at most this many bytes, which must be counted with [`popped`].
     Bytes(usize),
-    /// Nothing for so many milliseconds.
+    /// Nothing for this many milliseconds.
     Wait(i64),
 }
 
@@ -39,13 +41,14 @@ pub fn is_limited(broker: &Broker, group: &str, queue: QueueRef, offset: i64) ->
         && broker.store.is_old(queue, offset, hot_bytes)
 }
 
-/// Waits for the turn of a pull, and refuses if that takes longer than `most`.
-pub async fn turn(broker: &Broker, group: &str, most: Duration) -> Result<Turn, Refusal> {
-    let most = most.min(WAIT_MAX);
+/// Waits for the turn of a pull, and refuses the pull if that takes longer than `wait_max`.
+pub async fn turn(broker: &Broker, group: &str, wait_max: Duration) -> Result<Turn, Refusal> {
+    let wait_max = wait_max.min(WAIT_MAX);
     let now = broker.running();
-    let turn = broker.cold_reads.lock().book(group, thresholds(broker), most, now);
-    // Also a refusal waits: some clients ask again at once.
-    let wait = turn.map_or(most, |turn| turn.at - now);
+    let turn = broker.cold_reads.lock().book(group, thresholds(broker), wait_max, now);
+
+    // A refusal waits too, because some clients try again at once.
+    let wait = turn.map_or(wait_max, |turn| turn.at - now);
     let has_waited = wait.is_zero()
         || tokio::select! {
             () = tokio::time::sleep(wait) => true,
@@ -54,16 +57,17 @@ pub async fn turn(broker: &Broker, group: &str, most: Duration) -> Result<Turn, 
     turn.filter(|_| has_waited).ok_or_else(|| too_fast(group))
 }
 
-/// Counts what a pull was given in its turn.
+/// Counts the messages that a pull read in its turn.
 pub fn pulled(broker: &Broker, group: &str, read: &Read, turn: Turn) {
     broker.cold_reads.lock().count(group, thresholds(broker), given(read), turn, broker.running());
 }
 
-/// Gives a queue that is popped at this offset a place in the line, if it needs one.
+/// The allowance of a pop at this offset. Books a turn for the queue if the offset is cold.
 pub fn allowance(broker: &Broker, group: &str, queue: QueueRef, offset: i64) -> Allowance {
     if !is_limited(broker, group, queue, offset) {
         return Allowance::Unlimited;
     }
+
     let popped = (group, queue.index());
     let now = broker.running();
     let turn = broker.cold_reads.lock().book_queue(popped, thresholds(broker), WAIT_MAX, now);
@@ -75,7 +79,7 @@ pub fn allowance(broker: &Broker, group: &str, queue: QueueRef, offset: i64) -> 
     Allowance::Wait(wait.as_millis() as i64 + 1)
 }
 
-/// Counts what a pop took in the turn of a queue.
+/// Counts the messages that a pop read in the turn of a queue.
 pub fn popped(broker: &Broker, group: &str, queue: QueueRef, read: &Read) {
     let popped = (group, queue.index());
     let now = broker.running();

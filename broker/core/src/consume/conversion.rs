@@ -1,6 +1,7 @@
 //! Converts stored records that a remoting client cannot decode. The log keeps them unchanged.
 //!
-//! The Java client silently drops the rest of a pull at the first such record, and then commits an offset beyond it.
+//! The Java client silently drops the rest of a pull at the first such record, and then commits an
+//! offset beyond it.
 
 use std::borrow::Cow;
 use std::io::Write as _;
@@ -52,12 +53,14 @@ impl Reader {
         }
     }
 
-    /// The sender of a request that reads messages. Returns `None` for a FerroMQ process, which copies and repairs
-    /// records and so needs them as they are stored. It differs from the Java client only in the fields that it sends.
+    /// The sender of a request that reads messages. Returns `None` for a FerroMQ process, which
+    /// copies and repairs records and so needs them as they are stored. It differs from the Java
+    /// client only in the fields that it sends.
     pub(crate) fn of(request: &Command<'_>) -> Option<Self> {
         use RequestCode as Code;
         let has = |field| request.fields.get(field).is_some();
         let is_java_since = |first| request.language == Language::Java && request.version >= first;
+
         let mut reader = Self::new(request.language, request.version);
         let is_client = match Code::from_wire(request.code)? {
             Code::PullMessage | Code::LitePullMessage => {
@@ -65,7 +68,8 @@ impl Reader {
                 has("maxMsgBytes") && has("expressionType")
             }
             Code::PopMessage | Code::PopLiteMessage | Code::PeekMessage => {
-                // RocketMQ's proxy names no broker. It forwards bodies unchanged, and not all of its clients read zlib.
+                // RocketMQ's proxy names no broker. It forwards bodies unchanged, and not all of
+                // its clients read zlib.
                 reader.empty_bodies |= !has("bname");
                 has("bname")
             }
@@ -81,8 +85,8 @@ impl Reader {
         records(slices).any(|record| !self.reads(record))
     }
 
-    /// The records in a form that the client reads, without the messages of a batch that are before the offset `from`.
-    /// It may decompress many megabytes, so it belongs on the blocking pool.
+    /// The records in a form that the client reads, without the messages of a batch that are before
+    /// the offset `from`. It may decompress many megabytes, so it belongs on the blocking pool.
     pub(crate) fn convert(&self, slices: &[Bytes], from: i64) -> Result<Bytes, Refusal> {
         let mut out = Vec::new();
         let mut unread = slices.iter().map(Bytes::len).sum::<usize>();
@@ -91,27 +95,32 @@ impl Reader {
             let splits = !self.whole_batches;
             match splits.then(|| whole_batch::split(record, from..i64::MAX)).flatten() {
                 Some(messages) => {
-                    messages.iter().try_for_each(|(_, it)| self.write(it, unread, &mut out))?;
+                    for (_, message) in &messages {
+                        self.write(message, unread, &mut out)?;
+                    }
                 }
                 None => self.write(record, unread, &mut out)?,
             }
+
             if out.len() > RESPONSE_BYTES_MAX {
                 return Err(failed(format_args!(
-                    "this client cannot read the compression of these messages, and after conversion they exceed \
-                     the limit of {RESPONSE_BYTES_MAX} bytes; request fewer messages at a time"
+                    "this client cannot read the compression of these messages, and after \
+                     conversion they exceed the limit of {RESPONSE_BYTES_MAX} bytes; request \
+                     fewer messages at a time"
                 )));
             }
         }
         Ok(out.into())
     }
 
-    /// Like [`Reader::convert`], for a worker thread. Records that need no conversion are returned at once.
+    /// Like [`Reader::convert`], for a worker thread. Records that need no conversion are returned
+    /// at once.
     pub async fn converted(
         reader: Option<Self>,
         slices: Vec<Bytes>,
         from: i64,
     ) -> Result<Vec<Bytes>, Refusal> {
-        let Some(reader) = reader.filter(|it| it.needs_conversion(&slices)) else {
+        let Some(reader) = reader.filter(|reader| reader.needs_conversion(&slices)) else {
             return Ok(slices);
         };
         let work = spawn_blocking(move || reader.convert(&slices, from));
@@ -125,7 +134,8 @@ impl Reader {
             && (self.whole_batches || !whole_batch::is_whole(bytes))
     }
 
-    /// Clients select the decompressor by the flags, which are the same for zlib and for the gzip of gRPC clients.
+    /// Clients select the decompressor by the flags, which are the same for zlib and for the gzip
+    /// of gRPC clients.
     fn reads_body(&self, record: &Record<'_>) -> bool {
         if record.sys_flag & sys_flag::COMPRESSED == 0 {
             return self.empty_bodies || !record.body.is_empty();
@@ -146,13 +156,16 @@ impl Reader {
         let body;
         if !self.reads_body(&record) {
             let room = PLAIN_RESPONSE_BYTES_MAX.saturating_sub(out.len() + unread);
-            let flags;
-            (body, flags) = self.body(&record, room)?;
-            record.sys_flag = (record.sys_flag & !COMPRESSION_FLAGS) | flags;
-            (record.body, record.body_crc) = (&*body, body_crc(&body));
+            let converted = self.body(&record, room)?;
+            body = converted.bytes;
+            record.sys_flag = (record.sys_flag & !COMPRESSION_FLAGS) | converted.flags;
+            record.body = &body;
+            record.body_crc = body_crc(&body);
         }
+
         if !self.long_topics && record.topic.len() > V1_TOPIC_BYTES_MAX {
-            // Only retries and dead letters have such names. A consumer shows a retry under its original topic anyway.
+            // Only retries and dead letters have such names. A consumer shows a retry under its
+            // original topic anyway.
             let original = properties::get_str(record.properties, property::RETRY_TOPIC);
             let topic = original.unwrap_or(record.topic);
             record.topic = topic.get(..V1_TOPIC_BYTES_MAX).unwrap_or(topic);
@@ -160,22 +173,31 @@ impl Reader {
         record.encode_into(out).map(drop).map_err(failed)
     }
 
-    /// A body that the client reads, and its compression flags. A body that cannot be decompressed is delivered with the
-    /// bytes that its producer sent.
-    fn body<'a>(&self, record: &Record<'a>, room: usize) -> Result<(Cow<'a, [u8]>, i32), Refusal> {
+    /// A body that the client reads. A body that cannot be decompressed is delivered with the bytes
+    /// that its producer sent.
+    fn body<'a>(&self, record: &Record<'a>, room: usize) -> Result<Body<'a>, Refusal> {
         let is_compressed = record.sys_flag & sys_flag::COMPRESSED != 0;
         let plain = is_compressed.then(|| decompress(record.body).ok()).flatten();
         let plain = plain.map_or(Cow::Borrowed(record.body), Cow::Owned);
+
         if plain.is_empty() && !self.empty_bodies {
-            return Ok((EMPTY_ZLIB.into(), sys_flag::COMPRESSED));
+            return Ok(Body { bytes: EMPTY_ZLIB.into(), flags: sys_flag::COMPRESSED });
         }
         if plain.len() <= room.max(record.body.len()) {
-            return Ok((plain, 0));
+            return Ok(Body { bytes: plain, flags: 0 });
         }
+
         let mut zlib = ZlibEncoder::new(Vec::new(), Compression::default());
         let zlib = zlib.write_all(&plain).and_then(|()| zlib.finish()).map_err(failed)?;
-        Ok((zlib.into(), sys_flag::COMPRESSED))
+        Ok(Body { bytes: zlib.into(), flags: sys_flag::COMPRESSED })
     }
+}
+
+/// The converted body of a record.
+struct Body<'a> {
+    bytes: Cow<'a, [u8]>,
+    /// Its compression bits of the system flag.
+    flags: i32,
 }
 
 /// The encoded records of a response. No record spans two slices.

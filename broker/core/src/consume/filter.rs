@@ -17,17 +17,19 @@ pub enum Tags {
 }
 
 impl Tags {
-    /// Reads `*`, nothing, or `a || b`.
+    /// Parses `*`, an empty expression, or `a || b`.
     pub fn parse(kind: &str, expression: &str) -> Result<Self, Refusal> {
         if !kind.is_empty() && kind != "TAG" {
             let remark =
                 format!("The broker does not support consumer to filter message by {kind}");
             return Err(Refusal::new(ReplyCode::SystemError, remark));
         }
+
         let expression = expression.trim();
         if expression.is_empty() || expression == "*" {
             return Ok(Self::All);
         }
+
         let tags = expression.split("||").map(str::trim).filter(|tag| !tag.is_empty());
         let mut codes: Vec<i64> = tags.map(|tag| tags_code(tag.as_bytes())).collect();
         if codes.is_empty() || codes.len() > TAGS_MAX {
@@ -35,6 +37,7 @@ impl Tags {
                 format!("a subscription must have 1 to {TAGS_MAX} tags, not {}", codes.len());
             return Err(Refusal::new(ReplyCode::SubscriptionParseFailed, remark));
         }
+
         codes.sort_unstable();
         codes.dedup();
         Ok(Self::Any(codes))
@@ -56,7 +59,7 @@ pub enum MessageFilter {
 }
 
 impl MessageFilter {
-    /// Reads a subscription; what is not about tags is served if `enablePropertyFilter` says so.
+    /// Parses a subscription. SQL92 is accepted only with `by_properties` (`enablePropertyFilter`).
     pub fn parse(kind: &str, expression: &str, by_properties: bool) -> Result<Self, Refusal> {
         if kind != "SQL92" {
             return Tags::parse(kind, expression).map(Self::Tags);

@@ -16,9 +16,9 @@ use crate::access::permit::{Permit, copy_check};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 
-/// Messages one query may find, as in the stock broker.
+/// The most messages that one query returns, as in the stock broker.
 const FOUND_MAX: i32 = 64;
-/// Bytes of messages in one answer, below what clients take as a frame.
+/// The most bytes of messages in one answer. It is below the frame limit of clients.
 const BODY_BYTES_MAX: usize = 15 * 1024 * 1024;
 
 /// Code 33: the record at a position that a message id names.
@@ -29,6 +29,7 @@ pub fn by_position(context: &Context<'_>) -> Outcome {
         Refusal::new(ReplyCode::SystemError, remark)
     };
     let position = u64::try_from(request.offset).map_err(|_| missing())?;
+
     let store = &context.broker.store;
     let found = match store.message_at(position, Access::Blocking).map_err(unreadable)? {
         None => store.moved_message_at(position).map_err(unreadable)?,
@@ -39,29 +40,34 @@ pub fn by_position(context: &Context<'_>) -> Outcome {
     if store.is_purged(&message) {
         return Err(missing());
     }
+
     Permit::of(context).check(context.broker, &message)?;
     Ok(Command::reply(&Empty {}).with_body(conversion::for_request(context.request, record)?))
 }
 
-/// Whether the queue of a record points to it. A body can contain bytes that look like the start of a record.
+/// Whether the queue of a record points to it. A body can contain bytes that look like the start of
+/// a record.
 pub(super) fn is_in_its_queue(
     broker: &Broker,
     record: &[u8],
     position: u64,
 ) -> Result<bool, Refusal> {
-    let (store, Ok((record, _))) = (&broker.store, Record::decode(record)) else {
-        return Ok(false);
-    };
+    let store = &broker.store;
+    let Ok((record, _)) = Record::decode(record) else { return Ok(false) };
+
     // Tiered storage, compaction and some system topics keep their own indexes.
-    let is_compacted = broker.state.topics.get(record.topic).is_some_and(|it| it.is_compacted);
+    let is_compacted =
+        broker.state.topics.get(record.topic).is_some_and(|topic| topic.is_compacted);
     if position < store.min_position() || is_compacted || name::is_system_topic(record.topic) {
         return Ok(true);
     }
+
     let queue = store.find_queue(record.topic, record.queue_id);
     let Some(queue) = queue.filter(|_| record.queue_offset >= 0) else { return Ok(false) };
     let indexed = store.appended_message(queue, record.queue_offset, Access::Blocking);
     Ok(indexed.map_err(unreadable)?.is_some_and(|indexed| {
-        Record::decode(&indexed).is_ok_and(|(it, _)| it.physical_offset == record.physical_offset)
+        Record::decode(&indexed)
+            .is_ok_and(|(found, _)| found.physical_offset == record.physical_offset)
     }))
 }
 
@@ -76,6 +82,7 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
         Some("T") => KeyKind::Tags,
         _ => KeyKind::Any,
     };
+
     let query_max = broker.config.load().query_max;
     let wanted = if unique { query_max } else { request.max_num.clamp(1, FOUND_MAX) };
     let query = KeyQuery {
@@ -86,13 +93,17 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
         max: wanted as usize,
         kind,
     };
+
     let before = context.request.fields.get(BEFORE_POSITION).map(str::parse::<u64>);
     let before =
         before.transpose().map_err(|_| invalid("beforePosition must be a log position"))?;
     let found = broker.store.query_before(&query, before.unwrap_or(u64::MAX));
     let (mut found, mut next) = found.map_err(unreadable)?;
-    found.retain(|it| !Record::decode(it).is_ok_and(|(it, _)| broker.store.is_purged(&it)));
+    found.retain(|bytes| {
+        !Record::decode(bytes).is_ok_and(|(record, _)| broker.store.is_purged(&record))
+    });
     copy_check(context, &request.topic)?.records(&found)?;
+
     let mut reply = Command::reply(&QueryMessageReply {
         index_last_update_timestamp: clock::now_ms(),
         index_last_update_phyoffset: broker.store.appended_position().cast_signed(),
@@ -105,9 +116,10 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
         }
         return Ok(refusal);
     }
+
     let mut body = Vec::new();
     for record in &found {
-        let position = Record::decode(record).map_or(0, |(it, _)| it.physical_offset);
+        let position = Record::decode(record).map_or(0, |(head, _)| head.physical_offset);
         let position = position.cast_unsigned();
         // A client closes its connection at a frame that is too long for it.
         if !body.is_empty() && body.len() + record.len() > BODY_BYTES_MAX {
@@ -118,6 +130,7 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
             body.extend_from_slice(record);
         }
     }
+
     if before.is_some() {
         reply.fields.put(BEFORE_POSITION, next.unwrap_or(0).to_string().as_bytes());
     }

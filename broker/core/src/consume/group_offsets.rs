@@ -16,15 +16,16 @@ use crate::answer::body;
 use crate::answer::{Context, Outcome, durably};
 use crate::moved::progress::Progress;
 
-/// The age at which a read is no longer a valid condition. A reset can give an offset its earlier value again.
+/// The age at which a read is no longer a valid condition. A reset can give an offset its earlier
+/// value again.
 const CONDITION_MS: u64 = 10_000;
 
 pub fn serve(context: &Context<'_>, out: &mut Outbox) {
     let request = context.body::<GroupOffsets>();
-    let needs_copies = request.as_ref().is_ok_and(|it| it.is_transactional);
-    durably(&Context { needs_copies, ..*context }, out, |it| {
-        takes_super(it, "only a super user can act for a Kafka group")?;
-        answer(it, request?)
+    let needs_copies = request.as_ref().is_ok_and(|request| request.is_transactional);
+    durably(&Context { needs_copies, ..*context }, out, |context| {
+        takes_super(context, "only a super user can act for a Kafka group")?;
+        answer(context, request?)
     });
 }
 
@@ -36,10 +37,12 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
         let max = GroupOffsets::QUEUES_MAX;
         return Err(invalid(format_args!("the request has more than {max} queues; split it")));
     }
+
     if action == OffsetAction::Commit {
         broker.group(&group)?;
         write_pending(broker)?;
     }
+
     let mut events = Vec::new();
     let mut remaining = BTreeMap::new();
     let _serial = broker.kafka_offsets.lock();
@@ -51,9 +54,10 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
         if !is_earlier && broker.state.scaling.is_closed(&name) {
             return Err(Refusal::new(ReplyCode::NotLeaderForQueue, "the topic is closed"));
         }
+
         let before = progress.whole();
         let is_old =
-            |it: OffsetResult| it.offset != before || it.at_ms.abs_diff(at_ms) > CONDITION_MS;
+            |read: OffsetResult| read.offset != before || read.at_ms.abs_diff(at_ms) > CONDITION_MS;
         match action {
             OffsetAction::Read => {}
             OffsetAction::Commit if offset < 0 => return Err(invalid("the offset is negative")),
@@ -75,11 +79,13 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
         }
         Ok((before, kafka::short_id(&topic.config.attributes).map(u64::cast_signed)))
     };
+
     let result = |entry| match apply(entry) {
         Ok((offset, topic_id)) => OffsetResult { code: 0, offset, at_ms, topic_id },
         Err(refusal) => OffsetResult { code: refusal.code.to_wire(), ..OffsetResult::default() },
     };
     let results: Vec<_> = queues.into_iter().map(result).collect();
+
     // The log can only remove a whole topic, so the same append sets the other offsets again.
     for (topic, offsets) in remaining {
         events.push(Event::OffsetsRemoved { group: group.clone(), topic: Some(topic.clone()) });
@@ -108,8 +114,9 @@ fn check(Progress { topic, queue_id, .. }: Progress<'_>) -> Result<(), Refusal> 
 
 fn commit(progress: Progress<'_>, before: Option<i64>, offset: i64) -> Vec<Event> {
     let Progress { broker, topic, queue_id, group } = progress;
-    subscribed::note(broker, group, &topic.name);
-    // A pull would end a pending reset, but a Fetch names no group. For the same reason, deliveries are counted here.
+    subscribed::record_start(broker, group, &topic.name);
+    // A pull would end a pending reset, but a Fetch names no group. For the same reason, deliveries
+    // are counted here.
     broker.state.offsets.take_reset(group, &topic.name, queue_id);
     count_deliveries(progress, before, offset);
     if before == Some(offset) { Vec::new() } else { progress.events(offset) }

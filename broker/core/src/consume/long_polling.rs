@@ -9,16 +9,16 @@ use smallvec::SmallVec;
 use store::QueueRef;
 use tokio::sync::Notify;
 
-/// Waiting pulls of this broker, as many as have room in a tenth of the memory; one more is refused.
+/// The limit on the waiting pulls of this broker: as many as fit in a tenth of the memory.
 pub static WAITING_MAX: LazyLock<usize> = LazyLock::new(|| {
-    const BYTES_OF_ONE: u64 = 2048;
-    usize::try_from(machine::memory_bytes() / 10 / BYTES_OF_ONE).unwrap_or(usize::MAX).max(100_000)
+    const PULL_BYTES: u64 = 2048;
+    usize::try_from(machine::memory_bytes() / 10 / PULL_BYTES).unwrap_or(usize::MAX).max(100_000)
 });
 
-/// Everyone who waits.
+/// The waiting pulls of a broker, by queue.
 #[derive(Debug, Default)]
 pub struct WaitingPulls {
-    /// How many wait at all, so that an append nobody waits for takes no lock.
+    /// The total number, so that an append takes no lock if no pull waits.
     count: AtomicUsize,
     queues: Mutex<HashMap<usize, Queue>>,
 }
@@ -38,14 +38,16 @@ pub struct Ticket {
 }
 
 impl WaitingPulls {
-    /// Registers a pull, unless too many wait. Read the queue once more after this: what arrives from
-    /// now on is noticed.
+    /// Registers a pull, unless too many wait. The caller must read the queue once more, because
+    /// only later arrivals wake it.
     pub fn enter(self: &Arc<Self>, queue: QueueRef) -> Option<Ticket> {
         if self.count.fetch_add(1, Ordering::SeqCst) >= *WAITING_MAX {
             self.count.fetch_sub(1, Ordering::SeqCst);
             return None;
         }
-        // With the fence in `arrived`: one of the two sees what the other has just done.
+
+        // This pairs with the fence in `arrived`: either the append sees this pull, or the pull
+        // sees the message.
         fence(Ordering::SeqCst);
         let mut queues = self.queues.lock();
         let waiters = queues.entry(queue.index()).or_default();
@@ -54,33 +56,37 @@ impl WaitingPulls {
         Some(Ticket { waiting: self.clone(), queue: queue.index(), arrived })
     }
 
-    /// How many wait.
+    /// The number of waiting pulls.
     pub fn count(&self) -> usize {
         self.count.load(Ordering::Relaxed)
     }
 
-    /// Messages have entered these queues.
+    /// Wakes the pulls that wait for these queues.
     pub fn arrived(&self, queues: impl Iterator<Item = QueueRef>) {
         fence(Ordering::SeqCst);
         if self.count.load(Ordering::SeqCst) == 0 {
             return;
         }
-        let mut fed: SmallVec<[Arc<Notify>; 4]> = SmallVec::new();
+
+        let mut to_wake: SmallVec<[Arc<Notify>; 4]> = SmallVec::new();
         let by_queue = self.queues.lock();
         let mut last = None;
         for queue in queues {
             if last.replace(queue) != Some(queue)
                 && let Some(waiters) = by_queue.get(&queue.index())
             {
-                fed.push(waiters.arrived.clone());
+                to_wake.push(waiters.arrived.clone());
             }
         }
+
         // A woken pull drops its ticket, which takes the lock.
         drop(by_queue);
-        fed.iter().for_each(|arrived| arrived.notify_waiters());
+        for arrived in &to_wake {
+            arrived.notify_waiters();
+        }
     }
 
-    /// Wakes everyone, for the end of the process.
+    /// Wakes all waiting pulls, at shutdown.
     pub fn wake_all(&self) {
         for waiters in self.queues.lock().values() {
             waiters.arrived.notify_waiters();

@@ -1,23 +1,24 @@
-//! Handles PULL: the messages a consumer may read, from which offset, and the response when there are none.
+//! Handles PULL: the messages a consumer may read, from which offset, and the response when there
+//! are none.
+
+mod check;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use auth::CopyCheck;
-use broker_state::groups::FORBIDDEN_READ;
 use broker_state::metrics::tiered;
 use broker_state::pops::pulled::PullFrom;
+use broker_state::segments;
 use broker_state::topics::Topic;
-use broker_state::{deliveries, segments};
 use bytes::Bytes;
-use protocol::body::{MessageModel, Passage};
+use protocol::body::Passage;
 use protocol::fields::Header;
 use protocol::frame::Head;
 use protocol::header::pull::{PullMessage, PullMessageReply, WANTS_REPLACED};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{light, name, perm};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
@@ -25,14 +26,14 @@ use store::{Access, Limits, QueueRef, Read, Status};
 use tokio::sync::Semaphore;
 use tracing::debug;
 
-use crate::access::permit::copy_check;
+use self::check::{Refused, check};
 use crate::access::quotas;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::cold::{self, meters::Turn};
 use crate::consume::conversion::Reader;
 use crate::consume::filter::MessageFilter;
-use crate::consume::long_polling::WAITING_MAX;
+use crate::consume::long_polling::{Ticket, WAITING_MAX};
 use crate::consume::readable::{self, Readable};
 use crate::consume::subscribed;
 use crate::deleted_unread::met_by_pull;
@@ -40,9 +41,9 @@ use crate::moved::progress::Progress;
 use crate::moved::reads;
 use crate::traces;
 
-/// Units of a queue looked at for one pull that filters.
+/// The most queue entries that are scanned for one pull with a filter.
 const SCAN_MAX: usize = 4096;
-/// How long a pull may wait, whatever it asks for.
+/// The longest wait of a pull, even if it asks for more.
 const WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// Bits of `sysFlag`.
@@ -52,16 +53,7 @@ mod flag {
     pub(super) const SUBSCRIPTION: i32 = 4;
 }
 
-/// Which rule forbade a pull.
-mod forbidden {
-    pub(super) const BROKER: i32 = 1;
-    pub(super) const GROUP: i32 = 2;
-    pub(super) const TOPIC: i32 = 3;
-    pub(super) const BROADCAST: i32 = 4;
-    pub(super) const SUBSCRIPTION: i32 = 5;
-}
-
-/// A pull that may be served.
+/// A pull request that has passed its checks.
 #[derive(Debug)]
 struct Pull {
     broker: Arc<Broker>,
@@ -75,19 +67,10 @@ struct Pull {
     copies: CopyCheck,
     suggest_broker_id: i64,
     threads: Arc<Semaphore>,
-    /// Of a pull whose cold messages count against a threshold.
+    /// Set if the pull reads cold messages, which count against a threshold.
     cold_turn: Option<Turn>,
     /// In a static topic, the end of the segment that is read; otherwise `i64::MAX`.
     segment_end: i64,
-}
-
-/// Why a pull is refused, with the rule for those clients that look.
-struct Refused(Refusal, Option<i32>);
-
-impl From<Refusal> for Refused {
-    fn from(refusal: Refusal) -> Self {
-        Self(refusal, None)
-    }
 }
 
 /// Codes 11 and 361.
@@ -95,33 +78,33 @@ pub fn pull(context: &Context<'_>, out: &mut Outbox) {
     let to = context.to;
     let mut pull = match check(context) {
         Ok(pull) => pull,
-        Err(Refused(refusal, kind)) => {
+        Err(Refused { refusal, forbidden_type: None }) => return out.now.refuse(to, &refusal),
+        Err(Refused { refusal, forbidden_type }) => {
             let mut head = Head::reply(refusal.code, to.opaque, to.encoding);
             head.remark = Some(&refusal.remark);
-            let header = PullMessageReply { forbidden_type: kind, ..empty_reply() };
-            if kind.is_none() {
-                out.now.refuse(to, &refusal);
-            } else {
-                out.now.frame(to, &head, |sink| Header::write(&header, sink), &[]);
-            }
-            return;
+            let header = PullMessageReply { forbidden_type, ..empty_reply() };
+            return out.now.frame(to, &head, |sink| Header::write(&header, sink), &[]);
         }
     };
+
     pull.commit();
     if pull.follow_reset(&mut out.now) || pull.follow_pops(&mut out.now) {
         return;
     }
+
     match pull.enter_segment() {
         Ok(None) => {}
         Ok(Some(earlier)) => return out.later(pull.read_from(earlier)),
         Err(refusal) => return out.now.refuse(to, &refusal),
     }
+
     if quotas::group_waits(&pull.broker, &pull.request.consumer_group).is_some()
         || pull.is_limited()
     {
         pull.to = to.polling();
         return out.later(pull.wait_for_turn());
     }
+
     match pull.read(pull.request.queue_offset, Access::Cached) {
         Ok(read) if read.status == Status::Cold => out.later(pull.read_cold()),
         Ok(read) if pull.should_wait(&read) => match pull.broker.waiting_pulls.enter(pull.queue) {
@@ -129,123 +112,13 @@ pub fn pull(context: &Context<'_>, out: &mut Outbox) {
                 pull.to = to.polling();
                 out.later(pull.wait(ticket));
             }
-            // Clients try again at once after any answer without messages, but wait after a refusal.
+            // Clients try again at once after any answer without messages, but wait after a
+            // refusal.
             None => out.now.refuse(to, &too_many_wait()),
         },
         Ok(read) => pull.answer(&mut out.now, &read),
         Err(refusal) => out.now.refuse(to, &refusal),
     }
-}
-
-#[expect(clippy::too_many_lines, reason = "the checks of a pull, in the stock order")]
-fn check(context: &Context<'_>) -> Result<Pull, Refused> {
-    let broker = context.broker;
-    let request: PullMessage = context.header()?;
-    let config = broker.config.load();
-    let PullMessage { consumer_group: group, topic: topic_name, queue_id, .. } = &request;
-    let deny = |remark: String, kind| {
-        Err(Refused(Refusal::new(ReplyCode::NoPermission, remark), Some(kind)))
-    };
-    let ip = config.advertised_ip;
-    if broker.follows && !config.replicas.may_be_read() {
-        let remark = "this broker is a slave and does not serve reads; see slaveReadEnable";
-        return Err(Refusal::new(ReplyCode::SystemBusy, remark).into());
-    }
-    if !perm::may_read(config.permission) {
-        return deny(format!("the broker[{ip}] pulling message is forbidden"), forbidden::BROKER);
-    }
-    if context.request.code == 361 && !config.lite_pull {
-        let remark = format!("the broker[{ip}] for lite pull consumer is forbidden");
-        return deny(remark, forbidden::BROKER);
-    }
-    let group_config = broker.group(group)?;
-    if !group_config.consume_enable {
-        return deny(format!("subscription group no permission, {group}"), forbidden::GROUP);
-    }
-    let topic = broker.topic(topic_name)?;
-    if !perm::may_read(topic.config.perm) {
-        let remark = format!("the topic[{topic_name}] pulling message is forbidden");
-        return deny(remark, forbidden::TOPIC);
-    }
-    let readable = topic.readable_count();
-    if !(0..readable).contains(queue_id) {
-        let remark = format!(
-            "queueId[{queue_id}] is illegal, topic:[{topic_name}] topicConfig.readQueueNums:[{readable}] \
-             consumer:[{}]",
-            context.peer.remote
-        );
-        return Err(Refusal::new(ReplyCode::InvalidParameter, remark).into());
-    }
-    if topic.mapping.is_some() && !reads::is_forwarded(context.request) {
-        topic.check_leads(*queue_id)?;
-    }
-    let by_properties = broker.config.load().property_filter;
-    let parse = |kind: &str, text: &str| {
-        let record = |_: &_| broker.figures.pull_filters.record(group, topic_name, kind, text);
-        let filter = MessageFilter::parse(kind, text, by_properties).inspect(record);
-        filter.map(|it| (it, deliveries::read_with(kind, text)))
-    };
-    let (filter, passage) = if request.sys_flag & flag::SUBSCRIPTION != 0 {
-        let kind = request.expression_type.as_deref().unwrap_or("TAG");
-        let text = request.subscription.as_deref().unwrap_or("*");
-        parse(kind, text)?
-    } else {
-        let missing = |remark: &'static str| Refusal::new(ReplyCode::SubscriptionNotExist, remark);
-        let Some((model, subscription, is_own)) =
-            broker.clients.subscription_for_pull(group, topic_name, context.peer.id)
-        else {
-            return Err(missing("the consumer's group info not exist").into());
-        };
-        if model == MessageModel::Broadcasting && !group_config.consume_broadcast_enable {
-            let remark = format!("the consumer group[{group}] can not consume by broadcast way");
-            return deny(remark, forbidden::BROADCAST);
-        }
-        if broker.state.groups.forbidden(group, topic_name) & FORBIDDEN_READ != 0 {
-            let remark =
-                format!("the consumer group[{group}] is forbidden for topic[{topic_name}]");
-            return deny(remark, forbidden::SUBSCRIPTION);
-        }
-        let Some(subscription) = subscription else {
-            return Err(missing("the consumer's subscription not exist").into());
-        };
-        if subscription.sub_version < request.sub_version {
-            let remark = "the consumer's subscription not latest";
-            return Err(Refusal::new(ReplyCode::SubscriptionNotLatest, remark).into());
-        }
-        let (filter, passage) = parse(&subscription.expression_type, &subscription.sub_string)?;
-        (
-            filter,
-            if is_own || name::retry_group(topic_name).is_some() {
-                passage
-            } else {
-                Passage::OtherSubscription
-            },
-        )
-    };
-    let mut request = request;
-    let mut topic = topic;
-    if let Some(lite_topic) = request.lite_topic.take().filter(|it| !it.trim().is_empty()) {
-        request.topic = light::lite_queue(&request.topic, &lite_topic);
-        topic = broker.topic(&request.topic)?;
-    }
-    let queue = topic.queue(&broker.store, request.queue_id)?;
-    let broker = broker.clone();
-    let threads = context.threads.clone();
-    Ok(Pull {
-        broker,
-        copies: copy_check(context, &request.topic)?,
-        request,
-        to: context.to,
-        queue,
-        topic,
-        filter,
-        passage,
-        reader: Reader::of(context.request),
-        suggest_broker_id: 0,
-        threads,
-        cold_turn: None,
-        segment_end: i64::MAX,
-    })
 }
 
 fn too_many_wait() -> Refusal {
@@ -268,13 +141,13 @@ fn empty_reply() -> PullMessageReply {
 }
 
 impl Pull {
-    /// The commit that came along.
+    /// Records the position of the pull, and the commit that it carries.
     fn commit(&self) {
         let PullMessage { consumer_group, topic, queue_id, commit_offset, .. } = &self.request;
         let offsets = &self.broker.state.offsets;
         offsets.set_pulled(consumer_group, topic, *queue_id, self.request.queue_offset);
         if self.request.sys_flag & flag::COMMIT != 0 && *commit_offset >= 0 {
-            subscribed::note(&self.broker, consumer_group, topic);
+            subscribed::record_start(&self.broker, consumer_group, topic);
             offsets.commit_with_pull(consumer_group, topic, *queue_id, *commit_offset);
             let pops = &self.broker.state.pops;
             pops.pulled(consumer_group, topic, *queue_id, *commit_offset, clock::now_ms());
@@ -284,7 +157,8 @@ impl Pull {
         }
     }
 
-    /// A pull reads all segments of a moved queue, so its commit also counts for the members that pop other segments.
+    /// A pull reads all segments of a moved queue, so its commit also counts for the members that
+    /// pop other segments.
     fn commit_earlier_segments(&self) {
         let PullMessage { consumer_group: group, topic, queue_id, commit_offset, .. } =
             &self.request;
@@ -294,21 +168,26 @@ impl Pull {
             && !broker.state.offsets.reset_pending(group, topic, *queue_id)
             && let Err(error) = progress.set_floor(*commit_offset)
         {
-            debug!(group, topic, queue_id, %error, "cannot record a commit for the earlier segments of a queue");
+            debug!(
+                group, topic, queue_id, %error,
+                "cannot record a commit for the earlier segments of a queue"
+            );
         }
     }
 
-    /// Passes over what other members of the group have popped; sends this one back to what they have left.
+    /// Skips the messages that other members of the group have popped, or sends the consumer back
+    /// to those that they left unacknowledged. Returns true if it has answered the pull.
     fn follow_pops(&mut self, chunk: &mut Chunk) -> bool {
         let PullMessage { consumer_group: group, topic, queue_id, queue_offset, .. } =
             &self.request;
         // The ledger on this broker says nothing about the segments of other brokers.
         let segment = segments::find(self.topic.segments(*queue_id), *queue_offset);
-        if segment.is_some_and(|it| !self.topic.is_own(&it)) {
+        if segment.is_some_and(|segment| !self.topic.is_own(&segment)) {
             return false;
         }
+
         let pops = &self.broker.state.pops;
-        let end = segment.map_or(i64::MAX, |it| it.end);
+        let end = segment.map_or(i64::MAX, |segment| segment.end);
         match pops.pull_from(group, topic, *queue_id, *queue_offset, clock::now_ms()) {
             PullFrom::Here => {}
             PullFrom::At(offset) => self.request.queue_offset = offset.min(end),
@@ -321,21 +200,24 @@ impl Pull {
         false
     }
 
-    /// In a static topic, moves the pull to the segment with its next message. Returns the broker group of that segment,
-    /// if it is another one.
+    /// In a static topic, moves the pull to the segment with its next message. Returns the broker
+    /// group of that segment, if it is another one.
     fn enter_segment(&mut self) -> Result<Option<String>, Refusal> {
         let PullMessage { queue_id, queue_offset, .. } = self.request;
         let Some(segment) = segments::find(self.topic.segments(queue_id), queue_offset) else {
             return Ok(None);
         };
+
         if segment.start > 0 {
             self.request.queue_offset = queue_offset.max(segment.start);
         }
         self.segment_end = segment.end;
         if !self.topic.is_own(&segment) {
-            // Only the leader forwards, so that two brokers with different mappings cannot forward in a circle.
+            // Only the leader forwards, so that two brokers with different mappings cannot forward
+            // in a circle.
             return self.topic.check_leads(queue_id).map(|()| Some(segment.broker.to_owned()));
         }
+
         if self.broker.store.max_offset(self.queue) < segment.start {
             let remark = "the queue has just moved to this broker group; try again";
             return Err(Refusal::new(ReplyCode::SystemBusy, remark));
@@ -355,11 +237,14 @@ impl Pull {
             Ok(pulled) => pulled,
             Err(refusal) => return Chunk::refusal(self.to, &refusal),
         };
+
         let mut messages = 0;
         let mut rest = pulled.records.as_slice();
         while let Ok((_, size)) = Record::decode(rest) {
-            (messages, rest) = (messages + 1, &rest[size..]);
+            messages += 1;
+            rest = &rest[size..];
         }
+
         let bytes = pulled.records.len();
         let next = pulled.next_offset;
         let records = vec![pulled.records.into()];
@@ -368,12 +253,14 @@ impl Pull {
             Ok(records) => records,
             Err(refusal) => return Chunk::refusal(self.to, &refusal),
         };
+
         self.broker.stats.flow.pulled(messages);
         self.record(next, (messages > 0).then(clock::now_ms));
         if messages > 0 {
             self.broker.stats.given(group, topic, messages, bytes);
             quotas::given(&self.broker, group, messages, bytes);
         }
+
         let reply = PullMessageReply {
             next_begin_offset: pulled.next_offset,
             min_offset: pulled.min_offset,
@@ -385,7 +272,8 @@ impl Pull {
         chunk
     }
 
-    /// Records that the pull has read up to `next`. `given_ms` is the time of the answer, if that has messages.
+    /// Records that the pull has read up to `next`. `given_ms` is the time of the answer, if that
+    /// has messages.
     fn record(&self, next: i64, given_ms: Option<i64>) {
         let PullMessage { consumer_group: group, topic, queue_id, queue_offset, .. } =
             &self.request;
@@ -413,6 +301,7 @@ impl Pull {
             bytes: bytes.clamp(100, config.pull_bytes_max.max(100)),
             scan: in_segment.clamp(1, SCAN_MAX),
         };
+
         let begun = tiered::begin(access == Access::Blocking);
         let read = self.readable().read(offset, limits, access, &self.filter);
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
@@ -420,13 +309,15 @@ impl Pull {
             let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
             self.broker.stats.tiered.add(topic, consumer_group, entries.len(), took);
         }
+
         let mut read = read.map_err(|error| {
             let remark = format!("cannot read queue {}: {error}", self.request.queue_id);
             Refusal::new(ReplyCode::SystemError, remark)
         })?;
         readable::cut(&mut read, self.segment_end);
         self.copies.records(&read.slices)?;
-        if let Some(reader) = self.reader.filter(|it| it.needs_conversion(&read.slices)) {
+
+        if let Some(reader) = self.reader.filter(|reader| reader.needs_conversion(&read.slices)) {
             match access {
                 // The conversion may take as long as a disk read, so it runs on the same threads.
                 Access::Cached => read.status = Status::Cold,
@@ -438,13 +329,14 @@ impl Pull {
         Ok(read)
     }
 
-    /// Only who has read to the end of a queue waits.
+    /// A pull waits only if it asks to, and has reached the end of the queue.
     fn should_wait(&self, read: &Read) -> bool {
         self.request.sys_flag & flag::SUSPEND != 0
             && self.request.suspend_timeout_millis > 0
             && code(read, self.request.queue_offset) == ReplyCode::PullNotFound
     }
 
+    /// Repeats the read on a thread that may block, and answers.
     async fn read_cold(self) -> Chunk {
         let to = self.to;
         let threads = self.threads.clone();
@@ -460,13 +352,14 @@ impl Pull {
         read.await.unwrap_or_else(|_| Chunk::refusal(to, &broker_state::error::defect()))
     }
 
-    /// Whether it reads cold messages, of which its group may have only so many.
+    /// Whether the pull reads cold messages, which count against the threshold of its group.
     fn is_limited(&self) -> bool {
         let PullMessage { consumer_group, queue_offset, .. } = &self.request;
         cold::is_limited(&self.broker, consumer_group, self.queue, *queue_offset)
     }
 
-    /// Reads when the group has had no more than its quota, and no more cold messages than its threshold.
+    /// Waits until the group is within its quota and its threshold for cold messages, and then
+    /// reads.
     async fn wait_for_turn(mut self) -> Chunk {
         let mut chunk = Chunk::default();
         let read = match self.take_turn().await {
@@ -474,6 +367,7 @@ impl Pull {
             Ok(()) => self.read(self.request.queue_offset, Access::Cached),
             Err(refusal) => Err(refusal),
         };
+
         match read {
             Ok(read) if read.status == Status::Cold => return self.read_cold().await,
             Ok(read) => self.answer(&mut chunk, &read),
@@ -486,25 +380,28 @@ impl Pull {
         let broker = &self.broker;
         let group = &self.request.consumer_group;
         let asked = Duration::from_millis(self.request.suspend_timeout_millis.unsigned_abs());
-        let most = asked.clamp(quotas::WAIT_MAX, WAIT_MAX);
+        let wait_max = asked.clamp(quotas::WAIT_MAX, WAIT_MAX);
         let started = broker.running();
-        quotas::turn_of_group(broker, group, most).await?;
+        quotas::turn_of_group(broker, group, wait_max).await?;
+
         if self.is_limited() {
-            // Java clients name a time also when they do not wait so long. A turn after they gave up would be wasted.
+            // Java clients send a suspend time even if they do not wait that long. A turn after
+            // their timeout would be wasted.
             let suspends = self.request.sys_flag & flag::SUSPEND != 0;
-            let most = if suspends { most } else { quotas::WAIT_MAX };
-            let left = (started + most).saturating_sub(broker.running());
+            let wait_max = if suspends { wait_max } else { quotas::WAIT_MAX };
+            let left = (started + wait_max).saturating_sub(broker.running());
             self.cold_turn = Some(cold::turn(broker, group, left).await?);
         }
         self.is_same_topic()
     }
 
-    /// Answers when a message arrives that is wanted, or the time is up.
-    async fn wait(self, ticket: crate::consume::long_polling::Ticket) -> Chunk {
+    /// Answers when a matching message arrives, or when the time is up.
+    async fn wait(self, ticket: Ticket) -> Chunk {
         let config = self.broker.config.load();
         let asked = Duration::from_millis(self.request.suspend_timeout_millis.unsigned_abs());
         let timeout = if config.long_polling { asked.min(WAIT_MAX) } else { config.short_polling };
         drop(config);
+
         let mut time_up = std::pin::pin!(tokio::time::sleep(timeout));
         let mut offset = self.request.queue_offset;
         let shutdown = self.broker.shutdown.clone();
@@ -512,8 +409,9 @@ impl Pull {
         loop {
             let arrived = ticket.arrived.notified();
             let mut arrived = std::pin::pin!(arrived);
-            // From here on no arrival is missed.
+            // Register before the read, so that no arrival is missed.
             arrived.as_mut().enable();
+
             if self.follow_reset(&mut chunk) {
                 return chunk;
             }
@@ -521,6 +419,7 @@ impl Pull {
                 chunk.refuse(self.to, &refusal);
                 return chunk;
             }
+
             let read = match self.read(offset, Access::Cached) {
                 Ok(read) => read,
                 Err(refusal) => {
@@ -534,7 +433,8 @@ impl Pull {
                     if offset < read.max_offset {
                         continue;
                     }
-                    // The figures apply tags themselves, but only a pull shows that SQL92 excludes these messages.
+                    // The statistics apply tags themselves, but only a pull shows that SQL92
+                    // excludes these messages.
                     if matches!(self.filter, MessageFilter::Sql(_)) {
                         self.record(offset, None);
                     }
@@ -547,12 +447,13 @@ impl Pull {
                     return chunk;
                 }
             }
-            let go_on = tokio::select! {
+
+            let reads_again = tokio::select! {
                 () = arrived => true,
                 () = &mut time_up => false,
                 () = shutdown.cancelled() => false,
             };
-            if !go_on {
+            if !reads_again {
                 let moved = offset != self.request.queue_offset;
                 if moved {
                     self.record(offset, None);
@@ -567,7 +468,8 @@ impl Pull {
         }
     }
 
-    /// An offset means nothing in another life of the topic. The queue of a static topic may also have moved.
+    /// Fails if the topic was recreated, which makes the offset meaningless, or if the queue of a
+    /// static topic has moved.
     fn is_same_topic(&self) -> Result<(), Refusal> {
         let now = self.broker.topic(&self.topic.name)?;
         if !Arc::ptr_eq(&now.life, &self.topic.life) {
@@ -577,7 +479,8 @@ impl Pull {
         if self.topic.leads(queue_id) { now.check_leads(queue_id) } else { Ok(()) }
     }
 
-    /// Sends the group elsewhere if somebody reset its offset, also while it waited.
+    /// Answers with the new offset if the group's offset was reset, also during the wait. Returns
+    /// true if it has answered.
     fn follow_reset(&self, chunk: &mut Chunk) -> bool {
         let PullMessage { consumer_group, topic, queue_id, .. } = &self.request;
         let reset = self.broker.state.offsets.take_reset(consumer_group, topic, *queue_id);
@@ -588,10 +491,12 @@ impl Pull {
         reset.is_some()
     }
 
+    /// Writes the response to a read, and records the delivery.
     fn answer(&self, chunk: &mut Chunk, read: &Read) {
         if self.request.queue_offset < read.min_offset {
             met_by_pull(&self.broker, &self.request.consumer_group, self.queue);
         }
+
         let reply = PullMessageReply {
             suggest_which_broker_id: self.suggest_broker_id,
             next_begin_offset: read.next_offset.min(self.segment_end),
@@ -602,6 +507,7 @@ impl Pull {
         let code = code(read, self.request.queue_offset);
         let body: &[Bytes] = if code == ReplyCode::Success { &read.slices } else { &[] };
         chunk.reply_with_code(self.to, code, &reply, body);
+
         if code == ReplyCode::Success {
             let PullMessage { consumer_group: group, topic, queue_id, .. } = &self.request;
             let state = &self.broker.state;
@@ -611,6 +517,7 @@ impl Pull {
         } else if read.status == Status::NoMatch {
             self.record(reply.next_begin_offset, None);
         }
+
         if let Some(turn) = self.cold_turn {
             cold::pulled(&self.broker, &self.request.consumer_group, read, turn);
         }
@@ -619,8 +526,7 @@ impl Pull {
         if code == ReplyCode::Success {
             let PullMessage { consumer_group: group, topic, .. } = &self.request;
             self.broker.stats.given(group, topic, read.entries.len(), read.bytes);
-            traces::received(&self.request.consumer_group, &read.slices);
-            let group = &self.request.consumer_group;
+            traces::received(group, &read.slices);
             quotas::given(&self.broker, group, read.entries.len(), read.bytes);
         }
     }
@@ -635,7 +541,7 @@ impl Pull {
     }
 }
 
-/// What a read means to the consumer.
+/// The response code for a read at the offset `asked`.
 fn code(read: &Read, asked: i64) -> ReplyCode {
     match read.status {
         Status::Found => ReplyCode::Success,
@@ -647,7 +553,7 @@ fn code(read: &Read, asked: i64) -> ReplyCode {
     }
 }
 
-/// Tags of a subscription text, for those who only list them.
+/// The tags that a subscription expression lists.
 pub fn tags_of(subscription: &str) -> BTreeSet<String> {
     subscription
         .split("||")

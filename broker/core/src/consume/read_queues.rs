@@ -39,6 +39,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
     let Some(request) = ReadQueues::decode(&context.request.body) else {
         return out.now.refuse(context.to, &invalid(ReadQueues::MALFORMED));
     };
+
     let to = if request.wait_ms > 0 { context.to.polling() } else { context.to };
     let broker = context.broker.clone();
     let threads = context.threads.clone();
@@ -48,6 +49,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
             copies.entry(topic.clone()).or_insert_with(|| copy_check(context, topic));
         }
     }
+
     let reader = Reader { broker, threads, request, copies: Some(copies) };
     out.later(async move {
         let mut chunk = Chunk::default();
@@ -74,7 +76,8 @@ struct Reader {
     broker: Arc<Broker>,
     threads: Arc<Semaphore>,
     request: ReadQueues,
-    /// The checks for the existing topics that can have copies of denied topics, unless the caller makes them.
+    /// The checks for the existing topics that can have copies of denied topics, unless the caller
+    /// makes them.
     copies: Option<HashMap<String, Result<CopyCheck, Refusal>>>,
 }
 
@@ -86,7 +89,8 @@ struct Round {
     messages: usize,
     /// The queues that were read at their end.
     idle: Vec<QueueRef>,
-    /// The groups with earlier segments that have failed, so that the round waits for each only once.
+    /// The groups with earlier segments that have failed, so that the round waits for each only
+    /// once.
     failures: HashMap<String, Refusal>,
 }
 
@@ -111,16 +115,19 @@ impl Reader {
         if wait.is_zero() || !is_idle(&round) {
             return Ok(round);
         }
+
         let tickets: Option<Vec<_>> =
-            round.idle.iter().map(|it| self.broker.waiting_pulls.enter(*it)).collect();
+            round.idle.iter().map(|queue| self.broker.waiting_pulls.enter(*queue)).collect();
         let Some(tickets) = tickets else {
             tokio::time::sleep(wait.min(SHORT_WAIT)).await;
             return self.round().await;
         };
+
         let mut time_up = pin!(tokio::time::sleep(wait));
         loop {
             // These futures notice every arrival after their creation.
-            let arrived = select_all(tickets.iter().map(|it| Box::pin(it.arrived.notified())));
+            let arrived =
+                select_all(tickets.iter().map(|ticket| Box::pin(ticket.arrived.notified())));
             let round = self.round().await?;
             if !is_idle(&round) {
                 return Ok(round);
@@ -139,6 +146,7 @@ impl Reader {
         {
             return Ok(round);
         }
+
         let permit = self.threads.clone().acquire_owned().await.expect("it is never closed");
         let this = self.clone();
         let read = move || {
@@ -155,9 +163,8 @@ impl Reader {
         for wanted in &self.request.queues {
             let room = (self.request.bytes_max as usize).saturating_sub(round.bytes);
             let room = room.min(wanted.bytes_max as usize);
-            let Part { mut result, messages } = match self
-                .read_one(wanted, room, access, &mut round)
-            {
+            let outcome = self.read_one(wanted, room, access, &mut round);
+            let Part { mut result, messages } = match outcome {
                 Ok(part) => part?,
                 Err(Refusal { code, remark }) => {
                     let is_short = self.request.queues.len() <= INLINE_QUEUES_MAX;
@@ -171,9 +178,11 @@ impl Reader {
                     continue;
                 }
             };
+
             let bytes: usize = result.records.iter().map(Bytes::len).sum();
             if bytes > room && round.bytes > 0 {
-                (result.next_offset, result.records) = (wanted.offset, Vec::new());
+                result.next_offset = wanted.offset;
+                result.records = Vec::new();
             } else {
                 round.bytes += bytes;
                 round.messages += messages;
@@ -194,6 +203,7 @@ impl Reader {
         let QueueRead { queue_id, offset, .. } = wanted;
         let (topic, queue) = find(broker, wanted)?;
         let readable = Readable::of(broker, &topic, queue).with_replaced(&topic);
+
         let items = topic.segments(*queue_id);
         let whole = WholeQueue::of(broker, &topic, *queue_id);
         let min_offset = match whole {
@@ -206,11 +216,13 @@ impl Reader {
             None if topic.is_compacted => 0,
             None => readable.min_offset(),
         };
+
         let code = ReplyCode::Success;
         let max_offset = broker.store.max_offset(queue);
         let result =
             QueueResult { code, min_offset, max_offset, next_offset: *offset, records: Vec::new() };
         let mut part = Part { result, messages: 0 };
+
         let segment = segments::find(items, *offset);
         if wanted.bytes_max == 0 {
             part.result.next_offset = max_offset;
@@ -219,18 +231,19 @@ impl Reader {
         {
             part.result.code = ReplyCode::PullOffsetMoved;
         } else if *offset >= max_offset {
-            // After a failover, a reader can be ahead of the messages that the replicas have confirmed to this master.
+            // After a failover, a reader can be ahead of the messages that the replicas have
+            // confirmed to this master.
             round.idle.push(queue);
         } else if room == 0 && round.bytes > 0 {
             return Ok(Some(part));
-        } else if let Some(segment) = segment.filter(|it| !topic.is_own(it)) {
+        } else if let Some(segment) = segment.filter(|segment| !topic.is_own(segment)) {
             if access == Access::Cached {
                 return Ok(None);
             }
             self.read_earlier(wanted, room, segment, &mut part, round)?;
         } else {
-            let (from, end) =
-                segment.map_or((*offset, i64::MAX), |it| (it.start.max(*offset), it.end));
+            let (from, end) = segment
+                .map_or((*offset, i64::MAX), |segment| (segment.start.max(*offset), segment.end));
             let limits = Limits { messages: SCAN_MAX, bytes: room.max(1), scan: SCAN_MAX };
             let mut read = readable.read(from, limits, access, store::All).map_err(unreadable)?;
             readable::cut(&mut read, end);
@@ -239,12 +252,14 @@ impl Reader {
                 Status::Found | Status::NoMatch | Status::AtEnd => {}
                 _ => part.result.code = ReplyCode::PullOffsetMoved,
             }
-            (part.result.next_offset, part.result.max_offset) =
-                (read.next_offset.min(end), read.max_offset);
-            (part.messages, part.result.records) = (read.entries.len(), read.slices.into_vec());
+            part.result.next_offset = read.next_offset.min(end);
+            part.result.max_offset = read.max_offset;
+            part.messages = read.entries.len();
+            part.result.records = read.slices.into_vec();
             let bytes = part.result.records.iter().map(Bytes::len).sum();
             topic.traffic.fetched.add(part.messages, bytes);
         }
+
         if let Some(copies) = &self.copies
             && CopyCheck::applies_to(&wanted.topic)
         {
@@ -267,6 +282,7 @@ impl Reader {
         if let Some(refusal) = round.failures.get(segment.broker) {
             return Err(refusal.clone());
         }
+
         let from = wanted.offset.max(segment.start);
         let pull =
             PullMessage::everything("", &wanted.topic, wanted.queue_id, from, SCAN_MAX as i32);
@@ -276,11 +292,12 @@ impl Reader {
             tokio::runtime::Handle::current().block_on(pulling).inspect_err(|refusal| {
                 round.failures.insert(segment.broker.to_owned(), refusal.clone());
             })?;
+
         if from < pulled.min_offset {
             part.result.code = ReplyCode::PullOffsetMoved;
         }
-        (part.result.next_offset, part.result.records) =
-            (pulled.next_offset, vec![pulled.records.into()]);
+        part.result.next_offset = pulled.next_offset;
+        part.result.records = vec![pulled.records.into()];
         Ok(())
     }
 }
@@ -293,19 +310,19 @@ fn find(broker: &Broker, wanted: &QueueRead) -> Result<(Arc<Topic>, QueueRef), R
         let remark = format!("topic {name} is not readable on this broker");
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
+
     topic.check_leads(*queue_id)?;
     if *queue_id >= topic.readable_count() {
         return Err(invalid(format_args!("topic {name} has no readable queue {queue_id}")));
     }
+
     let queue = topic.queue(&broker.store, *queue_id)?;
-    if topic
-        .segments(*queue_id)
-        .last()
-        .is_some_and(|it| broker.store.max_offset(queue) < it.logic_offset)
-    {
+    let last_segment = topic.segments(*queue_id).last();
+    if last_segment.is_some_and(|last| broker.store.max_offset(queue) < last.logic_offset) {
         let remark = "the queue has just moved to this broker group; try again";
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
     }
+
     // A proxy with an old partition table would report that the offset is out of range.
     let scaling = &broker.state.scaling;
     if scaling.is_closed(name)

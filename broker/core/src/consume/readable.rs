@@ -1,4 +1,5 @@
-//! The view of a queue for consumers and tools: as stored, or, for a compacted topic, the last message of each key.
+//! The view of a queue for consumers and tools: as stored, or, for a compacted topic, the last
+//! message of each key.
 
 use std::io;
 
@@ -25,12 +26,13 @@ impl<'b> Readable<'b> {
         topic.map_or(Self { broker, queue, view: None }, |topic| Self::of(broker, &topic, queue))
     }
 
-    /// The same for who has the topic of the queue at hand.
+    /// Like [`Self::new`], for a caller that already has the topic.
     pub fn of(broker: &'b Broker, topic: &Topic, queue: QueueRef) -> Self {
         Self { broker, queue, view: topic.is_compacted.then_some(View::NEWEST) }
     }
 
-    /// The view that also has the replaced messages of a compacted topic, up to the topic's compaction lag.
+    /// The view that also has the replaced messages of a compacted topic, up to the topic's
+    /// compaction lag.
     pub fn with_replaced(self, topic: &Topic) -> Self {
         if !topic.is_compacted {
             return self;
@@ -59,6 +61,7 @@ impl<'b> Readable<'b> {
                 filter,
             );
         }
+
         let read = store.read(self.queue, offset, limits, access, filter)?;
         if let Some(offset) = read.ahead
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
@@ -85,7 +88,8 @@ impl<'b> Readable<'b> {
         if self.view.is_none() || offset > store.min_offset(self.queue) {
             return Ok(offset);
         }
-        // Among the messages that outlived their log files.
+
+        // Search among the messages that have outlived their log files.
         let one = Limits { messages: 1, bytes: 1, scan: 1 };
         let mut low = self.min_offset().min(offset);
         let mut high = offset;
@@ -103,11 +107,13 @@ impl<'b> Readable<'b> {
     }
 }
 
-/// Removes the messages from the offset `end` on. A limit on the scan does not exclude them if the queue has a gap.
+/// Removes the messages from the offset `end` on. A limit on the scan does not exclude them if the
+/// queue has a gap.
 pub fn cut(read: &mut Read, end: i64) {
     if read.entries.last().is_none_or(|last| last.queue_offset < end) {
         return;
     }
+
     read.entries.retain(|entry| entry.queue_offset < end);
     read.bytes = read.entries.iter().map(|entry| entry.size as usize).sum();
     let mut room = read.bytes;
@@ -115,6 +121,7 @@ pub fn cut(read: &mut Read, end: i64) {
         slice.truncate(room);
         room -= slice.len();
     }
+
     read.next_offset = end;
     if read.entries.is_empty() {
         read.status = Status::NoMatch;

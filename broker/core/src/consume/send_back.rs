@@ -29,10 +29,10 @@ use crate::transaction::copy;
 
 /// Code 36. Reads the message from the log, which may have to wait for the disk.
 pub fn send_back(context: &Context<'_>, out: &mut Outbox) {
-    answer::blocking_durably(context, out, give_back);
+    answer::blocking_durably(context, out, retry_or_dead_letter);
 }
 
-fn give_back(context: &Context<'_>) -> Outcome {
+fn retry_or_dead_letter(context: &Context<'_>) -> Outcome {
     let request: ConsumerSendMsgBack = context.header()?;
     let broker = context.broker;
     let group = &request.group;
@@ -45,6 +45,7 @@ fn give_back(context: &Context<'_>) -> Outcome {
     if config.retry_queue_nums <= 0 {
         return Ok(Command::reply(&Empty {}));
     }
+
     let missing = || {
         let remark = format!("look message by offset failed, {}", request.offset);
         Refusal::new(ReplyCode::SystemError, remark)
@@ -55,6 +56,7 @@ fn give_back(context: &Context<'_>) -> Outcome {
     if !is_in_its_queue(broker, &record, position)? {
         return Err(missing());
     }
+
     // The messages of a batch that is stored as one record share their position.
     let one = request.origin_msg_id.as_deref().and_then(|id| whole_batch::find(&record, id));
     let record = one.unwrap_or(record);
@@ -89,38 +91,42 @@ fn give_back(context: &Context<'_>) -> Outcome {
         topic = delayed(broker, &mut properties, &topic, queue_id, level)?;
         queue_id = 0;
     }
+
     // A pop does not count deliveries in the stored message, so `ferromq sub` reports their number.
-    let attempts = context.request.fields.get("deliveryAttempts").and_then(|it| it.parse().ok());
+    let attempts =
+        context.request.fields.get("deliveryAttempts").and_then(|text| text.parse().ok());
     let times =
         message.reconsume_times.saturating_add(1).max(attempts.filter(|_| dead).unwrap_or(0));
     store_copy(broker, &topic, queue_id, &message, &properties, times)?;
     if !dead {
         broker.timers.arrived();
     }
-    // What a producer wrote is counted only if it names a topic.
+
+    // The property comes from a producer, so it gets a counter only if it names a topic.
     if let Some(back) = back.filter(|back| broker.state.topics.get(back).is_some()) {
         broker.stats.counter(kind::SEND_BACK_PUT_NUMS, &format!("{back}@{group}")).add(1);
     }
     Ok(Command::reply(&Empty {}))
 }
 
-/// Whether the consumer means a message from an earlier segment of a moved queue. Its log position is valid only on the
-/// broker of that segment. After the refusal, clients send the message to the retry topic themselves.
+/// Whether the consumer means a message from an earlier segment of a moved queue. Its log position
+/// is valid only on the broker of that segment. After the refusal, clients send the message to the
+/// retry topic themselves.
 fn is_from_another_broker(
     broker: &Broker,
     request: &ConsumerSendMsgBack,
     found: &Record<'_>,
 ) -> bool {
-    let topic = request.origin_topic.as_ref().and_then(|it| broker.state.topics.made(it));
-    let meant = request.origin_msg_id.as_deref().filter(|it| !it.is_empty());
+    let topic = request.origin_topic.as_ref().and_then(|name| broker.state.topics.made(name));
+    let meant = request.origin_msg_id.as_deref().filter(|id| !id.is_empty());
     let (Some(topic), Some(meant)) = (topic, meant) else { return false };
     topic.mapping.is_some()
         && properties::get_str(found.properties, property::UNIQ_KEY) != Some(meant)
         && id::encode_offset_id(found.store_host, found.physical_offset) != meant
 }
 
-/// Puts a message that was popped too often to the dead letters of a group, as a consumer would that gives
-/// it back too often.
+/// Stores a message that was popped too often as a dead letter of the group, in the same form as
+/// after a send-back.
 pub fn dead_letter(
     broker: &Broker,
     group: &str,
@@ -134,7 +140,7 @@ pub fn dead_letter(
     store_copy(broker, &topic, 0, message, &properties, times)
 }
 
-/// Stores a message once more, as delivered so many times.
+/// Stores a copy of a message with a new reconsume count.
 fn store_copy(
     broker: &Broker,
     topic: &Topic,
@@ -152,7 +158,8 @@ fn store_copy(
     Ok(())
 }
 
-/// The properties of the copy: where the message came from, which its first copy already says.
+/// The properties of a copy, with the original topic and message id. A copy of a copy already has
+/// both.
 fn of_retried(message: &Record<'_>) -> Vec<u8> {
     let mut properties = message.properties.to_vec();
     if !properties::contains(&properties, property::RETRY_TOPIC) {
@@ -165,7 +172,7 @@ fn of_retried(message: &Record<'_>) -> Vec<u8> {
     properties
 }
 
-/// The topic the copy is for: the group's retries, or its dead letters.
+/// The retry topic of the group, or its dead-letter topic.
 fn destination(
     broker: &Broker,
     group: &str,

@@ -1,7 +1,7 @@
 //! Where a group starts in a queue in which it has no offset.
 //!
-//! A group is new only if it consumes no queue of the topic on any broker group. Any other group receives the messages
-//! that were stored after it began.
+//! A group is new only if it consumes no queue of the topic on any broker group. Any other group
+//! receives the messages that were stored after it began.
 
 use std::sync::atomic::Ordering;
 
@@ -42,7 +42,8 @@ pub(crate) struct Starter<'a> {
 }
 
 impl Starter<'_> {
-    /// `None` if the decision needs the disk or other brokers, which only `Access::Blocking` permits.
+    /// `None` if the decision needs the disk or other brokers, which only `Access::Blocking`
+    /// permits.
     pub(crate) fn decide(self, access: Access) -> Result<Option<Start>, Refusal> {
         let may_block = access == Access::Blocking;
         let is_recent = match (self.is_recent_here(access), self.whole()) {
@@ -73,16 +74,21 @@ impl Starter<'_> {
         let Some(topic) = subscribed::subject(group, &self.topic.name) else {
             return Ok(Start::New);
         };
+
         let here = subscribed::since(broker, group, topic);
         let start = here.map_or(Ok(Start::New), |since| self.start_since(since))?;
         if matches!(start, Start::First(_)) || broker.config.load().nameservers.is_empty() {
             return Ok(start);
         }
+
         let anywhere = Handle::current().block_on(subscribed::in_cluster(broker, group, topic))?;
-        anywhere.filter(|it| Some(*it) != here).map_or(Ok(start), |since| self.start_since(since))
+        anywhere
+            .filter(|since| Some(*since) != here)
+            .map_or(Ok(start), |since| self.start_since(since))
     }
 
-    /// If the moment is uncertain, the group gets a queue that may be newer, but no single message that may be older.
+    /// If the moment is uncertain, the group gets a queue that may be newer, but no single message
+    /// that may be older.
     fn start_since(self, since: Since) -> Result<Start, Refusal> {
         let start = self.start_after(since.earliest_ms, since.position)?;
         if matches!(start, Start::First(_)) || since.earliest_ms == since.time_ms {
@@ -96,15 +102,18 @@ impl Starter<'_> {
         let readable = Readable::of(self.broker, self.topic, self.queue);
         let min = readable.min_offset();
         let after_ms = time_ms.saturating_add(1);
+
         let is_all_later = time_ms == 0
             || min == store.local_min_offset(self.queue) && {
                 let first = store.position_from(self.queue, min).map_err(unreadable)?;
                 first.is_none_or(|first| first >= position)
             };
-        let here = match is_all_later {
-            true => min,
-            false => readable.offset_by_time(after_ms, Boundary::Lower).map_err(unreadable)?,
+        let here = if is_all_later {
+            min
+        } else {
+            readable.offset_by_time(after_ms, Boundary::Lower).map_err(unreadable)?
         };
+
         let (offset, min) = match self.whole() {
             Some(whole) if here <= self.last_segment_start().max(min) => {
                 (whole.offset_by_time(after_ms, Boundary::Lower)?, whole.min_offset()?)
@@ -127,8 +136,8 @@ impl Starter<'_> {
         }
     }
 
-    /// Gives a group that pops a moved queue its first offset on this broker. The leader decides it for all segments, so
-    /// that the group reads every message after its first one. It blocks.
+    /// Gives a group that pops a moved queue its first offset on this broker. The leader decides it
+    /// for all segments, so that the group reads every message after its first one. It blocks.
     pub(crate) fn settle(self, from_start: bool) -> Result<(), Refusal> {
         let Self { broker, group, topic, queue_id, .. } = self;
         let progress = Progress { broker, topic, queue_id, group };
@@ -139,6 +148,7 @@ impl Starter<'_> {
         } else {
             self.decide(Access::Blocking)?.map(|start| self.of_pop(start))
         };
+
         let _deciding = broker.deciding.lock();
         match offset.filter(|_| progress.committed().is_none()) {
             Some(offset) => {
@@ -168,8 +178,9 @@ pub(crate) fn is_recent(
     begins_lately(&broker.store, queue, first, broker.recent_bytes.load(Ordering::Relaxed), access)
 }
 
-/// Whether a queue has all it ever had from the offset `first` on, and its first message lies within the newest bytes of
-/// the log. The page cache is ignored, because a read would change its contents.
+/// Whether a queue has all it ever had from the offset `first` on, and its first message lies
+/// within the newest bytes of the log. The page cache is ignored, because a read would change its
+/// contents.
 fn begins_lately(
     store: &Store,
     queue: QueueRef,
@@ -182,11 +193,13 @@ fn begins_lately(
     if min > first && !store.is_first_offset(min) {
         return Ok(false);
     }
+
     let recent_from = store.appended_position().saturating_sub(recent_bytes);
     if store.min_position() >= recent_from && min == store.local_min_offset(queue) {
         return Ok(true);
     }
-    // Nothing passes, so that of the first message only the place is looked up.
+
+    // The filter rejects everything, so only the queue entry of the first message is read.
     let one = Limits { messages: 1, bytes: 1, scan: 1 };
     if store.read(queue, first, one, access, |_| false)?.status == Status::Cold {
         return Err(ReadError::Cold);

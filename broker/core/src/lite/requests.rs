@@ -152,7 +152,7 @@ fn add(
         table.heard(id, context.peer, now_ms);
         Ok::<_, Refusal>(())
     })?;
-    subscribed::note(broker, group_name, topic);
+    subscribed::record_start(broker, group_name, topic);
     if rules.wants_all() {
         if broker.lite.change(|table| table.add_all(id)) {
             offer_all(broker, group_name, topic);

@@ -138,7 +138,7 @@ impl Handover {
         // Resets do not reach a broker without a segment, so a ledger that it still has is outdated.
         let has_segments = broker.state.topics.made(topic).is_some_and(|it| it.holds(queue_id));
         for (group, offset) in &self.offsets {
-            subscribed::note(broker, group, topic);
+            subscribed::record_start(broker, group, topic);
             let state = &broker.state;
             // If the queue was here before, the ledger knows what the group has popped from those segments.
             let is_popping = state.pops.next(group, topic, queue_id).is_some();

@@ -70,7 +70,7 @@ pub fn receive(context: &Context<'_>) -> Outcome {
     let mut events = Vec::new();
     for (group, offset) in &report.offsets {
         name::check_group(group).map_err(invalid)?;
-        subscribed::note(broker, group, topic);
+        subscribed::record_start(broker, group, topic);
         let progress = Progress { broker, topic: &known, queue_id: *queue_id, group };
         let offset = end.min(*offset).max(0);
         if progress.is_popping() && !report.is_reset {

@@ -20,14 +20,14 @@ use crate::consume::readable::Readable;
 use crate::consume::{send_back, whole_batch};
 use crate::traces;
 
-/// How soon a message is tried again that could not be moved to the dead letters.
+/// The pause before the broker tries again to store a dead letter.
 const DEAD_LETTER_RETRY_MS: i64 = 10_000;
 
 /// Messages of one queue that came with one delivery.
 #[derive(Clone, Debug)]
 pub struct Ack<'a> {
     pub group: &'a str,
-    /// As it was popped; not that of retries.
+    /// The topic that was popped, also for a message from the retry topic.
     pub topic: &'a str,
     pub kind: Kind,
     pub queue_id: i32,
@@ -37,7 +37,7 @@ pub struct Ack<'a> {
 }
 
 impl<'a> Ack<'a> {
-    /// An acknowledgement of the message that a handle is for.
+    /// The acknowledgement of the message with this handle.
     pub fn of(handle: &Handle, group: &'a str, topic: &'a str, offset: i64) -> Self {
         let Handle { popped_ms, revive_queue, queue_id, retry, .. } = *handle;
         let kind = queue_kind(retry, topic);
@@ -49,7 +49,8 @@ impl<'a> Ack<'a> {
 /// The answer to an acknowledgement that comes too late.
 pub fn stale(count: u32) -> Refusal {
     let remark = format!(
-        "{count} of the messages cannot be acknowledged, because they were redelivered or never delivered"
+        "{count} of the messages cannot be acknowledged, because they were redelivered or never \
+         delivered"
     );
     Refusal::new(ReplyCode::NoMessage, remark)
 }
@@ -67,13 +68,14 @@ fn find(
     Some((subscription, pop_queue))
 }
 
-/// Acknowledges messages; returns how many could not be, since they were delivered again or never. When everything
-/// is acknowledged that came with a request, [`keep`] has to be called before it is answered.
+/// Acknowledges messages. Returns the number of stale ones, which were redelivered or never
+/// delivered. Call [`keep`] after the last acknowledgement of a request, before it is answered.
 pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
     let Ack { group, topic, kind, queue_id, popped_ms, revive_queue, messages } = ack;
     let all = || messages.iter().map(|run| run.count() as u32).sum();
     let found = find(broker, group, topic, (*kind, *queue_id), *revive_queue);
     let Some((subscription, pop_queue)) = found else { return Ok(all()) };
+
     let now_ms = clock::now_ms();
     let mut stale = 0;
     let mut runs = Runs::new();
@@ -81,11 +83,13 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
     if pop_queue.is_gone() {
         return Ok(all());
     }
+
     for run in messages {
         let acked = ledger.check_ack(*run, *popped_ms);
         stale += acked.stale;
         runs.extend(acked.runs);
     }
+
     let acked = runs.clone();
     if !runs.is_empty() {
         let before = ledger.committed();
@@ -93,6 +97,7 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
         let order = *revive_queue == ORDER_REVIVE_QUEUE;
         let event = if order { Event::AckedInOrder(runs) } else { Event::Acked(runs) };
         broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
+
         let committed = ledger.committed();
         match kind {
             Kind::Topic if committed != before => {
@@ -103,12 +108,14 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
                 broker.state.pops.acked_retries.lock().insert((*group).into());
             }
         }
+
         if was_full || order && !ledger.is_blocked(now_ms, 0) {
             drop(ledger);
             subscription.wait_queues.wake(*kind, *queue_id);
             broker.lite.offer(topic, Some(group));
         }
     }
+
     traces::acknowledged(
         broker,
         group,
@@ -118,13 +125,14 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
     Ok(stale)
 }
 
-/// What was acknowledged outlives this process.
+/// Writes the recorded acknowledgements to the log, so that they survive the end of this process.
 pub fn keep(broker: &Broker) -> Result<(), Refusal> {
     broker.state.pops.journal.keep(broker.store.appended_position())
 }
 
-/// Gives a message a new invisible time. The handle of an ordered delivery always remains valid, so the ledger
-/// notes whether its consumer has returned it. Only a proxy asks to keep a handle, and that request is then refused.
+/// Gives a message a new invisible time. The handle of an ordered delivery always remains valid, so
+/// the ledger notes whether its consumer has returned it. Only a proxy asks to keep a handle, and
+/// that request is then refused.
 pub fn change_invisible_time(
     broker: &Broker,
     group: &str,
@@ -141,12 +149,14 @@ pub fn change_invisible_time(
     };
     let found = find(broker, group, topic, (kind, handle.queue_id), handle.revive_queue);
     let (subscription, pop_queue) = found.ok_or_else(gone)?;
+
     let now_ms = clock::now_ms();
     let mut ledger = pop_queue.ledger.lock();
     let is_from_proxy = change.keeps_handle;
     if is_from_proxy && ledger.is_returned(offset) {
         return Err(gone());
     }
+
     let change = Change {
         invisible_ms: change.invisible_ms.max(1),
         keeps_handle: change.keeps_handle || handle.revive_queue == ORDER_REVIVE_QUEUE,
@@ -163,21 +173,24 @@ pub fn change_invisible_time(
         revive_qid: handle.revive_queue,
     };
     let until_ms = at_ms.saturating_add(invisible_ms);
+
     broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
     if !is_from_proxy && handle.revive_queue == ORDER_REVIVE_QUEUE {
         ledger.mark_returned(offset);
     }
-    let first = ledger.next_due_ms() == Some(until_ms);
+
+    let is_due_first = ledger.next_due_ms() == Some(until_ms);
     drop(ledger);
-    if first {
+    if is_due_first {
         subscription.wait_queues.wake(pop_queue.kind, pop_queue.queue_id);
         broker.lite.offer(topic, Some(group));
     }
     Ok(reply)
 }
 
-/// Makes all unacknowledged messages of an ordered delivery invisible for the time of `change`. The consumer has
-/// not tried any of it: this delivery does not count. A proxy's own request spares the messages that the consumer has returned.
+/// Makes all unacknowledged messages of an ordered delivery invisible for the time of `change`.
+/// This delivery does not count, because the consumer has not tried the messages. A proxy's own
+/// request skips the messages that the consumer has returned.
 pub fn suspend(
     broker: &Broker,
     group: &str,
@@ -191,6 +204,7 @@ pub fn suspend(
     };
     let found = find(broker, group, topic, (Kind::Topic, handle.queue_id), handle.revive_queue);
     let (_, pop_queue) = found.ok_or_else(gone)?;
+
     let now_ms = clock::now_ms();
     let popped_ms = handle.popped_ms;
     let mut ledger = pop_queue.ledger.lock();
@@ -200,7 +214,8 @@ pub fn suspend(
     if held.is_empty() {
         return Err(gone());
     }
-    // The handle stays what it is.
+
+    // The pop time is kept, so that the handle stays valid.
     let invisible_ms = now_ms.saturating_add(change.invisible_ms.max(1)).saturating_sub(popped_ms);
     for offset in held {
         let event =
@@ -208,6 +223,7 @@ pub fn suspend(
         broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
     }
     drop(ledger);
+
     broker.lite.offer(topic, Some(group));
     Ok(ChangeInvisibleTimeReply {
         pop_time: popped_ms,
@@ -216,7 +232,7 @@ pub fn suspend(
     })
 }
 
-/// Moves a message that the broker has taken for itself to the dead letters of the group.
+/// Moves a message that the broker holds to the dead-letter queue of the group.
 pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead: &Dead) {
     let PopSubscription { group, topic, .. } = subscription;
     let Dead { pop_queue, offset, popped_ms, .. } = dead;
@@ -227,6 +243,7 @@ pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead:
         // Its offset must not outlive the topic or the group.
         return;
     }
+
     let one = Run { first: *offset, bits: 1 };
     let event = match &stored {
         Ok(()) => Some(Event::Acked(ledger.check_ack(one, *popped_ms).runs)),
@@ -241,6 +258,7 @@ pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead:
     };
     let recorded = event
         .map_or(Ok(()), |event| broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms));
+
     match pop_queue.kind {
         Kind::Topic => {
             broker.state.offsets.popped(group, topic, pop_queue.queue_id, ledger.committed())
@@ -250,15 +268,20 @@ pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead:
         }
     }
     drop(ledger);
+
     let queue_id = pop_queue.queue_id;
     subscription.wait_queues.wake(pop_queue.kind, queue_id);
     broker.lite.offer(topic, Some(group));
+
     match stored.and(recorded).and_then(|()| keep(broker)) {
         Ok(()) => {
             info!(%group, %topic, queue_id, offset, "moved a message to the dead-letter queue")
         }
         Err(error) => {
-            warn!(%group, %topic, queue_id, offset, %error, "cannot move a message to the dead-letter queue");
+            warn!(
+                %group, %topic, queue_id, offset, %error,
+                "cannot move a message to the dead-letter queue"
+            );
         }
     }
 }
@@ -269,7 +292,8 @@ fn store_dead(broker: &Broker, group: &str, dead: &Dead) -> Result<(), Refusal> 
     let read =
         Readable::new(broker, pop_queue.queue).read(*offset, one, Access::Blocking, store::All);
     let read = whole_batch::split_read(read.map_err(unreadable)?, 1);
-    // Retention may have been here.
+
+    // Retention may have deleted the message.
     let Some((_, bytes)) = read.records().find(|(at, _)| at == offset) else { return Ok(()) };
     let (record, _) = Record::decode(bytes).map_err(unreadable)?;
     send_back::dead_letter(broker, group, &record, *times)

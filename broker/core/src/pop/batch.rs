@@ -1,4 +1,5 @@
-//! The messages of one pop reply by queue, and the header fields from which clients make receipt handles.
+//! The messages of one pop reply by queue, and the header fields from which clients make receipt
+//! handles.
 
 use std::sync::Arc;
 
@@ -24,10 +25,18 @@ pub struct Message {
     pub times: i32,
 }
 
-/// What has to be read from disk.
-pub(super) type Cold = SmallVec<[(QueueRef, i64, usize); 2]>;
+/// The reads that need the disk before the next attempt.
+pub(super) type Cold = SmallVec<[ColdRead; 2]>;
 
-/// What is being put together for one request.
+/// Messages of a queue that are not in memory.
+#[derive(Clone, Copy, Debug)]
+pub struct ColdRead {
+    pub(super) queue: QueueRef,
+    pub(super) offset: i64,
+    pub(super) count: usize,
+}
+
+/// The messages that one attempt has collected so far.
 #[derive(Debug)]
 pub(super) struct PopBatch {
     pub(super) access: Access,
@@ -36,25 +45,27 @@ pub(super) struct PopBatch {
     pub(super) bytes: usize,
     pub(super) slices: Vec<Bytes>,
     pub(super) messages: Vec<Message>,
+    /// The number of messages that remain in the visited queues.
     pub(super) rest: i64,
+    /// The earliest time at which another attempt can find a message that this one could not take.
     pub(super) due_ms: Option<i64>,
     pub(super) cold: Cold,
-    /// A queue has cold messages, which the group may not have yet.
+    /// A queue has cold messages, and the group has used up its allowance for cold reads.
     pub(super) is_held_back: bool,
-    /// A queue has more than a look goes through, and nothing so far of what is wanted.
+    /// The scan of a queue reached its limit without finding a matching message.
     pub(super) more: bool,
     pub(super) dead: Vec<Dead>,
     pub(super) part: Part,
 }
 
-/// What is taken of a queue.
+/// The messages that are taken from a queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Part {
     #[default]
     All,
-    /// What was never delivered.
+    /// Only messages that were never delivered.
     Fresh,
-    /// What is delivered again.
+    /// Only redeliveries.
     Again,
 }
 
@@ -65,34 +76,53 @@ pub(super) struct Dead {
     pub(super) offset: i64,
     /// How often it was delivered.
     pub(super) times: i32,
-    /// When the broker took it for itself.
+    /// The pop time under which the broker holds it until it is a dead letter.
     pub(super) popped_ms: i64,
 }
 
-/// What one queue gives.
+/// A redelivery that would exceed the group's limit of retries.
+#[derive(Debug)]
+pub(super) struct Exhausted {
+    pub(super) offset: i64,
+    /// How often it was delivered.
+    pub(super) times: i32,
+}
+
+/// A [`Message`] without its queue.
+#[derive(Debug)]
+struct TakenMessage {
+    offset: i64,
+    bytes: u32,
+    times: i32,
+}
+
+/// The messages that were taken from one queue.
 #[derive(Debug, Default)]
 pub(super) struct Taken {
     pub(super) again: Runs,
     pub(super) fresh: Runs,
+    /// Messages in flight that the queue no longer has.
     pub(super) gone: Runs,
-    /// Offset, and how often it was delivered.
-    pub(super) dead: Vec<(i64, i32)>,
+    pub(super) dead: Vec<Exhausted>,
     pub(super) bytes: usize,
     pub(super) slices: SmallVec<[Bytes; 4]>,
-    /// Offset, bytes, and how often it was delivered before.
-    pub(super) messages: Vec<(i64, u32, i32)>,
+    messages: Vec<TakenMessage>,
 }
 
 impl Taken {
     pub(super) fn push(&mut self, offset: i64, record: Bytes, before: i32) {
         self.bytes += record.len();
-        self.messages.push((offset, record.len() as u32, before));
+        self.messages.push(TakenMessage { offset, bytes: record.len() as u32, times: before });
         self.slices.push(record);
     }
 
     pub(super) fn whole(&mut self, read: Read) {
         self.bytes += read.bytes;
-        self.messages.extend(read.entries.iter().map(|entry| (entry.queue_offset, entry.size, 0)));
+        self.messages.extend(read.entries.iter().map(|entry| TakenMessage {
+            offset: entry.queue_offset,
+            bytes: entry.size,
+            times: 0,
+        }));
         self.slices.extend(read.slices);
     }
 }
@@ -116,7 +146,7 @@ impl PopBatch {
         }
     }
 
-    /// A queue has cold messages that the group may have in so many milliseconds.
+    /// Records that a queue has cold messages which the group may read after `wait_ms`.
     pub(super) fn hold_back(&mut self, wait_ms: i64) {
         self.is_held_back = true;
         self.due_ms = Some(self.due_ms.unwrap_or(i64::MAX).min(self.now_ms + wait_ms));
@@ -126,7 +156,13 @@ impl PopBatch {
     pub(super) fn put(&mut self, pop_queue: &PopQueue, taken: Taken) {
         let retry = pop_queue.kind == Kind::Retry;
         let queue_id = pop_queue.queue_id;
-        let message = |(offset, bytes, times)| Message { retry, queue_id, offset, bytes, times };
+        let message = |TakenMessage { offset, bytes, times }| Message {
+            retry,
+            queue_id,
+            offset,
+            bytes,
+            times,
+        };
         self.messages.extend(taken.messages.into_iter().map(message));
         self.bytes += taken.bytes;
         self.slices.extend(taken.slices);
@@ -134,8 +170,9 @@ impl PopBatch {
 
     /// Writes the position in the light queue into each record that has a reconsume count.
     ///
-    /// The Java client reads that position from the properties only if the count is 0. For other records it looks up
-    /// the record's own queue id in the header, and fails if that queue is not listed.
+    /// The Java client reads that position from the properties only if the count is 0. For other
+    /// records it looks up the record's own queue id in the header, and fails if that queue is not
+    /// listed.
     pub(super) fn locate_in_light_queue(&mut self) {
         let mut records: Vec<u8> = self.slices.concat();
         let mut start = 0;
@@ -164,8 +201,9 @@ pub(super) struct OffsetInfo {
 }
 
 impl OffsetInfo {
-    /// Describes the messages of a pop of `topic`. Each queue has exactly one entry, even if the pop took messages from
-    /// it twice, because the Java client rejects a response with a repeated queue.
+    /// Describes the messages of a pop of `topic`. Each queue has exactly one entry, even if the
+    /// pop took messages from it twice, because the Java client rejects a response with a repeated
+    /// queue.
     pub(super) fn of(messages: &[Message], topic: &str, order: bool) -> Self {
         let mut info = Self::default();
         let mut queues: SmallVec<[(bool, i32); 8]> = SmallVec::new();
@@ -174,10 +212,13 @@ impl OffsetInfo {
                 continue;
             }
             queues.push((retry, queue_id));
+
             let flag = retry_flag(retry, topic);
-            let of_queue =
-                messages.iter().filter(|it| (it.retry, it.queue_id) == (retry, queue_id));
-            let start = of_queue.clone().map(|it| it.offset).min().unwrap_or_default();
+            let of_queue = messages
+                .iter()
+                .filter(|message| (message.retry, message.queue_id) == (retry, queue_id));
+            let start = of_queue.clone().map(|message| message.offset).min().unwrap_or_default();
+
             let [mut queue, mut digits] = [itoa::Buffer::new(); 2];
             let queue = queue.format(queue_id);
             append(&mut info.starts, &[flag, " ", queue, " ", digits.format(start)]);
@@ -205,12 +246,12 @@ fn append(list: &mut String, entry: &[&str]) {
     list.extend(entry.iter().copied());
 }
 
-/// A copy of a record that says it was delivered `more` times before, beyond what it says already.
+/// Copies a record with its reconsume count increased by `more`. Returns the copy and that count.
 pub(super) fn delivered_again(record: &[u8], more: i32) -> Option<(Bytes, i32)> {
     let (head, _) = Record::decode(record).ok()?;
     let times = head.reconsume_times.saturating_add(more);
-    let pop_queue = at::body_length(head.sys_flag) - 12;
+    let count_at = at::body_length(head.sys_flag) - 12;
     let mut copy = record.to_vec();
-    copy.get_mut(pop_queue..pop_queue + 4)?.copy_from_slice(&times.to_be_bytes());
+    copy.get_mut(count_at..count_at + 4)?.copy_from_slice(&times.to_be_bytes());
     Some((copy.into(), times))
 }

@@ -1,7 +1,9 @@
-//! Receipt handles: RocketMQ's string of eight fields, which clients build from a response and send back.
+//! Receipt handles: RocketMQ's string of eight fields, which clients build from a response and send
+//! back.
 //!
-//! What makes a handle good is the pair of its pop time, which is that of one delivery of its message, and its
-//! revive queue, in which we send a number drawn when the group first popped this life of the topic.
+//! Two fields make a handle valid. The pop time identifies one delivery of the message. The revive
+//! queue carries a number that was drawn when the group first popped the topic, and again if the
+//! topic was recreated.
 
 use broker_state::pops::Kind;
 use protocol::fields::Fields;
@@ -10,7 +12,7 @@ use protocol::name::RETRY_PREFIX;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::peer_clock::DIFFERENCE_MAX_MS;
 
-/// The revive queue of deliveries in order; clients look for it.
+/// The revive queue of ordered deliveries. Clients expect this number.
 pub const ORDER_REVIVE_QUEUE: i32 = 999;
 
 /// A receipt handle.
@@ -21,7 +23,7 @@ pub struct Handle {
     /// The message came from the retries of the group.
     pub retry: bool,
     pub queue_id: i32,
-    /// In the queue; older clients leave it out.
+    /// The queue offset of the message. Older clients omit it.
     pub offset: Option<i64>,
 }
 
@@ -32,6 +34,7 @@ impl Handle {
             let remark = format!("the receipt handle [{text}] is malformed");
             Refusal::new(ReplyCode::InvalidParameter, remark)
         };
+
         let mut words = text.split(' ');
         let mut word = || words.next().ok_or_else(malformed);
         let _start = word()?;
@@ -46,14 +49,18 @@ impl Handle {
     }
 }
 
-/// How far the clock of the client that sent a pop is ahead; 0 if it is behind or differs only slightly.
+/// How far the clock of the client that sent a pop is ahead; 0 if it is behind or differs only
+/// slightly.
 ///
-/// The Java client drops a message when its own clock passes the pop time plus the invisible time of the response. A
-/// response therefore adds this value to the invisible time, which the broker never reads from a handle.
+/// The Java client drops a message when its own clock passes the pop time plus the invisible time
+/// of the response. A response therefore adds this value to the invisible time, which the broker
+/// never reads from a handle.
 pub fn client_ahead_ms(pop: &Fields<'_>, now_ms: i64) -> i64 {
     let sent = pop.get(CLIENT_TIME_FIELD).or_else(|| pop.get("bornTime"));
-    let sent_ms: i64 = sent.and_then(|it| it.parse().ok()).unwrap_or(0);
-    Some(sent_ms.saturating_sub(now_ms)).filter(|it| *it > DIFFERENCE_MAX_MS).unwrap_or(0)
+    let sent_ms: i64 = sent.and_then(|text| text.parse().ok()).unwrap_or(0);
+    Some(sent_ms.saturating_sub(now_ms))
+        .filter(|ahead_ms| *ahead_ms > DIFFERENCE_MAX_MS)
+        .unwrap_or(0)
 }
 
 /// Whether this word marks a message of the group's retries.
@@ -61,8 +68,9 @@ pub fn is_retry(flag: &str) -> bool {
     flag == "1" || flag == "2"
 }
 
-/// The retry flag of a message that was popped from `topic`, or from the group's retries if `retry` is set.
-/// The Java client derives the same flag from the topic in the record, so it also flags a retry topic that is popped by name.
+/// The retry flag of a message that was popped from `topic`, or from the group's retries if `retry`
+/// is set. The Java client derives the same flag from the topic in the record, so it also flags a
+/// retry topic that is popped by name.
 pub fn retry_flag(retry: bool, topic: &str) -> &'static str {
     match topic.strip_prefix(RETRY_PREFIX) {
         Some(rest) if rest.contains('+') => "2",
@@ -71,12 +79,14 @@ pub fn retry_flag(retry: bool, topic: &str) -> &'static str {
     }
 }
 
-/// The kind of queue that holds a message, from the retry flag of its handle and the topic that was popped.
+/// The kind of queue that holds a message, from the retry flag of its handle and the topic that was
+/// popped.
 pub fn queue_kind(retry: bool, topic: &str) -> Kind {
     if retry && !topic.starts_with(RETRY_PREFIX) { Kind::Retry } else { Kind::Topic }
 }
 
-/// The topic a client means: for retries it names one that no longer exists, of the group and the topic.
+/// The popped topic. For a retry, clients name `%RETRY%GROUP_TOPIC` or `%RETRY%GROUP+TOPIC`, which
+/// this broker does not have.
 pub fn real_topic<'t>(topic: &'t str, group: &str) -> &'t str {
     let Some(rest) = topic.strip_prefix(RETRY_PREFIX) else { return topic };
     let rest = rest.strip_prefix(group).and_then(|rest| rest.strip_prefix(['_', '+']));

@@ -21,7 +21,7 @@ use tracing::warn;
 use super::batch::{Cold, PopBatch};
 use super::handle::ORDER_REVIVE_QUEUE;
 use super::take::{ANSWER_EARLIER_MS, INVISIBLE_MS, MESSAGES_MAX, Pop, WAIT_MS_MAX, count};
-use super::wait::{COLD_MAX, RETRY_PAUSE, until_due, wait_for_quota, warm};
+use super::wait::{Availability, COLD_MAX, RETRY_PAUSE, until_due, wait_for_quota, warm};
 use crate::broker::Broker;
 use crate::consume::filter::{MessageFilter, Tags};
 use crate::lite::Rules;
@@ -29,7 +29,7 @@ use crate::lite::bound::{group, readable_parent};
 use crate::lite::inbox::Inbox;
 use crate::traces;
 
-/// A request that may be served.
+/// A lite pop request that has passed validation.
 #[derive(Debug)]
 pub struct LitePop {
     broker: Arc<Broker>,
@@ -43,7 +43,7 @@ pub struct LitePop {
     retry_max: i32,
 }
 
-/// What a client gets.
+/// The response to a lite pop.
 #[derive(Debug)]
 pub struct LitePopReply {
     pub code: ReplyCode,
@@ -58,12 +58,13 @@ enum Attempt {
 }
 
 impl LitePop {
-    /// The stock broker's rules, in its order.
+    /// Applies the stock broker's rules, in its order.
     pub fn check(broker: &Arc<Broker>, request: &PopLiteMessage) -> Result<Self, Refusal> {
         let config = broker.config.load();
         let ip = config.advertised_ip;
         let PopLiteMessage { client_id, consumer_group, topic, .. } = request;
         let deny = |remark: String| Err(Refusal::new(ReplyCode::NoPermission, remark));
+
         if !perm::may_read(config.permission) {
             return deny(format!("the broker[{ip}] pop message is forbidden"));
         }
@@ -71,6 +72,7 @@ impl LitePop {
             let remark = format!("the broker[{ip}] pop message's num is greater than 32");
             return Err(Refusal::new(ReplyCode::InvalidParameter, remark));
         }
+
         readable_parent(broker, topic)?;
         let group_config = group(broker, consumer_group)?;
         if !group_config.consume_enable {
@@ -81,6 +83,7 @@ impl LitePop {
             let remark = format!("clientId must be 1 to {CLIENT_ID_BYTES_MAX} bytes long");
             return Err(Refusal::new(ReplyCode::InvalidParameter, remark));
         }
+
         let attempt = request.attempt_id.as_deref().filter(|attempt| !attempt.is_empty());
         Ok(Self {
             broker: broker.clone(),
@@ -100,7 +103,7 @@ impl LitePop {
         self.wait_ms > 0
     }
 
-    /// Where this client finds what comes for it: another place after it has said what it subscribes to.
+    /// The inbox of this client. It is replaced when the client reports its subscriptions.
     fn inbox(&self) -> Result<Arc<Inbox>, Refusal> {
         let now_ms = clock::now_ms();
         let inbox = self.broker.lite.inbox(&self.client, &self.group, &self.parent, now_ms);
@@ -130,21 +133,26 @@ impl LitePop {
         })
     }
 
-    /// Takes what there is now. All of it has one pop time, by which it is acknowledged.
+    /// Takes the messages that are available now. They share one pop time, by which they are
+    /// acknowledged.
     fn try_take(&self, inbox: &Inbox, access: Access) -> Result<Attempt, Refusal> {
         let mut batch = PopBatch::new(&self.broker, access);
         let mut left = inbox.list.lock().begin(self.attempt, batch.now_ms);
         let mut failed = None;
+
         while left > 0 && batch.messages.len() < self.max && batch.bytes < batch.bytes_max {
             left -= 1;
             let Some(queue) = inbox.list.lock().take_first() else { break };
             let before = batch.messages.len();
-            (batch.due_ms, batch.is_held_back) = (None, false);
+            batch.due_ms = None;
+            batch.is_held_back = false;
+
             let taken = self.pop_of(&queue).and_then(|pop| {
                 pop.queue(&mut batch, Kind::Topic, &pop.topic, light::QUEUE_ID)?;
                 pop.dead_letter(std::mem::take(&mut batch.dead));
                 Ok(())
             });
+
             let mut list = inbox.list.lock();
             if batch.messages.len() > before {
                 list.took(&queue, batch.now_ms);
@@ -154,13 +162,17 @@ impl LitePop {
                 failed = taken.err();
                 break;
             }
-            // What is due and could not be had is looked at again a little later.
+
+            // A message that is due but could not be taken is checked again after a pause.
             let soon_ms = batch.now_ms + RETRY_PAUSE.as_millis() as i64;
             let took = batch.messages.len() > before;
             let is_exact = |due_ms| took || batch.is_held_back && due_ms > batch.now_ms;
-            let due_ms = batch.due_ms.map(|it| if is_exact(it) { it } else { it.max(soon_ms) });
+            let due_ms = batch
+                .due_ms
+                .map(|due_ms| if is_exact(due_ms) { due_ms } else { due_ms.max(soon_ms) });
             list.recheck_at(&queue, due_ms);
         }
+
         if batch.messages.is_empty() {
             if let Some(refusal) = failed {
                 return Err(refusal);
@@ -171,15 +183,18 @@ impl LitePop {
             let due_ms = inbox.list.lock().due_ms();
             return Ok(Attempt::Nothing { due_in_ms: due_ms.map(|due_ms| due_ms - batch.now_ms) });
         }
+
         if let Some(refusal) = failed {
             warn!(client = self.client, %refusal, "a lite topic cannot be read now");
         }
         if !inbox.list.lock().is_empty() {
-            // For another request of this client, or of its group.
+            // Wake another request of this client, or of its group.
             inbox.arrived.notify_one();
         }
+
         count(&self.broker, &self.group, &self.parent, batch.messages.len(), batch.bytes);
         traces::received(&self.group, &batch.slices);
+
         let times: Vec<String> =
             batch.messages.iter().map(|message| message.times.to_string()).collect();
         let mut reply = self.reply(ReplyCode::Success, batch.now_ms);
@@ -200,31 +215,33 @@ impl LitePop {
         LitePopReply { code, header, slices: Vec::new() }
     }
 
-    /// Whether a pop would deliver a message now. Like a pop, it removes queues without one from the inbox.
+    /// Whether a pop would deliver a message now. Like a pop, it removes queues without one from
+    /// the inbox.
     fn has_message(&self, inbox: &Inbox) -> Result<bool, Refusal> {
         let now_ms = clock::now_ms();
         let queues = inbox.list.lock().look(now_ms);
         for _ in 0..queues {
             let Some(queue) = inbox.list.lock().take_first() else { break };
             let found = self.pop_of(&queue).and_then(|pop| pop.has_message());
-            let Ok((false, due_in_ms)) = found else {
+            let Ok(Availability::Later { due_in_ms }) = found else {
                 inbox.list.lock().put_back(queue);
                 // This request may have been woken in place of a pop.
                 inbox.arrived.notify_one();
                 return found.map(|_| true);
             };
             let due_in_ms = due_in_ms.map(|_| until_due(due_in_ms).as_millis() as i64);
-            inbox.list.lock().recheck_at(&queue, due_in_ms.map(|it| now_ms + it));
+            inbox.list.lock().recheck_at(&queue, due_in_ms.map(|wait_ms| now_ms + wait_ms));
         }
         Ok(false)
     }
 
-    /// Whether there is something to take, now or before the time is up.
+    /// Whether a message is available, now or before the time is up.
     pub async fn watch(self) -> Result<NotificationReply, Refusal> {
-        let most = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
-        let mut time_up = std::pin::pin!(tokio::time::sleep(most));
+        let wait_max = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
+        let mut time_up = std::pin::pin!(tokio::time::sleep(wait_max));
         let mut permit: Option<WaitPermit> = None;
         let shutdown = &self.broker.shutdown;
+
         loop {
             let inbox = self.inbox()?;
             let mut arrived = std::pin::pin!(inbox.arrived.notified());
@@ -233,68 +250,76 @@ impl LitePop {
             if has_msg || !self.waits() {
                 return Ok(NotificationReply { has_msg, polling_full: false });
             }
+
             if permit.as_ref().is_none_or(|permit| !Arc::ptr_eq(&permit.inbox, &inbox)) {
                 permit = WaitPermit::take(&self.broker, &inbox);
                 if permit.is_none() {
                     return Ok(NotificationReply { has_msg, polling_full: true });
                 }
             }
+
             let due_in_ms = inbox.list.lock().due_ms().map(|due_ms| due_ms - clock::now_ms());
-            let go_on = tokio::select! {
+            let tries_again = tokio::select! {
                 () = arrived => true,
                 () = tokio::time::sleep(until_due(due_in_ms)) => true,
                 () = &mut time_up => false,
                 () = shutdown.cancelled() => false,
             };
-            if !go_on {
+            if !tries_again {
                 return Ok(NotificationReply { has_msg, polling_full: false });
             }
         }
     }
 
-    /// Takes what there is, or waits for it until the time is up or `gone` resolves.
+    /// Takes messages, or waits for them until the time is up or `gone` resolves.
     pub async fn serve(self, gone: impl Future<Output = ()>) -> Result<LitePopReply, Refusal> {
         let this = Arc::new(self);
         let mut gone = std::pin::pin!(gone);
-        let most = Duration::from_millis(u64::try_from(this.wait_ms).unwrap_or(0));
-        let mut time_up = std::pin::pin!(tokio::time::sleep(most));
-        wait_for_quota(&this.broker, &this.group, most, &mut gone).await?;
+        let wait_max = Duration::from_millis(u64::try_from(this.wait_ms).unwrap_or(0));
+        let mut time_up = std::pin::pin!(tokio::time::sleep(wait_max));
+        wait_for_quota(&this.broker, &this.group, wait_max, &mut gone).await?;
+
         let shutdown = this.broker.shutdown.clone();
         let mut permit: Option<WaitPermit> = None;
-        let mut colds = 0;
+        let mut cold_attempts = 0;
+
         loop {
             let inbox = this.inbox()?;
             let mut arrived = std::pin::pin!(inbox.arrived.notified());
-            // From here on no arrival is missed.
+            // Register before the attempt, so that no arrival is missed.
             arrived.as_mut().enable();
-            let attempt = if colds < COLD_MAX {
+
+            let attempt = if cold_attempts < COLD_MAX {
                 this.try_take(&inbox, Access::Cached)
             } else {
-                let that = this.clone();
-                let there = inbox.clone();
-                let attempt = spawn_blocking(move || that.try_take(&there, Access::Blocking));
+                let pop = this.clone();
+                let inbox = inbox.clone();
+                let attempt = spawn_blocking(move || pop.try_take(&inbox, Access::Blocking));
                 attempt.await.unwrap_or_else(|_| Err(broker_state::error::defect()))
             };
+
             let due_in_ms = match attempt? {
                 Attempt::Found(reply) => return Ok(reply),
                 Attempt::Cold(cold) => {
-                    colds += 1;
+                    cold_attempts += 1;
                     warm(&this.broker, cold).await?;
                     continue;
                 }
                 Attempt::Nothing { due_in_ms } => due_in_ms,
             };
-            let ends = |code| Ok(this.reply(code, clock::now_ms()));
+
+            let empty_reply = |code| Ok(this.reply(code, clock::now_ms()));
             if !this.waits() || shutdown.is_cancelled() {
-                return ends(ReplyCode::PollingTimeout);
+                return empty_reply(ReplyCode::PollingTimeout);
             }
             if permit.as_ref().is_none_or(|permit| !Arc::ptr_eq(&permit.inbox, &inbox)) {
                 permit = WaitPermit::take(&this.broker, &inbox);
                 if permit.is_none() {
-                    return ends(ReplyCode::PollingFull);
+                    return empty_reply(ReplyCode::PollingFull);
                 }
             }
-            let go_on = tokio::select! {
+
+            let tries_again = tokio::select! {
                 biased;
                 () = &mut gone => false,
                 () = &mut time_up => false,
@@ -302,14 +327,15 @@ impl LitePop {
                 () = tokio::time::sleep(until_due(due_in_ms)) => true,
                 () = shutdown.cancelled() => false,
             };
-            if !go_on {
-                return ends(ReplyCode::PollingTimeout);
+            if !tries_again {
+                return empty_reply(ReplyCode::PollingTimeout);
             }
         }
     }
 }
 
-/// One of those who may wait, on the whole broker and for one client; given up when dropped.
+/// Counts a waiting request against the limits of the broker and of its client, until it is
+/// dropped.
 struct WaitPermit {
     all: Arc<AtomicUsize>,
     inbox: Arc<Inbox>,

@@ -40,13 +40,15 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
+
     let ahead_ms = handle::client_ahead_ms(&context.request.fields, clock::now_ms());
     let for_client = move |mut reply: PopReply| {
         reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
         reply
     };
     let reader = Reader::of(context.request);
-    if !pop.comes_too_soon() {
+
+    if !pop.is_throttled() {
         match pop.try_take(Access::Cached) {
             Ok(Attempt::Found(reply)) => {
                 pop.wake_next(&reply);
@@ -54,23 +56,25 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
                     return out.now.refuse(to, &refusal);
                 }
                 let reply = for_client(reply);
-                if reader.is_some_and(|it| it.needs_conversion(&reply.slices)) {
-                    return out.later(give_converted(to, reader, reply));
+                if reader.is_some_and(|reader| reader.needs_conversion(&reply.slices)) {
+                    return out.later(respond_converted(to, reader, reply));
                 }
-                return give(&mut out.now, to, &reply);
+                return respond(&mut out.now, to, &reply);
             }
             Ok(Attempt::Nothing { reply, .. }) if !pop.waits() => {
-                return give(&mut out.now, to, &for_client(reply));
+                return respond(&mut out.now, to, &for_client(reply));
             }
             Ok(_) => {}
             Err(refusal) => return out.now.refuse(to, &refusal),
         }
     }
+
     let to = if pop.waits() { to.polling() } else { to };
     let cancelled = cancelled(context);
     out.later(async move {
-        match pop.serve(cancelled).await.and_then(|it| copies.records(&it.slices).map(|()| it)) {
-            Ok(reply) => give_converted(to, reader, for_client(reply)).await,
+        let served = pop.serve(cancelled).await;
+        match served.and_then(|reply| copies.records(&reply.slices).map(|()| reply)) {
+            Ok(reply) => respond_converted(to, reader, for_client(reply)).await,
             Err(refusal) => Chunk::refusal(to, &refusal),
         }
     });
@@ -89,20 +93,20 @@ pub fn cancel(context: &Context<'_>) -> Outcome {
     Ok(Command::reply(&Empty {}))
 }
 
-async fn give_converted(to: ReplyTo, reader: Option<Reader>, reply: PopReply) -> Chunk {
+async fn respond_converted(to: ReplyTo, reader: Option<Reader>, reply: PopReply) -> Chunk {
     let mut chunk = Chunk::default();
     match Reader::converted(reader, reply.slices, 0).await {
-        Ok(slices) => put(&mut chunk, to, reply.code, &reply.header, &slices),
+        Ok(slices) => write_frame(&mut chunk, to, reply.code, &reply.header, &slices),
         Err(refusal) => chunk.refuse(to, &refusal),
     }
     chunk
 }
 
-fn give(chunk: &mut Chunk, to: ReplyTo, reply: &PopReply) {
-    put(chunk, to, reply.code, &reply.header, &reply.slices);
+fn respond(chunk: &mut Chunk, to: ReplyTo, reply: &PopReply) {
+    write_frame(chunk, to, reply.code, &reply.header, &reply.slices);
 }
 
-fn put(
+fn write_frame(
     chunk: &mut Chunk,
     to: ReplyTo,
     code: ReplyCode,
@@ -131,14 +135,16 @@ fn check_offset(
             &retries
         }
     };
+
     let topic = broker.topic(topic)?;
     let popped = broker.state.pops.find(group, popped_topic);
-    // Of a queue that can no longer be read, too.
+    // A queue that is no longer readable can still have messages in flight.
     let pop_queue = popped.and_then(|subscription| subscription.pop_queue((kind, queue_id)));
     let queue = match pop_queue {
         Some(pop_queue) => pop_queue.queue,
         None => readable_queue(broker, &topic, queue_id)?,
     };
+
     let min = Readable::of(broker, &topic, queue).min_offset();
     let max = broker.store.max_offset(queue);
     if !(min..max).contains(&offset) {
@@ -166,9 +172,10 @@ fn readable_queue(broker: &Broker, topic: &Topic, queue_id: i32) -> Result<Queue
 /// Code 200051.
 pub fn ack(context: &Context<'_>) -> Outcome {
     let request: AckMessage = context.header()?;
-    if let Some(lite_topic) = request.lite_topic.as_deref().filter(|it| !it.trim().is_empty()) {
+    if let Some(lite_topic) = request.lite_topic.as_deref().filter(|name| !name.trim().is_empty()) {
         return lite::requests::ack(context, &request, lite_topic);
     }
+
     let broker = context.broker;
     let group = &request.consumer_group;
     let topic = &request.topic;
@@ -176,22 +183,25 @@ pub fn ack(context: &Context<'_>) -> Outcome {
     let topic = handle::real_topic(topic, group);
     let ack = Ack { queue_id: request.queue_id, ..Ack::of(&handle, group, topic, request.offset) };
     check_offset(broker, topic, ack.kind, group, ack.queue_id, request.offset)?;
-    let left = ack::ack(broker, &ack)?;
-    if left > 0 {
-        return Err(ack::stale(left));
+
+    let stale = ack::ack(broker, &ack)?;
+    if stale > 0 {
+        return Err(ack::stale(stale));
     }
     ack::keep(broker)?;
     Ok(Command::reply(&Empty {}))
 }
 
-/// Code 200151. Refused only if nothing of it could be acknowledged: there is one answer for all.
+/// Code 200151. All entries share one response, so it is a refusal only if no message could be
+/// acknowledged.
 pub fn batch_ack(context: &Context<'_>) -> Outcome {
     let body: BatchAckMessageRequestBody = context.body()?;
     if body.acks.is_empty() {
         return Err(Refusal::new(ReplyCode::NoMessage, "the request contains no acknowledgements"));
     }
+
     let mut asked = 0;
-    let mut left = 0;
+    let mut stale = 0;
     for entry in &body.acks {
         let messages = bits(entry);
         asked += messages.iter().map(|run| run.count() as u32).sum::<u32>();
@@ -205,20 +215,22 @@ pub fn batch_ack(context: &Context<'_>) -> Outcome {
             revive_queue: entry.revive_queue_id,
             messages,
         };
-        left += ack::ack(context.broker, &ack)?;
+        stale += ack::ack(context.broker, &ack)?;
     }
+
     ack::keep(context.broker)?;
-    if asked > 0 && left == asked {
-        return Err(ack::stale(left));
+    if asked > 0 && stale == asked {
+        return Err(ack::stale(stale));
     }
+
     let mut reply = Command::reply(&Empty {});
-    if left > 0 {
-        reply.fields = reply.fields.with(STALE_COUNT_FIELD, left.to_string());
+    if stale > 0 {
+        reply.fields = reply.fields.with(STALE_COUNT_FIELD, stale.to_string());
     }
     Ok(reply)
 }
 
-/// The messages of an entry: bits counted from its start.
+/// The messages of an entry, whose bits are counted from its start offset.
 fn bits(entry: &BatchAckEntry) -> Runs {
     let words = entry.bit_set.chunks(8).zip((0i64..).step_by(64));
     let runs = words.filter_map(|(bytes, at)| {
@@ -226,22 +238,24 @@ fn bits(entry: &BatchAckEntry) -> Runs {
         word[..bytes.len()].copy_from_slice(bytes);
         ledger::Run::new(entry.start_offset.checked_add(at)?, u64::from_le_bytes(word))
     });
-    // Ends of the number range are no offsets.
+    // Drop runs whose offsets are negative or would overflow.
     runs.filter(|run| (0..i64::MAX - 64).contains(&run.first)).collect()
 }
 
 /// Code 200053.
 pub fn change_invisible(context: &Context<'_>) -> Outcome {
     let request: ChangeInvisibleTime = context.header()?;
-    if let Some(lite_topic) = request.lite_topic.as_deref().filter(|it| !it.trim().is_empty()) {
+    if let Some(lite_topic) = request.lite_topic.as_deref().filter(|name| !name.trim().is_empty()) {
         return lite::requests::change_invisible_time(context, &request, lite_topic);
     }
+
     let group = &request.consumer_group;
     let handle = Handle::read(&request.extra_info)?;
     let handle = Handle { queue_id: request.queue_id, ..handle };
     let topic = handle::real_topic(&request.topic, group);
     let kind = handle::queue_kind(handle.retry, topic);
     check_offset(context.broker, topic, kind, group, request.queue_id, request.offset)?;
+
     let change = requested_change(context, &request);
     let reply =
         ack::change_invisible_time(context.broker, group, topic, &handle, request.offset, change)?;
@@ -257,7 +271,7 @@ pub(crate) fn requested_change(context: &Context<'_>, request: &ChangeInvisibleT
     }
 }
 
-/// A pop that asks for nothing that the request does not say.
+/// A pop with default values, for the requests that share its validation.
 fn pop_of(group: String, topic: String, queue_id: i32) -> PopMessage {
     PopMessage { queue_id, invisible_time: 0, ..PopMessage::plain(group, topic) }
 }
@@ -268,6 +282,7 @@ pub fn notification(context: &Context<'_>, out: &mut Outbox) {
     if let Ok(request @ Notification { is_lite_consumer: Some(true), .. }) = request {
         return lite_notification(context, request, out);
     }
+
     let pop = request.and_then(|request| {
         let Notification { consumer_group, topic, queue_id, .. } = request;
         let pop = PopMessage {
@@ -278,6 +293,7 @@ pub fn notification(context: &Context<'_>, out: &mut Outbox) {
         };
         Pop::validate(context.broker, &pop)
     });
+
     match pop {
         Ok(pop) => {
             let context = Context { to: context.to.polling(), ..*context };
@@ -308,7 +324,7 @@ fn lite_notification(context: &Context<'_>, request: Notification, out: &mut Out
     }
 }
 
-/// Code 200052: the next messages, which stay where they are. May have to wait for the disk.
+/// Code 200052: returns the next messages without delivering them. May wait for the disk.
 pub fn peek(context: &Context<'_>, out: &mut Outbox) {
     let to = context.to;
     let pop = context.header().and_then(|request: PeekMessage| {
@@ -320,23 +336,25 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),
     };
+
     let threads = context.threads.clone();
     let reader = Reader::of(context.request);
     out.later(async move {
         let _permit = threads.acquire().await.expect("it is never closed");
-        let peek = move || pop.peek().and_then(|it| copies.records(&it.slices).map(|()| it));
+        let peek =
+            move || pop.peek().and_then(|reply| copies.records(&reply.slices).map(|()| reply));
         let peeked = spawn_blocking(peek).await;
         match peeked.unwrap_or_else(|_| Err(broker_state::error::defect())) {
             Ok(reply) => {
-                let none = reply.slices.is_empty();
-                let code = if none { ReplyCode::PullNotFound } else { ReplyCode::Success };
+                let is_empty = reply.slices.is_empty();
+                let code = if is_empty { ReplyCode::PullNotFound } else { ReplyCode::Success };
                 let header = PopMessageReply {
                     start_offset_info: None,
                     msg_offset_info: None,
                     revive_qid: 0,
                     ..reply.header
                 };
-                give_converted(to, reader, PopReply { code, header, ..reply }).await
+                respond_converted(to, reader, PopReply { code, header, ..reply }).await
             }
             Err(refusal) => Chunk::refusal(to, &refusal),
         }

@@ -1,4 +1,5 @@
-//! A group's retry topic, which is popped topic by topic: which pops read it, and how its offsets are committed.
+//! A group's retry topic, which is popped topic by topic: which pops read it, and how its offsets
+//! are committed.
 
 use std::sync::Arc;
 
@@ -15,17 +16,20 @@ use tracing::warn;
 use super::take::SCAN_MAX;
 use crate::broker::Broker;
 
-/// The retry topic that a pop of `popped` reads too. It has redriven messages and those that pull consumers returned.
+/// The retry topic that a pop of `popped` reads too. It has redriven messages and those that pull
+/// consumers returned.
 pub(super) fn topic(
     broker: &Broker,
     group: &str,
     popped: &str,
     in_order: bool,
 ) -> Option<Arc<Topic>> {
-    // Retries are not in the order of their topic, so an ordered group receives none until an operator redrives to it.
+    // Retries are not in the order of their topic, so an ordered group receives none until an
+    // operator redrives to it.
     if in_order && !broker.state.dead_letters.was_redriven(group) {
         return None;
     }
+
     let retries = name::retry_topic(group);
     // Remoting clients subscribe to it and pull it, even if they pop everything else.
     let is_pulled = broker.clients.subscribes(group, &retries);
@@ -33,8 +37,8 @@ pub(super) fn topic(
     if is_skipped { None } else { broker.state.topics.get(&retries) }
 }
 
-/// Commits what groups have popped of their retries, up to the first that is not acknowledged: tools see it, and
-/// members that pull go on from there. Reads the disk.
+/// Commits the offsets of the retry topics, up to the first retry that is not acknowledged. Tools
+/// show these offsets, and members that pull continue from them. Reads the disk.
 pub fn commit(broker: &Broker) {
     let groups = std::mem::take(&mut *broker.state.pops.acked_retries.lock());
     for group in groups {
@@ -54,7 +58,7 @@ pub fn commit(broker: &Broker) {
     }
 }
 
-/// Returns whether there is more to look at.
+/// Returns whether more acknowledged retries may follow.
 fn commit_queue(
     broker: &Broker,
     group: &str,
@@ -66,22 +70,24 @@ fn commit_queue(
     let queue = topic.queue(store, queue_id)?;
     let committed = offsets.committed(group, &topic.name, queue_id);
     let from = committed.unwrap_or(0).max(store.min_offset(queue));
+
     let bytes = broker.config.load().pull_bytes_max;
     let limits = Limits { messages: SCAN_MAX, bytes, scan: SCAN_MAX };
     let read = store.read(queue, from, limits, Access::Blocking, store::All).map_err(unreadable)?;
     if read.status != Status::Found {
         return Ok(false);
     }
-    let open = read
+
+    let first_unacked = read
         .records()
         .find(|(offset, record)| !is_acked(broker, group, queue_id, *offset, record))
         .map(|(offset, _)| offset);
-    let to = open.unwrap_or(read.next_offset);
-    // Whoever has committed meanwhile knows better.
+    let to = first_unacked.unwrap_or(read.next_offset);
+    // An offset that was committed during the read takes precedence.
     if to > from && offsets.committed(group, &topic.name, queue_id) == committed {
         offsets.commit_with_pull(group, &topic.name, queue_id, to);
     }
-    Ok(open.is_none() && to < read.max_offset)
+    Ok(first_unacked.is_none() && to < read.max_offset)
 }
 
 /// Whether a record of the retry topic needs no further delivery to a group that pops.
@@ -90,10 +96,12 @@ pub fn is_acked(broker: &Broker, group: &str, queue_id: i32, offset: i64, record
     let Some(topic) = properties::get_str(record.properties, property::RETRY_TOPIC) else {
         return false;
     };
+
     if broker.state.topics.get(topic).is_none() {
-        // Nobody can pop it any more.
+        // The topic is deleted, so no request can pop this retry.
         return true;
     }
+
     let subscription = broker.state.pops.find(group, topic);
     let pop_queue =
         subscription.and_then(|subscription| subscription.pop_queue((Kind::Retry, queue_id)));

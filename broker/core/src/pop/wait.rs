@@ -1,4 +1,4 @@
-//! Long polling of pops: until messages arrive, invisible ones are due, or the time is up.
+//! Long polling of pops: waits until messages arrive, invisible ones are due, or the time is up.
 
 use std::io;
 use std::ops::Range;
@@ -18,47 +18,60 @@ use remoting::clock;
 use remoting::process::Shutdown;
 use store::{Access, Limits};
 
-use super::batch::Cold;
+use super::batch::{Cold, ColdRead};
 use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
 use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
 use crate::consume::readable::Readable;
 
-/// How often what is to be taken is brought into memory before the queues are looked at beside the disk.
+/// After this many attempts have found cold messages, the next one runs on a thread that may block.
 pub(super) const COLD_MAX: u32 = 3;
-/// When to look again for what is due and cannot be had, and at the latest.
+/// The pause before another attempt when a message is due but cannot be delivered.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The longest pause between two attempts.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
+/// Whether a pop would deliver a message.
+pub(super) enum Availability {
+    Now,
+    /// Not now. A message may become available after `due_in_ms`.
+    Later {
+        due_in_ms: Option<i64>,
+    },
+}
+
 impl Pop {
-    /// The offsets from `next` on that may be delivered; `None` for all. An ordered pop of a moved queue stops at a
-    /// segment of another broker, until `moved::sync` reports that the group has finished that segment.
+    /// The offsets from `next` on that may be delivered; `None` for all. An ordered pop of a moved
+    /// queue stops at a segment of another broker, until `moved::sync` reports that the group has
+    /// finished that segment.
     fn range_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> Option<Range<i64>> {
         let is_static = self.order && kind == Kind::Topic && self.topic.mapping.is_some();
         let topic = is_static.then(|| self.broker.state.topics.made(&self.topic.name))??;
-        let own = segments::find(topic.segments(queue_id), next).filter(|it| topic.is_own(it));
+        let own =
+            segments::find(topic.segments(queue_id), next).filter(|segment| topic.is_own(segment));
         Some(own.map_or(next..next, |segment| next.max(segment.start)..segment.end))
     }
 
     pub(super) fn room_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> usize {
         let range = self.range_in_order(kind, queue_id, next);
-        range.and_then(|it| usize::try_from(it.end - it.start).ok()).unwrap_or(usize::MAX)
+        range.and_then(|range| usize::try_from(range.end - range.start).ok()).unwrap_or(usize::MAX)
     }
 
     pub(super) fn end_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> i64 {
-        self.range_in_order(kind, queue_id, next).map_or(i64::MAX, |it| it.end)
+        self.range_in_order(kind, queue_id, next).map_or(i64::MAX, |range| range.end)
     }
 
     pub(super) fn room_in(&self, pop_queue: &PopQueue, ledger: &Ledger) -> usize {
         self.room_in_order(pop_queue.kind, pop_queue.queue_id, ledger.next())
     }
 
-    /// Whether there is something to take, without taking it, and if not, in how long there may be.
-    pub(super) fn has_message(&self) -> Result<(bool, Option<i64>), Refusal> {
+    /// Checks whether a message is available, without taking it.
+    pub(super) fn has_message(&self) -> Result<Availability, Refusal> {
         if self.subscription.is_gone() {
-            return Ok((false, None));
+            return Ok(Availability::Later { due_in_ms: None });
         }
+
         let now_ms = clock::now_ms();
         let mut due_ms: Option<i64> = None;
         let own = Some(self.topic.clone());
@@ -68,6 +81,7 @@ impl Pop {
                 queue_id @ 0.. if kind == Kind::Topic => queue_id..queue_id + 1,
                 _ => 0..topic.readable_count(),
             };
+
             let mut pop_queues = Vec::new();
             for queue_id in queues.filter(|queue_id| topic.holds(*queue_id)) {
                 if let Some(pop_queue) = self.subscription.pop_queue((kind, queue_id)) {
@@ -75,53 +89,61 @@ impl Pop {
                     continue;
                 }
                 let queue = topic.queue(&self.broker.store, queue_id)?;
-                // Where only the disk knows where the group begins, there are messages.
+                // If finding the start needs the disk, the queue has messages.
                 let start = self.start(&topic, kind, queue_id, queue, Access::Cached)?;
                 if start.is_none_or(|start| start < self.broker.store.max_offset(queue)) {
-                    return Ok((true, None));
+                    return Ok(Availability::Now);
                 }
             }
+
             if self.queue_id < 0 || kind == Kind::Retry {
-                // They may have something that was taken while they could be read.
+                // Queues that are no longer readable may still have messages in flight.
                 let narrowed = self.subscription.pop_queues_from(kind, topic.readable_count());
                 pop_queues.extend(narrowed.into_iter().map(|pop_queue| (pop_queue, false)));
             }
+
             for (pop_queue, is_readable) in pop_queues {
                 let end = self.broker.store.max_offset(pop_queue.queue);
                 let ledger = pop_queue.ledger.lock();
                 let offer = self.offer(&ledger, now_ms, 1);
                 let is_readable = is_readable && self.room_in(&pop_queue, &ledger) > 0;
                 let fresh = is_readable && offer.fresh > 0 && ledger.next() < end;
+
                 let group = &self.subscription.group;
                 let allowance =
                     || cold::allowance(&self.broker, group, pop_queue.queue, ledger.next());
                 let allowed_ms = match fresh.then(allowance) {
-                    _ if !offer.again.is_empty() => return Ok((true, None)),
+                    _ if !offer.again.is_empty() => return Ok(Availability::Now),
                     Some(Allowance::Wait(wait_ms)) => Some(now_ms + wait_ms),
-                    Some(_) => return Ok((true, None)),
+                    Some(_) => return Ok(Availability::Now),
                     None => None,
                 };
                 due_ms = [due_ms, allowed_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
             }
         }
-        Ok((false, due_ms.map(|due_ms| due_ms - now_ms)))
+        Ok(Availability::Later { due_in_ms: due_ms.map(|due_ms| due_ms - now_ms) })
     }
 
-    /// Whether there is something to take, now or before the time is up.
+    /// Whether a message is available, now or before the time is up.
     pub async fn watch(self) -> Result<NotificationReply, Refusal> {
         let wait_queue = self.wait_queue();
         let mut ticket: Option<Ticket> = None;
         let wait = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
         let mut time_up = std::pin::pin!(tokio::time::sleep(wait));
         let shutdown = self.broker.shutdown.clone();
+
         loop {
             let mut arrived = std::pin::pin!(wait_queue.arrived.notified());
             arrived.as_mut().enable();
-            let (has_msg, due_in_ms) = self.has_message()?;
+            let (has_msg, due_in_ms) = match self.has_message()? {
+                Availability::Now => (true, None),
+                Availability::Later { due_in_ms } => (false, due_in_ms),
+            };
             let ends = self.wait_ms <= 0 || shutdown.is_cancelled() || self.subscription.is_gone();
             if has_msg || ends {
                 return Ok(NotificationReply { has_msg, polling_full: false });
             }
+
             if ticket.is_none() {
                 let all = &self.broker.state.pops.waiting;
                 let here_max = self.broker.config.load().pop_polling_size;
@@ -131,25 +153,27 @@ impl Pop {
                 }
                 continue;
             }
-            let go_on = tokio::select! {
+
+            let tries_again = tokio::select! {
                 () = arrived => true,
                 () = tokio::time::sleep(until_due(due_in_ms)) => true,
                 () = &mut time_up => false,
                 () = shutdown.cancelled() => false,
             };
-            if !go_on {
+            if !tries_again {
                 return Ok(NotificationReply { has_msg, polling_full: false });
             }
         }
     }
 
-    /// Takes messages, or waits for them until the time is up or `gone` resolves. Dropping this future instead
-    /// would hide the messages that it has just taken.
+    /// Takes messages, or waits for them until the time is up or `gone` resolves. Dropping this
+    /// future instead would hide the messages that it has just taken.
     pub(crate) async fn serve(self, gone: impl Future<Output = ()>) -> Result<PopReply, Refusal> {
         Arc::new(self).wait(gone).await
     }
 
-    /// Like `serve`, for a proxy in this process. The future is boxed, so that it is compiled in this crate.
+    /// Like `serve`, for a proxy in this process. The future is boxed, so that it is compiled in
+    /// this crate.
     pub fn serve_inside(self, gone: &Shutdown) -> BoxFuture<'_, Result<PopReply, Refusal>> {
         Box::pin(self.serve(gone.cancelled()))
     }
@@ -158,34 +182,41 @@ impl Pop {
         let mut gone = std::pin::pin!(gone);
         let wait_queue = self.wait_queue();
         let mut ticket: Option<Ticket> = None;
-        let most = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
-        let mut time_up = std::pin::pin!(tokio::time::sleep(most));
-        wait_for_quota(&self.broker, &self.subscription.group, most, &mut gone).await?;
+        let wait_max = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
+        let mut time_up = std::pin::pin!(tokio::time::sleep(wait_max));
+        wait_for_quota(&self.broker, &self.subscription.group, wait_max, &mut gone).await?;
+
         let shutdown = self.broker.shutdown.clone();
         let mut full = false;
-        let mut colds = 0;
+        let mut cold_attempts = 0;
+
         loop {
             let mut arrived = std::pin::pin!(wait_queue.arrived.notified());
-            // From here on no arrival is missed.
+            // Register before the attempt, so that no arrival is missed.
             arrived.as_mut().enable();
-            let attempt = if colds < COLD_MAX {
+
+            let attempt = if cold_attempts < COLD_MAX {
                 self.try_take(Access::Cached)
             } else {
                 self.try_take_blocking().await
             };
+
             let (due_in_ms, more, mut reply) = match attempt? {
                 Attempt::Found(reply) => {
                     self.wake_next(&reply);
-                    ticket.into_iter().for_each(Ticket::served);
+                    if let Some(ticket) = ticket {
+                        ticket.served();
+                    }
                     return Ok(reply);
                 }
                 Attempt::Cold(cold) => {
-                    colds += 1;
+                    cold_attempts += 1;
                     warm(&self.broker, cold).await?;
                     continue;
                 }
                 Attempt::Nothing { due_in_ms, more, reply } => (due_in_ms, more, reply),
             };
+
             if full {
                 reply.code = ReplyCode::PollingFull;
                 return Ok(reply);
@@ -193,35 +224,40 @@ impl Pop {
             if self.wait_ms <= 0 || shutdown.is_cancelled() || self.subscription.is_gone() {
                 return Ok(reply);
             }
+
             if ticket.is_none() {
-                // What an attempt has taken in order nobody else can have, and who repeats it has to hear of it.
-                // Filters do not matter: whoever looks passes over what is not wanted, for the whole group.
+                // Only a request with the same attempt id can take an ordered delivery again, so it
+                // must be woken itself. Filters do not matter: any request skips the messages that
+                // do not match, for the whole group.
                 let particular = self.order && self.attempt != 0;
                 let all = &self.broker.state.pops.waiting;
                 let here_max = self.broker.config.load().pop_polling_size;
                 ticket = Ticket::take(all, here_max, &self.subscription, &wait_queue, particular);
                 full = ticket.is_none();
-                // What arrived before anybody knew of this one is found now.
+                // Try again, for messages that arrived before this request was counted as waiting.
                 continue;
             }
-            // Nobody says what others take meanwhile. Hidden for as long as this one asks, it is not due before.
-            let unseen = until_due(Some(self.invisible_ms)).max(RETRY_PAUSE);
-            let go_on = tokio::select! {
+
+            // Other requests may take messages without waking this one. If they use the same
+            // invisible time, these messages are not due before that time has passed.
+            let recheck_after = until_due(Some(self.invisible_ms)).max(RETRY_PAUSE);
+            let tries_again = tokio::select! {
                 biased;
                 () = &mut gone => false,
                 () = &mut time_up => false,
                 () = arrived => true,
                 () = tokio::task::yield_now(), if more => true,
-                () = tokio::time::sleep(until_due(due_in_ms).min(unseen)) => true,
+                () = tokio::time::sleep(until_due(due_in_ms).min(recheck_after)) => true,
                 () = shutdown.cancelled() => false,
             };
-            if !go_on {
+            if !tries_again {
                 return Ok(reply);
             }
         }
     }
 
-    /// Looks on a thread that may wait for the disk: what was brought in does not stay in memory.
+    /// Makes an attempt on a thread that may block, for messages that are evicted again before they
+    /// can be taken.
     async fn try_take_blocking(self: &Arc<Self>) -> Result<Attempt, Refusal> {
         let pop = self.clone();
         let attempt = spawn_blocking(move || pop.try_take(Access::Blocking));
@@ -233,22 +269,22 @@ impl Pop {
 pub(super) async fn wait_for_quota(
     broker: &Broker,
     group: &str,
-    most: Duration,
+    wait_max: Duration,
     gone: impl Future<Output = ()>,
 ) -> Result<(), Refusal> {
     tokio::select! {
         biased;
-        turn = quotas::turn_of_group(broker, group, most) => turn,
+        turn = quotas::turn_of_group(broker, group, wait_max) => turn,
         () = gone => Err(Refusal::new(ReplyCode::PollingTimeout, "the pop was cancelled")),
     }
 }
 
-/// Has the disk read what was not in memory. What cannot be read is answered here: an object store that is away
-/// would be waited for again below, with the ledger locked, and with it the threads of all who want that.
+/// Reads cold messages into memory. An error ends the pop here: the next attempt would wait for an
+/// unreachable object store with the ledger locked, and block every thread that needs the ledger.
 pub(super) async fn warm(broker: &Arc<Broker>, cold: Cold) -> Result<(), Refusal> {
     let broker = broker.clone();
     let read = spawn_blocking(move || -> io::Result<()> {
-        for (queue, offset, count) in cold {
+        for ColdRead { queue, offset, count } in cold {
             let bytes = broker.config.load().pull_bytes_max;
             let limits = Limits { messages: count, bytes, scan: SCAN_MAX };
             Readable::new(&broker, queue).read(offset, limits, Access::Blocking, store::All)?;
@@ -258,11 +294,11 @@ pub(super) async fn warm(broker: &Arc<Broker>, cold: Cold) -> Result<(), Refusal
     read.await.unwrap_or_else(|defect| Err(io::Error::other(defect))).map_err(unreadable)
 }
 
-/// How long to wait for what was due in so long when the queues were looked at.
+/// The pause before the next attempt, if a message was due in `due_in_ms` at the last one.
 pub(super) fn until_due(due_in_ms: Option<i64>) -> Duration {
     match due_in_ms {
         None => SLEEP_MAX,
-        // What was due and not to be had, because the order or a limit forbids it, is looked at again.
+        // The message was due, but the order or a limit prevented its delivery.
         Some(..=0) => RETRY_PAUSE,
         Some(due_in_ms) => Duration::from_millis(due_in_ms.unsigned_abs()).min(SLEEP_MAX),
     }

@@ -28,7 +28,8 @@ pub(super) struct Message<'a> {
     pub queue_id: i32,
 }
 
-/// The messages of a batch that was sent to the queue `queue_id`. `outer` are the properties of the request.
+/// The messages of a batch that was sent to the queue `queue_id`. `outer` are the properties of the
+/// request.
 pub(super) fn decode<'a>(
     topic: &Topic,
     queue_id: i32,
@@ -39,6 +40,7 @@ pub(super) fn decode<'a>(
         return Err(illegal("a batch cannot be sent to a retry topic".to_owned()));
     }
     check_properties(topic, outer)?;
+
     let mut messages = Vec::new();
     for entry in message::batch_entries(body) {
         let entry = entry.map_err(|error| illegal(format!("the batch is malformed: {error}")))?;
@@ -48,19 +50,21 @@ pub(super) fn decode<'a>(
         let message = decode_one(topic, queue_id, outer, entry);
         messages.push(message.map_err(|refusal| numbered(messages.len(), &refusal))?);
     }
+
     if messages.is_empty() {
         return Err(illegal("the batch is empty".to_owned()));
     }
     Ok(messages)
 }
 
-/// Names the message for which a batch is refused. The remark comes first, because clients compare its beginning.
+/// Names the message for which a batch is refused. The remark comes first, because clients compare
+/// its beginning.
 pub(super) fn numbered(index: usize, refusal: &Refusal) -> Refusal {
     Refusal::new(refusal.code, format!("{} (message {index} of the batch)", refusal.remark))
 }
 
-/// Whether the batch is stored as one record. Queues, indexes and filters see only the properties of a record, so a batch
-/// is split if they need those of one of its messages.
+/// Whether the batch is stored as one record. Queues, indexes and filters see only the properties
+/// of a record, so a batch is split if they need those of one of its messages.
 pub(super) fn stays_whole(
     config: &Config,
     topic: &Topic,
@@ -75,6 +79,7 @@ pub(super) fn stays_whole(
             && !props.is_routed()
             && (!config.property_filter || properties::pairs(entry.properties).all(is_common))
     };
+
     // Clients that know of whole batches give them a key.
     let whole = topic.keeps_batches_whole()
         && outer.unique_key.is_some()
@@ -82,7 +87,8 @@ pub(super) fn stays_whole(
         && messages.iter().all(is_plain);
     if whole && messages.len() > WHOLE_MESSAGES_MAX {
         return Err(illegal(format!(
-            "a batch for a topic with queue.type=BatchCQ can contain at most {WHOLE_MESSAGES_MAX} messages"
+            "a batch for a topic with queue.type=BatchCQ can contain at most {WHOLE_MESSAGES_MAX} \
+             messages"
         )));
     }
     Ok(whole)
@@ -97,23 +103,28 @@ fn decode_one<'a>(
     let text = std::str::from_utf8(entry.properties);
     let text = text.map_err(|_| illegal("the properties are not UTF-8".to_owned()))?;
     let props = SendProperties::of(entry.properties);
+
     check_properties(topic, &props)?;
     checks::has_body(topic, entry.body)?;
     if outer.is_routed() && !props.is_routed() {
-        let remark = "a lite topic, a light queue or a priority must be set on each message, not on the batch";
+        let remark = "a lite topic, a light queue or a priority must be set on each message, not \
+                      on the batch";
         return Err(illegal(remark.to_owned()));
     }
+
     let queue_id = destination::queue_of(topic, &props, entry.body)?.unwrap_or(queue_id);
     topic.check_leads(queue_id)?;
     Ok(Message { entry, text, props, queue_id })
 }
 
-/// The response to a batch has no room for recall handles, transaction ids, or the outcomes of several conditions.
+/// The response to a batch has no room for recall handles, transaction ids, or the outcomes of
+/// several conditions.
 fn check_properties(topic: &Topic, props: &SendProperties<'_>) -> Result<(), Refusal> {
     let remark = if props.delay_level > 0 || props.transaction || props.timer.is_given() {
         "a batch cannot be delayed or transactional"
     } else if props.expected.is_some() && topic.is_compacted {
-        "a batch cannot have EXPECTED_KEY_OFFSET; send the message alone, without automatic batching"
+        "a batch cannot have EXPECTED_KEY_OFFSET; send the message alone, without automatic \
+         batching"
     } else {
         return Ok(());
     };

@@ -53,43 +53,50 @@ pub(super) fn may_send_to(broker: &Broker, config: &Config, topic: &Topic) -> Re
 pub(super) fn is_not_standby(topic: &Topic) -> Result<(), Refusal> {
     let Some(mirror) = topic.config.attributes.get(MIRROR_READ_ONLY) else { return Ok(()) };
     let remark = format!(
-        "the topic {} is read-only here, because the mirror `{mirror}` copies it from another cluster; send to that \
-         cluster, or switch with `ferromq mirror promote {mirror}`",
+        "the topic {} is read-only here, because the mirror `{mirror}` copies it from another \
+         cluster; send to that cluster, or switch with `ferromq mirror promote {mirror}`",
         topic.name
     );
     Err(Refusal::new(ReplyCode::NoPermission, remark))
 }
 
-/// Refuses new messages on a retiring broker group. Retries, rules and flows can still finish their work.
+/// Refuses new messages on a retiring broker group. Retries, rules and flows can still finish their
+/// work.
 pub(super) fn is_open_for(broker: &Broker, topic: &str) -> Result<(), Refusal> {
     let phase = broker.state.scaling.phase();
     if phase < Phase::Closed
-        || [name::RETRY_PREFIX, name::DEAD_LETTER_PREFIX].iter().any(|it| topic.starts_with(it))
-        // A proxy with an old route also sends the retries and dead letters of other groups' events.
+        || topic.starts_with(name::RETRY_PREFIX)
+        || topic.starts_with(name::DEAD_LETTER_PREFIX)
+        // A proxy with an old route also sends the retries and dead letters of other groups'
+        // events.
         || topic.starts_with("EVENTBRIDGE_") && phase < Phase::Retired
         || flows::is_of_flows(topic)
         || mirrors::is_of_mirrors(topic)
         || kafka::is_of_kafka(topic)
         // The queues of a static topic are moved, and this broker forwards their messages.
-        || broker.state.topics.made(topic).is_some_and(|it| it.mapping.is_some())
+        || broker.state.topics.made(topic).is_some_and(|known| known.mapping.is_some())
     {
         return Ok(());
     }
+
     let remark = format!(
-        "the broker group {} is being retired and accepts no new messages; fetch the route of the topic again",
+        "the broker group {} is being retired and accepts no new messages; fetch the route of the \
+         topic again",
         broker.config.load().name
     );
     Err(Refusal::new(ReplyCode::NoPermission, remark))
 }
 
-/// The queue that a request names. For a negative `queue_id`, the request's `opaque` number selects the queue.
+/// The queue that a request names. For a negative `queue_id`, the request's `opaque` number selects
+/// the queue.
 #[inline]
 pub(super) fn queue_id(topic: &Topic, queue_id: i32, opaque: i32) -> Result<i32, Refusal> {
     let queue_id = if queue_id < 0 { pick_queue(opaque, topic)? } else { queue_id };
     if queue_id >= topic.queue_count() {
         let Topic { name, config, .. } = topic;
         return Err(invalid(format_args!(
-            "request queueId[{queue_id}] is illegal, topic [{name}] has {} write and {} read queues",
+            "request queueId[{queue_id}] is illegal, topic [{name}] has {} write and {} read \
+             queues",
             config.write_queue_nums, config.read_queue_nums
         )));
     }
@@ -109,8 +116,8 @@ pub(super) fn has_body(topic: &Topic, body: &[u8]) -> Result<(), Refusal> {
 pub(super) fn size_in_topic(topic: &Topic, bytes: usize) -> Result<(), Refusal> {
     match topic.send_limits.map(|limits| limits.body_bytes_max) {
         Some(max) if bytes > max => Err(illegal(format!(
-            "the message body for topic {} has {bytes} bytes, over the limit of {max}; send less, or raise the \
-             topic's max.message.bytes",
+            "the message body for topic {} has {bytes} bytes, over the limit of {max}; send less, \
+             or raise the topic's max.message.bytes",
             topic.name
         ))),
         _ => Ok(()),
@@ -122,7 +129,8 @@ pub(super) fn size(config: &Config, topic: &str, bytes: usize) -> Result<(), Ref
     let max = config.message_bytes_max;
     if bytes > max {
         let remark = format!(
-            "the message body for topic {topic} has {bytes} bytes, over the limit of {max} (maxMessageSize)"
+            "the message body for topic {topic} has {bytes} bytes, over the limit of {max} \
+             (maxMessageSize)"
         );
         return Err(illegal(remark));
     }

@@ -24,8 +24,8 @@ use super::{checks, destination};
 use crate::broker::Broker;
 use crate::delay::wait_until;
 
-/// The longest delay of a copy, unless `timerMaxDelaySec` is longer. The source has accepted the delay already, so a
-/// lower setting of this broker must not lose the message.
+/// The longest delay of a copy, unless `timerMaxDelaySec` is longer. The source has accepted the
+/// delay already, so a lower setting of this broker must not lose the message.
 const DELAY_MAX_MS: i64 = 10 * 365 * 86_400_000;
 /// The bits of the system flag that a copy may have. The store sets the bits of the hosts again.
 const COPY_FLAGS: i32 = sys_flag::COMPRESSED
@@ -80,6 +80,7 @@ pub(super) fn push(
     let topic = run.topic;
     let message = &copy.message;
     check(config, topic, copy)?;
+
     let by_key =
         if topic.is_compacted { destination::queue_of(topic, props, message.body)? } else { None };
     // Kafka's producers choose the partition, and not all of them use Java's hash.
@@ -87,22 +88,26 @@ pub(super) fn push(
         .filter(|_| message.queue_id < 0 || !topic.config.attributes.contains_key(KEY_PARTITIONER));
     let named = || checks::queue_id(topic, message.queue_id, defaults.opaque);
     let queue_id = by_key.map_or_else(named, Ok)?;
+
     let queue = match run.last_queue {
         Some((id, queue)) if id == queue_id => queue,
         _ => topic.check_leads(queue_id).and_then(|()| topic.queue(&broker.store, queue_id))?,
     };
     run.last_queue = Some((queue_id, queue));
+
     let mut text = Cow::Borrowed(message.properties);
     // A receipt handle of the source would acknowledge another message here.
     if props.broker_only && properties::contains(&text, "POP_CK") {
         properties::remove(text.to_mut(), "POP_CK");
     }
     destination::enter_light_queues(broker, config, props, message.topic, &mut text)?;
+
     let mut waits_in = None;
     if let Some(due_ms) = copy.due_ms {
         schedule(broker, config, text.to_mut(), topic, queue_id, due_ms)?;
         waits_in = Some(broker.topic(name::TIMER_TOPIC)?);
     }
+
     let added: &[u8] = if props.unique_key.is_none() { run.unique_keys.next(broker) } else { &[] };
     let between = if added.is_empty() { &[] } else { separator(&text) };
     let new = NewMessage {
@@ -116,6 +121,7 @@ pub(super) fn push(
         body: message.body,
         properties: &[&*text, between, added],
     };
+
     let (queue, kind) = match &waits_in {
         Some(timers) => (timers.queue(&broker.store, 0)?, MessageType::Delay),
         None if props.in_order => (queue, MessageType::Fifo),
@@ -140,7 +146,8 @@ fn check(config: &Config, topic: &Topic, copy: &CopyEntry<'_>) -> Result<(), Ref
     } else if copy.reconsume_times < 0 {
         "the reconsume count is negative"
     } else {
-        // Such a body is a whole record, or a part of a batch. The limit of the store leaves room for that.
+        // Such a body is a whole record, or a part of a batch. The limit of the store leaves room
+        // for that.
         let is_wrapped = || is_of_mirrors(&topic.name) || topic.name.starts_with(STAGED_PREFIX);
         let checked = checks::size(config, &topic.name, copy.message.body.len());
         return if checked.is_err() && is_wrapped() { Ok(()) } else { checked };
@@ -163,16 +170,20 @@ fn schedule(
     if delay_ms > max_ms {
         return Err(illegal(format!("the message is due in more than {max_ms} ms")));
     }
+
     // Delay levels and retries work without timers, so their copies must be accepted too.
     let level_ms = config.delay_levels_ms.iter().copied().max().unwrap_or(0);
     if !config.timers && delay_ms > level_ms {
         return Err(illegal(format!(
-            "the message is due after the longest delay level of {level_ms} ms, and timerWheelEnable is false"
+            "the message is due after the longest delay level of {level_ms} ms, and \
+             timerWheelEnable is false"
         )));
     }
+
     // With this property, the record would recall another message.
     properties::remove(text, property::TIMER_DEL_UNIQKEY);
-    // The message keeps the number of its send, so that the recall handle from the source still selects it.
+    // The message keeps the number of its send, so that the recall handle from the source still
+    // selects it.
     wait_until(text, &topic.name, queue_id, due_ms.max(now_ms + 1), now_ms);
     Ok(())
 }

@@ -1,7 +1,9 @@
-//! Chooses the destination of a message: the topic it was sent to, or one for waiting messages or dead letters.
+//! Chooses the destination of a message: the topic it was sent to, or one for waiting messages or
+//! dead letters.
 //!
-//! Retries that failed too often go to the dead letters, delayed messages to the topic of their level, half
-//! messages to that of transactions. The topic they are meant for stands in their properties.
+//! Retries that failed too often go to the dead-letter topic, delayed messages to the timer topic,
+//! and half messages to the topic of transactions. The properties of a delayed or half message name
+//! its real topic.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,16 +31,23 @@ use crate::transaction;
 /// Where one message goes.
 #[derive(Debug)]
 pub(super) struct Destination<'a> {
-    /// Another topic than the one it was sent to.
+    /// The topic that stores the message, if it is not the one that it was sent to.
     pub other: Option<Arc<Topic>>,
     pub queue_id: i32,
-    /// The queue that the producer is told.
+    /// The queue id in the response to the producer.
     pub told_queue_id: i32,
     pub properties: Cow<'a, [u8]>,
     pub is_half: bool,
     pub is_delayed: bool,
-    /// The due time and the number of the send, if its producer may recall it.
-    pub recall: Option<(i64, u64)>,
+    /// Set if the producer may recall the message.
+    pub recall: Option<Recall>,
+}
+
+/// The values by which a recall handle identifies a delayed message.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Recall {
+    pub due_ms: i64,
+    pub send_number: u64,
 }
 
 impl Destination<'_> {
@@ -53,7 +62,7 @@ impl Destination<'_> {
     }
 }
 
-/// Chooses, with the stock broker's checks in its order.
+/// Chooses the destination, with the stock broker's checks in its order.
 #[expect(clippy::too_many_arguments, reason = "all that is known of one message")]
 pub(super) fn choose<'a>(
     broker: &Broker,
@@ -71,48 +80,59 @@ pub(super) fn choose<'a>(
         properties = Cow::Owned(without_broker_only(&properties));
     }
     enter_light_queues(broker, config, props, send.topic, &mut properties)?;
+
     let reconsume_times = send.reconsume_times.unwrap_or(0);
     let retried = name::retry_group(send.topic);
     if let Some(group) = retried
         && let Some(dead) = dead_letters(broker, request, send, group, reconsume_times)?
     {
-        (other, queue_id) = (Some(dead), 0);
+        other = Some(dead);
+        queue_id = 0;
     }
+
     let mut delay_level = props.delay_level;
     if other.as_deref().unwrap_or(sent_to).name.starts_with(name::DEAD_LETTER_PREFIX) {
-        // Nothing delays a dead letter; the stock broker leaves this mark.
+        // A dead letter is never delayed. The stock broker marks it with level -1.
         delay_level = 0;
         if retried.is_some() {
             properties::set(properties.to_mut(), property::DELAY_TIME_LEVEL, b"-1");
         }
     }
-    // Clients older than 4.6.1 leave the mark on what they send again.
+
+    // Clients older than 4.6.1 keep `TRAN_MSG` on a message that they send as a retry.
     let is_half = props.transaction && !(reconsume_times > 0 && delay_level > 0);
     if is_half {
         may_begin(broker, props.timer.is_given() || delay_level > 0)?;
     }
+
     let told_queue_id = queue_id;
     let mut is_delayed = delay_level > 0;
     let mut recall = None;
-    let meant = other.as_deref().unwrap_or(sent_to);
+    let real_topic = other.as_deref().unwrap_or(sent_to);
     if is_delayed {
         let level = delay_level.min(config.delay_levels_ms.len() as i32);
-        let timers = delayed(broker, properties.to_mut(), meant, queue_id, level)?;
-        (other, queue_id) = (Some(timers), 0);
+        let timers = delayed(broker, properties.to_mut(), real_topic, queue_id, level)?;
+        other = Some(timers);
+        queue_id = 0;
     } else if props.timer.is_given()
-        && let Some((due_ms, now_ms)) = due(broker, config, props)?
+        && let Some(Timing { due_ms, now_ms }) = due(broker, config, props)?
     {
         is_delayed = true;
         let numbers = &broker.timers.send_numbers;
-        recall = retried.is_none().then(|| (due_ms, numbers.assign(properties.to_mut())));
-        wait_until(properties.to_mut(), &meant.name, queue_id, due_ms, now_ms);
-        (other, queue_id) = (Some(broker.topic(name::TIMER_TOPIC)?), 0);
+        recall = retried
+            .is_none()
+            .then(|| Recall { due_ms, send_number: numbers.assign(properties.to_mut()) });
+        wait_until(properties.to_mut(), &real_topic.name, queue_id, due_ms, now_ms);
+        other = Some(broker.topic(name::TIMER_TOPIC)?);
+        queue_id = 0;
     }
+
     if is_half {
-        let meant = other.as_deref().unwrap_or(sent_to);
-        let half = transaction::half(&properties, unique_key, &meant.name, queue_id);
+        let real_topic = other.as_deref().unwrap_or(sent_to);
+        let half = transaction::half(&properties, unique_key, &real_topic.name, queue_id);
         properties = Cow::Owned(half);
-        (other, queue_id) = (Some(broker.topic(name::TRANSACTION_HALF_TOPIC)?), 0);
+        other = Some(broker.topic(name::TRANSACTION_HALF_TOPIC)?);
+        queue_id = 0;
     }
     Ok(Destination { other, queue_id, told_queue_id, properties, is_half, is_delayed, recall })
 }
@@ -147,30 +167,39 @@ fn lite_queue(
     Ok(Some(light::lite_queue(topic, &lite_topic)))
 }
 
-/// When a message is due that has a time of its own, and the time now; nothing if it is due already.
+/// The due time of a message, and the time from which it was computed.
+struct Timing {
+    due_ms: i64,
+    now_ms: i64,
+}
+
+/// The timing of a message with a timer, or `None` if it is already due.
 fn due(
     broker: &Broker,
     config: &Config,
     props: &SendProperties<'_>,
-) -> Result<Option<(i64, i64)>, Refusal> {
+) -> Result<Option<Timing>, Refusal> {
     if !config.timers {
         let remark = "timer message is not enabled, timerWheelEnable is false";
         return Err(Refusal::new(ReplyCode::SystemError, remark));
     }
+
     let now_ms = broker.timers.now_ms();
     let due_ms = props.timer.due_ms(now_ms);
     let due_ms =
         due_ms.ok_or_else(|| illegal("the delay of the message is not a number".to_owned()))?;
+
     let max_ms = config.timer_max_ms;
     if due_ms.saturating_sub(now_ms) > max_ms {
         return Err(illegal(format!(
-            "timer message illegal, the delay time should not be bigger than the max delay {max_ms}ms (timerMaxDelaySec)"
+            "timer message illegal, the delay time should not be bigger than the max delay \
+             {max_ms}ms (timerMaxDelaySec)"
         )));
     }
-    Ok((due_ms > now_ms).then_some((due_ms, now_ms)))
+    Ok((due_ms > now_ms).then_some(Timing { due_ms, now_ms }))
 }
 
-/// The queue of a message where the topic decides on it: by its key, or by its priority.
+/// The queue of a message, if its topic chooses the queue by key or by priority.
 pub(super) fn queue_of(
     topic: &Topic,
     props: &SendProperties<'_>,
@@ -189,19 +218,20 @@ pub(super) fn queue_of(
         }
         return Ok(topic.queue_of_key(props.keys));
     }
+
     let priority = props.priority.filter(|priority| topic.by_priority && *priority >= 0);
     let is_plain = props.delay_level <= 0 && !props.transaction && !props.timer.is_given();
     Ok(priority.filter(|_| is_plain && queues > 0).map(|priority| priority.min(queues - 1)))
 }
 
-/// Where a message goes that names no queue: requests of one client come round to all.
+/// The queue for a message that names none. The requests of one client rotate through all queues.
 pub(super) fn pick_queue(opaque: i32, topic: &Topic) -> Result<i32, Refusal> {
     topic
         .queue_for(opaque.cast_unsigned())
         .ok_or_else(|| Refusal::new(ReplyCode::NoPermission, "the topic has no writable queue"))
 }
 
-/// A topic nobody created, made like its template; or a retry topic.
+/// Creates the topic of a send from its template, or as a retry topic.
 pub(super) fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic>, Refusal> {
     name::check_topic(send.topic).map_err(invalid)?;
     if send.topic.starts_with(name::OWN_PREFIX) {
@@ -209,12 +239,14 @@ pub(super) fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic
     }
     const UNIT: i32 = 1;
     const UNIT_SUBSCRIPTION: i32 = 2;
+
     let retry = name::retry_group(send.topic).is_some();
     let sys_flag = match (send.unit_mode, retry) {
         (false, _) => 0,
         (true, false) => UNIT,
         (true, true) => UNIT_SUBSCRIPTION,
     };
+
     match template_topic(broker, send, sys_flag) {
         Some(config) => broker.create_topic(config),
         None if retry => broker.topic_or_create(send.topic, 1, sys_flag),
@@ -222,14 +254,15 @@ pub(super) fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic
     }
 }
 
-/// The configuration that the template of a send gives to its topic, if the template allows the creation.
+/// The configuration that the template of a send gives to its topic, if the template allows the
+/// creation.
 pub(super) fn template_topic(
     broker: &Broker,
     send: &Send<'_>,
     sys_flag: i32,
 ) -> Option<TopicConfig> {
     let template = match send.default_topic {
-        // So clients of 4.3 call it.
+        // Clients of 4.3 use this name.
         "AUTO_CREATE_TOPIC_KEY" => name::DEFAULT_TOPIC,
         named => named,
     };
@@ -239,7 +272,7 @@ pub(super) fn template_topic(
     topics::from_template(&template.config, send.topic, send.default_topic_queue_nums, sys_flag)
 }
 
-/// Whether a half message may come.
+/// Checks whether the broker accepts a half message.
 fn may_begin(broker: &Broker, delayed: bool) -> Result<(), Refusal> {
     let config = broker.config.load();
     if config.reject_transactions {
@@ -271,7 +304,7 @@ fn dead_letters(
     let config = broker.group(group)?;
     let own = send.max_reconsume_times;
     let own = own.filter(|_| request.version >= protocol::language::version::V3_4_9);
-    // A group that consumes in order retries in place: what it sends here has failed for good.
+    // An ordered consumer retries in place, so a message that it sends here has finally failed.
     let in_order = broker.state.locks.any_held(group, clock::now_ms());
     if !in_order && reconsume_times <= own.unwrap_or(config.retry_max_times) {
         return Ok(None);
@@ -279,7 +312,8 @@ fn dead_letters(
     broker.topic_or_create(&name::dead_letter_topic(group), 1, 0).map(Some)
 }
 
-/// Has a message wait as long as its delay level says, in the first queue of the topic that is returned.
+/// Sets the properties with which a message waits for its delay level. Returns the topic in whose
+/// first queue it must be stored.
 pub fn delayed(
     broker: &Broker,
     properties: &mut Vec<u8>,

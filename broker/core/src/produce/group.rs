@@ -1,4 +1,5 @@
-//! Handles APPEND_GROUP and APPEND_COPIES: stores messages for any queues of this broker, either all of them or none.
+//! Handles APPEND_GROUP and APPEND_COPIES: stores messages for any queues of this broker, either
+//! all of them or none.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -29,9 +30,10 @@ use remoting::outbox::{Outbox, shown};
 use remoting::workers::give_way_in_bulk;
 use store::{AppendError, Batch, NewMessage};
 
+use super::counters::count;
+use super::message::{Suffix, blank_message};
 use super::properties::{SendProperties, separator};
 use super::read_key::queue_of_key;
-use super::send::{Suffix, blank_message, count};
 use super::unique_keys::UniqueKeys;
 use super::{checks, copy, destination};
 use crate::access::permit::takes_super;
@@ -64,6 +66,7 @@ pub fn load_keys(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {
     if broker.state.compaction.is_loaded(&broker.store, queue) {
         return None;
     }
+
     let broker = broker.clone();
     let load = move || {
         let keys = broker.state.compaction.keys(queue);
@@ -74,22 +77,27 @@ pub fn load_keys(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {
     ))
 }
 
-/// Codes 300030 and 300032. The response waits for the disk and the replicas as that of a send does.
+/// Codes 300030 and 300032. The response waits for the disk and the replicas as that of a send
+/// does.
 pub fn append(context: &Context<'_>, out: &mut Outbox) {
     let Stored { mut reply, end, flushes, replicas, traced } = match store(context) {
         Ok(stored) => stored,
-        Err(Refused(None, refusal)) => return out.now.refuse(context.to, &refusal),
-        Err(Refused(Some(index), Refusal { code, remark })) => {
+        Err(Refused { index: None, refusal }) => return out.now.refuse(context.to, &refusal),
+        Err(Refused { index: Some(index), refusal: Refusal { code, remark } }) => {
             let refusal = Refusal::new(code, shown(&remark).to_owned());
             return out.now.answer(context.to, append::refusal(index, refusal));
         }
     };
+
     let mut committed = committed(context.broker, end, flushes);
     if replicas > 1 {
         committed = Some(commit::with_copies(context.broker, committed, end, replicas));
     }
+
     let Some(mut committed) = committed else {
-        traced.into_iter().for_each(Steps::finish);
+        if let Some(traced) = traced {
+            traced.finish();
+        }
         return out.now.answer(context.to, reply);
     };
     later(context, out, async move {
@@ -102,13 +110,15 @@ pub fn append(context: &Context<'_>, out: &mut Outbox) {
             reply.remark =
                 Some("the group was stored, but not flushed or replicated in time".into());
         }
-        traced.into_iter().for_each(Steps::finish);
+        if let Some(traced) = traced {
+            traced.finish();
+        }
         Ok(reply)
     });
 }
 
-/// Gives a refusal of APPEND_COPIES a code which says that nothing was stored, and why. The clients of other requests
-/// know only RocketMQ's codes.
+/// Gives a refusal of APPEND_COPIES a code which says that nothing was stored, and why. The clients
+/// of other requests know only RocketMQ's codes.
 pub(crate) fn with_exact_code(request: &Command<'_>, code: ReplyCode, refusal: Refusal) -> Refusal {
     if request.code == RequestCode::AppendCopies.to_wire() {
         Refusal { code, ..refusal }
@@ -121,24 +131,43 @@ pub(crate) fn with_exact_code(request: &Command<'_>, code: ReplyCode, refusal: R
 struct Stored {
     reply: Command<'static>,
     end: u64,
-    /// The group changes the configuration of the event bridge, so the response waits for the disk in either mode.
+    /// The group changes the configuration of the event bridge, so the response waits for the disk
+    /// in either mode.
     flushes: bool,
     /// The number of replicas that its topics demand.
     replicas: usize,
     traced: Option<Steps>,
 }
 
-/// The reason why a group is not stored, with the index of the message if one message is the cause.
-struct Refused(Option<usize>, Refusal);
+/// The reason why a group is not stored.
+struct Refused {
+    /// The index of the message that is the cause, if there is one.
+    index: Option<usize>,
+    refusal: Refusal,
+}
 
 impl From<Refusal> for Refused {
     fn from(refusal: Refusal) -> Self {
-        Self(None, refusal)
+        Self { index: None, refusal }
     }
 }
 
 /// The topics of a group in their order, each with its number of consecutive messages.
 type Runs = Vec<(Arc<Topic>, usize)>;
+
+/// A group that is ready to be appended.
+struct Encoded<'a> {
+    batch: Batch,
+    pushed: Vec<Pushed<'a>>,
+    runs: Runs,
+}
+
+/// The messages of a request.
+struct Decoded<'a> {
+    messages: Vec<GroupEntry<'a>>,
+    /// For APPEND_COPIES, the same messages with their origins. Otherwise it is empty.
+    copies: Vec<CopyEntry<'a>>,
+}
 
 /// A message that was added to the batch.
 struct Pushed<'a> {
@@ -156,12 +185,14 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
     let header = context.header::<AppendGroup>()?;
     let give_way = || give_way_in_bulk(context.request.body.len());
     give_way();
+
     let config = broker.config.load();
     checks::accepts_sends(&config)?;
-    let (messages, copies) = decode(broker, context.request)?;
+    let Decoded { messages, copies } = decode(broker, context.request)?;
     let is_of_mirror = is_of_mirror(context, &copies)?;
     let condition = condition(broker, &header)?;
     quotas::group_may_pass(broker, context.principal, &messages)?;
+
     let encoder = Encoder {
         context,
         config: &config,
@@ -169,32 +200,39 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
         suffix: OnceCell::new(),
         is_of_mirror,
     };
-    let guarded = copies.first().map_or(Ok(None), |it| encoder.check_guard(&it.message))?;
-    let (mut batch, pushed, runs) = encoder.encode(&messages, &copies)?;
-    let replicas = demanded_replicas(context, runs.iter().map(|run| &run.0).chain(&guarded))?;
+    let guarded = copies.first().map_or(Ok(None), |first| encoder.check_guard(&first.message))?;
+    let Encoded { mut batch, pushed, runs } = encoder.encode(&messages, &copies)?;
+
+    let replicas = demanded_replicas(context, runs.iter().map(|(topic, _)| topic).chain(&guarded))?;
     let key_index = pushed.iter().rposition(|message| message.has_key);
     if condition.is_some() && key_index.is_none() {
         let remark = "the group must contain a message for the topic and key of its condition";
         return Err(illegal(remark.to_owned()).into());
     }
+
     give_way();
     let now_ms = clock::now_ms();
     let begun = traces::begin();
     let appended = match &condition {
-        Some(it) => broker.state.compaction.append(&broker.store, &mut batch, it, now_ms)?,
+        Some(condition) => {
+            broker.state.compaction.append(&broker.store, &mut batch, condition, now_ms)?
+        }
         None => broker.store.append(&mut batch, now_ms),
     };
     let appended = appended.map_err(|error| not_appended(context, error, &batch))?;
+
     broker.arrived(&batch);
     if pushed.iter().any(|message| message.kind == MessageType::Delay) {
         broker.timers.arrived();
     }
+
     give_way();
     discover(context, &messages, &pushed, now_ms);
     quotas::group_sent(broker, context.principal, &messages);
     broker.stats.flow.put(batch.len(), batch.bytes());
     broker.stats.flow.sent.add(batch.len() as u64);
     count_traffic(runs, &pushed, &batch);
+
     let mut body = Vec::with_capacity(pushed.len() * PLACEMENT_BYTES);
     let mut key_offset = None;
     for (index, (message, stored)) in pushed.iter().zip(batch.entries()).enumerate() {
@@ -206,6 +244,7 @@ fn store(context: &Context<'_>) -> Result<Stored, Refused> {
             key_offset = Some(queue_offset);
         }
     }
+
     Ok(Stored {
         reply: Command::reply(&AppendGroupReply { key_offset }).with_body(body),
         end: appended.end,
@@ -240,7 +279,7 @@ fn not_appended(context: &Context<'_>, error: AppendError, batch: &Batch) -> Ref
 
 /// Updates the shared counters of a topic once for each run of its messages.
 fn count_traffic(runs: Runs, pushed: &[Pushed<'_>], batch: &Batch) {
-    let mut all = pushed.iter().zip(batch.entries().map(|it| u64::from(it.size)));
+    let mut all = pushed.iter().zip(batch.entries().map(|stored| u64::from(stored.size)));
     for (topic, length) in runs {
         let mut uncounted = Uncounted::default();
         let mut messages = 0;
@@ -251,7 +290,8 @@ fn count_traffic(runs: Runs, pushed: &[Pushed<'_>], batch: &Batch) {
                 timers.traffic.add(message.kind, size);
             } else {
                 uncounted.add(&topic.traffic, message.kind, 1, size);
-                (messages, bytes) = (messages + 1, bytes + size);
+                messages += 1;
+                bytes += size;
             }
         }
         uncounted.count(&topic.traffic);
@@ -271,46 +311,44 @@ fn discover(
         return;
     }
     let producer = match principal {
-        _ if messages.last().is_some_and(|it| is_of_flows(it.topic)) => {
+        _ if messages.last().is_some_and(|last| is_of_flows(last.topic)) => {
             Producer(ProducerKind::Cluster, b"")
         }
         Some(user) if !user.is_member() => Producer(ProducerKind::User, user.name().as_bytes()),
         _ => Producer(ProducerKind::Address, b""),
     };
+
     let mut types = Pending::new(peer.remote.ip());
     let mut topic = "";
     let mut is_of_users = false;
-    for (message, it) in messages.iter().zip(pushed) {
+    for (message, added) in messages.iter().zip(pushed) {
         if std::mem::replace(&mut topic, message.topic) != message.topic {
             types.change_topic();
             is_of_users = discovery::is_of_users(topic);
         }
         if is_of_users {
-            types.add(topic, it.labels, producer, it.queue_id, message.body.len());
+            types.add(topic, added.labels, producer, added.queue_id, message.body.len());
         }
     }
     broker.discovery.stored(&broker.discovery.tallies.here(), &types, now_ms);
 }
 
-/// The messages of a request, and for APPEND_COPIES also the same messages with their origins.
-fn decode<'a>(
-    broker: &Broker,
-    request: &'a Command<'_>,
-) -> Result<(Vec<GroupEntry<'a>>, Vec<CopyEntry<'a>>), Refusal> {
+fn decode<'a>(broker: &Broker, request: &'a Command<'_>) -> Result<Decoded<'a>, Refusal> {
     if request.code != RequestCode::AppendCopies.to_wire() {
-        let messages = append::decode(&request.body).map_err(|it| illegal(it.to_string()))?;
+        let messages = append::decode(&request.body).map_err(|error| illegal(error.to_string()))?;
         // The last message of a flow's commit belongs to the flow, and the others are its output.
         messages.last().map_or(Ok(()), |last| checks::is_open_for(broker, last.topic))?;
-        return Ok((messages, Vec::new()));
+        return Ok(Decoded { messages, copies: Vec::new() });
     }
-    let copies = copies::decode(&request.body).map_err(|it| illegal(it.to_string()))?;
-    Ok((copies.iter().map(|copy| copy.message).collect(), copies))
+    let copies = copies::decode(&request.body).map_err(|error| illegal(error.to_string()))?;
+    Ok(Decoded { messages: copies.iter().map(|copy| copy.message).collect(), copies })
 }
 
 /// Whether a mirror sent the copies. The only other sender is a proxy with Kafka records.
 fn is_of_mirror(context: &Context<'_>, copies: &[CopyEntry<'_>]) -> Result<bool, Refusal> {
     let Some(CopyEntry { message: last, .. }) = copies.last() else { return Ok(false) };
-    // The permission to update that topic separates mirrors from producers, which must not forge a born host.
+    // The permission to update that topic separates mirrors from producers, which must not forge a
+    // born host.
     if copies.iter().any(|copy| is_of_mirrors(copy.message.topic)) {
         return Ok(true);
     }
@@ -327,7 +365,8 @@ fn condition(broker: &Broker, header: &AppendGroup) -> Result<Option<Condition>,
         (Some(topic), Some(key), None | Some(0..)) => (topic, key),
         _ => {
             return Err(invalid(
-                "a condition needs the fields topic and key, and its expectedOffset must not be negative",
+                "a condition needs the fields topic and key, and its expectedOffset must not be \
+                 negative",
             ));
         }
     };
@@ -354,28 +393,32 @@ impl Encoder<'_> {
         &self,
         messages: &[GroupEntry<'m>],
         copies: &[CopyEntry<'m>],
-    ) -> Result<(Batch, Vec<Pushed<'m>>, Runs), Refused> {
+    ) -> Result<Encoded<'m>, Refused> {
         let mut batch = Batch::with_limit(STORED_BYTES_MAX);
-        let bytes: usize = messages.iter().map(|it| it.encoded_bytes() + RECORD_OVERHEAD).sum();
+        let bytes: usize =
+            messages.iter().map(|message| message.encoded_bytes() + RECORD_OVERHEAD).sum();
         batch.reserve(messages.len(), bytes.min(STORED_BYTES_MAX));
+
         let mut pushed = Vec::with_capacity(messages.len());
         let mut runs = Runs::new();
         let mut keys = UniqueKeys::new(messages.len());
         for run in messages.chunk_by(|a, b| a.topic == b.topic) {
             let topic = self.topic(run[0].topic, !copies.is_empty());
-            let topic = topic.map_err(|it| Refused(Some(pushed.len()), it))?;
+            let topic = topic.map_err(|refusal| Refused { index: Some(pushed.len()), refusal })?;
             let mut shared = copy::Run { topic: &topic, unique_keys: &mut keys, last_queue: None };
             for message in run {
                 let added = match copies.get(pushed.len()) {
                     Some(copy) => self.push_copy(&mut batch, &mut shared, copy),
                     None => self.push(&mut batch, &mut shared, message),
                 };
-                pushed.push(added.map_err(|it| Refused(Some(pushed.len()), it))?);
+                pushed
+                    .push(added.map_err(|refusal| Refused { index: Some(pushed.len()), refusal })?);
             }
             runs.push((topic, run.len()));
         }
+
         batch.make_group(0);
-        Ok((batch, pushed, runs))
+        Ok(Encoded { batch, pushed, runs })
     }
 
     fn topic(&self, topic: &str, is_copy: bool) -> Result<Arc<Topic>, Refusal> {
@@ -384,6 +427,7 @@ impl Encoder<'_> {
         } else if name::retry_group(topic).is_some() {
             return Err(illegal("a group cannot have messages for a retry topic".to_owned()));
         }
+
         let found = self.context.broker.state.topics.made(topic);
         let found = found.ok_or_else(|| topic_missing(topic))?;
         checks::may_send_to(self.context.broker, self.config, &found)?;
@@ -398,12 +442,14 @@ impl Encoder<'_> {
         Ok(found)
     }
 
-    /// Applies the [`kafka::Guard`] of a producer's state. Returns the topic if the group stages a batch for it.
+    /// Applies the [`kafka::Guard`] of a producer's state. Returns the topic if the group stages a
+    /// batch for it.
     fn check_guard(&self, state: &GroupEntry<'_>) -> Result<Option<Arc<Topic>>, Refusal> {
         let guard = properties::get(state.properties, kafka::GUARD_PROPERTY);
         let Some(guard) = guard.filter(|_| kafka::is_of_kafka(state.topic)) else {
             return Ok(None);
         };
+
         let kafka::Guard { topic: name, queue, id, bytes } =
             serde_json::from_slice(guard).map_err(invalid)?;
         let topic = self.context.broker.topic(&name)?;
@@ -414,6 +460,7 @@ impl Encoder<'_> {
             let remark = format!("topic {name} is moving, or was created again");
             return Err(Refusal::new(ReplyCode::NotLeaderForQueue, remark));
         }
+
         if let Some(bytes) = bytes {
             self.topic(&name, true)?;
             checks::size(self.config, &name, bytes)?;
@@ -435,11 +482,13 @@ impl Encoder<'_> {
         let text = text.map_err(|_| illegal("the properties are not UTF-8".to_owned()))?;
         let props = SendProperties::of(message.properties);
         check(self.config, topic, message, &props)?;
+
         let queue_id = match destination::queue_of(topic, &props, message.body)? {
             Some(queue_id) => queue_id,
             None => checks::queue_id(topic, message.queue_id, request.opaque)?,
         };
         topic.check_leads(queue_id)?;
+
         let send = Send {
             flag: message.flag,
             sys_flag: message.sys_flag,
@@ -450,6 +499,7 @@ impl Encoder<'_> {
         let added: &[u8] =
             if props.unique_key.is_none() { run.unique_keys.next(broker) } else { &[] };
         let suffix = self.suffix.get_or_init(|| Suffix::new(self.config));
+
         // Only a transactional message needs its unique key here.
         let to =
             destination::choose(broker, self.config, request, &send, &props, topic, queue_id, b"")?;
@@ -459,6 +509,7 @@ impl Encoder<'_> {
         let stored_in = to.other.as_deref().unwrap_or(topic);
         let queue = stored_in.queue(&broker.store, to.queue_id)?;
         broker.store.push(batch, queue, &new).map_err(not_pushed)?;
+
         let has_key = self.has_key(message, &props, to.other.is_some())?;
         Ok(Pushed {
             waits_in: to.other.clone(),
@@ -483,10 +534,12 @@ impl Encoder<'_> {
         let props = SendProperties::of(entry.message.properties);
         let copy::Added { waits_in, queue_id, kind } =
             copy::push(broker, self.config, batch, run, entry, &props, defaults)?;
+
         let named = entry.message.queue_id;
         if named != queue_id && !self.is_of_mirror && !kafka::is_of_kafka(&topic.name) {
             return Err(illegal(format!(
-                "the key belongs to queue {queue_id} of the compacted topic {}, not to queue {named}",
+                "the key belongs to queue {queue_id} of the compacted topic {}, not to queue \
+                 {named}",
                 topic.name
             )));
         }

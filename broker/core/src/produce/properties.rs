@@ -70,13 +70,13 @@ impl<'a> SendProperties<'a> {
     }
 }
 
-/// When a message is to be delivered, as its producer says it. The first counts that is given.
+/// The delivery time that the producer asks for. The first field that is set applies.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Timer<'a> {
     delay_s: Option<&'a [u8]>,
     delay_ms: Option<&'a [u8]>,
     deliver_ms: Option<&'a [u8]>,
-    /// It was delivered at its time, and is sent again.
+    /// The message was already delivered at its time, and is now sent again.
     is_over: bool,
 }
 
@@ -85,7 +85,7 @@ impl Timer<'_> {
         !self.is_over && self.delay_s.or(self.delay_ms).or(self.deliver_ms).is_some()
     }
 
-    /// Nothing if it is not given, or no time.
+    /// Returns `None` if no time is given, or if it is not a valid number.
     pub(super) fn due_ms(&self, now_ms: i64) -> Option<i64> {
         let number = |text| std::str::from_utf8(text).ok()?.parse::<i64>().ok();
         let delay_ms = match (self.delay_s, self.delay_ms) {
@@ -93,7 +93,7 @@ impl Timer<'_> {
             (None, Some(delay_ms)) => number(delay_ms)?,
             (None, None) => return number(self.deliver_ms?),
         };
-        // Part of this millisecond is over, and no delay is shorter than it was asked for.
+        // A part of the current millisecond has passed. Add one, so that no delay is too short.
         now_ms.checked_add(delay_ms)?.checked_add(i64::from(delay_ms > 0))
     }
 }
@@ -116,7 +116,7 @@ pub(super) fn without_broker_only(properties: &[u8]) -> Vec<u8> {
     kept
 }
 
-/// What has to stand between these properties and more; old writers leave the last end out.
+/// The separator that is needed before further properties. Old clients omit the last one.
 pub(super) fn separator(properties: &[u8]) -> &'static [u8] {
     match properties.last() {
         None | Some(&properties::VALUE_END) => b"",

@@ -21,15 +21,16 @@ use crate::answer::{Context, committed, later, until_kept};
 use crate::broker::Broker;
 use crate::commit::{self, Committed};
 
-/// Code 300031. The read includes messages that the replicas have not confirmed, but the response waits until the
-/// message is committed. Otherwise a failover could give its offset to another message of the same key, and a
-/// condition with that offset would wrongly succeed.
+/// Code 300031. The read includes messages that the replicas have not confirmed, but the response
+/// waits until the message is committed. Otherwise a failover could give its offset to another
+/// message of the same key, and a condition with that offset would wrongly succeed.
 pub fn read(context: &Context<'_>, out: &mut Outbox) {
     let broker = context.broker.clone();
     let threads = context.threads.clone();
     let request = context.header::<ReadKey>();
-    let request = request.and_then(|it| Ok((copy_check(context, &it.topic)?, it)));
+    let request = request.and_then(|request| Ok((copy_check(context, &request.topic)?, request)));
     let in_any_queue = context.request.fields.get(ANY_QUEUE) == Some("true");
+
     later(context, out, async move {
         let (copies, request) = request?;
         let reader = broker.clone();
@@ -38,9 +39,11 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
             let work = spawn_blocking(move || newest(&reader, &request, in_any_queue));
             work.await.map_err(|_| defect())??
         };
+
         let reply = Command::reply(&Empty {});
         let Ok((record, size)) = Record::decode(&found) else { return Ok(reply) };
         copies.record(&record)?;
+
         let end = record.physical_offset.cast_unsigned() + size as u64;
         if let Some(committed) = until_confirmed(&broker, &record, end)? {
             until_kept(committed, true).await.map_err(|refusal| {
@@ -106,9 +109,11 @@ pub(super) fn queue_of_key(broker: &Broker, topic: &str, key: &str) -> Result<Qu
     let name = &topic.name;
     if !topic.is_compacted {
         return Err(invalid(format_args!(
-            "topic {name} is not compacted; only a topic with cleanup.policy=COMPACTION has a value for each key"
+            "topic {name} is not compacted; only a topic with cleanup.policy=COMPACTION has a \
+             value for each key"
         )));
     }
+
     let queue_id = topic.queue_of_key(key.as_bytes());
     let queue_id =
         queue_id.ok_or_else(|| invalid(format_args!("topic {name} has no write queue")))?;

@@ -1,4 +1,4 @@
-//! Request-reply: the answer to a message goes straight to the client that waits for it.
+//! Request-reply: the reply to a message is pushed directly to the client that waits for it.
 
 use std::time::Duration;
 
@@ -14,9 +14,9 @@ use remoting::outbox::Outbox;
 use store::{Batch, NewMessage};
 
 use crate::answer::{self, Context};
-use crate::produce::send::blank_message;
+use crate::produce::message::blank_message;
 
-/// How long the client that waits may take to say that it has the reply.
+/// How long the waiting client may take to confirm the reply.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Codes 324 and 325.
@@ -32,6 +32,7 @@ pub fn send_reply(context: &Context<'_>, out: &mut Outbox) {
                         format!("push reply message fail, channel of <{to_client}> not found.");
                     Refusal::new(ReplyCode::SystemError, remark)
                 })?;
+
                 let pushed = peer.call(push, PUSH_TIMEOUT).await;
                 let failed = |why: String| {
                     let remark = format!("push reply message to {to_client} fail: {why}");
@@ -41,6 +42,7 @@ pub fn send_reply(context: &Context<'_>, out: &mut Outbox) {
                 if answer.code != ReplyCode::Success.to_wire() {
                     return Err(failed(format!("the client responded with code {}", answer.code)));
                 }
+
                 if let Some(committed) = committed {
                     answer::until_kept(committed, true).await?;
                 }
@@ -57,16 +59,16 @@ pub fn send_reply(context: &Context<'_>, out: &mut Outbox) {
     }
 }
 
-/// What is to be pushed, and to whom.
+/// A reply, and the client to which it is pushed.
 struct Prepared {
     push: Command<'static>,
     to_client: String,
     queue_id: i32,
-    /// Where the log ends with the reply, if that is stored.
+    /// The end of the reply in the log, if replies are stored.
     stored: Option<u64>,
 }
 
-/// Checks, and stores where that is wanted.
+/// Checks the request, and stores the reply if the broker is configured to do so.
 fn prepare(context: &Context<'_>) -> Result<Prepared, Refusal> {
     let broker = context.broker;
     let config = broker.config.load();
@@ -79,11 +81,13 @@ fn prepare(context: &Context<'_>) -> Result<Prepared, Refusal> {
         let remark = "REPLY_TO_CLIENT property is null, can not reply message";
         return Err(Refusal::new(ReplyCode::SystemError, remark));
     };
+
     let topic = broker.topic(send.topic)?;
     if !perm::may_write(topic.config.perm) {
         let remark = format!("the topic[{}] sending message is forbidden", send.topic);
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
+
     let queue_id = send.queue_id.max(0);
     let now_ms = clock::now_ms();
     let mut stored = None;
@@ -100,6 +104,7 @@ fn prepare(context: &Context<'_>) -> Result<Prepared, Refusal> {
         broker.store.push(&mut batch, queue, &message).map_err(not_pushed)?;
         stored = Some(broker.append(&mut batch)?.end);
     }
+
     let mut pushed = text.as_bytes().to_vec();
     properties::set(&mut pushed, property::PUSH_REPLY_TIME, now_ms.to_string().as_bytes());
     let header = ReplyMessage {
@@ -118,6 +123,7 @@ fn prepare(context: &Context<'_>) -> Result<Prepared, Refusal> {
         store_host: broker.store_host.to_string(),
         store_timestamp: now_ms,
     };
+
     let code = RequestCode::PushReplyMessageToClient.to_wire();
     let push = Command::request(code, &header).with_body(request.body.to_vec());
     Ok(Prepared { push, to_client, queue_id, stored })

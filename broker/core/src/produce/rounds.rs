@@ -1,6 +1,8 @@
-//! Joins the sends of connections that are ready on one thread at the same time into one write to the log: a round.
+//! Joins the sends of connections that are ready on one thread at the same time into one write to
+//! the log: a round.
 //!
-//! A producer that waits for each answer sends one message at a time, and a write for each is a system call under the log's lock.
+//! A producer that waits for each answer sends one message at a time, and a write for each is a
+//! system call under the log's lock.
 
 use std::sync::Arc;
 
@@ -10,10 +12,11 @@ use store::{Batch, Store};
 /// A larger batch is worth a write of its own.
 const MEMBER_BYTES_MAX: usize = 16 << 10;
 const ROUND_BYTES_MAX: usize = 128 << 10;
-/// While every round has only one member, one batch in so many begins another.
+/// While every round has only one member, one batch in this many still tries to begin a round.
 const SKIPS_MAX: u32 = 1024;
 
-/// The rounds of the connections of one thread. Another thread may run such a connection (`remoting::handoff`).
+/// The rounds of the connections of one thread. Another thread may run such a connection
+/// (`remoting::handoff`).
 #[derive(Debug, Default)]
 pub struct Rounds(Mutex<Current>);
 
@@ -50,11 +53,13 @@ pub(super) struct Member {
 }
 
 impl Rounds {
-    /// Lets a batch wait for others, unless it is large or none came lately: to wait delays its answer.
+    /// Adds a batch to the current round, unless it is large or recent rounds had only one member.
+    /// Joining delays its answer.
     pub(super) fn join(&self, store: &Store, batch: &Batch) -> Option<Member> {
         if batch.bytes() > MEMBER_BYTES_MAX {
             return None;
         }
+
         let mut current = self.0.lock();
         if current.is_over() {
             current.begin_round();
@@ -63,6 +68,7 @@ impl Rounds {
             current.skips -= 1;
             return None;
         }
+
         let first = current.round.lock().add(store, batch)?;
         Some(Member { first, round: current.round.clone() })
     }
@@ -80,8 +86,10 @@ impl Current {
         let was_shared = self.round.lock().joint.joined() > 1;
         self.skips = if was_shared { 0 } else { self.backoff };
         self.backoff = if was_shared { 0 } else { (2 * self.backoff).clamp(1, SKIPS_MAX) };
-        // The memory is used again, unless members still need what is in it.
-        let joint = Arc::get_mut(&mut self.round).map(|it| std::mem::take(&mut it.get_mut().joint));
+
+        // Reuse the buffer, unless members still refer to the old round.
+        let joint =
+            Arc::get_mut(&mut self.round).map(|round| std::mem::take(&mut round.get_mut().joint));
         let mut joint = joint.unwrap_or_default();
         joint.clear();
         self.round = Arc::new(Mutex::new(Round { joint, ..Round::default() }));
@@ -99,12 +107,13 @@ impl Round {
 }
 
 impl Member {
-    /// Appends the round unless another member has; where it ends in the log. `batch` is then as if it were appended.
-    /// None if the round was refused: nothing is written, and each batch is to be appended alone.
+    /// Appends the round, unless another member has done so, and returns its end in the log.
+    /// `batch` gets its offsets and positions. Returns `None` if the round was refused: nothing is
+    /// written, and each batch must be appended alone.
     pub(super) fn append(self, store: &Store, batch: &mut Batch, now_ms: i64) -> Option<u64> {
         let Round { joint, state, .. } = &mut *self.round.lock();
         if *state == State::Open {
-            // First, so that it is never appended twice, even after a panic.
+            // Set first, so that the round is never appended twice, even after a panic.
             *state = State::Refused;
             *state = State::Appended { end: store.append(joint, now_ms).ok()?.end };
         }
@@ -134,7 +143,8 @@ mod tests {
         batch
     }
 
-    /// Lets batches with these bodies join, and then append, last first; the offset of each that was.
+    /// Lets batches with these bodies join, and then append, last first; the offset of each that
+    /// was.
     fn round(rounds: &Rounds, store: &Store, bodies: &[&[u8]]) -> Vec<Option<i64>> {
         let batches: Vec<_> = bodies.iter().map(|body| batch(store, body)).collect();
         let members: Vec<_> = batches.iter().map(|batch| rounds.join(store, batch)).collect();

@@ -1,21 +1,22 @@
-//! How many bytes of cold messages each group was given, and when it may have more. `now` is the time since any fixed
-//! moment.
+//! How many bytes of cold messages each group was given, and when it may have more. `now` is the
+//! time since any fixed moment.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use broker_state::config::cold::Thresholds;
 
-/// Thresholds are bytes in so much time, as in RocketMQ.
+/// A threshold is a number of bytes in this time, as in RocketMQ.
 const WINDOW: Duration = Duration::from_secs(5);
-/// A group may make up for so much time that it did not use, because timers are late.
+/// A group may catch up on this much unused time, because timers are late.
 const BURST: Duration = Duration::from_millis(50);
-/// No group waits longer, however small its threshold is. It is forgotten when it has read nothing for so long.
+/// No group waits longer, however small its threshold is. A meter that was idle for this long is
+/// removed.
 const DEBT_MAX: Duration = Duration::from_secs(60);
-/// Stands for the last answer to a group that has had none.
+/// The assumed size of the last answer, for a group that has had none.
 const FIRST: Given = Given { messages: 32, bytes: 32 << 10 };
-/// An answer may take this part of the time that is left in the line. With many queues answers get smaller, and all
-/// queues have their turn.
+/// An answer may take this part of the time that is left in the line. With many queues answers get
+/// smaller, and all queues have their turn.
 const PART_OF_LINE: u32 = 8;
 
 /// The meters of all groups.
@@ -25,7 +26,8 @@ pub struct Meters {
     own: BTreeMap<String, i64>,
     groups: HashMap<String, Meter>,
     window: u64,
-    /// Groups that were given something in this window, and in the one before. They share the global threshold.
+    /// The numbers of groups that read in this window and in the previous one. They share the
+    /// global threshold.
     readers: i64,
     readers_before: i64,
 }
@@ -33,13 +35,13 @@ pub struct Meters {
 /// The meter of one group.
 #[derive(Debug)]
 pub struct Meter {
-    /// Given in this window.
+    /// The bytes that were read in this window.
     pub bytes: u64,
     pub first_read: Duration,
     pub last_read: Duration,
     /// The last answer with messages.
     last: Given,
-    /// When it may have more.
+    /// The time from which the group may read again.
     free_at: Duration,
     /// By queue: any pop of the group may use its turn.
     pop_turns: HashMap<usize, Turn>,
@@ -49,9 +51,9 @@ pub struct Meter {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Turn {
     pub at: Duration,
-    /// Of the answer, unless its first message has more.
+    /// The size limit of the answer. Its first message may exceed it.
     pub bytes_max: usize,
-    /// What was charged for it in advance.
+    /// The time that was charged for it in advance.
     charged: Duration,
 }
 
@@ -63,21 +65,23 @@ pub struct Given {
 }
 
 impl Meters {
-    /// The next turn, unless it comes later than in `most`. It is charged in advance, so that reads of many
-    /// queues follow each other evenly, and each is woken once. An answer may be twice as large as the last one.
+    /// Books the next turn, unless it is more than `wait_max` away. It is charged in advance, so
+    /// that reads of many queues follow each other evenly, and each is woken once. An answer may be
+    /// twice as large as the last one.
     pub fn book(
         &mut self,
         group: &str,
         thresholds: Thresholds,
-        most: Duration,
+        wait_max: Duration,
         now: Duration,
     ) -> Option<Turn> {
         let Meter { free_at, last, .. } = *self.meter(group, now);
         let at = free_at.max(now);
-        let time = most.checked_sub(at - now)? / PART_OF_LINE;
+        let time = wait_max.checked_sub(at - now)? / PART_OF_LINE;
         let threshold = self.threshold(group, thresholds);
         let room = (threshold * time.div_duration_f64(WINDOW)) as usize;
         let bytes_max = room.clamp(last.bytes / last.messages, 2 * last.bytes);
+
         let charged = cost(bytes_max, threshold);
         self.meter(group, now).charge(charged, now);
         Some(Turn { at, bytes_max, charged })
@@ -95,12 +99,14 @@ impl Meters {
         let is_new_reader = given.messages > 0 && self.meter(group, now).bytes == 0;
         self.readers += i64::from(is_new_reader);
         let cost = cost(given.bytes, self.threshold(group, thresholds));
+
         let meter = self.meter(group, now);
         meter.free_at = meter.free_at.saturating_sub(turn.charged);
         meter.charge(cost, now);
         if given.messages > 0 {
             meter.bytes += given.bytes as u64;
-            (meter.last, meter.last_read) = (given, now);
+            meter.last = given;
+            meter.last_read = now;
         }
     }
 
@@ -109,11 +115,11 @@ impl Meters {
         &mut self,
         (group, queue): (&str, usize),
         thresholds: Thresholds,
-        most: Duration,
+        wait_max: Duration,
         now: Duration,
     ) -> Option<Turn> {
         let booked = self.meter(group, now).pop_turns.get(&queue).copied();
-        let turn = booked.or_else(|| self.book(group, thresholds, most, now))?;
+        let turn = booked.or_else(|| self.book(group, thresholds, wait_max, now))?;
         self.meter(group, now).pop_turns.insert(queue, turn);
         Some(turn)
     }
@@ -130,7 +136,7 @@ impl Meters {
         self.count(group, thresholds, given, turn, now);
     }
 
-    /// Gives a group a threshold of its own, or takes it away. What it owes under the old one is forgotten.
+    /// Sets or removes a group's own threshold. Its debt under the old threshold is cleared.
     pub fn set_threshold(&mut self, group: &str, threshold: Option<i64>) {
         match threshold {
             Some(threshold) => self.own.insert(group.to_owned(), threshold),
@@ -152,7 +158,7 @@ impl Meters {
         &self.groups
     }
 
-    /// What a group may have in a window at the moment.
+    /// The bytes that a group may currently read in a window.
     fn threshold(&self, group: &str, thresholds: Thresholds) -> f64 {
         let share = thresholds.global / self.readers.max(self.readers_before).max(1);
         self.own.get(group).copied().unwrap_or(thresholds.group).min(share).max(1) as f64
@@ -177,7 +183,8 @@ impl Meters {
             return;
         }
         self.readers_before = if window == self.window + 1 { self.readers } else { 0 };
-        (self.window, self.readers) = (window, 0);
+        self.window = window;
+        self.readers = 0;
         self.groups.retain(|_, meter| {
             meter.bytes = 0;
             meter.pop_turns.retain(|_, turn| now < turn.at + DEBT_MAX);
@@ -192,7 +199,7 @@ impl Meter {
     }
 }
 
-/// The time in which a group may have so many bytes.
+/// The time that a group needs to read this many bytes at its threshold.
 fn cost(bytes: usize, threshold: f64) -> Duration {
     WINDOW.mul_f64(bytes as f64 / threshold).min(DEBT_MAX)
 }
@@ -213,8 +220,9 @@ mod tests {
         Given { messages, bytes: messages * each }
     }
 
-    /// Each queue of each group is pulled again as soon as it is answered. Returns, for the last four of five minutes,
-    /// the MiB in a window that each group got, and the fewest answers of a queue.
+    /// Each queue of each group is pulled again as soon as it is answered. Returns, for the last
+    /// four of five minutes, the MiB in a window that each group got, and the fewest answers of a
+    /// queue.
     fn pulled(
         meters: &mut Meters,
         thresholds: Thresholds,

@@ -1,0 +1,390 @@
+//! Takes the messages of one queue for a pop, and records their delivery in the queue's ledger.
+//!
+//! The ledger stays locked from its offer until the delivery is recorded, so two pops never get the
+//! same delivery.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use broker_state::error::unreadable;
+use broker_state::metrics::tiered;
+use broker_state::pops::event::{Event, Popped};
+use broker_state::pops::ledger::{Ledger, Offer, Run, Runs, runs};
+use broker_state::pops::{Kind, PopQueue, PopSubscription};
+use protocol::body::Passage;
+use protocol::properties::{self, name as property};
+use protocol::record::Record;
+use protocol::reply::Refusal;
+use store::{Access, Filter, Limits, Read, Status};
+
+use super::batch::{ColdRead, Dead, Exhausted, Part, PopBatch, Taken, delivered_again};
+use super::take::{Pop, SCAN_MAX};
+use crate::consume::cold::{self, Allowance};
+use crate::consume::{readable, whole_batch};
+use crate::deleted_unread::met_by_pop;
+
+/// The invisible time of a message while the broker moves it to the dead-letter queue.
+const DEAD_LETTER_INVISIBLE_MS: i64 = 60_000;
+
+/// Takes the redeliveries that are due, and then new messages. A queue that is not `is_readable`
+/// gives only redeliveries.
+pub(super) fn take(
+    pop: &Pop,
+    batch: &mut PopBatch,
+    pop_queue: &Arc<PopQueue>,
+    is_readable: bool,
+) -> Result<(), Refusal> {
+    let store = &pop.broker.store;
+    let mut ledger = pop_queue.ledger.lock();
+    if pop_queue.is_gone() {
+        return Ok(());
+    }
+
+    // Read under the lock, so that it is not below the messages that other requests have taken.
+    let max_offset = store.max_offset(pop_queue.queue);
+    let now_ms = batch.now_ms;
+    let committed = ledger.committed();
+    follow_pulls(pop, pop_queue, &mut ledger, max_offset, now_ms)?;
+
+    if ledger.next() > max_offset {
+        // The group's offset was set beyond the end of the queue.
+        let event = Event::Moved { to: max_offset, at_ms: now_ms };
+        pop.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
+    }
+
+    let want = pop.max - batch.messages.len();
+    let mut offer = match batch.part {
+        Part::Fresh => ledger.offer_fresh(now_ms, want),
+        Part::All | Part::Again => pop.offer(&ledger, now_ms, want),
+    };
+    if batch.part == Part::Again {
+        offer.fresh = 0;
+    }
+    if !is_readable || pop.room_in(pop_queue, &ledger) == 0 {
+        offer.fresh = 0;
+    }
+
+    // A pop visits every queue, and most of them have nothing for it.
+    if !offer.again.is_empty() || offer.fresh > 0 && ledger.next() < max_offset {
+        deliver(pop, batch, pop_queue, &mut ledger, &offer, max_offset)?;
+    }
+
+    if let Some(due_ms) = ledger.due_ms(now_ms) {
+        batch.due_ms = Some(batch.due_ms.map_or(due_ms, |earlier| earlier.min(due_ms)));
+    }
+    if is_readable && !(pop.order && ledger.is_blocked(now_ms, 0)) {
+        batch.rest += (max_offset - ledger.next()).max(0);
+    }
+    if ledger.committed() != committed {
+        commit_offset(pop, pop_queue, &ledger);
+    }
+    Ok(())
+}
+
+/// Reads the messages of an offer into `batch`, and records their delivery.
+fn deliver(
+    pop: &Pop,
+    batch: &mut PopBatch,
+    pop_queue: &Arc<PopQueue>,
+    ledger: &mut Ledger,
+    offer: &Offer,
+    max_offset: i64,
+) -> Result<(), Refusal> {
+    let now_ms = batch.now_ms;
+    let mut taken = Taken::default();
+
+    for (run, attempts) in &offer.again {
+        if pop.order && !batch.cold.is_empty() {
+            break;
+        }
+        redeliver(pop, batch, pop_queue, *run, *attempts, offer.retaken, &mut taken)?;
+    }
+
+    let full = batch.bytes + taken.bytes >= batch.bytes_max;
+    let mut next = ledger.next();
+    if offer.fresh > 0 && next < max_offset && !full && batch.cold.is_empty() {
+        next = read_new(pop, batch, pop_queue, ledger, offer.fresh, &mut taken)?;
+    }
+
+    if !taken.gone.is_empty() {
+        report_gap(pop, pop_queue, ledger);
+        let gone = Event::Acked(std::mem::take(&mut taken.gone));
+        pop.broker.state.pops.record(pop_queue, ledger, &gone, now_ms)?;
+    }
+
+    let from = ledger.next();
+    if next != from || !taken.again.is_empty() || !taken.fresh.is_empty() {
+        let event = Event::Popped(Popped {
+            at_ms: now_ms,
+            invisible_ms: pop.invisible_ms,
+            attempt: if pop.order { pop.attempt } else { 0 },
+            retaken: offer.retaken,
+            again: std::mem::take(&mut taken.again),
+            fresh: std::mem::take(&mut taken.fresh),
+            next,
+        });
+        pop.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
+        let passage = if pop_queue.kind == Kind::Topic { &pop.passage } else { &Passage::All };
+        pop_queue.deliveries.lock().record(from..next, passage);
+    }
+
+    hold_dead_letters(pop, batch, pop_queue, ledger, std::mem::take(&mut taken.dead))?;
+    batch.put(pop_queue, taken);
+    Ok(())
+}
+
+/// Keeps messages that were delivered too often in flight, until the broker has stored them as dead
+/// letters.
+fn hold_dead_letters(
+    pop: &Pop,
+    batch: &mut PopBatch,
+    pop_queue: &Arc<PopQueue>,
+    ledger: &mut Ledger,
+    dead: Vec<Exhausted>,
+) -> Result<(), Refusal> {
+    let now_ms = batch.now_ms;
+    for Exhausted { offset, times } in dead {
+        let event = Event::Popped(Popped {
+            at_ms: now_ms,
+            invisible_ms: DEAD_LETTER_INVISIBLE_MS,
+            attempt: ledger.attempt(),
+            retaken: true,
+            again: Runs::from_slice(&[Run { first: offset, bits: 1 }]),
+            fresh: Runs::new(),
+            next: ledger.next(),
+        });
+        pop.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
+        batch.dead.push(Dead { pop_queue: pop_queue.clone(), offset, times, popped_ms: now_ms });
+    }
+    Ok(())
+}
+
+fn report_gap(pop: &Pop, pop_queue: &PopQueue, ledger: &Ledger) {
+    if pop_queue.kind == Kind::Topic {
+        met_by_pop(&pop.broker, &pop.subscription.group, pop_queue.queue, ledger);
+    }
+}
+
+/// Publishes the ledger's committed offset as the offset of the group.
+pub(super) fn commit_offset(pop: &Pop, pop_queue: &PopQueue, ledger: &Ledger) {
+    if pop_queue.kind == Kind::Topic && !pop_queue.is_gone() {
+        let PopSubscription { group, topic, .. } = &*pop.subscription;
+        pop.broker.state.offsets.popped(group, topic, pop_queue.queue_id, ledger.committed());
+    }
+}
+
+/// Skips the retries that members of the group have already pulled.
+fn follow_pulls(
+    pop: &Pop,
+    pop_queue: &PopQueue,
+    ledger: &mut Ledger,
+    max_offset: i64,
+    now_ms: i64,
+) -> Result<(), Refusal> {
+    if pop_queue.kind == Kind::Topic {
+        return Ok(());
+    }
+
+    let group = &pop.subscription.group;
+    let (retries, _) = pop.broker.store.queue_name(pop_queue.queue);
+    let pulled = pop.broker.state.offsets.committed(group, retries, pop_queue.queue_id);
+    let pulled = pulled.map(|pulled| pulled.min(max_offset));
+    match pulled.filter(|pulled| *pulled > ledger.committed()) {
+        Some(to) => {
+            pop.broker.state.pops.record(pop_queue, ledger, &Event::Advanced { to }, now_ms)
+        }
+        None => Ok(()),
+    }
+}
+
+/// Reads messages that were delivered before, and adds copies with their new delivery count.
+fn redeliver(
+    pop: &Pop,
+    batch: &mut PopBatch,
+    pop_queue: &PopQueue,
+    mut run: Run,
+    attempts: u16,
+    retaken: bool,
+    taken: &mut Taken,
+) -> Result<(), Refusal> {
+    let read = loop {
+        let span = usize::try_from(run.last() - run.first + 1).unwrap_or(64);
+        let limits = Limits { messages: span, bytes: usize::MAX, scan: span };
+        let read = read_queue(pop, batch, pop_queue, run.first, limits, store::All, Some(run))?;
+        match read.status {
+            Status::Found => break read,
+            Status::Cold => {
+                batch.cold.push(ColdRead {
+                    queue: pop_queue.queue,
+                    offset: run.first,
+                    count: span,
+                });
+                return Ok(());
+            }
+            // Retention has deleted a part of the run. The rest can still be delivered.
+            Status::BelowMin | Status::NoMatch => {
+                let (gone, left) = run.split_at(read.next_offset);
+                taken.gone.extend(gone);
+                let Some(left) = left else { return Ok(()) };
+                run = left;
+            }
+            Status::AtEnd | Status::BeyondEnd | Status::Empty => {
+                taken.gone.push(run);
+                return Ok(());
+            }
+        }
+    };
+
+    let mut found = 0u64;
+    let mut again = 0u64;
+    for (offset, record) in read.records() {
+        let bit = match offset - run.first {
+            bit @ 0..64 => 1u64 << bit,
+            _ => continue,
+        };
+        found |= bit;
+        if run.bits & bit == 0 || batch.bytes + taken.bytes >= batch.bytes_max {
+            continue;
+        }
+
+        let before = i32::from(attempts) - i32::from(retaken);
+        let Some((copy, times)) = delivered_again(record, before) else { continue };
+        if !retaken && times > pop.retry_max {
+            taken.dead.push(Exhausted { offset, times });
+            continue;
+        }
+        again |= bit;
+        taken.push(offset, copy, times);
+    }
+
+    taken.again.extend(run.pieces(again));
+    let missing = Run::new(run.first, run.bits & !found);
+    taken.gone.extend(missing.and_then(|missing| missing.split_at(read.next_offset).0));
+    Ok(())
+}
+
+/// Reads messages that were never delivered. Returns the offset that follows them.
+fn read_new(
+    pop: &Pop,
+    batch: &mut PopBatch,
+    pop_queue: &PopQueue,
+    ledger: &mut Ledger,
+    count: usize,
+    taken: &mut Taken,
+) -> Result<i64, Refusal> {
+    let bytes = batch.bytes_max - (batch.bytes + taken.bytes).min(batch.bytes_max);
+    let broker = &pop.broker;
+    let group = &pop.subscription.group;
+
+    // The read is repeated if retention has deleted the messages at the ledger's offset.
+    for _ in 0..3 {
+        let allowance = cold::allowance(broker, group, pop_queue.queue, ledger.next());
+        let bytes = match allowance {
+            Allowance::Unlimited => bytes,
+            Allowance::Bytes(allowed) => bytes.min(allowed),
+            Allowance::Wait(wait_ms) => {
+                batch.hold_back(wait_ms);
+                return Ok(ledger.next());
+            }
+        };
+
+        let scan = pop.room_in(pop_queue, ledger).min(SCAN_MAX);
+        if scan == 0 {
+            break;
+        }
+
+        let end = pop.end_in_order(pop_queue.kind, pop_queue.queue_id, ledger.next());
+        let limits = Limits { messages: count, bytes: bytes.max(1), scan };
+        let mut read = match pop_queue.kind {
+            Kind::Topic => {
+                read_queue(pop, batch, pop_queue, ledger.next(), limits, &pop.filter, None)?
+            }
+            Kind::Retry => read_queue(
+                pop,
+                batch,
+                pop_queue,
+                ledger.next(),
+                limits,
+                OfTopic(&pop.subscription.topic),
+                None,
+            )?,
+        };
+        readable::cut(&mut read, end);
+
+        match read.status {
+            Status::Found => {
+                if allowance != Allowance::Unlimited {
+                    cold::popped(broker, group, pop_queue.queue, &read);
+                }
+                let next = read.next_offset.min(end);
+                taken.fresh = runs(read.entries.iter().map(|entry| entry.queue_offset));
+                taken.whole(read);
+                return Ok(next);
+            }
+            Status::NoMatch => {
+                batch.more |= read.next_offset < read.max_offset;
+                return Ok(read.next_offset.min(end));
+            }
+            Status::Cold => {
+                batch.cold.push(ColdRead { queue: pop_queue.queue, offset: ledger.next(), count });
+                return Ok(ledger.next());
+            }
+            // In a compacted topic, no message may be left between this offset and the end.
+            Status::AtEnd => return Ok(read.next_offset),
+            Status::BeyondEnd | Status::Empty => return Ok(ledger.next()),
+            Status::BelowMin => {
+                report_gap(pop, pop_queue, ledger);
+                let event = Event::Advanced { to: read.next_offset.min(end) };
+                pop.broker.state.pops.record(pop_queue, ledger, &event, batch.now_ms)?;
+            }
+        }
+    }
+    Ok(ledger.next())
+}
+
+/// Reads a queue, and counts the messages that came from a kept file or the object store. `again`
+/// is the run of a redelivery.
+fn read_queue(
+    pop: &Pop,
+    batch: &PopBatch,
+    pop_queue: &PopQueue,
+    offset: i64,
+    limits: Limits,
+    filter: impl Filter,
+    again: Option<Run>,
+) -> Result<Read, Refusal> {
+    let begun = tiered::begin(batch.access == Access::Blocking);
+    let read =
+        pop.readable(pop_queue.kind, pop_queue.queue).read(offset, limits, batch.access, filter);
+    let read = read.map(|read| whole_batch::split_read(read, limits.messages));
+
+    if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
+        let PopSubscription { group, topic, .. } = &*pop.subscription;
+        let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
+        // A redelivery also reads the acknowledged messages between those of its run.
+        let is_given =
+            |offset| again.is_none_or(|run| run.offsets().any(|member| member == offset));
+        let given = entries.iter().filter(|entry| is_given(entry.queue_offset)).count();
+        pop.broker.stats.tiered.add(topic, group, given, took);
+    }
+    read.map_err(unreadable)
+}
+
+/// Selects the retries that came from one topic.
+struct OfTopic<'t>(&'t str);
+
+impl Filter for OfTopic<'_> {
+    fn by_tags(&mut self, _tags_code: i64) -> bool {
+        true
+    }
+
+    fn wants_records(&self) -> bool {
+        true
+    }
+
+    fn by_record(&mut self, record: &[u8]) -> bool {
+        Record::decode(record).is_ok_and(|(record, _)| {
+            properties::get_str(record.properties, property::RETRY_TOPIC) == Some(self.0)
+        })
+    }
+}

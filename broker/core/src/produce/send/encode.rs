@@ -1,0 +1,369 @@
+//! Checks one SEND request, and encodes its messages into the batch of its connection.
+
+use broker_state::compaction::Condition;
+use broker_state::compaction::keys::Expected;
+use broker_state::config::Config;
+use broker_state::error::{illegal, not_pushed};
+use broker_state::metrics::traffic::MessageType;
+use broker_state::topics::Topic;
+use protocol::frame::Command;
+use protocol::header::send::Send;
+use protocol::properties::{self, name as property};
+use protocol::recall::RecallHandle;
+use protocol::record::sys_flag;
+use protocol::reply::Refusal;
+use remoting::outbox::{Outbox, ReplyTo};
+use remoting::peer::Peer;
+use store::{NewMessage, QueueRef};
+
+use super::SendBatch;
+use crate::broker::Broker;
+use crate::commit;
+use crate::discovery::tally::Producer;
+use crate::produce::counters::CurrentTopic;
+use crate::produce::destination::{self, Destination, Recall};
+use crate::produce::message::blank_message;
+use crate::produce::properties::{SendProperties, separator, without_broker_only};
+use crate::produce::response::{KeyRange, Pending};
+use crate::produce::{batch, checks};
+
+/// A batch of this size is committed at once, even if the read has more requests.
+const GROUP_BYTES_MAX: usize = 1 << 20;
+
+impl SendBatch {
+    /// Checks a request for the topic of `current`, and encodes its messages.
+    #[expect(clippy::too_many_arguments, reason = "the parts of one request")]
+    pub(super) fn add_to(
+        &mut self,
+        current: &mut CurrentTopic,
+        config: &Config,
+        broker: &Broker,
+        peer: &Peer,
+        request: &Command<'_>,
+        send: &Send<'_>,
+        producer: Option<Producer<'_>>,
+        out: &mut Outbox,
+    ) -> Result<(), Refusal> {
+        let topic = &current.topic;
+        let queue_id = checks::queue_id(topic, send.queue_id, request.opaque)?;
+        if send.sys_flag & sys_flag::INNER_BATCH != 0 {
+            // Such a record takes as many queue offsets as a property says, and only the broker may
+            // count them.
+            return Err(illegal(
+                "the inner batch flag is reserved for brokers; a client cannot set it".to_owned(),
+            ));
+        }
+        checks::has_body(topic, &request.body)?;
+
+        // A group has to fit into one log file.
+        let group_bytes_max = GROUP_BYTES_MAX.min(broker.store.file_bytes() as usize / 2);
+        if self.batch.bytes() + request.body.len() > group_bytes_max {
+            // Commit pending sends first, so that this one fits.
+            self.commit(broker, out);
+        }
+
+        checks::size(config, &topic.name, request.body.len())?;
+        let is_batch = send.batch || request.code == 320;
+        if topic.send_limits.is_some() {
+            check_limits(broker, topic, send, queue_id, &request.body, is_batch)?;
+        }
+
+        if is_batch {
+            self.add_batch(broker, config, peer, request, send, producer, current, queue_id)?;
+        } else {
+            self.add_one(broker, config, peer, request, send, producer, current, queue_id, out)?;
+        }
+        if self.batch.bytes() >= group_bytes_max {
+            self.commit(broker, out);
+        }
+        Ok(())
+    }
+
+    #[expect(clippy::too_many_arguments, reason = "the parts of one request")]
+    fn add_one(
+        &mut self,
+        broker: &Broker,
+        config: &Config,
+        peer: &Peer,
+        request: &Command<'_>,
+        send: &Send<'_>,
+        producer: Option<Producer<'_>>,
+        current: &mut CurrentTopic,
+        queue_id: i32,
+        out: &mut Outbox,
+    ) -> Result<(), Refusal> {
+        let props = SendProperties::of(send.properties.unwrap_or_default().as_bytes());
+        let queue_id =
+            destination::queue_of(&current.topic, &props, &request.body)?.unwrap_or(queue_id);
+        // A message that first waits in another topic needs its queue on this broker later.
+        current.topic.check_leads(queue_id)?;
+        if !props.transaction {
+            check_enters_queue(send)?;
+        }
+
+        let expected = props.expected.filter(|_| current.topic.is_compacted);
+        if expected.is_some() {
+            // A conditional message is appended alone.
+            self.commit_all(broker, out)?;
+        }
+
+        let mut added = Vec::new();
+        let key_at = self.keys.len();
+        match props.unique_key {
+            Some(key) => self.keys.extend_from_slice(key),
+            None => {
+                let key = broker.unique_id();
+                self.keys.extend_from_slice(key.as_bytes());
+                properties::append(&mut added, property::UNIQ_KEY, key.as_bytes());
+            }
+        }
+
+        let key = &self.keys[key_at..];
+        let to = destination::choose(
+            broker,
+            config,
+            request,
+            send,
+            &props,
+            &current.topic,
+            queue_id,
+            key,
+        )?;
+        self.has_delayed |= to.is_delayed;
+        let key_end = self.keys.len();
+        let handle = to.recall.map(|recall| recall_handle(config, &current.topic, recall, key));
+        self.keys.extend_from_slice(handle.unwrap_or_default().as_bytes());
+
+        let parts = [&*to.properties, separator(&to.properties), &added, &self.suffix.text];
+        let mut message = NewMessage {
+            reconsume_times: send.reconsume_times.unwrap_or(0),
+            properties: &parts,
+            ..blank_message(broker, peer, send, &request.body)
+        };
+        if props.transaction && (to.is_half || !sys_flag::enters_queue(send.sys_flag)) {
+            message.sys_flag &= !sys_flag::TRANSACTION_MASK;
+        }
+
+        let topic = to.other.as_ref().unwrap_or(&current.topic);
+        let queue = topic.queue(&broker.store, to.queue_id)?;
+        let bytes_before = self.batch.bytes();
+        broker.store.push(&mut self.batch, queue, &message).map_err(not_pushed)?;
+
+        let condition = expected.map(|expected| condition(expected, props.keys, queue, &to));
+        self.condition = condition.transpose().inspect_err(|_| self.batch.clear())?;
+        if let Some(producer) = producer {
+            self.types.add(send.topic, props.labels, producer, queue_id, request.body.len());
+        }
+
+        let kind = to.message_type(&props);
+        self.flushes |= current.topic.is_configuration;
+        current.add_one(to.other.as_deref(), kind, self.batch.bytes() - bytes_before);
+
+        self.pending.push(Pending {
+            to: ReplyTo::new(request),
+            queue_id: to.told_queue_id,
+            messages: 1,
+            key: KeyRange { start: key_at, end: key_end },
+            handle: KeyRange { start: key_end, end: self.keys.len() },
+            wait: !props.no_wait,
+            whole: false,
+        });
+
+        if self.condition.is_some() {
+            self.commit(broker, out);
+        }
+        Ok(())
+    }
+
+    /// Encodes either all messages of a batch or none, as one record each or together as one
+    /// record.
+    #[expect(clippy::too_many_arguments, reason = "the parts of one request")]
+    fn add_batch(
+        &mut self,
+        broker: &Broker,
+        config: &Config,
+        peer: &Peer,
+        request: &Command<'_>,
+        send: &Send<'_>,
+        producer: Option<Producer<'_>>,
+        current: &mut CurrentTopic,
+        queue_id: i32,
+    ) -> Result<(), Refusal> {
+        let topic = current.topic.as_ref();
+        let outer = SendProperties::of(send.properties.unwrap_or_default().as_bytes());
+        let messages = batch::decode(topic, queue_id, &outer, &request.body)?;
+        check_enters_queue(send)?;
+        let whole = batch::stays_whole(config, topic, send, &outer, &messages)?;
+
+        let mark = self.batch.len();
+        let bytes_before = self.batch.bytes();
+        if whole {
+            let queue = topic.queue(&broker.store, queue_id)?;
+            self.push_whole(broker, peer, request, send, queue, messages.len())?;
+        } else {
+            for (index, message) in messages.iter().enumerate() {
+                let pushed = self.push_entry(broker, config, peer, request, send, topic, message);
+                if let Err(refusal) = pushed {
+                    self.batch.truncate(mark);
+                    return Err(batch::numbered(index, &refusal));
+                }
+            }
+            self.batch.make_group(mark);
+        }
+
+        if let Some(producer) = producer {
+            for batch::Message { entry, props, queue_id, .. } in &messages {
+                self.types.add(send.topic, props.labels, producer, *queue_id, entry.body.len());
+            }
+        }
+
+        self.flushes |= topic.is_configuration;
+        let in_order = outer.in_order || messages[0].props.in_order;
+        let kind = if in_order { MessageType::Fifo } else { MessageType::Normal };
+        current.add(messages.len(), kind, self.batch.bytes() - bytes_before);
+
+        let key_at = self.keys.len();
+        self.keys.extend_from_slice(outer.unique_key.unwrap_or_default());
+        self.pending.push(Pending {
+            to: ReplyTo::new(request),
+            queue_id: messages[0].queue_id,
+            messages: if whole { 1 } else { messages.len() },
+            key: KeyRange { start: key_at, end: self.keys.len() },
+            handle: KeyRange::default(),
+            wait: !outer.no_wait,
+            whole,
+        });
+        Ok(())
+    }
+
+    /// Encodes one message of a batch as if it had been sent alone. It gets none of the request's
+    /// properties.
+    #[expect(clippy::too_many_arguments, reason = "the parts of one request")]
+    fn push_entry(
+        &mut self,
+        broker: &Broker,
+        config: &Config,
+        peer: &Peer,
+        request: &Command<'_>,
+        send: &Send<'_>,
+        topic: &Topic,
+        message: &batch::Message<'_>,
+    ) -> Result<(), Refusal> {
+        let batch::Message { entry, text, props, queue_id } = message;
+        let send = Send {
+            flag: entry.flag,
+            born_timestamp: props.own_born_ms().unwrap_or(send.born_timestamp),
+            properties: Some(text),
+            ..*send
+        };
+
+        let mut added = Vec::new();
+        if props.unique_key.is_none() {
+            properties::append(&mut added, property::UNIQ_KEY, broker.unique_id().as_bytes());
+        }
+
+        // Only a transactional message needs its unique key here.
+        let to = destination::choose(broker, config, request, &send, props, topic, *queue_id, b"")?;
+        let parts = [&*to.properties, separator(&to.properties), &added, &self.suffix.text];
+        let new = NewMessage {
+            reconsume_times: send.reconsume_times.unwrap_or(0),
+            properties: &parts,
+            ..blank_message(broker, peer, &send, entry.body)
+        };
+        let queue = topic.queue(&broker.store, to.queue_id)?;
+        broker.store.push(&mut self.batch, queue, &new).map_err(not_pushed)
+    }
+
+    /// Encodes the batch as it arrived, as one record that takes an offset for each of its
+    /// messages.
+    fn push_whole(
+        &mut self,
+        broker: &Broker,
+        peer: &Peer,
+        request: &Command<'_>,
+        send: &Send<'_>,
+        queue: QueueRef,
+        messages: usize,
+    ) -> Result<(), Refusal> {
+        let mut properties = without_broker_only(send.properties.unwrap_or_default().as_bytes());
+        properties::set(&mut properties, property::INNER_NUM, messages.to_string().as_bytes());
+        let blank = store::INNER_BASE_BLANK.as_bytes();
+        properties::set(&mut properties, property::INNER_BASE, blank);
+        let cluster = broker.config.load().cluster.clone();
+        properties::set(&mut properties, property::CLUSTER, cluster.as_bytes());
+
+        let parts = [properties.as_slice()];
+        let message = NewMessage {
+            sys_flag: send.sys_flag | sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH,
+            properties: &parts,
+            ..blank_message(broker, peer, send, &request.body)
+        };
+        broker.store.push(&mut self.batch, queue, &message).map_err(not_pushed)
+    }
+}
+
+/// Refuses the flags with which a message would be stored, but never delivered.
+fn check_enters_queue(send: &Send<'_>) -> Result<(), Refusal> {
+    if sys_flag::enters_queue(send.sys_flag) {
+        return Ok(());
+    }
+    let remark =
+        "the system flag marks a transaction, which must be a single message with TRAN_MSG=true";
+    Err(illegal(remark.to_owned()))
+}
+
+/// The condition that a message of a compacted topic sets for its key.
+fn condition(
+    expected: &[u8],
+    key: &[u8],
+    queue: QueueRef,
+    to: &Destination<'_>,
+) -> Result<Condition, Refusal> {
+    if to.other.is_some() {
+        let remark = "a delayed or transactional message cannot have EXPECTED_KEY_OFFSET";
+        return Err(illegal(remark.to_owned()));
+    }
+    let text = String::from_utf8_lossy(expected);
+    let Some(expected) = Expected::parse(&text) else {
+        let remark = format!("EXPECTED_KEY_OFFSET must be an offset or `none`, not `{text}`");
+        return Err(illegal(remark));
+    };
+    Ok(Condition { queue, key: key.to_vec(), expected })
+}
+
+/// Applies the conditions that a topic sets for itself.
+#[cold]
+fn check_limits(
+    broker: &Broker,
+    topic: &Topic,
+    send: &Send<'_>,
+    queue_id: i32,
+    body: &[u8],
+    is_batch: bool,
+) -> Result<(), Refusal> {
+    match checks::size_in_topic(topic, body.len()) {
+        // Clients and proxies form batches by themselves, so the limit is for each message.
+        Err(_) if is_batch => {
+            let outer = SendProperties::of(send.properties.unwrap_or_default().as_bytes());
+            for (index, message) in batch::decode(topic, queue_id, &outer, body)?.iter().enumerate()
+            {
+                let checked = checks::size_in_topic(topic, message.entry.body.len());
+                checked.map_err(|refusal| batch::numbered(index, &refusal))?;
+            }
+        }
+        checked => checked?,
+    }
+    commit::has_copies(broker, topic)
+}
+
+/// The handle with which the producer can recall a delayed message.
+fn recall_handle(config: &Config, topic: &Topic, recall: Recall, key: &[u8]) -> String {
+    let handle = RecallHandle {
+        topic: (&*topic.name).into(),
+        broker: config.name.as_str().into(),
+        due_ms: recall.due_ms,
+        id: String::from_utf8_lossy(key),
+        send: Some(recall.send_number),
+    };
+    handle.encode()
+}
