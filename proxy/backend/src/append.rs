@@ -15,14 +15,16 @@ use remoting::pool::{Failed, successful};
 
 use crate::calls::refused;
 
-/// Longer than a broker waits for its disk or its replicas by default, so that its response says what happened.
+/// Longer than a broker waits for its disk or its replicas by default, so that its response says
+/// what happened.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A group that is in the master's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Appended {
-    /// The response code: 0, or 10 to 12 if the flush or the replication was not confirmed. With a code other than 0,
-    /// a failover may remove the group and reuse its offsets, so read the key before the next append.
+    /// The response code: 0, or 10 to 12 if the flush or the replication was not confirmed. With a
+    /// code other than 0, a failover may remove the group and reuse its offsets, so read the key
+    /// before the next append.
     pub code: i32,
     /// The new offset of the condition's key, which the next condition expects.
     pub key_offset: Option<i64>,
@@ -46,7 +48,8 @@ pub enum AppendError {
     Conflict(String),
     /// The broker is Apache RocketMQ or an earlier release of FerroMQ. Nothing was stored.
     #[error(
-        "the broker does not support group appends; it needs a FerroMQ release with storage format 3"
+        "the broker does not support group appends; it needs a FerroMQ release with storage \
+         format 3"
     )]
     Unsupported,
     /// The message at `index` can never be stored. Nothing was stored.
@@ -62,9 +65,11 @@ pub enum AppendError {
 
 /// Finds a message that a request cannot encode.
 pub(crate) fn check_lengths(messages: &[GroupEntry<'_>]) -> Result<(), AppendError> {
-    let is_long =
-        |it: &GroupEntry<'_>| it.topic.len().max(it.properties.len()) > PROPERTIES_BYTES_MAX;
+    let is_long = |message: &GroupEntry<'_>| {
+        message.topic.len().max(message.properties.len()) > PROPERTIES_BYTES_MAX
+    };
     let Some(index) = messages.iter().position(is_long) else { return Ok(()) };
+
     let reason = protocol::append::GroupError::FieldTooLong(index).to_string();
     Err(AppendError::Invalid {
         index,
@@ -99,6 +104,7 @@ pub(crate) fn read_command(broker: &str, topic: &str, key: &str) -> Command<'sta
 /// Interprets the response to an append of `count` messages.
 pub(crate) fn appended(reply: Command<'static>, count: usize) -> Result<Appended, AppendError> {
     use ReplyCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable};
+
     let reply = match ReplyCode::from_wire(reply.code) {
         Some(FlushDiskTimeout | FlushSlaveTimeout | SlaveNotAvailable) => reply,
         Some(ReplyCode::MessageIllegal) => {
@@ -113,8 +119,10 @@ pub(crate) fn appended(reply: Command<'static>, count: usize) -> Result<Appended
         }
         _ => successful(reply).map_err(classify)?,
     };
+
     let unreadable = |text: String| AppendError::Unknown(Failed::Unreadable(text));
-    let header: AppendGroupReply = reply.fields.read().map_err(|it| unreadable(it.to_string()))?;
+    let header: AppendGroupReply =
+        reply.fields.read().map_err(|error| unreadable(error.to_string()))?;
     let messages = Placement::decode_all(&reply.body, count)
         .ok_or_else(|| unreadable(format!("it does not have the places of {count} messages")))?;
     Ok(Appended { code: reply.code, key_offset: header.key_offset, messages })
@@ -126,7 +134,9 @@ pub(crate) fn value(reply: Command<'static>) -> Result<Option<KeyValue>, AppendE
     if bytes.is_empty() {
         return Ok(None);
     }
-    let (record, _) = Record::decode(&bytes).map_err(|it| Failed::Unreadable(it.to_string()))?;
+
+    let (record, _) =
+        Record::decode(&bytes).map_err(|error| Failed::Unreadable(error.to_string()))?;
     let body = bytes.slice_ref(record.body);
     let properties = record.properties.to_vec();
     Ok(Some(KeyValue { offset: record.queue_offset, body, properties }))
@@ -137,7 +147,8 @@ fn classify(failed: Failed) -> AppendError {
     match ReplyCode::from_wire(*code) {
         Some(ReplyCode::PreconditionFailed) => AppendError::Conflict(remark.clone()),
         Some(ReplyCode::RequestCodeNotSupported) => AppendError::Unsupported,
-        // A broker also responds with these codes if it loses its role or its disk after the append.
+        // A broker also responds with these codes if it loses its role or its disk after the
+        // append.
         Some(ReplyCode::ServiceNotAvailable | ReplyCode::SystemError) => {
             AppendError::Unknown(failed)
         }

@@ -89,7 +89,8 @@ pub enum Reason {
     Tried,
     /// The delivery does not count towards the retry limit.
     Untried,
-    /// The consumer is still processing the message. A FerroMQ broker keeps its receipt handle valid.
+    /// The consumer is still processing the message. A FerroMQ broker keeps its receipt handle
+    /// valid.
     Renewal,
     /// The proxy releases the message of a consumer that is gone.
     Release { is_tried: bool },

@@ -7,7 +7,7 @@ use protocol::header::pop::{CancelPop, POLL_ID_FIELD};
 use protocol::request::Request;
 use remoting::process::Shutdown;
 
-/// The means to cancel one pop.
+/// Cancels one pop when `gone` is cancelled.
 #[derive(Debug)]
 pub(crate) struct Cancellation<'a> {
     group: &'a str,
@@ -29,8 +29,9 @@ impl<'a> Cancellation<'a> {
         command
     }
 
-    /// Waits for the response to the pop, also after a cancellation, because the broker may have taken messages.
-    /// `send` must use the connection of the pop. If it fails, the pop waits until its time ends.
+    /// Waits for the response to the pop, also after a cancellation, because the broker may have
+    /// taken messages. `send` must use the connection of the pop. If it fails, the pop waits until
+    /// its time ends.
     pub(crate) async fn during<T, Sent: Future>(
         &self,
         response: impl Future<Output = T> + Unpin,
@@ -44,6 +45,7 @@ impl<'a> Cancellation<'a> {
             Box::pin(send(Command::request(CancelPop::CODE.to_wire(), &request))).await;
             std::future::pending().await
         };
+
         tokio::select! {
             // The pop must be sent first.
             biased;

@@ -1,4 +1,5 @@
-//! Lets all requests that wait at one master share one periodic check of whether it is still the master.
+//! Lets all requests that wait at one master share one periodic check of whether it is still the
+//! master.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -12,8 +13,9 @@ use remoting::process::Shutdown;
 pub(crate) struct MasterChanges(Mutex<HashMap<String, Weak<Shutdown>>>);
 
 impl MasterChanges {
-    /// Resolves when `has_changed` has returned true, or when the runtime that ran the check has ended. Only the
-    /// function of the first caller for an address is used. It is called once in each `period` while a caller waits.
+    /// Resolves when `has_changed` has returned true, or when the runtime that ran the check has
+    /// ended. Only the function of the first caller for an address is used. It is called once in
+    /// each `period` while a caller waits.
     pub(crate) async fn wait<F>(
         &self,
         address: &str,
@@ -22,25 +24,39 @@ impl MasterChanges {
     ) where
         F: Future<Output = bool> + Send,
     {
-        let ended = {
-            let mut checks = self.0.lock();
-            let running = checks.get(address).and_then(Weak::upgrade);
-            running.filter(|ended| !ended.is_cancelled()).unwrap_or_else(|| {
-                let ended = Arc::new(Shutdown::new());
-                let callers = Arc::downgrade(&ended);
-                let guard = (*ended).clone().drop_guard();
-                checks.retain(|_, callers| callers.strong_count() > 0);
-                checks.insert(address.to_owned(), callers.clone());
-                tokio::spawn(async move {
-                    let _guard = guard;
-                    while callers.strong_count() > 0 && !has_changed().await {
-                        tokio::time::sleep(period).await;
-                    }
-                });
-                ended
-            })
-        };
+        let ended = self.join_or_start(address, period, has_changed);
         ended.cancelled().await;
+    }
+
+    /// Returns the signal of the check's end. The check stops when no caller holds this signal.
+    fn join_or_start<F>(
+        &self,
+        address: &str,
+        period: Duration,
+        has_changed: impl Fn() -> F + Send + 'static,
+    ) -> Arc<Shutdown>
+    where
+        F: Future<Output = bool> + Send,
+    {
+        let mut checks = self.0.lock();
+        let running = checks.get(address).and_then(Weak::upgrade);
+        if let Some(ended) = running.filter(|ended| !ended.is_cancelled()) {
+            return ended;
+        }
+
+        let ended = Arc::new(Shutdown::new());
+        let callers = Arc::downgrade(&ended);
+        let guard = (*ended).clone().drop_guard();
+        checks.retain(|_, callers| callers.strong_count() > 0);
+        checks.insert(address.to_owned(), callers.clone());
+
+        tokio::spawn(async move {
+            let _guard = guard;
+            while callers.strong_count() > 0 && !has_changed().await {
+                tokio::time::sleep(period).await;
+            }
+        });
+        ended
     }
 }
 

@@ -14,8 +14,7 @@ use protocol::json::{self, Dialect};
 use protocol::message::{BATCH_ENTRY_OVERHEAD, BatchEntry};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
-use remoting::pool::Failed;
-use remoting::pool::successful;
+use remoting::pool::{Failed, successful};
 
 use super::calls::{
     Entry, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
@@ -43,9 +42,11 @@ pub(super) fn send_command(
             batch(messages)?,
         ),
     };
+
     let mut command = Command::request(code.to_wire(), &protocol::header::Empty {});
     // The binary encoding costs a tenth of JSON, and every broker supports it.
-    (command.encoding, command.body) = (Encoding::Binary, body.into());
+    command.encoding = Encoding::Binary;
+    command.body = body.into();
     header.write_letters(&mut command.fields);
     if !client.is_empty() {
         command.fields.put(CLIENT_FIELD, client.as_bytes());
@@ -55,8 +56,11 @@ pub(super) fn send_command(
 
 /// Encodes the body of a batch.
 fn batch(messages: &[Entry]) -> Result<Vec<u8>, Failed> {
-    let bytes =
-        messages.iter().map(|m| m.body.len() + m.properties.len() + BATCH_ENTRY_OVERHEAD).sum();
+    let bytes = messages
+        .iter()
+        .map(|entry| entry.body.len() + entry.properties.len() + BATCH_ENTRY_OVERHEAD)
+        .sum();
+
     let mut body = Vec::with_capacity(bytes);
     for message in messages {
         let entry = BatchEntry { flag: 0, body: &message.body, properties: &message.properties };
@@ -74,7 +78,8 @@ fn header<'h>(
     batch: bool,
 ) -> Send<'h> {
     Send {
-        // A gRPC producer has no group, so its topic is used. Brokers address transaction checks to this group.
+        // A gRPC producer has no group, so its topic is used. Brokers address transaction checks to
+        // this group.
         producer_group: outgoing.topic,
         topic: outgoing.topic,
         default_topic: "",
@@ -105,19 +110,26 @@ pub(super) fn stored(reply: &Command<'static>, count: usize) -> Result<Vec<SendR
         let remark = reply.remark.as_deref().unwrap_or_default().to_owned();
         return Err(Failed::Refused { code, remark });
     }
+
     let ids: &str = field(reply, "msgId")?;
     let first: i64 = field(reply, "queueOffset")?;
+    // Offsets are consecutive, unless the response lists them.
     let mut listed = reply.fields.get(QUEUE_OFFSETS).map(|offsets| offsets.split(','));
     let recall_handle = reply.fields.get("recallHandle").filter(|_| count == 1);
+
     let mut results = Vec::with_capacity(count);
     for (id, next) in ids.split(',').zip(first..=i64::MAX) {
         results.push(SendResult {
             code,
-            queue_offset: listed.as_mut().and_then(|it| it.next()?.parse().ok()).unwrap_or(next),
+            queue_offset: listed
+                .as_mut()
+                .and_then(|offsets| offsets.next()?.parse().ok())
+                .unwrap_or(next),
             position: id::position(id).unwrap_or(-1),
             recall_handle: recall_handle.map(str::to_owned),
         });
     }
+
     if results.len() != count {
         let text = format!("the response has {} message ids for {count} messages", results.len());
         return Err(Failed::Unreadable(text));
@@ -142,7 +154,8 @@ pub(super) fn ack(group: &str, topic: &str, handle: &Handle<'_>) -> AckMessage {
     }
 }
 
-/// Messages of one pop whose offsets differ by this much or more get separate entries in a batch acknowledgement.
+/// Messages of one pop whose offsets differ by this much or more get separate entries in a batch
+/// acknowledgement.
 const SPAN_MAX: i64 = 4096;
 
 /// Builds a batch acknowledgement. Messages from the same pop and queue share one entry.
@@ -163,7 +176,9 @@ pub(super) fn batch_ack(
                 && ack.retry == handle.retry.flag()
                 && ack.invisible_time == handle.invisible_ms
         };
-        // Prefer the receipt handle's start offset. FerroMQ uses it only as the base of the acknowledgement's bit set.
+
+        // Prefer the receipt handle's start offset. FerroMQ uses it only as the base of the
+        // acknowledgement's bit set.
         let start_offset = match handle.offset - handle.start_offset {
             0..SPAN_MAX => handle.start_offset,
             _ => handle.offset,
@@ -180,18 +195,21 @@ pub(super) fn batch_ack(
                     retry: handle.retry.flag().to_owned(),
                     revive_queue_id: handle.revive_queue_id,
                     start_offset,
-                    // For retried messages, the broker derives the retry topic from this topic and the `retry` flag.
+                    // For retried messages, the broker derives the retry topic from this topic and
+                    // the `retry` flag.
                     topic: topic.to_owned(),
                 });
                 acks.last_mut().expect("just pushed")
             }
         };
+
         let bit = usize::try_from(handle.offset - ack.start_offset).expect("within the span");
         if ack.bit_set.len() <= bit / 8 {
             ack.bit_set.resize(bit / 8 + 1, 0);
         }
         ack.bit_set[bit / 8] |= 1 << (bit % 8);
     }
+
     let body = BatchAckMessageRequestBody { acks, broker_name: Some(broker.to_owned()) };
     let code = RequestCode::BatchAckMessage.to_wire();
     Command::request(code, &protocol::header::Empty {})
@@ -216,7 +234,8 @@ pub(super) fn popped(
     }
 }
 
-/// Interprets the response to a pop from lite topics, and converts it to the result of an ordinary pop.
+/// Interprets the response to a pop from lite topics, and converts it to the result of an ordinary
+/// pop.
 pub(super) fn popped_lite(
     answer: Result<(PopLiteMessageReply, Command<'static>), Failed>,
 ) -> Result<PopResult, Failed> {
@@ -244,9 +263,11 @@ pub(super) fn pulled(reply: Command<'static>) -> Result<PullResult, Failed> {
             return Err(successful(reply).err().unwrap_or_else(unexpected));
         }
     };
+
     let header = PullMessageReply::read(&reply.fields);
     let header = header.map_err(|error| Failed::Unreadable(error.to_string()))?;
     let next_offset = header.next_begin_offset;
+
     if found {
         return Ok(PullResult::Found {
             records: Bytes::from(reply.body.into_owned()),

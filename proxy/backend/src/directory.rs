@@ -9,20 +9,32 @@ use remoting::cache::DENIED_MAX;
 /// Brokers by name, with the addresses of their members.
 pub(crate) type Brokers = BTreeMap<String, BrokerData>;
 
-/// The known brokers, each with the time at which it disappeared from the nameservers. An unlisted broker is kept for
-/// [`DENIED_MAX`], because a restarted nameserver lists a broker only after it has registered again.
+/// The known brokers. An unlisted broker is kept for [`DENIED_MAX`], because a restarted nameserver
+/// lists a broker only after it has registered again.
 #[derive(Debug, Default)]
-pub(crate) struct BrokerDirectory(BTreeMap<String, (BrokerData, Option<Instant>)>);
+pub(crate) struct BrokerDirectory(BTreeMap<String, KnownBroker>);
+
+#[derive(Debug)]
+struct KnownBroker {
+    data: BrokerData,
+    unlisted_since: Option<Instant>,
+}
 
 impl BrokerDirectory {
-    /// Merges a nameserver's broker table, and returns all known brokers, or `None` if there are none.
+    /// Merges a nameserver's broker table, and returns all known brokers, or `None` if there are
+    /// none.
     pub(crate) fn merge(&mut self, table: Brokers, now: Instant) -> Option<Brokers> {
-        self.0.retain(|name, (_, missed)| {
-            table.contains_key(name) || now.duration_since(*missed.get_or_insert(now)) < DENIED_MAX
+        self.0.retain(|name, known| {
+            table.contains_key(name)
+                || now.duration_since(*known.unlisted_since.get_or_insert(now)) < DENIED_MAX
         });
-        self.0.extend(table.into_iter().map(|(name, broker)| (name, (broker, None))));
-        let all = self.0.iter().map(|(name, (broker, _))| (name.clone(), broker.clone()));
-        Some(all.collect()).filter(|all: &Brokers| !all.is_empty())
+        for (name, data) in table {
+            self.0.insert(name, KnownBroker { data, unlisted_since: None });
+        }
+
+        let all: Brokers =
+            self.0.iter().map(|(name, known)| (name.clone(), known.data.clone())).collect();
+        (!all.is_empty()).then_some(all)
     }
 
     /// The known brokers that a nameserver's table lacks.

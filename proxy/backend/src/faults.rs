@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 /// A response that takes at least this long counts as slow.
 pub const LATE: Duration = Duration::from_millis(550);
 
-/// Pairs of a response time and the period for which a broker that is at least this slow is avoided.
+/// Pairs of a response time and the period for which a broker that is at least this slow is
+/// avoided.
 const STEPS: [(Duration, Duration); 5] = [
     (Duration::from_millis(15_000), Duration::from_secs(30)),
     (Duration::from_millis(5_000), Duration::from_secs(10)),
@@ -29,16 +30,17 @@ pub struct FaultTracker {
 impl FaultTracker {
     /// Records the duration and the outcome of a send.
     pub fn record(&self, broker: &str, took: Duration, answered: bool, now: Instant) {
-        let late = STEPS.iter().find(|(late, _)| took >= *late).map(|(_, out)| *out);
-        let out = if answered { late } else { Some(AFTER_FAILURE) };
-        if out.is_none() && self.avoided.lock().is_empty() {
+        let step = STEPS.iter().find(|(response_time, _)| took >= *response_time);
+        let period = if answered { step.map(|(_, period)| *period) } else { Some(AFTER_FAILURE) };
+        if period.is_none() && self.avoided.lock().is_empty() {
             return;
         }
+
         let mut avoided = self.avoided.lock();
-        match out {
-            Some(out) => {
+        match period {
+            Some(period) => {
                 avoided.retain(|_, until| *until > now);
-                avoided.insert(broker.to_owned(), now + out);
+                avoided.insert(broker.to_owned(), now + period);
             }
             None => {
                 avoided.remove(broker);

@@ -1,8 +1,9 @@
-//! The receipt handle, with which a consumer acknowledges a message. It contains the message's broker, location and
-//! invisible time.
+//! The receipt handle, with which a consumer acknowledges a message. It contains the message's
+//! broker, location and invisible time.
 //!
-//! A receipt handle consists of fields separated by spaces. The first eight are the broker's *extra info*. The ninth is
-//! the message's position in the commit log. The tenth, if present, is the name of its lite topic.
+//! A receipt handle consists of fields separated by spaces. The first eight are the broker's *extra
+//! info*. The ninth is the message's position in the commit log. The tenth, if present, is the name
+//! of its lite topic.
 
 use std::fmt::Write;
 
@@ -28,7 +29,8 @@ pub struct Handle<'a> {
     pub lite_topic: Option<&'a str>,
 }
 
-/// The special revive queue id in the receipt handles of ordered pops, which include all pops from lite topics.
+/// The special revive queue id in the receipt handles of ordered pops, which include all pops from
+/// lite topics.
 const ORDER_REVIVE_QUEUE: i32 = 999;
 
 /// The kind of topic that a message was popped from.
@@ -36,8 +38,8 @@ const ORDER_REVIVE_QUEUE: i32 = 999;
 pub enum Retry {
     /// The original topic.
     No,
-    /// The retry topic `%RETRY%group_topic`. FerroMQ brokers use `%RETRY%group` instead, which holds the retries of all
-    /// topics.
+    /// The retry topic `%RETRY%group_topic`. FerroMQ brokers use `%RETRY%group` instead, which
+    /// holds the retries of all topics.
     First,
     /// The retry topic `%RETRY%group+topic`.
     Second,
@@ -86,13 +88,15 @@ pub struct HandleFields<'a> {
 impl<'a> Handle<'a> {
     /// Parses the eight required fields and the two optional ones.
     pub fn parse(text: &'a str) -> Result<Self, MalformedHandle> {
-        // The fields are too short for the search of `split` to pay off.
+        // For such short fields, splitting the bytes is faster than `str::split`. Each word comes
+        // with the position of its end.
         let mut start = 0;
         let mut words = text.as_bytes().split(|byte| *byte == b' ').map(|word| {
             let range = start..start + word.len();
             start = range.end + 1;
             (range.end, &text[range])
         });
+
         let mut word = || words.next().map(|(_, word)| word).ok_or(MalformedHandle);
         let start_offset = number(word()?)?;
         let pop_time_ms = number(word()?)?;
@@ -109,11 +113,13 @@ impl<'a> Handle<'a> {
             return Err(MalformedHandle);
         }
         let queue_id = number(word()?)?;
+
         let (end, offset) = words.next().ok_or(MalformedHandle)?;
         let extra_info = &text[..end];
         let offset = number(offset)?;
         let position = words.next().map(|(_, word)| number(word)).transpose()?;
         let lite_topic = words.next().map(|(_, name)| name).filter(|name| !name.is_empty());
+
         Ok(Self {
             extra_info,
             start_offset,
@@ -129,7 +135,8 @@ impl<'a> Handle<'a> {
         })
     }
 
-    /// Adds the lite topic from the client's request. Receipt handles from other proxy implementations do not contain it.
+    /// Adds the lite topic from the client's request. Receipt handles from other proxy
+    /// implementations do not contain it.
     pub fn of_lite_topic(self, named: Option<&'a str>) -> Self {
         let named = named.filter(|name| !name.is_empty());
         let named = named.filter(|_| self.is_ordered());
@@ -140,7 +147,8 @@ impl<'a> Handle<'a> {
         self.revive_queue_id == ORDER_REVIVE_QUEUE
     }
 
-    /// The time at which the message becomes visible to other consumers again, by the broker's clock.
+    /// The time at which the message becomes visible to other consumers again, by the broker's
+    /// clock.
     pub fn visible_at_ms(&self) -> i64 {
         self.pop_time_ms.saturating_add(self.invisible_ms)
     }
@@ -158,10 +166,13 @@ impl<'a> Handle<'a> {
     pub fn renewed(&self, pop_time_ms: i64, invisible_ms: i64, revive_queue_id: i32) -> String {
         let retry = self.retry.flag();
         let Self { broker, queue_id, offset, .. } = self;
+
         // The message now has its own invisible time, so the start offset is its own offset.
         let mut text = format!(
-            "{offset} {pop_time_ms} {invisible_ms} {revive_queue_id} {retry} {broker} {queue_id} {offset}"
+            "{offset} {pop_time_ms} {invisible_ms} {revive_queue_id} {retry} {broker} \
+             {queue_id} {offset}"
         );
+
         if let Some(position) = self.position {
             write!(text, " {position}").expect("writing to a string does not fail");
             if let Some(lite_topic) = self.lite_topic {
@@ -234,7 +245,8 @@ mod tests {
         let plain = Handle::parse("0 1 2 999 0 b 0 9 4711").unwrap();
         assert_eq!(plain.lite_topic, None);
         assert_eq!(plain.of_lite_topic(Some("chat-2")).lite_topic, Some("chat-2"));
-        // Some clients send the lite topic property of any message, even if they received it by an ordinary pop.
+        // Some clients send the lite topic property of any message, even if they received it by an
+        // ordinary pop.
         assert_eq!(Handle::parse(TEXT).unwrap().of_lite_topic(Some("chat-2")).lite_topic, None);
     }
 

@@ -23,7 +23,7 @@ use crate::route::Route;
 
 /// How long a request waits for a queue that is moving.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(2);
-const MOVE_PAUSE: Duration = Duration::from_millis(100);
+const MOVE_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -32,8 +32,9 @@ struct WithMapping {
 }
 
 impl Backend {
-    /// Makes a request about one queue. `call` gets `broker`, or the leader if the topic is static. It is repeated if
-    /// the queue has moved, because the previous leader has then done nothing.
+    /// Makes a request about one queue. `call` gets `broker`, or the leader if the topic is static.
+    /// It is repeated if the queue has moved, because the previous leader has refused it without
+    /// any effect.
     pub async fn at_leader<T, F: Future<Output = Result<T, Failed>>>(
         &self,
         (topic, queue_id): (&str, i32),
@@ -43,36 +44,44 @@ impl Backend {
         let mut refused_at = None;
         loop {
             let route = self.static_route(topic).await;
-            let leader = route.as_ref().and_then(|it| it.leader(queue_id)).unwrap_or(broker);
+            let leader = route.as_ref().and_then(|route| route.leader(queue_id)).unwrap_or(broker);
             let failed = match call(leader.to_owned()).await {
                 Ok(answer) => return Ok(answer),
                 Err(failed) => failed,
             };
+
             let has_moved = failed.has_code(ReplyCode::NotLeaderForQueue);
             if !has_moved && route.is_none() {
                 return Err(failed);
             }
+
             // A previous leader that was switched off gives no response.
             let newest = Box::pin(self.refresh_route(topic)).await;
-            let Some(newest) = newest.filter(|it| has_moved && !it.leaders.is_empty()) else {
+            let Some(newest) = newest.filter(|route| has_moved && !route.leaders.is_empty()) else {
                 return Err(failed);
             };
+
             if refused_at.get_or_insert_with(clock::instant).elapsed() > MOVE_TIMEOUT {
                 return Err(failed);
             }
-            if newest.leader(queue_id).is_none_or(|it| it == leader) {
-                Box::pin(tokio::time::sleep(MOVE_PAUSE)).await;
+            if newest.leader(queue_id).is_none_or(|next| next == leader) {
+                Box::pin(tokio::time::sleep(MOVE_RETRY_DELAY)).await;
             }
         }
     }
 
-    /// The route of a topic that an earlier route has shown to be static. Other topics cause no request.
+    /// The route of a topic that an earlier route has shown to be static. Other topics cause no
+    /// request.
     pub async fn static_route(&self, topic: &str) -> Option<Arc<Route>> {
         let Self::Cluster(cluster) = self else { return None };
         if !cluster.static_topics.lock().contains(topic) {
             return None;
         }
-        Box::pin(cluster.route(topic)).await.ok().flatten().filter(|it| !it.leaders.is_empty())
+        Box::pin(cluster.route(topic))
+            .await
+            .ok()
+            .flatten()
+            .filter(|route| !route.leaders.is_empty())
     }
 
     /// Asks the nameservers for a route again.
@@ -83,12 +92,13 @@ impl Backend {
         self.route(topic).await.ok().flatten()
     }
 
-    /// The broker group on which each queue of a static topic was created. A move does not change it. A queue is
-    /// missing while none of its brokers answers.
+    /// The broker group on which each queue of a static topic was created. A move does not change
+    /// it. A queue is missing while none of its brokers answers.
     pub async fn origins(&self, topic: &str, route: &Arc<Route>) -> Result<Arc<Origins>, Failed> {
         let Self::Cluster(cluster) = self else { return Ok(Arc::default()) };
         let fetch = || fetch_origins(cluster.clone(), topic.to_owned(), route.clone());
         let origins = cluster.origins.get(topic, || Box::pin(fetch())).await?.unwrap_or_default();
+
         if origins.len() != route.leaders.len() {
             cluster.origins.doubt(topic);
             cluster.routes.doubt(topic);
@@ -112,18 +122,23 @@ async fn fetch_origins(
             command.fields = Fields::of(&request).with("lo", "true");
             let reply = cluster.command(&broker, command, ANSWER_TIMEOUT).await?;
             let body = json::read::<WithMapping>(&reply.body);
-            body.map(|it| it.mapping_detail).map_err(|it| Failed::Unreadable(it.to_string()))
+            body.map(|body| body.mapping_detail)
+                .map_err(|error| Failed::Unreadable(error.to_string()))
         }
     };
-    let asking: Vec<_> = route.brokers.iter().map(|it| ask(it.broker.clone())).collect();
+
+    let asking: Vec<_> = route.brokers.iter().map(|holder| ask(holder.broker.clone())).collect();
+
     let mut origins = BTreeMap::new();
     let mut failure = None;
     for answer in join_all(asking).await {
         match answer {
-            Ok(mapping) => mapping.iter().for_each(|it| add_origins(it, &mut origins)),
+            Ok(Some(mapping)) => add_origins(&mapping, &mut origins),
+            Ok(None) => {}
             Err(failed) => failure = Some(failed),
         }
     }
+
     match failure.filter(|_| origins.is_empty()) {
         Some(failed) => Err(failed),
         None => Ok(Some(origins)),
@@ -133,7 +148,8 @@ async fn fetch_origins(
 /// A broker knows the origin of a queue once it has led the queue. The current leader decides.
 fn add_origins(mapping: &TopicQueueMappingDetail, origins: &mut Origins) {
     for (queue_id, items) in &mapping.hosted_queues {
-        let has_led = items.iter().any(|it| it.bname == mapping.bname && it.logic_offset >= 0);
+        let has_led =
+            items.iter().any(|item| item.bname == mapping.bname && item.logic_offset >= 0);
         let decides = mapping.led_segment(*queue_id).is_some() || !origins.contains_key(queue_id);
         if let Some(origin) = mapping.origin(*queue_id).filter(|_| has_led && decides) {
             origins.insert(*queue_id, origin.to_owned());

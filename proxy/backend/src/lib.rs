@@ -1,4 +1,5 @@
-//! The proxy's interface to brokers, implemented by a remote cluster or by a broker in this process.
+//! The proxy's interface to brokers, implemented by a remote cluster or by a broker in this
+//! process.
 
 pub mod append;
 mod calls;
@@ -51,8 +52,9 @@ use route::Route;
 
 /// Access to brokers, either over the network or in this process.
 ///
-/// Every call ends within its timeout. A refusal carries the broker's own response code. A send that fails without a
-/// response may still have been stored. A request is repeated only where that is known to be safe.
+/// Every call ends within its timeout. A refusal carries the broker's own response code. A send
+/// that fails without a response may still have been stored. A request is repeated only where that
+/// is known to be safe.
 #[derive(Debug)]
 pub enum Backend {
     Cluster(Arc<Cluster>),
@@ -76,7 +78,7 @@ impl Backend {
         }
     }
 
-    /// Returns a consumer group's configuration. A broker that creates groups automatically creates it.
+    /// Returns a consumer group's configuration. If the group is new, a broker may create it.
     pub async fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
         match self {
             Self::Cluster(cluster) => cluster.group(group).await,
@@ -93,8 +95,9 @@ impl Backend {
         self.send_for(broker, messages, "", None).await.expect("only a deadline leaves no result")
     }
 
-    /// Like [`Backend::send`], for a client of this proxy. The catalogue lists `client` as the producer; see
-    /// [`protocol::body::catalog::CLIENT_FIELD`]. Returns `None` if there is no result by `until`.
+    /// Like [`Backend::send`], for a client of this proxy. The catalogue lists `client` as the
+    /// producer; see [`protocol::body::catalog::CLIENT_FIELD`]. Returns `None` if there is no
+    /// result by `until`.
     pub async fn send_for(
         &self,
         broker: &str,
@@ -106,12 +109,13 @@ impl Backend {
         if left == Some(Duration::ZERO) {
             return None;
         }
+
         match self {
             Self::Cluster(cluster) => {
                 let topic = messages.topic;
                 let sending = pin!(cluster.send(broker, messages, client));
                 let sent = overdue::watch_until(sending, until, || cluster.invalidate_masters());
-                Some(sent.await?.inspect_err(|it| cluster.doubt(topic, it)))
+                Some(sent.await?.inspect_err(|failed| cluster.doubt(topic, failed)))
             }
             Self::Local(local) => {
                 let timeout = left.map_or(ANSWER_TIMEOUT, |left| left.min(ANSWER_TIMEOUT));
@@ -123,8 +127,9 @@ impl Backend {
         }
     }
 
-    /// Stores messages for any queues of one broker, either all of them or none. With a condition, the messages are
-    /// stored only if its key is as expected, and one of them must be the key's new value.
+    /// Stores messages for any queues of one broker, either all of them or none. With a condition,
+    /// the messages are stored only if its key is as expected, and one of them must be the key's
+    /// new value.
     pub async fn append_group(
         &self,
         broker: &str,
@@ -136,8 +141,8 @@ impl Backend {
         append::appended(self.call_master(broker, command).await?, messages.len())
     }
 
-    /// Like [`Backend::append_group`], for messages from another cluster, which the broker stores unchanged. One of the
-    /// messages must be for an internal topic of mirrors.
+    /// Like [`Backend::append_group`], for messages from another cluster, which the broker stores
+    /// unchanged. One of the messages must be for an internal topic of mirrors.
     pub async fn append_copies(
         &self,
         broker: &str,
@@ -148,8 +153,8 @@ impl Backend {
         append::appended(self.call_master(broker, command).await?, copies.len())
     }
 
-    /// Sends a request to a broker's master, and returns the response whatever its code is. The timeout is that of an
-    /// append.
+    /// Sends a request to a broker's master, and returns the response whatever its code is. The
+    /// timeout is that of an append.
     pub async fn call(
         &self,
         broker: &str,
@@ -158,7 +163,8 @@ impl Backend {
         self.call_master(broker, || Ok(command.clone())).await
     }
 
-    /// Sends a request over the connections for long polls, and returns the response whatever its code is.
+    /// Sends a request over the connections for long polls, and returns the response whatever its
+    /// code is.
     pub async fn poll(
         &self,
         broker: &str,
@@ -184,16 +190,19 @@ impl Backend {
         if let Self::Local(local) = self {
             return local.read_queues(broker, request, timeout).await;
         }
+
         let reply = self.poll(broker, request.command(), timeout).await?;
         let body = bytes::Bytes::from(remoting::pool::successful(reply)?.body.into_owned());
         let results = QueueResult::decode_all(&body, request.queues.len());
         results.ok_or_else(|| Failed::Unreadable("it lacks queues".to_owned()))
     }
 
-    /// Returns the master's newest message of a key in a compacted topic, or `None` if the key is absent or deleted.
+    /// Returns the master's newest message of a key in a compacted topic, or `None` if the key is
+    /// absent or deleted.
     ///
-    /// The read includes writes that the replicas have not confirmed yet. The broker responds when the message is as
-    /// durable as an acknowledged send, so its offset remains valid after a failover.
+    /// The read includes writes that the replicas have not confirmed yet. The broker responds when
+    /// the message is as durable as an acknowledged send, so its offset remains valid after a
+    /// failover.
     pub async fn read_key(
         &self,
         broker: &str,
@@ -215,9 +224,9 @@ impl Backend {
         }
     }
 
-    /// Pops messages, and waits as long as the request allows. `timeout` limits the whole call to a remote broker. A
-    /// FerroMQ broker stops waiting when `gone` is cancelled, but completes a pop that it has started, because those
-    /// messages would otherwise not reach the caller.
+    /// Pops messages, and waits as long as the request allows. `timeout` limits the whole call to a
+    /// remote broker. A FerroMQ broker stops waiting when `gone` is cancelled, but completes a pop
+    /// that it has started, because those messages would otherwise not reach the caller.
     pub async fn pop(
         &self,
         broker: &str,
@@ -261,7 +270,8 @@ impl Backend {
         }
     }
 
-    /// Acknowledges messages that `group` popped from `topic` on one broker. Returns one result per handle.
+    /// Acknowledges messages that `group` popped from `topic` on one broker. Returns one result per
+    /// handle.
     pub async fn ack(
         &self,
         broker: &str,
@@ -272,13 +282,15 @@ impl Backend {
         if handles.iter().any(|handle| handle.lite_topic.is_some()) {
             return Box::pin(self.ack_each(broker, group, topic, handles)).await;
         }
+
         match self {
             Self::Cluster(cluster) => Box::pin(cluster.ack(broker, group, topic, handles)).await,
             Self::Local(local) => local.ack(broker, group, topic, handles),
         }
     }
 
-    /// Sends one request per handle, because brokers accept no batch acknowledgement for lite topics.
+    /// Sends one request per handle, because brokers accept no batch acknowledgement for lite
+    /// topics.
     async fn ack_each(
         &self,
         broker: &str,
@@ -292,7 +304,8 @@ impl Backend {
             let ack = Command::request(AckMessage::CODE.to_wire(), &ack);
             let outcome = self.command(broker, ack).await.map(|_| ());
             if let Err(Failed::Call(_)) = &outcome {
-                // The broker did not respond, so each remaining request would wait for its timeout too.
+                // The broker did not respond, so each remaining request would wait for its timeout
+                // too.
                 outcomes.resize(handles.len(), outcome);
                 break;
             }
@@ -320,12 +333,15 @@ impl Backend {
             lite_topic: handle.lite_topic.map(str::to_owned),
             suspend: matches!(reason, Reason::Untried | Reason::Release { is_tried: false }),
         };
+
         let mut command = Command::request(ChangeInvisibleTime::CODE.to_wire(), &request);
-        // An ordered handle stays valid anyway. The field keeps a release from overriding the consumer's own change.
+        // An ordered handle stays valid anyway. The field keeps a release from overriding the
+        // consumer's own change.
         let is_ordered_release = matches!(reason, Reason::Release { .. }) && handle.is_ordered();
         if reason == Reason::Renewal || is_ordered_release {
             command.fields = command.fields.with(KEEP_HANDLE_FIELD, "true");
         }
+
         let reply = self.command(handle.broker, command).await?;
         reply.fields.read().map_err(|error| Failed::Unreadable(error.to_string()))
     }
@@ -380,7 +396,8 @@ impl Backend {
         mode == Mode::Permissive
     }
 
-    /// Charges a send to a user's quota, and fails if the quota is exceeded. Remote brokers apply only topic quotas.
+    /// Charges a send to a user's quota, and fails if the quota is exceeded. Remote brokers apply
+    /// only topic quotas.
     pub fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed> {
         match self {
             Self::Cluster(_) => Ok(()),
@@ -388,7 +405,8 @@ impl Backend {
         }
     }
 
-    /// Calls `question` with access data that includes the user `name`. A lock may be held, so keep it short.
+    /// Calls `question` with access data that includes the user `name`. A lock may be held, so keep
+    /// it short.
     pub async fn user<T>(
         &self,
         name: &str,
@@ -400,7 +418,8 @@ impl Backend {
         }
     }
 
-    /// Returns the address of a broker group's master, or of its member with the lowest id if it has no master.
+    /// Returns the address of a broker group's master, or of its member with the lowest id if it
+    /// has no master.
     pub async fn address(&self, broker: &str) -> Result<String, Failed> {
         match self {
             Self::Cluster(cluster) => cluster.address(broker).await,
@@ -408,7 +427,8 @@ impl Backend {
         }
     }
 
-    /// Resolves when the master at `address` has been replaced and no longer responds, which ends its long polls.
+    /// Resolves when the master at `address` has been replaced and no longer responds, which ends
+    /// its long polls.
     pub async fn master_replaced(&self, broker: &str, address: &str) -> CallError {
         match self {
             Self::Cluster(cluster) => cluster.master_replaced(broker, address).await,
@@ -424,7 +444,8 @@ impl Backend {
         }
     }
 
-    /// Marks the cached master addresses as stale, so that they are fetched again before their next use.
+    /// Marks the cached master addresses as stale, so that they are fetched again before their next
+    /// use.
     pub fn invalidate_masters(&self) {
         match self {
             Self::Cluster(cluster) => cluster.invalidate_masters(),
@@ -432,8 +453,8 @@ impl Backend {
         }
     }
 
-    /// Sends a client's request to a nameserver. If this proxy has `admitted` the client, the request is signed with
-    /// the proxy's credentials. Otherwise it keeps the client's signature.
+    /// Sends a client's request to a nameserver. If this proxy has `admitted` the client, the
+    /// request is signed with the proxy's credentials. Otherwise it keeps the client's signature.
     pub async fn nameserver(
         &self,
         command: Command<'static>,
@@ -447,7 +468,8 @@ impl Backend {
         }
     }
 
-    /// The proxy's cluster, once the nameservers have listed it. A broker in this process shares nothing with others.
+    /// The proxy's cluster, once the nameservers have listed it. A broker in this process shares
+    /// nothing with others.
     pub fn own_cluster(&self) -> Option<&str> {
         match self {
             Self::Cluster(cluster) => cluster.membership.own(),

@@ -35,9 +35,11 @@ use crate::message_types::MessageTypes;
 
 /// The parts of a broker that a proxy in the same process uses directly.
 ///
-/// The crate `proxy` implements this trait, so that a change to the broker does not rebuild the users of `backend`.
+/// The crate `proxy` implements this trait, so that a change to the broker does not rebuild the
+/// users of `backend`.
 pub trait LocalBroker: Send + Sync {
-    /// Opens an in-memory connection. The receiver yields the requests that the broker sends over it.
+    /// Opens an in-memory connection. The receiver yields the requests that the broker sends over
+    /// it.
     fn connect(&self, shutdown: Shutdown) -> (InProcess, mpsc::Receiver<Command<'static>>);
     /// The name of the broker group, which does not change while the broker runs.
     fn name(&self) -> String;
@@ -55,7 +57,8 @@ pub trait LocalBroker: Send + Sync {
     fn topic(&self, topic: &str) -> Option<Arc<TopicConfig>>;
     fn message_types(&self, topic: &str) -> Option<MessageTypes>;
     fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed>;
-    /// Waits for messages until `gone` is cancelled. An empty result is a refusal, as it is over the network.
+    /// Waits for messages until `gone` is cancelled. An empty result is a refusal, as it is over
+    /// the network.
     fn pop<'a>(
         &'a self,
         request: &'a PopMessage,
@@ -71,8 +74,10 @@ pub trait LocalBroker: Send + Sync {
 pub struct Local {
     pub(super) broker: Box<dyn LocalBroker>,
     name: String,
-    inside: InProcess,
-    /// One connection per sending thread. Waking another thread would cost more than storing the message.
+    /// The connection for all requests other than sends and appends.
+    connection: InProcess,
+    /// One connection per sending thread. Waking another thread would cost more than storing the
+    /// message.
     senders: Mutex<HashMap<ThreadKey, InProcess>>,
     shutdown: Shutdown,
 }
@@ -84,23 +89,29 @@ impl fmt::Debug for Local {
 }
 
 impl Local {
-    /// Connects to `broker` until `shutdown`. The receiver yields the requests that the broker sends to the proxy.
+    /// Connects to `broker` until `shutdown`. The receiver yields the requests that the broker
+    /// sends to the proxy.
     pub fn new(
         broker: Box<dyn LocalBroker>,
         shutdown: Shutdown,
     ) -> (Self, mpsc::Receiver<Command<'static>>) {
-        let (inside, asked) = broker.connect(shutdown.clone());
-        (Self { name: broker.name(), broker, inside, senders: Mutex::default(), shutdown }, asked)
+        let (connection, requests) = broker.connect(shutdown.clone());
+        (
+            Self { name: broker.name(), broker, connection, senders: Mutex::default(), shutdown },
+            requests,
+        )
     }
 
-    /// Returns the current thread's connection. No client registers on it, so the broker sends no requests over it.
+    /// Returns the current thread's connection. No client registers on it, so the broker sends no
+    /// requests over it.
     fn sender(&self) -> InProcess {
         let mut senders = self.senders.lock();
         let open = || self.broker.connect(self.shutdown.clone()).0;
         senders.entry(ThreadKey::current()).or_insert_with(open).clone()
     }
 
-    /// Fails unless `broker` is the local broker's name. Any other name comes from an outdated receipt handle.
+    /// Fails unless `broker` is the local broker's name. Any other name comes from an outdated
+    /// receipt handle.
     fn check(&self, broker: &str) -> Result<(), Failed> {
         if broker == self.name {
             return Ok(());
@@ -116,6 +127,7 @@ impl Local {
         timeout: Duration,
     ) -> Result<Vec<SendResult>, Failed> {
         self.check(broker)?;
+
         let count = outgoing.messages.len();
         let sender = self.sender();
         let call = sender.call(send_command(&outgoing, client)?, timeout);
@@ -153,8 +165,9 @@ impl Local {
         gone: &Shutdown,
     ) -> Result<PopResult, Failed> {
         self.check(broker)?;
+
         let cancellation = Cancellation::new(&request.consumer_group, &request.topic, gone);
-        let call = |command| self.inside.call(command, timeout);
+        let call = |command| self.connection.call(command, timeout);
         let reply = cancellation.during(pin!(call(cancellation.pop(request))), call).await?;
         popped_lite(read_reply::<PopLiteMessage>(reply))
     }
@@ -181,7 +194,7 @@ impl Local {
         self.check(broker)?;
         let code = protocol::request::RequestCode::PullMessage.to_wire();
         let command = Command::request(code, request);
-        pulled(self.inside.call(command, polling + ANSWER_TIMEOUT).await?)
+        pulled(self.connection.call(command, polling + ANSWER_TIMEOUT).await?)
     }
 
     pub(super) async fn read_queues(
@@ -191,10 +204,11 @@ impl Local {
         timeout: Duration,
     ) -> Result<Vec<QueueResult>, Failed> {
         self.check(broker)?;
-        let late =
+
+        let timed_out =
             |_| refused(ReplyCode::SystemBusy, format!("the read took more than {timeout:?}"));
         let read = tokio::time::timeout(timeout, self.broker.read_queues(request)).await;
-        read.map_err(late)?.map_err(failed)
+        read.map_err(timed_out)?.map_err(failed)
     }
 
     pub(super) async fn poll(
@@ -204,7 +218,7 @@ impl Local {
         timeout: Duration,
     ) -> Result<Command<'static>, Failed> {
         self.check(broker)?;
-        Ok(self.inside.call(command, timeout).await?)
+        Ok(self.connection.call(command, timeout).await?)
     }
 
     async fn ask<R: Request>(
@@ -214,7 +228,7 @@ impl Local {
         timeout: Duration,
     ) -> Result<(R::Reply, Command<'static>), Failed> {
         let command = Command::request(R::CODE.to_wire(), request).with_body(body);
-        read_reply::<R>(self.inside.call(command, timeout).await?)
+        read_reply::<R>(self.connection.call(command, timeout).await?)
     }
 
     pub(super) async fn ask_named<R: Request>(
@@ -235,7 +249,7 @@ impl Local {
         timeout: Duration,
     ) -> Result<Command<'static>, Failed> {
         self.check(broker)?;
-        successful(self.inside.call(command, timeout).await?)
+        successful(self.connection.call(command, timeout).await?)
     }
 
     pub(super) fn address(&self, broker: &str) -> Result<String, Failed> {
@@ -259,6 +273,7 @@ impl Local {
         let addresses = self.broker.nameservers();
         let mut failure =
             refused(ReplyCode::SystemError, "the broker has no nameserver configured");
+
         for address in addresses {
             match self.broker.pool().forward(&address, command.clone(), ANSWER_TIMEOUT).await {
                 Ok(reply) => return successful(reply),

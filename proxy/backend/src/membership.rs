@@ -32,7 +32,8 @@ impl Membership {
         }
     }
 
-    /// The own cluster; `None` if it has never been listed, in which case the proxy uses all groups.
+    /// The own cluster; `None` if it has never been listed, in which case the proxy uses all
+    /// groups.
     pub(crate) fn own(&self) -> Option<&str> {
         self.name.as_deref().filter(|_| self.is_known.load(Ordering::Relaxed))
     }

@@ -12,7 +12,8 @@ pub type MessageTypes = &'static [MessageType];
 /// The types that a topic of the type `MIXED` accepts.
 pub const MIXED: MessageTypes = &[Normal, Fifo, Delay, Transaction];
 
-/// How long brokers may take to return a topic's configuration. A message can also be sent without it.
+/// How long brokers may take to return a topic's configuration. A message can also be sent without
+/// it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl Backend {
@@ -21,13 +22,16 @@ impl Backend {
         match self {
             Self::Cluster(cluster) => {
                 let lookup = std::pin::pin!(cluster.topic(topic));
-                of(&*tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok()?.ok()??)
+                let answer = tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok()?;
+                let config = answer.ok().flatten()?;
+                of(&config)
             }
             Self::Local(local) => local.broker.message_types(topic),
         }
     }
 }
 
+/// Returns `None` if the attribute has an unknown value.
 pub fn of(TopicConfig { attributes, .. }: &TopicConfig) -> Option<MessageTypes> {
     let named = attributes.get("message.type").or_else(|| attributes.get("+message.type"));
     Some(match named.map(String::as_str) {

@@ -1,4 +1,5 @@
-//! Detects a master that hangs. Such a master returns no error, and clients time out before the proxy's call does.
+//! Detects a master that hangs. Such a master returns no error, and clients time out before the
+//! proxy's call does.
 
 use std::pin::Pin;
 use std::time::{Duration, Instant};

@@ -33,7 +33,8 @@ struct Change {
 }
 
 impl Backend {
-    /// Returns `None` for a topic that places keys as RocketMQ does, and for a compacted one, whose broker places them.
+    /// Returns `None` for a topic that places keys as RocketMQ does, and for a compacted one, whose
+    /// broker places them.
     pub async fn partition_table(
         &self,
         topic: &str,
@@ -41,7 +42,8 @@ impl Backend {
         let Self::Cluster(cluster) = self else {
             // The route of a local broker does not show whether a topic is static.
             let config = self.topic(topic).await?;
-            let applies = config.is_some_and(|it| has_kafka_placement(topic, &it.attributes, true));
+            let applies =
+                config.is_some_and(|config| has_kafka_placement(topic, &config.attributes, true));
             let route = self.route(topic).await?.filter(|_| applies);
             return Ok(route.map(|route| PartitionTable::new(route, TopicRecord::default(), None)));
         };
@@ -74,7 +76,8 @@ async fn fetch_table(
     Ok(Some(Some(table)))
 }
 
-/// Numbers the queues of a topic by its record, or else by its route. `id` is its attribute `kafka.id`.
+/// Numbers the queues of a topic by its record, or else by its route. `id` is its attribute
+/// `kafka.id`.
 async fn number(
     backend: &Backend,
     topic: &str,
@@ -124,7 +127,8 @@ async fn absent_groups(
     Ok(absent)
 }
 
-/// The broker groups that have ever belonged to the clusters of a route. RocketMQ's brokers list none.
+/// The broker groups that have ever belonged to the clusters of a route. RocketMQ's brokers list
+/// none.
 async fn known_groups(backend: &Backend, route: &Route) -> Result<KnownGroups, Failed> {
     let mut failure = None;
     for holder in &route.brokers {
@@ -169,7 +173,8 @@ async fn read_record(backend: &Backend, topic: &str) -> Result<Option<TopicRecor
     }
 }
 
-/// Whether another attempt would fail too. Other clusters can hide their settings, or lack the request.
+/// Whether another attempt would fail too. Other clusters can hide their settings, or lack the
+/// request.
 fn is_hidden(failed: &Failed) -> bool {
     let temporary =
         [ReplyCode::SystemBusy, ReplyCode::ServiceNotAvailable, ReplyCode::BrokerNotExist];

@@ -1,6 +1,6 @@
 //! The route of a topic, in the form that the proxy uses.
 
-use protocol::body::TopicRouteData;
+use protocol::body::{QueueData, TopicRouteData};
 use protocol::perm;
 use protocol::record::JavaHash;
 
@@ -9,12 +9,14 @@ use protocol::record::JavaHash;
 pub struct Route {
     /// The masters that hold the topic, sorted by broker name.
     pub brokers: Vec<Holder>,
-    /// All writable queues, as an index into `brokers` and a queue id. The order is the same on all proxies.
+    /// All writable queues, as an index into `brokers` and a queue id. The order is the same on all
+    /// proxies.
     pub writable: Vec<(usize, i32)>,
-    /// The queue ids of a static topic do not start at 0 on each broker, so consumers take from all queues of a broker.
+    /// The queue ids of a static topic do not start at 0 on each broker, so consumers take from all
+    /// queues of a broker.
     pub is_static: bool,
-    /// The broker group that leads each queue of a static topic, by queue id; `None` while the queue moves, or while
-    /// its group is not registered. Other topics have no entries.
+    /// The broker group that leads each queue of a static topic, by queue id; `None` while the
+    /// queue moves, or while its group is not registered. Other topics have no entries.
     pub leaders: Vec<Option<String>>,
 }
 
@@ -30,52 +32,67 @@ pub struct Holder {
     pub writable: bool,
 }
 
+impl Holder {
+    /// Returns `None` if the broker group has no master and no acting master.
+    fn new(data: &TopicRouteData, queues: &QueueData) -> Option<Self> {
+        let group =
+            data.broker_datas.iter().find(|group| group.broker_name == queues.broker_name)?;
+
+        // Broker id 0 is the master. Without one, the replica with the lowest id may act as master.
+        let acting_master =
+            || group.broker_addrs.values().next().filter(|_| group.enable_acting_master);
+        let address = group.broker_addrs.get(&0).or_else(acting_master)?;
+
+        Some(Self {
+            broker: queues.broker_name.clone(),
+            cluster: group.cluster.clone(),
+            address: address.clone(),
+            read_queues: queues.read_queue_nums.max(0),
+            write_queues: queues.write_queue_nums.max(0),
+            readable: queues.perm & perm::READ != 0,
+            writable: queues.perm & perm::WRITE != 0,
+        })
+    }
+}
+
 impl Route {
-    /// Builds a route from a nameserver's response. Broker groups without a master or an acting master are omitted.
+    /// Builds a route from a nameserver's response. Broker groups without a master or an acting
+    /// master are omitted.
     pub fn new(data: &TopicRouteData) -> Self {
-        let mut brokers: Vec<Holder> = data
-            .queue_datas
-            .iter()
-            .filter_map(|queues| {
-                let broker =
-                    data.broker_datas.iter().find(|b| b.broker_name == queues.broker_name)?;
-                // Broker id 0 is the master. Without one, the replica with the lowest id may act as master.
-                let acting = broker.enable_acting_master;
-                let address = broker.broker_addrs.get(&0);
-                let address =
-                    address.or_else(|| broker.broker_addrs.values().next().filter(|_| acting));
-                Some(Holder {
-                    broker: queues.broker_name.clone(),
-                    cluster: broker.cluster.clone(),
-                    address: address?.clone(),
-                    read_queues: queues.read_queue_nums.max(0),
-                    write_queues: queues.write_queue_nums.max(0),
-                    readable: queues.perm & perm::READ != 0,
-                    writable: queues.perm & perm::WRITE != 0,
-                })
-            })
-            .collect();
+        let holders = data.queue_datas.iter().filter_map(|queues| Holder::new(data, queues));
+        let mut brokers: Vec<Holder> = holders.collect();
         brokers.sort_by(|a, b| a.broker.cmp(&b.broker));
         let mut route = Self::of(brokers);
-        let mappings = data.topic_queue_mapping_by_broker.iter().flat_map(|it| it.values());
-        let Some(newest) = mappings.clone().max_by_key(|it| it.epoch) else { return route };
-        // Every queue is listed, even without a leader, so that a message group always selects the same queue.
+
+        // Only a static topic has mappings.
+        let mappings = data.topic_queue_mapping_by_broker.iter().flat_map(|all| all.values());
+        let Some(newest) = mappings.clone().max_by_key(|mapping| mapping.epoch) else {
+            return route;
+        };
+
+        // Every queue is listed, even without a leader, so that a message group always selects the
+        // same queue.
         let leader = |queue_id: i32| {
-            let claims = mappings.clone().filter(|it| it.curr_id_map.contains_key(&queue_id));
-            claims.max_by_key(|it| it.epoch).map(|it| it.bname.clone())
+            let claims =
+                mappings.clone().filter(|mapping| mapping.curr_id_map.contains_key(&queue_id));
+            claims.max_by_key(|mapping| mapping.epoch).map(|mapping| mapping.bname.clone())
         };
         let leaders: Vec<_> = (0..newest.total_queues).take(QUEUES_MAX).map(leader).collect();
+
         let place = |(queue_id, leader): (i32, &Option<String>)| {
             let leader = leader.as_ref().unwrap_or(&newest.bname);
-            (route.brokers.iter().position(|it| it.broker == *leader).unwrap_or(0), queue_id)
+            let index = route.brokers.iter().position(|holder| holder.broker == *leader);
+            (index.unwrap_or(0), queue_id)
         };
         if !route.writable.is_empty() {
             route.writable = (0..).zip(&leaders).map(place).collect();
         }
+
         // A topic that is and always was on one broker is like any other.
-        let mut with_queues = route.brokers.iter().filter(|it| it.read_queues > 0);
-        let is_plain = with_queues.next().is_some_and(|it| it.read_queues == newest.total_queues)
-            && with_queues.next().is_none();
+        let mut with_queues = route.brokers.iter().filter(|holder| holder.read_queues > 0);
+        let is_plain =
+            with_queues.next().is_some_and(|holder| holder.read_queues == newest.total_queues)
+                && with_queues.next().is_none();
         Self { is_static: !is_plain, leaders, ..route }
     }
 
@@ -88,18 +105,19 @@ impl Route {
         Self { brokers, writable, is_static: false, leaders: Vec::new() }
     }
 
-    /// Returns the entry of `writable` for a key, such as a message group or a lite topic. Stock proxies choose the
-    /// same queue, and brokers use the same rule to decide which of them owns a lite topic.
+    /// Returns the entry of `writable` for a key, such as a message group or a lite topic. Stock
+    /// proxies choose the same queue, and brokers use the same rule to decide which of them owns a
+    /// lite topic.
     pub fn queue_of(&self, key: &str) -> Option<(usize, i32)> {
         let hash = i64::from(JavaHash::default().with(key.as_bytes()).0);
         let buckets = i32::try_from(self.writable.len()).unwrap_or(i32::MAX);
         self.writable.get(consistent_hash(hash, buckets) as usize).copied()
     }
 
-    /// The brokers, beginning with those on which the topic is readable. A topic that has moved can remain in the route
-    /// of its former broker, without any permission.
+    /// The brokers, beginning with those on which the topic is readable. A topic that has moved can
+    /// remain in the route of its former broker, without any permission.
     pub fn readable_first(&self) -> impl Iterator<Item = &Holder> {
-        let with = |readable| self.brokers.iter().filter(move |it| it.readable == readable);
+        let with = |readable| self.brokers.iter().filter(move |holder| holder.readable == readable);
         with(true).chain(with(false))
     }
 
@@ -135,7 +153,7 @@ pub fn consistent_hash(input: i64, buckets: i32) -> i32 {
 
 #[cfg(test)]
 mod tests {
-    use protocol::body::{BrokerData, QueueData};
+    use protocol::body::BrokerData;
 
     use super::*;
 

@@ -1,7 +1,9 @@
-//! Dedicated connections for long polls to brokers. More connections are opened when many polls wait.
+//! Dedicated connections for long polls to brokers. More connections are opened when many polls
+//! wait.
 //!
-//! A broker stops reading from a connection that has too many waiting requests. If acknowledgements, sends and renewals
-//! shared that connection, they would be blocked behind the polls.
+//! A broker stops reading from a connection that has too many waiting requests. If
+//! acknowledgements, sends and renewals shared that connection, they would be blocked behind the
+//! polls.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,9 +14,11 @@ use remoting::pool::Pool;
 
 use crate::cancellation::Cancellation;
 
-/// The limit of waiting requests per connection. It is well below the number at which a broker stops reading.
+/// The limit of waiting requests per connection. It is well below the number at which a broker
+/// stops reading.
 pub const WAITING_MAX: usize = 8192;
-/// The limit of connections per broker. Together they hold more polls than a FerroMQ broker allows to wait.
+/// The limit of connections per broker. Together they hold more polls than a FerroMQ broker allows
+/// to wait.
 const CONNECTIONS_MAX: usize = 16;
 
 /// Connection pools that carry only long polls.
