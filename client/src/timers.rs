@@ -1,7 +1,7 @@
 //! Lists and cancels pending delayed messages.
 //!
-//! These calls go directly to the brokers, over the remoting protocol. A producer cancels its own messages with
-//! [`Producer::recall`](crate::Producer::recall).
+//! These calls go directly to the brokers, over the remoting protocol. A producer cancels its own
+//! messages with [`Producer::recall`](crate::Producer::recall).
 
 use std::time::{Duration, SystemTime};
 
@@ -28,6 +28,7 @@ pub struct Timers {
 /// Selects pending messages.
 #[derive(Debug, Clone, Default)]
 pub struct Query {
+    /// Only the messages of this topic. `None` selects all topics.
     pub topic: Option<String>,
     /// Due at this time or later.
     pub from: Option<SystemTime>,
@@ -53,27 +54,36 @@ pub struct Waiting {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Timer {
+    /// The time at which the message is delivered.
     pub due: SystemTime,
+    /// The topic to which the message is delivered.
     pub topic: String,
+    /// The id of the message, by which it can be cancelled.
     pub message_id: String,
+    /// The keys of the message, by which it can be cancelled too.
     pub keys: Vec<String>,
+    /// The tag of the message.
     pub tag: Option<String>,
+    /// The size of the message.
     pub bytes: u32,
+    /// The broker that stores the message.
     pub broker: String,
 }
 
 impl Timers {
-    /// Creates a client without connecting. `nameservers` is a list of `host:port` addresses separated by `;`.
+    /// Creates a client without connecting. `nameservers` is a list of `host:port` addresses
+    /// separated by `;`.
     pub fn new(nameservers: &str) -> Result<Self, Error> {
         let nameservers = nameservers.split([';', ',']).map(str::trim);
         let nameservers: Vec<_> =
-            nameservers.filter(|it| !it.is_empty()).map(str::to_owned).collect();
-        if nameservers.is_empty() || nameservers.iter().any(|it| !it.contains(':')) {
+            nameservers.filter(|address| !address.is_empty()).map(str::to_owned).collect();
+        if nameservers.is_empty() || nameservers.iter().any(|address| !address.contains(':')) {
             return Err(Error::Invalid {
                 what: "the nameservers",
                 why: "each address must have the form host:port".to_owned(),
             });
         }
+
         Ok(Self { nameservers, pool: Pool::new(Shutdown::new()) })
     }
 
@@ -95,13 +105,15 @@ impl Timers {
                 max_num: i32::try_from(max).unwrap_or(i32::MAX),
                 after: None,
             };
+
             let mut found = 0;
             loop {
                 let (reply, answer) = self.ask(&address, &request).await?;
                 let list: TimerList =
                     json::read(&answer.body).map_err(|error| Error::Answer(error.to_string()))?;
                 found += list.timers.len();
-                waiting.timers.extend(list.timers.into_iter().map(|timer| described(timer, &name)));
+                waiting.timers.extend(list.timers.into_iter().map(|timer| from_wire(timer, &name)));
+
                 request.after = reply.after;
                 if request.after.is_none() || found >= max {
                     waiting.pending += reply.pending.unsigned_abs();
@@ -111,12 +123,14 @@ impl Timers {
                 }
             }
         }
+
         waiting.timers.sort_by_key(|timer| timer.due);
         waiting.timers.truncate(max);
         Ok(waiting)
     }
 
-    /// Cancels the pending messages of a topic that have this message id or key. Returns their number.
+    /// Cancels the pending messages of a topic that have this message id or key. Returns their
+    /// number.
     pub async fn cancel(&self, topic: &str, key: &str) -> Result<u64, Error> {
         let request = CancelTimers { topic: topic.to_owned(), key: key.to_owned() };
         let mut cancelled = 0;
@@ -127,7 +141,7 @@ impl Timers {
         Ok(cancelled)
     }
 
-    /// Name and address of every master.
+    /// The name and the address of every master.
     async fn brokers(&self) -> Result<Vec<(String, String)>, Error> {
         let mut last = None;
         for nameserver in &self.nameservers {
@@ -169,7 +183,7 @@ fn error(failed: Failed, address: &str) -> Error {
     }
 }
 
-fn described(timer: protocol::body::Timer, broker: &str) -> Timer {
+fn from_wire(timer: protocol::body::Timer, broker: &str) -> Timer {
     Timer {
         due: from_ms(timer.due_timestamp),
         topic: timer.topic,

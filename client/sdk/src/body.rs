@@ -20,7 +20,7 @@ pub(crate) enum BodyError {
     Compressed(#[from] DecompressError),
 }
 
-/// Checks the bytes as they came against the digest, if there is one of a known kind.
+/// Checks a received body against its digest, unless that is missing or of an unknown kind.
 pub(crate) fn verify(body: &[u8], digest: Option<&grpc::Digest>) -> Result<(), BodyError> {
     let Some(digest) = digest else { return Ok(()) };
     let (name, found) = match digest.r#type() {
@@ -29,6 +29,7 @@ pub(crate) fn verify(body: &[u8], digest: Option<&grpc::Digest>) -> Result<(), B
         DigestType::Sha1 => ("SHA1", hex::upper(&Sha1::digest(body))),
         DigestType::Unspecified => return Ok(()),
     };
+
     // Senders disagree on leading zeros and on case.
     let trimmed = |text: &str| text.trim_start_matches('0').to_ascii_uppercase();
     if trimmed(&found) == trimmed(&digest.checksum) {
@@ -37,7 +38,7 @@ pub(crate) fn verify(body: &[u8], digest: Option<&grpc::Digest>) -> Result<(), B
     Err(BodyError::Digest(name, found, digest.checksum.clone()))
 }
 
-/// The body as its sender wrote it. What 4.x producers packed in other ways is announced as GZIP too.
+/// Decompresses a body. The server also reports the other compressions of 4.x producers as GZIP.
 pub(crate) fn unpack(body: Bytes, encoding: i32) -> Result<Bytes, BodyError> {
     if encoding != Encoding::Gzip as i32 {
         return Ok(body);
@@ -45,7 +46,7 @@ pub(crate) fn unpack(body: Bytes, encoding: i32) -> Result<Bytes, BodyError> {
     Ok(decompress(&body)?.into())
 }
 
-/// The body as GZIP, or `None` if that is no shorter.
+/// Compresses a body with GZIP. Returns `None` if the result is not shorter.
 pub(crate) fn pack(body: &[u8]) -> Option<Bytes> {
     let compress = || -> io::Result<Vec<u8>> {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());

@@ -1,4 +1,5 @@
-//! The calls of a consumer: receive, acknowledge, change the invisible time, forward to the dead letters.
+//! The calls of a consumer: receive, acknowledge, change the invisible time, forward to the dead
+//! letters.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const POLL_MIN: Duration = Duration::from_secs(5);
 /// How long each message after the first may take.
 const NEXT_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a stopping consumer waits for the response after each request to end a receive.
-const END_PAUSE: Duration = Duration::from_millis(200);
+const END_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long a stopping consumer waits for a proxy that does not respond.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 /// The invisible duration for an immediate redelivery. The server does not accept zero.
@@ -39,7 +40,8 @@ pub(crate) struct ReceiveRequest<'a> {
     pub(crate) queue: grpc::MessageQueue,
     pub(crate) filter: &'a Filter,
     pub(crate) batch: usize,
-    /// With `None`, the server chooses the duration and renews the receipts while this client is connected.
+    /// With `None`, the server chooses the duration and renews the receipts while this client is
+    /// connected.
     pub(crate) invisible: Option<Duration>,
     pub(crate) polling: Duration,
     /// Identifies this receive, so that a retry returns the same messages of an ordered queue.
@@ -49,7 +51,8 @@ pub(crate) struct ReceiveRequest<'a> {
 /// The result of a receive.
 #[derive(Debug, Default)]
 pub(crate) struct Received {
-    /// Whether the stream was interrupted. The server may then have delivered more messages than arrived.
+    /// Whether the stream was interrupted. The server may then have delivered more messages than
+    /// arrived.
     pub(crate) broken: bool,
     pub(crate) messages: Vec<Delivery>,
     /// Damaged messages, each with the reason.
@@ -70,11 +73,11 @@ struct Call {
     proxy: Mutex<Option<Stub>>,
 }
 
-/// Waits for messages. An empty result is not an error. Ends soon after `stop` is cancelled: with the messages that
-/// were in flight, with no message, or with [`Error::Closed`].
+/// Waits for messages. An empty result is not an error. Ends soon after `stop` is cancelled: with
+/// the messages that were in flight, with no message, or with [`Error::Closed`].
 pub(crate) async fn receive(
     core: &Core,
-    wanted: ReceiveRequest<'_>,
+    parameters: ReceiveRequest<'_>,
     stop: &CancellationToken,
 ) -> Result<Received, Error> {
     let call = Call { id: rand::random::<u64>().into(), proxy: Mutex::default() };
@@ -83,22 +86,23 @@ pub(crate) async fn receive(
         // Without a response in time, the call is cancelled.
         let _ = tokio::time::timeout(END_TIMEOUT, Box::pin(end(core, &call))).await;
     };
+
     let begun = tokio::select! {
         biased;
-        begun = begin(core, wanted, &call) => begun,
+        begun = begin(core, parameters, &call) => begun,
         () = stopped => Err(Error::Closed),
     };
     begun?.finish(core).await
 }
 
-/// Asks the proxy to respond to a receive. Cancelling the call instead would lose a response in flight, whose messages
-/// count as delivered. Returns if no response can be expected.
+/// Asks the proxy to respond to a receive. Cancelling the call instead would lose a response in
+/// flight, whose messages count as delivered. Returns if no response can be expected.
 async fn end(core: &Core, call: &Call) {
     loop {
         let Some(stub) = call.proxy.lock().clone() else { return };
         let is_supported = core.end_receive(stub, &call.id).await;
         // The request is repeated, because it may have overtaken the receive.
-        tokio::time::sleep(END_PAUSE).await;
+        tokio::time::sleep(END_RETRY_DELAY).await;
         if !is_supported {
             return;
         }
@@ -108,28 +112,32 @@ async fn end(core: &Core, call: &Call) {
 /// Waits for the first message.
 async fn begin(
     core: &Core,
-    wanted: ReceiveRequest<'_>,
-    sent: &Call,
+    parameters: ReceiveRequest<'_>,
+    this_call: &Call,
 ) -> Result<PendingReceive, Error> {
-    let topic = wanted.queue.topic.clone().unwrap_or_default().name;
-    let broker = wanted.queue.broker.as_ref();
-    let proxies = core.options.endpoints.preferred(broker.and_then(|it| it.endpoints.as_ref()));
+    let topic = parameters.queue.topic.clone().unwrap_or_default().name;
+    let broker = parameters.queue.broker.as_ref();
+    let endpoints = broker.and_then(|broker| broker.endpoints.as_ref());
+    let proxies = core.options.endpoints.preferred(endpoints);
+
     let request = grpc::ReceiveMessageRequest {
-        group: Some(core.resource(wanted.group)),
-        message_queue: Some(wanted.queue),
-        filter_expression: Some(wanted.filter.to_wire()),
-        batch_size: i32::try_from(wanted.batch).unwrap_or(i32::MAX),
-        invisible_duration: wanted.invisible.map(to_wire),
-        auto_renew: wanted.invisible.is_none(),
-        long_polling_timeout: Some(to_wire(wanted.polling)),
-        attempt_id: wanted.attempt_id,
+        group: Some(core.resource(parameters.group)),
+        message_queue: Some(parameters.queue),
+        filter_expression: Some(parameters.filter.to_wire()),
+        batch_size: i32::try_from(parameters.batch).unwrap_or(i32::MAX),
+        invisible_duration: parameters.invisible.map(to_wire),
+        auto_renew: parameters.invisible.is_none(),
+        long_polling_timeout: Some(to_wire(parameters.polling)),
+        attempt_id: parameters.attempt_id,
     };
+
     let grace = core.options.request_timeout.max(POLL_GRACE);
-    let timeout = wanted.polling.max(POLL_MIN) + grace;
-    let call = |mut stub: Stub, mut request: tonic::Request<grpc::ReceiveMessageRequest>| async move {
-        request.metadata_mut().insert(RECEIVE_ID_HEADER, sent.id.clone());
-        *sent.proxy.lock() = Some(stub.clone());
+    let timeout = parameters.polling.max(POLL_MIN) + grace;
+    let call = |mut stub: Stub, mut request: tonic::Request<_>| async move {
+        request.metadata_mut().insert(RECEIVE_ID_HEADER, this_call.id.clone());
+        *this_call.proxy.lock() = Some(stub.clone());
         let mut stream = stub.receive_message(request).await?.into_inner();
+
         let mut contents = Vec::new();
         while let Some(answer) = stream.message().await? {
             contents.extend(answer.content);
@@ -139,6 +147,7 @@ async fn begin(
         }
         Ok((contents, None))
     };
+
     let (proxy, (contents, rest)) = core.call_within(timeout, &proxies, request, call).await?;
     Ok(PendingReceive { proxy, topic, contents, rest })
 }
@@ -148,21 +157,22 @@ impl PendingReceive {
     async fn finish(self, core: &Core) -> Result<Received, Error> {
         let Self { proxy, topic, mut contents, rest } = self;
         let broken = match rest {
-            Some(stream) => !follow(core, stream, &mut contents).await?,
+            Some(stream) => !read_rest(core, stream, &mut contents).await?,
             None => false,
         };
+
         if let Some(sent) = contents.iter().find_map(delivery_timestamp)
             && contents.iter().any(is_message)
         {
             core.instruments.delivered(&topic, sent);
         }
-        Ok(Received { broken, ..sort(contents, &proxy, &topic)? })
+        Ok(Received { broken, ..classify(contents, &proxy, &topic)? })
     }
 }
 
-/// Reads the rest of a stream. Returns false if the stream is interrupted. The messages read until then are kept,
-/// because the server counts them as delivered.
-async fn follow(
+/// Reads the rest of a stream. Returns false if the stream is interrupted. The messages read until
+/// then are kept, because the server counts them as delivered.
+async fn read_rest(
     core: &Core,
     mut stream: tonic::Streaming<grpc::ReceiveMessageResponse>,
     contents: &mut Vec<Content>,
@@ -195,12 +205,13 @@ fn is_message(content: &Content) -> bool {
     matches!(content, Content::Message(_))
 }
 
-fn sort(contents: Vec<Content>, proxy: &Address, topic: &str) -> Result<Received, Error> {
+/// Separates the intact messages from the damaged ones. The status counts only if no message came.
+fn classify(contents: Vec<Content>, proxy: &Address, topic: &str) -> Result<Received, Error> {
     let mut received = Received::default();
     let mut status = None;
     for content in contents {
         match content {
-            Content::Status(said) => status = Some(said),
+            Content::Status(reported) => status = Some(reported),
             Content::DeliveryTimestamp(_) => {}
             Content::Message(message) => match Delivery::open(message, proxy) {
                 (delivery, None) => received.messages.push(delivery),
@@ -208,13 +219,16 @@ fn sort(contents: Vec<Content>, proxy: &Address, topic: &str) -> Result<Received
             },
         }
     }
+
     let count = received.messages.len() + received.damaged.len();
     trace!(topic, count, "received");
     if count > 0 {
         return Ok(received);
     }
-    let nothing = status.as_ref().is_some_and(|status| status.code == Code::MessageNotFound as i32);
-    if !nothing {
+
+    let is_not_found =
+        status.as_ref().is_some_and(|status| status.code == Code::MessageNotFound as i32);
+    if !is_not_found {
         error::check(status.as_ref(), topic)?;
     }
     Ok(received)
@@ -250,11 +264,13 @@ async fn send_ack(
         topic: Some(core.resource(topic)),
         entries: deliveries.iter().map(entry).collect(),
     };
+
     let call = |mut stub: Stub, request| async move {
         stub.ack_message(request).await.map(tonic::Response::into_inner)
     };
     let proxies = first.proxy.as_slice();
     let (_, answer) = core.call(proxies, request, call).await?;
+
     if answer.entries.len() != deliveries.len() {
         error::check(answer.status.as_ref(), topic)?;
         let entries = answer.entries.len();
@@ -263,6 +279,7 @@ async fn send_ack(
             deliveries.len()
         )));
     }
+
     // Entries are matched by receipt handle, or else by position.
     let outcome = |(at, delivery): (usize, &&Delivery)| {
         let same =
@@ -282,11 +299,11 @@ pub(crate) async fn change_invisible_time(
     delivery: &Delivery,
     invisible: Duration,
 ) -> Result<String, Error> {
-    hide(core, group, delivery, invisible, false).await
+    set_invisible(core, group, delivery, invisible, false).await
 }
 
 /// With `suspend`, the delivery does not count towards the group's retry limit.
-async fn hide(
+async fn set_invisible(
     core: &Core,
     group: &str,
     delivery: &Delivery,
@@ -303,6 +320,7 @@ async fn hide(
         lite_topic: lite_topic(core, delivery),
         suspend: suspend.then_some(true),
     };
+
     let call = |mut stub: Stub, request| async move {
         stub.change_invisible_duration(request).await.map(tonic::Response::into_inner)
     };
@@ -312,23 +330,25 @@ async fn hide(
     Ok(answer.receipt_handle)
 }
 
-/// Releases messages of one receive for immediate redelivery, without using up one of their attempts. If that fails,
-/// they are redelivered later.
+/// Releases messages of one receive for immediate redelivery, without using up one of their
+/// attempts. If that fails, they are redelivered later.
 ///
-/// The server releases all unacknowledged messages of a lite topic together, so none of them may still be in use.
+/// The server releases all unacknowledged messages of a lite topic together, so none of them may
+/// still be in use.
 pub(crate) async fn release(core: &Core, group: &str, deliveries: Vec<&Delivery>) {
     let mut suspended = HashSet::new();
     for delivery in deliveries {
         let suspend = lite_topic(core, delivery).is_none_or(|name| suspended.insert(name));
-        if let Err(error) = hide(core, group, delivery, AT_ONCE, suspend).await {
+        if let Err(error) = set_invisible(core, group, delivery, AT_ONCE, suspend).await {
             debug!(message_id = delivery.message_id, %error, "cannot release the message");
         }
     }
 }
 
-/// The lite topic from which a message was received. An ordinary consumer receives it from the parent topic.
+/// The lite topic from which a message was received. An ordinary consumer receives it from the
+/// parent topic.
 fn lite_topic(core: &Core, delivery: &Delivery) -> Option<String> {
-    delivery.lite_topic.clone().filter(|_| core.agreed.borrow().lite)
+    delivery.lite_topic.clone().filter(|_| core.negotiated.borrow().lite)
 }
 
 /// Moves a message to the group's dead-letter queue.
@@ -350,6 +370,7 @@ pub(crate) async fn dead_letter(
         max_delivery_attempts: count(attempts_max),
         lite_topic: lite_topic(core, delivery),
     };
+
     let call = |mut stub: Stub, request| async move {
         let answer = stub.forward_message_to_dead_letter_queue(request).await;
         answer.map(tonic::Response::into_inner)
@@ -370,13 +391,16 @@ mod tests {
     #[test]
     fn an_empty_poll_is_no_error_and_a_refused_one_is() {
         let proxy: Address = "a:1".parse().unwrap();
-        let sort = |contents| sort(contents, &proxy, "orders");
-        assert!(sort(vec![status(Code::MessageNotFound)]).unwrap().messages.is_empty());
-        assert!(sort(vec![status(Code::Ok)]).unwrap().messages.is_empty());
-        assert!(matches!(sort(vec![status(Code::TooManyRequests)]), Err(Error::Throttled { .. })));
-        assert!(sort(vec![]).is_err());
+        let classify = |contents| classify(contents, &proxy, "orders");
+        assert!(classify(vec![status(Code::MessageNotFound)]).unwrap().messages.is_empty());
+        assert!(classify(vec![status(Code::Ok)]).unwrap().messages.is_empty());
+        assert!(matches!(
+            classify(vec![status(Code::TooManyRequests)]),
+            Err(Error::Throttled { .. })
+        ));
+        assert!(classify(vec![]).is_err());
         let message = Content::Message(grpc::Message::default());
-        let received = sort(vec![status(Code::InternalError), message]).unwrap();
+        let received = classify(vec![status(Code::InternalError), message]).unwrap();
         assert_eq!(received.messages.len(), 1, "what came counts");
     }
 }

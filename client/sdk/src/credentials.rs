@@ -1,4 +1,5 @@
-//! Client credentials: access key and secret, and the signature computed from them for each request.
+//! Client credentials: access key and secret, and the signature computed from them for each
+//! request.
 
 use std::fmt;
 use std::panic::{self, AssertUnwindSafe, RefUnwindSafe, UnwindSafe};
@@ -11,17 +12,21 @@ use crate::error::Error;
 /// An access key and its secret. Temporary credentials also have a session token.
 #[derive(Clone)]
 pub struct Credentials {
+    /// The name of the user.
     pub access_key: String,
+    /// The secret with which requests are signed. It is never sent.
     pub secret: String,
+    /// The token of temporary credentials.
     pub session_token: Option<String>,
 }
 
 impl Credentials {
+    /// Creates credentials without a session token.
     pub fn new(access_key: impl Into<String>, secret: impl Into<String>) -> Self {
         Self { access_key: access_key.into(), secret: secret.into(), session_token: None }
     }
 
-    /// The value of the `authorization` header for a request of this `x-mq-date-time`.
+    /// The value of the `authorization` header for a request with this `x-mq-date-time`.
     pub(crate) fn authorization(&self, date_time: &str) -> String {
         Mac::new(self.secret.as_bytes()).authorization(&self.access_key, date_time)
     }

@@ -13,28 +13,42 @@ use crate::id::Ids;
 use crate::message::Message;
 use crate::name::Topic;
 
-/// A received message. It is redelivered unless it is acknowledged before its invisible duration ends.
+/// A received message. It is redelivered unless it is acknowledged before its invisible duration
+/// ends.
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Delivery {
+    /// The topic from which the message was received.
     pub topic: Topic,
+    /// The id of the message. A redelivery has the same id.
     pub message_id: String,
+    /// The payload, decompressed.
     pub body: Bytes,
+    /// The tag, by which consumers can filter.
     pub tag: Option<String>,
+    /// The keys by which the message can be looked up.
     pub keys: Vec<String>,
+    /// The user properties.
     pub properties: BTreeMap<String, String>,
+    /// The message group of an ordered message.
     pub message_group: Option<String>,
     /// The lite topic under `topic` to which the message was sent.
     pub lite_topic: Option<String>,
     /// The earliest delivery time of a delayed message.
     pub delivery_time: Option<SystemTime>,
+    /// The trace context of the producer, usually a W3C `traceparent` value.
     pub trace_context: Option<String>,
+    /// The host of the producer.
     pub born_host: String,
+    /// The time at which the producer sent the message.
     pub born_time: Option<SystemTime>,
+    /// The time at which the broker stored the message.
     pub store_time: Option<SystemTime>,
     /// The delivery attempt, starting at 1.
     pub attempt: u32,
+    /// The id of the queue on its broker.
     pub queue_id: i32,
+    /// The offset of the message in its queue.
     pub queue_offset: i64,
     /// The handle that identifies this delivery in an acknowledgement.
     pub receipt_handle: String,
@@ -43,11 +57,13 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Creates the first delivery of a message without a server, for tests of an application's own code.
-    /// It has a new message id and cannot be acknowledged. Assign to the fields to simulate other cases.
+    /// Creates the first delivery of a message without a server, for tests of an application's own
+    /// code. It has a new message id and cannot be acknowledged. Assign to the fields to simulate
+    /// other cases.
     pub fn for_test(message: Message) -> Self {
         let now_ms = clock::now_ms();
         let now = SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms.unsigned_abs());
+
         Self {
             topic: message.topic,
             message_id: Ids::new(rand::random(), std::process::id()).next(now_ms),
@@ -80,6 +96,7 @@ impl Delivery {
             Ok(body) => (body, None),
             Err(error) => (message.body, Some(error)),
         };
+
         let topic = message.topic.unwrap_or_default();
         let time =
             |time: Option<prost_types::Timestamp>| time.and_then(|time| time.try_into().ok());

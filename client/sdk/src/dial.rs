@@ -18,11 +18,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The HTTP/2 flow-control windows for one stream and for one connection.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
-/// Silence after which an HTTP/2 ping is sent. RocketMQ's proxy closes connections that ping more often, so the socket
-/// detects a lost proxy.
+/// The idle time after which an HTTP/2 ping is sent. RocketMQ's proxy closes connections that ping
+/// more often, so a lost proxy is detected on the socket instead.
 const KEEP_ALIVE: Duration = Duration::from_secs(300);
 
-/// Opens connections of one kind.
+/// Opens connections with the security settings of one client.
 #[derive(Debug, Clone)]
 pub(crate) struct Dialler {
     scheme: &'static str,
@@ -67,9 +67,11 @@ impl Dialler {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .http2_keep_alive_interval(KEEP_ALIVE)
             .tcp_nodelay(true);
+
         let origin = format!("{}://{address}", self.scheme).parse();
         let endpoint = endpoint
             .origin(origin.map_err(|_| Error::invalid("the endpoint", address.to_string()))?);
+
         let dialler = self.clone();
         let address = address.clone();
         Ok(endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {

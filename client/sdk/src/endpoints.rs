@@ -14,13 +14,17 @@ const ADDRESSES_MAX: usize = 64;
 /// A host name or IP address, and a port.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Address {
+    /// The host name or IP address. An IPv6 address has no brackets.
     pub host: String,
+    /// The TCP port.
     pub port: u16,
 }
 
-/// The proxies of one cluster. The text form is a list of `host:port` addresses separated by `;` or `,`.
+/// The proxies of one cluster. The text form is a list of `host:port` addresses separated by `;` or
+/// `,`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoints {
+    /// The addresses. A client can use any of them for any request.
     pub addresses: Vec<Address>,
 }
 
@@ -51,6 +55,7 @@ impl FromStr for Address {
                 "must not have a scheme; choose TLS or plaintext with `Options::security`",
             ));
         }
+
         let (host, port) = text.rsplit_once(':').ok_or_else(|| bad("has no port"))?;
         let port = port.parse().map_err(|_| bad("has an invalid port"))?;
         let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
@@ -60,6 +65,7 @@ impl FromStr for Address {
             }
             None => host,
         };
+
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
         if host.is_empty() || !(host.chars().all(allowed) || host.parse::<Ipv6Addr>().is_ok()) {
             return Err(bad("has an invalid host name"));
@@ -70,9 +76,10 @@ impl FromStr for Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }
@@ -80,8 +87,8 @@ impl fmt::Display for Address {
 impl fmt::Display for Endpoints {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (at, address) in self.addresses.iter().enumerate() {
-            let between = if at == 0 { "" } else { ";" };
-            write!(f, "{between}{address}")?;
+            let separator = if at == 0 { "" } else { ";" };
+            write!(f, "{separator}{address}")?;
         }
         Ok(())
     }
@@ -97,6 +104,7 @@ impl Endpoints {
         } else {
             AddressScheme::DomainName
         };
+
         let mut addresses: Vec<_> = self
             .addresses
             .iter()
@@ -111,18 +119,17 @@ impl Endpoints {
         }
         grpc::Endpoints { scheme: scheme.into(), addresses }
     }
-}
 
-impl Endpoints {
-    /// The proxies of a queue. A route that repeats what it was told of this access point, which may be only the
-    /// first of its names, stands for all of it: no preference, so that clients spread.
+    /// The proxies that a route names for a queue. If the route only repeats these endpoints, or
+    /// the one name of them that was sent, the list is empty, so that clients spread over all of
+    /// them.
     pub(crate) fn preferred(&self, route: Option<&grpc::Endpoints>) -> Vec<Address> {
         let named = from_wire(route);
         if named == from_wire(Some(&self.to_wire())) { Vec::new() } else { named }
     }
 }
 
-/// The addresses of a route; those that make no sense are left out.
+/// The valid addresses in the endpoints of a route.
 fn from_wire(endpoints: Option<&grpc::Endpoints>) -> Vec<Address> {
     let addresses = endpoints.map(|endpoints| endpoints.addresses.as_slice()).unwrap_or_default();
     let address = |address: &grpc::Address| {

@@ -13,45 +13,61 @@ pub enum Error {
     Invalid { what: &'static str, why: String },
     /// No proxy could be reached. The SDK keeps reconnecting in the background.
     #[error(
-        "no server could be reached at {endpoints} ({reason}); check the address and the TLS setting, and that a proxy is running"
+        "no server could be reached at {endpoints} ({reason}); check the address and the TLS \
+         setting, and that a proxy is running"
     )]
     Unreachable { endpoints: String, reason: String },
     /// The server did not respond in time. It may still have carried out the request.
     #[error("the request timed out after {0:?}; the server may still have carried it out")]
     TimedOut(Duration),
+    /// A rate limit or a quota of the server is exceeded.
     #[error("the server throttled the request ({reason}); reduce the rate or retry later")]
     Throttled { reason: String },
+    /// The topic does not exist.
     #[error("topic {topic} does not exist; create it or check its name")]
     TopicNotFound { topic: String },
+    /// The consumer group does not exist.
     #[error("the consumer group does not exist ({reason}); create it first")]
     GroupNotFound { reason: String },
+    /// The server did not accept the credentials.
     #[error("authentication failed ({reason}); check the access key and secret")]
     Unauthenticated { reason: String },
+    /// The user lacks the permission for this request.
     #[error("permission denied ({reason}); ask an administrator to grant the permission")]
     Forbidden { reason: String },
-    /// The message is already acknowledged, or its invisible duration ended and it will be redelivered.
+    /// The message is already acknowledged, or its invisible duration ended and it will be
+    /// redelivered.
     #[error(
-        "the receipt is no longer valid ({reason}); the message is already acknowledged or will be redelivered"
+        "the receipt is no longer valid ({reason}); the message is already acknowledged or will be \
+         redelivered"
     )]
     ReceiptInvalid { reason: String },
+    /// The topic does not accept this type of message, or has no writable queue.
     #[error(
         "the topic does not accept this message type ({reason}); use a topic of the matching type"
     )]
     WrongMessageType { reason: String },
-    /// The message was not stored; see [`Builder::expected_offset`](crate::message::Builder::expected_offset).
+    /// The message was not stored; see
+    /// [`Builder::expected_offset`](crate::message::Builder::expected_offset).
     #[error("the key has changed ({reason}); read its latest message and retry with that offset")]
     Conflict { reason: String },
-    /// The message is stored, but not yet flushed or replicated as configured. Resending it creates a duplicate.
+    /// The message is stored, but not yet flushed or replicated as configured. Resending it creates
+    /// a duplicate.
     #[error(
-        "the message is stored, but not yet flushed or replicated as configured ({code:?}: {reason})"
+        "the message is stored, but not yet flushed or replicated as configured ({code:?}: \
+         {reason})"
     )]
     StoredUnsafely { code: Code, reason: String },
+    /// The server failed. A later attempt may succeed.
     #[error("server error ({code}: {reason}); retry later, and see the server's log for details")]
     Server { code: i32, reason: String },
+    /// The server rejected the request for a reason that has no variant of its own.
     #[error("the server rejected the request ({code}: {reason})")]
     Refused { code: i32, reason: String },
+    /// The response does not follow the protocol.
     #[error("invalid response from the server: {0}")]
     Answer(String),
+    /// The client has been shut down.
     #[error("the client has been shut down")]
     Closed,
 }
@@ -95,6 +111,7 @@ pub(crate) fn check(status: Option<&grpc::Status>, topic: &str) -> Result<(), Er
     let Some(status) = status else {
         return Err(Error::Answer("the response has no status".to_owned()));
     };
+
     let reason = status.message.clone();
     let Ok(code) = Code::try_from(status.code) else {
         return Err(unknown(status.code, reason));
@@ -118,6 +135,7 @@ pub(crate) fn check(status: Option<&grpc::Status>, topic: &str) -> Result<(), Er
     })
 }
 
+/// The error for a code that has no variant of its own.
 fn unknown(code: i32, reason: String) -> Error {
     const SERVER: std::ops::Range<i32> = 50_000..50_100;
     const SERVER_TIMEOUT: std::ops::Range<i32> = 50_400..50_500;

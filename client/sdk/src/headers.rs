@@ -1,4 +1,5 @@
-//! The headers of requests: the identity of the client, and the signature with its current credentials.
+//! The headers of requests: the identity of the client, and the signature with its current
+//! credentials.
 
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
@@ -31,6 +32,7 @@ impl Signer {
         if !options.namespace.is_empty() {
             fixed.insert("x-mq-namespace", value("the namespace", &options.namespace)?);
         }
+
         let credentials = options.credentials.clone();
         let provider = options.provider.clone();
         let signer = Self { fixed, credentials, provider, access_key: Mutex::default() };
@@ -44,6 +46,7 @@ impl Signer {
         let mut headers = self.fixed.clone();
         let time = date_time(clock::now_ms());
         let provided = self.provider.as_ref().map(Provider::current).transpose()?;
+
         if let Some(credentials) = provided.as_ref().or(self.credentials.as_ref()) {
             let authorization = credentials.authorization(&time);
             headers.insert("authorization", value("the access key", &authorization)?);

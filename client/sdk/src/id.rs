@@ -8,7 +8,8 @@ use protocol::hex;
 const EPOCH_SECONDS: i64 = 1_609_459_200;
 const VERSION: u8 = 1;
 
-/// Makes ids: a version, six bytes of a random host, two of the process, the second, a sequence.
+/// Makes ids. An id has a version, six random bytes for the host, two bytes of the process id, the
+/// time in seconds, and a sequence number.
 #[derive(Debug)]
 pub(crate) struct Ids {
     prefix: [u8; 9],
@@ -24,7 +25,7 @@ impl Ids {
         Self { prefix, sequence: AtomicU32::new(0) }
     }
 
-    /// The sequence begins anew after 2^32 ids, not within one second.
+    /// The sequence number wraps after 2^32 ids, which takes longer than a second.
     pub(crate) fn next(&self, now_ms: i64) -> String {
         let mut bytes = [0; 17];
         bytes[..9].copy_from_slice(&self.prefix);

@@ -1,4 +1,5 @@
-//! A consumer's subscriptions to lite topics. One task owns them, so that a renewal never overtakes a change.
+//! A consumer's subscriptions to lite topics. One task owns them, so that a renewal never overtakes
+//! a change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,13 +12,14 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
-use crate::core::{self, Core};
+use crate::core::Core;
 use crate::error::{self, Error};
 use crate::name::{Group, Topic, check_lite_topic};
-use crate::session::{Heard, Stub};
+use crate::session::{ProxyCommand, Stub};
 
-/// Brokers keep subscriptions in memory, so this is also the longest pause in deliveries after a broker restarts.
-const RENEW_EVERY: Duration = Duration::from_secs(10);
+/// Brokers keep subscriptions in memory, so this is also the longest pause in deliveries after a
+/// broker restarts.
+const RENEWAL_PERIOD: Duration = Duration::from_secs(10);
 /// The limit on queued changes. Further callers wait.
 const CHANGES_MAX: usize = 64;
 
@@ -39,7 +41,8 @@ pub enum LiteStart {
     Time(SystemTime),
 }
 
-/// The handle through which a consumer changes its subscriptions. It is empty for an ordinary consumer.
+/// The handle through which a consumer changes its subscriptions. It is empty for an ordinary
+/// consumer.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Lite(Option<mpsc::Sender<Change>>);
 
@@ -52,18 +55,19 @@ struct Change {
 }
 
 impl Lite {
-    /// Starts the task that keeps the subscriptions under `parent`. `asked` has the commands from proxies.
+    /// Starts the task that keeps the subscriptions under `parent`. `commands` has the commands
+    /// from proxies.
     pub(crate) fn start(
         core: &Arc<Core>,
         group: &Group,
         parent: Topic,
-        asked: mpsc::Receiver<Heard>,
+        commands: mpsc::Receiver<ProxyCommand>,
     ) -> Self {
         let (sender, changes) = mpsc::channel(CHANGES_MAX);
         let group = group.clone();
         let names = BTreeSet::new();
         let subscriptions = Subscriptions { core: core.clone(), group, parent, names };
-        core.tasks.spawn(subscriptions.keep(changes, asked));
+        core.tasks.spawn(subscriptions.run(changes, commands));
         Self(Some(sender))
     }
 
@@ -74,6 +78,7 @@ impl Lite {
             return Err(Error::invalid("the lite topic", why));
         };
         check_lite_topic(name)?;
+
         let (done, result) = oneshot::channel();
         let change = Change { name: name.to_owned(), start, done };
         changes.send(change).await.map_err(|_| Error::Closed)?;
@@ -100,15 +105,20 @@ struct Subscriptions {
 }
 
 impl Subscriptions {
-    async fn keep(mut self, mut changes: mpsc::Receiver<Change>, mut asked: mpsc::Receiver<Heard>) {
-        let mut renewal = tokio::time::interval(RENEW_EVERY);
+    async fn run(
+        mut self,
+        mut changes: mpsc::Receiver<Change>,
+        mut commands: mpsc::Receiver<ProxyCommand>,
+    ) {
+        let mut renewal = tokio::time::interval(RENEWAL_PERIOD);
         renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         loop {
             tokio::select! {
                 // A renewal must not reclaim a lite topic whose loss has already been reported.
                 biased;
                 () = self.core.closing.cancelled() => return,
-                Some(heard) = asked.recv() => self.hear(&heard),
+                Some(incoming) = commands.recv() => self.handle_command(&incoming),
                 _ = renewal.tick() => self.renew().await,
                 Some(Change { name, start, done }) = changes.recv() => {
                     let _ = done.send(self.change(name, start).await);
@@ -117,8 +127,8 @@ impl Subscriptions {
         }
     }
 
-    fn hear(&mut self, heard: &Heard) {
-        match &heard.command {
+    fn handle_command(&mut self, incoming: &ProxyCommand) {
+        match &incoming.command {
             Command::NotifyUnsubscribeLiteCommand(lost) => {
                 info!(lite_topic = lost.lite_topic, "another consumer has taken over a lite topic");
                 self.names.remove(&lost.lite_topic);
@@ -126,12 +136,13 @@ impl Subscriptions {
             Command::VerifyMessageCommand(command) => {
                 let result = grpc::VerifyMessageResult { nonce: command.nonce.clone() };
                 let result = Command::VerifyMessageResult(result);
-                core::answer(heard, Code::VerifyFifoMessageUnsupported, result);
+                incoming.reply(Code::VerifyFifoMessageUnsupported, result);
             }
             _ => {}
         }
     }
 
+    /// Sends the whole set of subscriptions, which replaces the one that the server has.
     async fn renew(&self) {
         match self.sync(Action::CompleteAdd, self.names.iter().cloned().collect(), None).await {
             Ok(()) | Err(Error::Closed) => {}
@@ -145,13 +156,16 @@ impl Subscriptions {
             self.names.remove(&name);
             return self.sync(Action::PartialRemove, vec![name], None).await;
         };
-        let quota = self.core.agreed().lite_quota;
+
+        let quota = self.core.negotiated().lite_quota;
         if self.names.len() >= quota && !self.names.contains(&name) {
             let why = format!(
-                "a consumer of this group can subscribe to {quota} lite topics; unsubscribe from one, or raise the group's `lite.sub.client.quota`"
+                "a consumer of this group can subscribe to {quota} lite topics; unsubscribe from \
+                 one, or raise the group's `lite.sub.client.quota`"
             );
             return Err(Error::invalid("the subscription", why));
         }
+
         self.sync(Action::PartialAdd, vec![name.clone()], start.to_wire()).await?;
         self.names.insert(name);
         Ok(())
@@ -174,6 +188,7 @@ impl Subscriptions {
         let call = |mut stub: Stub, request| async move {
             stub.sync_lite_subscription(request).await.map(tonic::Response::into_inner)
         };
+
         let (_, answer) = self.core.call(&[], request, call).await?;
         error::check(answer.status.as_ref(), self.parent.as_str())
     }

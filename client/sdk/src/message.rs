@@ -22,10 +22,15 @@ const RECOVERY_MAX: Duration = Duration::from_secs(3600);
 #[derive(Debug, Clone, PartialEq)]
 #[non_exhaustive]
 pub struct Message {
+    /// The topic to which the message is sent.
     pub topic: Topic,
+    /// The payload, which the server does not interpret.
     pub body: Bytes,
+    /// The tag, by which consumers can filter.
     pub tag: Option<String>,
+    /// The keys by which the message can be looked up.
     pub keys: Vec<String>,
+    /// The user properties.
     pub properties: BTreeMap<String, String>,
     /// Messages with the same message group are consumed in the order in which they were sent.
     pub message_group: Option<String>,
@@ -33,11 +38,14 @@ pub struct Message {
     pub lite_topic: Option<String>,
     /// The earliest time at which the message is delivered.
     pub delivery_time: Option<SystemTime>,
+    /// The priority. A priority topic delivers higher values first.
     pub priority: Option<i32>,
+    /// The trace context, usually a W3C `traceparent` value.
     pub trace_context: Option<String>,
     /// The time after which the server checks an unresolved transaction.
     pub transaction_recovery: Option<Duration>,
-    /// The delivery time that was computed from a delay. The application may have changed `delivery_time` since.
+    /// The delivery time that was computed from a delay. The application may have changed
+    /// `delivery_time` since.
     end_of_delay: Option<SystemTime>,
 }
 
@@ -67,8 +75,8 @@ impl Message {
         Builder { message }
     }
 
-    /// The part of the delay of [`Builder::deliver_after`] that has not passed yet. It is sent as a duration, so the
-    /// delay is right even if the clocks of client and broker differ.
+    /// The part of the delay of [`Builder::deliver_after`] that has not passed yet. It is sent as a
+    /// duration, so the delay is right even if the clocks of client and broker differ.
     pub fn remaining_delay(&self) -> Option<Duration> {
         let end = self.end_of_delay.filter(|end| self.delivery_time == Some(*end))?;
         Some(end.duration_since(now()).unwrap_or_default())
@@ -121,6 +129,7 @@ impl Builder {
             let key = key.into();
             let value = value.into();
             check_text("the property", &key)?;
+
             if value.chars().any(char::is_control) {
                 let why = format!("the value of `{key}` contains control characters");
                 return Err(Error::invalid("the property", why));
@@ -131,12 +140,14 @@ impl Builder {
                     format!("`{key}` is reserved for a system property"),
                 ));
             }
+
             message.properties.insert(key, value);
             Ok(())
         })
     }
 
-    /// Messages with the same message group are consumed in the order in which they were sent.
+    /// Sets the message group. Messages with the same message group are consumed in the order in
+    /// which they were sent.
     pub fn message_group(self, group: impl Into<String>) -> Self {
         self.with(|message| {
             let group = group.into();
@@ -150,7 +161,8 @@ impl Builder {
         })
     }
 
-    /// Sends the message to a lite topic under the message's topic. The first message creates the lite topic.
+    /// Sends the message to a lite topic under the message's topic. The first message creates the
+    /// lite topic.
     pub fn lite_topic(self, name: impl Into<String>) -> Self {
         self.with(|message| {
             let name = name.into();
@@ -178,12 +190,14 @@ impl Builder {
                     "it is too long: the delivery time would be out of range",
                 )
             })?;
-            (message.delivery_time, message.end_of_delay) = (Some(time), Some(time));
+            message.delivery_time = Some(time);
+            message.end_of_delay = Some(time);
             Ok(())
         })
     }
 
-    /// Sets the priority, which must not be negative. A priority topic delivers higher values first.
+    /// Sets the priority, which must not be negative. A priority topic delivers higher values
+    /// first.
     pub fn priority(self, priority: i32) -> Self {
         self.with(|message| {
             if priority < 0 {
@@ -194,9 +208,9 @@ impl Builder {
         })
     }
 
-    /// Makes the send conditional, on a compacted topic. The message is stored only if the latest message with its
-    /// key has this offset or, with `None`, if the key has no message. Otherwise the send fails with
-    /// [`Error::Conflict`].
+    /// Makes the send conditional, on a compacted topic. The message is stored only if the latest
+    /// message with its key has this offset or, with `None`, if the key has no message. Otherwise
+    /// the send fails with [`Error::Conflict`].
     pub fn expected_offset(self, offset: Option<i64>) -> Self {
         let offset = offset.map_or_else(|| "none".to_owned(), |offset| offset.to_string());
         self.property(EXPECTED_KEY_OFFSET, offset)
@@ -210,7 +224,8 @@ impl Builder {
         })
     }
 
-    /// Sets the time after which the server checks an unresolved transaction. The limit is one hour.
+    /// Sets the time after which the server checks an unresolved transaction. The limit is one
+    /// hour.
     pub fn transaction_recovery(self, after: Duration) -> Self {
         self.with(|message| {
             if after > RECOVERY_MAX {
@@ -221,8 +236,16 @@ impl Builder {
         })
     }
 
+    /// Returns the message.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] for the first invalid value that the builder was given. It also
+    /// does so if the properties exceed their limits, or if more than one of message group, lite
+    /// topic, delivery time and priority is set.
     pub fn build(self) -> Result<Message, Error> {
         let message = self.message?;
+
         let kinds = [
             message.message_group.is_some(),
             message.lite_topic.is_some(),
@@ -234,6 +257,7 @@ impl Builder {
                 "only one of message group, lite topic, delivery time and priority can be set";
             return Err(Error::invalid("the message", why));
         }
+
         let bytes = message.properties.iter().map(|(key, value)| key.len() + value.len());
         let keys = message.keys.iter().map(String::len);
         let tag = message.tag.iter().map(String::len);
@@ -241,7 +265,8 @@ impl Builder {
             || bytes.chain(keys).chain(tag).sum::<usize>() > PROPERTIES_BYTES_MAX
         {
             let why = format!(
-                "the limits are {PROPERTIES_MAX} properties and {PROPERTIES_BYTES_MAX} bytes, including keys and tag"
+                "the limits are {PROPERTIES_MAX} properties and {PROPERTIES_BYTES_MAX} bytes, \
+                 including keys and tag"
             );
             return Err(Error::invalid("the properties", why));
         }
@@ -279,10 +304,11 @@ pub(crate) struct Envelope<'a> {
 impl Envelope<'_> {
     /// Converts a message to its gRPC form. The queue is set later, for each attempt.
     pub(crate) fn encode(self, message: &Message) -> grpc::Message {
-        let wanted = self.compress_from.is_some_and(|from| message.body.len() >= from);
-        let packed = if wanted { body::pack(&message.body) } else { None };
+        let is_large = self.compress_from.is_some_and(|from| message.body.len() >= from);
+        let packed = if is_large { body::pack(&message.body) } else { None };
         let encoding = if packed.is_some() { Encoding::Gzip } else { Encoding::Identity };
         let now = Duration::from_millis(u64::try_from(self.now_ms).unwrap_or_default());
+
         grpc::Message {
             topic: Some(grpc::Resource {
                 resource_namespace: self.namespace.to_owned(),

@@ -25,11 +25,12 @@ impl Topic {
         Ok(Self(name.into()))
     }
 
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// A name that came from the server.
+    /// Takes a name from the server without validating it.
     pub(crate) fn received(name: &str) -> Self {
         Self(name.into())
     }
@@ -43,6 +44,7 @@ impl Group {
         Ok(Self(name.into()))
     }
 
+    /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
     }

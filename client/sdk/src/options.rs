@@ -15,12 +15,16 @@ use crate::tls::{self, ClientCertificate};
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Options {
+    /// The proxies to connect to.
     pub endpoints: Endpoints,
+    /// How the connections are protected.
     pub security: Security,
+    /// The credentials with which requests are signed, if the server requires any.
     pub credentials: Option<Credentials>,
     /// Empty unless the cluster is shared by tenants.
     pub namespace: String,
-    /// The timeout for one attempt of a request. The default is 3 seconds, and the limit is one hour.
+    /// The timeout for one attempt of a request. The default is 3 seconds, and the limit is one
+    /// hour.
     pub request_timeout: Duration,
     pub(crate) provider: Option<Provider>,
     #[cfg(feature = "tls")]
@@ -32,19 +36,27 @@ pub struct Options {
 pub enum Security {
     /// No encryption.
     Plaintext,
-    /// TLS without certificate verification, as in the official Java and Go clients. This accepts self-signed
-    /// certificates, and does not protect against a man in the middle.
+    /// TLS without certificate verification, as in the official Java and Go clients. This accepts
+    /// self-signed certificates, and does not protect against a man in the middle.
     #[default]
     Unverified,
-    /// TLS. The server's certificate must match its host name and be issued by an authority that the system trusts.
+    /// TLS. The server's certificate must match its host name and be issued by an authority that
+    /// the system trusts.
     SystemRoots,
-    /// TLS. The server's certificate must match its host name and be issued by one of these authorities (PEM).
+    /// TLS. The server's certificate must match its host name and be issued by one of these
+    /// authorities (PEM).
     Roots(Vec<u8>),
 }
 
 impl Options {
-    /// `endpoints` is a list of `host:port` addresses separated by `;`. As in the official SDKs, the default is TLS
-    /// without certificate verification. Call `verify_server` to turn verification on.
+    /// Creates options for `endpoints`, a list of `host:port` addresses separated by `;`.
+    ///
+    /// As in the official SDKs, the default is TLS without certificate verification. Call
+    /// `verify_server` to turn verification on.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Error::Invalid`] if the list is empty or too long, or has an invalid address.
     pub fn new(endpoints: &str) -> Result<Self, Error> {
         Ok(Self {
             endpoints: endpoints.parse()?,
@@ -58,9 +70,10 @@ impl Options {
         })
     }
 
-    /// Uses TLS, and verifies that the server's certificate matches its host name and was issued by an authority that
-    /// the system trusts. The variables `SSL_CERT_FILE` and `SSL_CERT_DIR` replace the system's authorities.
-    /// Authorities that were already set in these options stay in effect.
+    /// Uses TLS, and verifies that the server's certificate matches its host name and was issued by
+    /// an authority that the system trusts. The variables `SSL_CERT_FILE` and `SSL_CERT_DIR`
+    /// replace the system's authorities. Authorities that were already set in these options stay in
+    /// effect.
     #[cfg(feature = "tls")]
     pub fn verify_server(self) -> Self {
         match self.security {
@@ -69,7 +82,8 @@ impl Options {
         }
     }
 
-    /// Like [`Options::verify_server`], but trusts only the authorities in a PEM file of at most 1 MiB.
+    /// Like [`Options::verify_server`], but trusts only the authorities in a PEM file of at most 1
+    /// MiB.
     #[cfg(feature = "tls")]
     pub fn verify_server_with(self, authorities: impl AsRef<Path>) -> Result<Self, Error> {
         Ok(self.security(Security::Roots(tls::read_authorities(authorities.as_ref())?)))
@@ -87,6 +101,7 @@ impl Options {
         self.security(Security::Plaintext)
     }
 
+    /// Sets how the connections are protected.
     pub fn security(mut self, security: Security) -> Self {
         self.security = security;
         self
@@ -99,8 +114,9 @@ impl Options {
         self
     }
 
-    /// Signs each request with the credentials that `provider` returns at that moment, so that they can change while
-    /// the client runs. The function must not block: let another task fetch new credentials, and return the latest.
+    /// Signs each request with the credentials that `provider` returns at that moment, so that they
+    /// can change while the client runs. The function must not block: let another task fetch new
+    /// credentials, and return the latest.
     pub fn credentials_provider(
         mut self,
         provider: impl Fn() -> Credentials + Send + Sync + 'static,
@@ -109,11 +125,14 @@ impl Options {
         self
     }
 
+    /// Sets the namespace of all topics and groups, in a cluster that tenants share.
     pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
         self.namespace = namespace.into();
         self
     }
 
+    /// Sets the timeout for one attempt of a request. The default is 3 seconds, and the limit is
+    /// one hour.
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.request_timeout = timeout;
         self

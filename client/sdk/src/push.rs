@@ -1,4 +1,5 @@
-//! A consumer that passes each message to a listener or a stream, and acknowledges or retries it according to the outcome.
+//! A consumer that passes each message to a listener or a stream, and acknowledges or retries it
+//! according to the outcome.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -15,14 +16,14 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, info, warn};
 
-use crate::core::{self, Core, SHUTDOWN_PATIENCE};
+use crate::core::{Core, SHUTDOWN_PATIENCE, Started};
 use crate::delivery::Delivery;
 use crate::error::{self, Error};
 use crate::lite::{Lite, LiteStart};
 use crate::name::{Group, Topic};
 use crate::options::Options;
-use crate::session::{Heard, Stub};
-use crate::settings::{Agreed, Filter, Role};
+use crate::session::{ProxyCommand, Stub};
+use crate::settings::{Filter, Negotiated, Role};
 use crate::simple::consumer_role;
 use crate::stream::{self, Messages};
 use cache::{Amount, Cache};
@@ -35,20 +36,22 @@ mod consume;
 mod outcome;
 mod queue;
 
-const ASSIGNMENTS_EVERY: Duration = Duration::from_secs(5);
+const ASSIGNMENTS_PERIOD: Duration = Duration::from_secs(5);
 const CACHED_MESSAGES: usize = 1024;
 const CACHED_BYTES: usize = 64 << 20;
 const CONCURRENCY: usize = 20;
-/// By default, a proxy refuses to deliver more unacknowledged messages of lite topics to one client.
+/// By default, a proxy refuses to deliver more unacknowledged messages of lite topics to one
+/// client.
 const CACHED_LITE_MESSAGES: usize = 100;
 /// The number of delivery attempts until the server sends its own setting.
 const ATTEMPTS: u32 = 17;
 
-/// Passes each message to a listener or a stream. Create it with [`PushConsumer::builder`]. Clones are cheap and
-/// control the same consumer.
+/// Passes each message to a listener or a stream. Create it with [`PushConsumer::builder`]. Clones
+/// are cheap and control the same consumer.
 ///
-/// If the consumer group was created as ordered (FIFO), the listener gets the messages of each message group one at
-/// a time. Otherwise the listener gets messages concurrently, in no guaranteed order.
+/// If the consumer group was created as ordered (FIFO), the listener gets the messages of each
+/// message group one at a time. Otherwise the listener gets messages concurrently, in no guaranteed
+/// order.
 #[derive(Debug, Clone)]
 pub struct PushConsumer {
     core: Arc<Core>,
@@ -79,6 +82,7 @@ impl fmt::Debug for Builder {
 }
 
 impl PushConsumer {
+    /// Returns a builder for a consumer in the consumer group `group`.
     pub fn builder(options: Options, group: &str) -> Builder {
         Builder {
             options,
@@ -97,6 +101,7 @@ impl PushConsumer {
         let topic = Topic::new(topic)?;
         filter.check()?;
         self.core.route(&topic).await?;
+
         self.subscriptions.write().insert(topic, filter);
         self.announce_subscriptions();
         Ok(())
@@ -134,11 +139,12 @@ impl PushConsumer {
         self.changed.notify_one();
     }
 
-    /// Stops receiving, waits for the listener to process the cached messages, and closes the connections.
-    /// Messages that are not processed within [`Builder::shutdown_patience`] are redelivered to the group.
+    /// Stops receiving, waits for the listener to process the cached messages, and closes the
+    /// connections. Messages that are not processed within [`Builder::shutdown_patience`] are
+    /// redelivered to the group.
     ///
-    /// A stream ends at once. The shutdown waits for each [`Pending`] that the application has taken from the stream,
-    /// and releases the other cached messages to the group.
+    /// A stream ends at once. The shutdown waits for each [`Pending`] that the application has
+    /// taken from the stream, and releases the other cached messages to the group.
     pub async fn shutdown(self) {
         self.core.shut_down(self.shutdown_patience).await;
     }
@@ -155,8 +161,9 @@ impl Builder {
         self
     }
 
-    /// Makes this a consumer of the lite topics under `parent`; see [`PushConsumer::subscribe_lite`]. The group's
-    /// attribute `lite.bind.topic` must name the same topic. Such a consumer cannot subscribe to other topics.
+    /// Makes this a consumer of the lite topics under `parent`; see
+    /// [`PushConsumer::subscribe_lite`]. The group's attribute `lite.bind.topic` must name the same
+    /// topic. Such a consumer cannot subscribe to other topics.
     ///
     /// This lowers [`Builder::cached_messages_max`] to 100, the default limit of proxies.
     pub fn bind_topic(mut self, parent: &str) -> Self {
@@ -165,14 +172,15 @@ impl Builder {
         self.subscribe(parent, Filter::All)
     }
 
-    /// Limits the number of received messages that are not yet consumed. The default is 1024, for all queues together.
+    /// Limits the number of received messages that are not yet consumed. The default is 1024, for
+    /// all queues together.
     pub fn cached_messages_max(mut self, messages: usize) -> Self {
         self.limits.messages = messages.max(1);
         self
     }
 
-    /// Limits the total body size of those messages. The default is 64 MiB, for all queues together.
-    /// The last receive of each queue can exceed the limit.
+    /// Limits the total body size of those messages. The default is 64 MiB, for all queues
+    /// together. The last receive of each queue can exceed the limit.
     pub fn cached_bytes_max(mut self, bytes: usize) -> Self {
         self.limits.bytes = bytes.max(1);
         self
@@ -184,13 +192,20 @@ impl Builder {
         self
     }
 
-    /// Sets how long [`PushConsumer::shutdown`] waits for messages to be processed. The default is 30 seconds.
+    /// Sets how long [`PushConsumer::shutdown`] waits for messages to be processed. The default is
+    /// 30 seconds.
     pub fn shutdown_patience(mut self, patience: Duration) -> Self {
         self.shutdown_patience = patience;
         self
     }
 
-    /// Connects, and calls `listener` with each message from then on. A panic counts as [`Outcome::Failure`].
+    /// Connects, and calls `listener` with each message from then on. A panic counts as
+    /// [`Outcome::Failure`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if an option, a name or a filter is invalid, if no proxy accepts the client, or if a
+    /// subscribed topic does not exist.
     pub async fn start<F, R>(self, listener: F) -> Result<PushConsumer, Error>
     where
         F: Fn(Arc<Delivery>) -> R + Send + Sync + 'static,
@@ -198,14 +213,15 @@ impl Builder {
     {
         let listener: Listener = Arc::new(move |delivery| listener(delivery).boxed());
         let permits = Arc::new(Semaphore::new(self.concurrency));
-        let started = self.connect(|_, _| (Handler::Listener { listener, permits }, ())).await;
-        Ok(started?.0)
+        let (consumer, ()) =
+            self.connect(|_, _| (Handler::Listener { listener, permits }, ())).await?;
+        Ok(consumer)
     }
 
-    /// Connects, and returns the consumer with a stream of its messages. Call [`Pending::ack`] for each processed
-    /// message. The cache limits how many messages the application can hold; [`Builder::concurrency`] has no effect.
-    /// In an ordered group, the stream yields the next message of a queue or lite topic after the previous one is
-    /// finished.
+    /// Connects, and returns the consumer with a stream of its messages. Call [`Pending::ack`] for
+    /// each processed message. The cache limits how many messages the application can hold;
+    /// [`Builder::concurrency`] has no effect. In an ordered group, the stream yields the next
+    /// message of a queue or lite topic after the previous one is finished.
     pub async fn start_stream(self) -> Result<(PushConsumer, Messages<Pending>), Error> {
         self.connect(|receiving, end| {
             let (offers, messages) = stream::channel(receiving, end);
@@ -222,13 +238,18 @@ impl Builder {
         let group = self.group?;
         let subscriptions = self.subscriptions?;
         let (role, parent) = consumer_role(true, self.lite, &group, &subscriptions)?;
-        let before = Agreed::before(ATTEMPTS).with_lite(self.lite);
-        let (core, asked, end) = Core::start(self.options, role, before, None).await?;
-        core.learn(subscriptions.keys()).await?;
-        let (acks, done) = mpsc::channel(self.limits.messages.min(CACHED_MESSAGES));
+        let defaults = Negotiated::defaults(ATTEMPTS).with_lite(self.lite);
+
+        let Started { core, commands, guard } =
+            Core::start(self.options, role, defaults, None).await?;
+
+        core.fetch_initial_routes(subscriptions.keys()).await?;
+
+        let (acks, consumed) = mpsc::channel(self.limits.messages.min(CACHED_MESSAGES));
         let receiving = core.closing.child_token();
-        let end = Arc::new(end);
+        let end = Arc::new(guard);
         let (handler, output) = handler(receiving.clone(), end.clone());
+
         let service = ConsumeService {
             core: core.clone(),
             receiving: receiving.clone(),
@@ -237,16 +258,18 @@ impl Builder {
             tasks: core.unfinished.clone(),
             acks,
         };
+
         let subscriptions = Arc::new(RwLock::new(subscriptions));
         let changed = Arc::new(Notify::new());
-        core.tasks.spawn(service.clone().acknowledge_all(done));
+        core.tasks.spawn(service.clone().acknowledge_all(consumed));
         let lite = match parent {
-            Some(parent) => Lite::start(&core, &service.group, parent, asked),
+            Some(parent) => Lite::start(&core, &service.group, parent, commands),
             None => {
-                core.tasks.spawn(verify(service.clone(), asked));
+                core.tasks.spawn(verify(service.clone(), commands));
                 Lite::default()
             }
         };
+
         let assignments = Assignments {
             service,
             subscriptions: subscriptions.clone(),
@@ -255,7 +278,8 @@ impl Builder {
             queues: Arc::default(),
             readers: HashMap::new(),
         };
-        core.tasks.spawn(assignments.keep(changed.clone()));
+        core.tasks.spawn(assignments.run(changed.clone()));
+
         let shutdown_patience = self.shutdown_patience;
         Ok((
             PushConsumer { core, subscriptions, changed, lite, shutdown_patience, _end: end },
@@ -264,8 +288,13 @@ impl Builder {
     }
 }
 
-/// A queue by its topic, broker and number.
-type Key = (Topic, String, i32);
+/// Identifies a queue.
+#[derive(PartialEq, Eq, Hash)]
+struct QueueKey {
+    topic: Topic,
+    broker: String,
+    id: i32,
+}
 
 /// Keeps one reader running for each assigned queue.
 struct Assignments {
@@ -275,12 +304,13 @@ struct Assignments {
     stop: CancellationToken,
     /// How many queues share the limits.
     queues: Arc<AtomicUsize>,
-    readers: HashMap<Key, (Filter, CancellationToken)>,
+    /// The filter of each running reader, and the token that stops it.
+    readers: HashMap<QueueKey, (Filter, CancellationToken)>,
 }
 
 impl Assignments {
-    async fn keep(mut self, changed: Arc<Notify>) {
-        let mut next = tokio::time::interval(ASSIGNMENTS_EVERY);
+    async fn run(mut self, changed: Arc<Notify>) {
+        let mut next = tokio::time::interval(ASSIGNMENTS_PERIOD);
         next.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -288,21 +318,25 @@ impl Assignments {
                 () = changed.notified() => {}
                 () = self.stop.cancelled() => return,
             }
-            let wanted = self.subscriptions.read().clone();
-            self.stop_readers(|key, filter| wanted.get(&key.0) == Some(filter));
-            for (topic, filter) in wanted {
-                match self.ask(&topic).await {
+
+            let subscriptions = self.subscriptions.read().clone();
+            self.stop_readers(|key, filter| subscriptions.get(&key.topic) == Some(filter));
+            for (topic, filter) in subscriptions {
+                match self.query(&topic).await {
                     Ok(queues) => self.assign(&topic, &filter, queues),
                     Err(Error::Closed) => return,
                     Err(error) => {
-                        warn!(%topic, %error, "cannot refresh the queue assignment; keeping the previous one")
+                        warn!(
+                            %topic, %error,
+                            "cannot refresh the queue assignment; keeping the previous one"
+                        )
                     }
                 }
             }
         }
     }
 
-    async fn ask(&self, topic: &Topic) -> Result<Vec<grpc::MessageQueue>, Error> {
+    async fn query(&self, topic: &Topic) -> Result<Vec<grpc::MessageQueue>, Error> {
         let core = &self.service.core;
         let request = grpc::QueryAssignmentRequest {
             topic: Some(core.resource(topic.as_str())),
@@ -312,26 +346,33 @@ impl Assignments {
         let call = |mut stub: Stub, request| async move {
             stub.query_assignment(request).await.map(tonic::Response::into_inner)
         };
+
         let (_, answer) = core.call(&[], request, call).await?;
         error::check(answer.status.as_ref(), topic.as_str())?;
-        Ok(answer.assignments.into_iter().filter_map(|one| one.message_queue).collect())
+        Ok(answer
+            .assignments
+            .into_iter()
+            .filter_map(|assignment| assignment.message_queue)
+            .collect())
     }
 
     /// Starts readers for newly assigned queues, and stops the readers of revoked queues.
     fn assign(&mut self, topic: &Topic, filter: &Filter, queues: Vec<grpc::MessageQueue>) {
-        let keyed: HashMap<Key, grpc::MessageQueue> = queues
+        let keyed: HashMap<QueueKey, grpc::MessageQueue> = queues
             .into_iter()
             .map(|queue| {
                 let broker = queue.broker.clone().unwrap_or_default().name;
-                ((topic.clone(), broker, queue.id), queue)
+                (QueueKey { topic: topic.clone(), broker, id: queue.id }, queue)
             })
             .collect();
-        self.stop_readers(|key, _| key.0 != *topic || keyed.contains_key(key));
+
+        self.stop_readers(|key, _| key.topic != *topic || keyed.contains_key(key));
         for (key, queue) in keyed {
             if self.readers.contains_key(&key) {
                 continue;
             }
-            info!(%topic, broker = key.1, queue = key.2, "reading a queue");
+
+            info!(%topic, broker = key.broker, queue = key.id, "reading a queue");
             let stop = self.stop.child_token();
             self.readers.insert(key, (filter.clone(), stop.clone()));
             let reader = Reader {
@@ -345,14 +386,18 @@ impl Assignments {
             };
             self.service.core.tasks.spawn(reader.run());
         }
+
         self.queues.store(self.readers.len(), Ordering::Relaxed);
     }
 
-    fn stop_readers(&mut self, stays: impl Fn(&Key, &Filter) -> bool) {
+    fn stop_readers(&mut self, stays: impl Fn(&QueueKey, &Filter) -> bool) {
         self.readers.retain(|key, (filter, stop)| {
             let stays = stays(key, filter);
             if !stays {
-                debug!(topic = %key.0, broker = key.1, queue = key.2, "stopped reading the queue");
+                debug!(
+                    topic = %key.topic, broker = key.broker, queue = key.id,
+                    "stopped reading the queue"
+                );
                 stop.cancel();
             }
             stays
@@ -362,24 +407,26 @@ impl Assignments {
 }
 
 /// Calls the listener with an operator's test messages and reports the outcome.
-async fn verify(service: ConsumeService, mut asked: mpsc::Receiver<Heard>) {
+async fn verify(service: ConsumeService, mut commands: mpsc::Receiver<ProxyCommand>) {
     loop {
-        let heard = tokio::select! {
-            heard = asked.recv() => heard,
+        let incoming = tokio::select! {
+            incoming = commands.recv() => incoming,
             () = service.core.stop.cancelled() => return,
         };
-        let Some(heard) = heard else { return };
-        let Command::VerifyMessageCommand(command) = &heard.command else { continue };
+
+        let Some(incoming) = incoming else { return };
+        let Command::VerifyMessageCommand(command) = &incoming.command else { continue };
         let result = grpc::VerifyMessageResult { nonce: command.nonce.clone() };
         let message = command.message.clone().unwrap_or_default();
-        let (delivery, damage) = Delivery::open(message, &heard.proxy);
-        let code = match (service.core.agreed().fifo, damage) {
+        let (delivery, damage) = Delivery::open(message, &incoming.proxy);
+
+        let code = match (service.core.negotiated().fifo, damage) {
             (true, _) => Code::VerifyFifoMessageUnsupported,
             (false, Some(_)) => Code::MessageCorrupted,
             (false, None) => {
                 let delivery = Arc::new(delivery);
                 tokio::select! {
-                    outcome = service.listen(&delivery, None) => match outcome {
+                    outcome = service.process(&delivery, None) => match outcome {
                         Some(Outcome::Success) => Code::Ok,
                         Some(Outcome::Failure) | None => Code::FailedToConsumeMessage,
                     },
@@ -387,6 +434,6 @@ async fn verify(service: ConsumeService, mut asked: mpsc::Receiver<Heard>) {
                 }
             }
         };
-        core::answer(&heard, code, Command::VerifyMessageResult(result));
+        incoming.reply(code, Command::VerifyMessageResult(result));
     }
 }

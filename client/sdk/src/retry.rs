@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use protocol::grpc::{self, retry_policy::Strategy};
 
-/// The longest wait anyone is sent into.
+/// The limit on any delay between attempts.
 const DELAY_MAX: Duration = Duration::from_secs(12 * 3600);
 
-/// How often and after which pauses to try again.
+/// The number of attempts and the delays between them.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Policy {
     pub(crate) attempts_max: u32,
     pub(crate) backoff: Backoff,
 }
 
-/// The pauses between attempts.
+/// The delays between attempts.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) enum Backoff {
     Exponential {
@@ -22,31 +22,31 @@ pub(crate) enum Backoff {
         max: Duration,
         multiplier: f32,
     },
-    /// The last one stays; not empty.
+    /// The delay after each attempt. The last one repeats. The list is not empty.
     Listed(Vec<Duration>),
 }
 
 impl Backoff {
-    /// The pause after the attempt of this number; the first is 1.
+    /// The delay after the attempt with this number. The first attempt has the number 1.
     pub(crate) fn after(&self, attempt: u32) -> Duration {
         let failed = attempt.max(1) - 1;
-        let pause = match self {
+        let delay = match self {
             Self::Exponential { initial, max, multiplier } => {
                 let factor = f64::from(*multiplier).powi(i32::try_from(failed).unwrap_or(i32::MAX));
                 let seconds = initial.as_secs_f64() * factor;
                 Duration::try_from_secs_f64(seconds).unwrap_or(*max).min(*max)
             }
-            Self::Listed(pauses) => {
-                let at = (failed as usize).min(pauses.len().saturating_sub(1));
-                pauses.get(at).copied().unwrap_or_default()
+            Self::Listed(delays) => {
+                let at = (failed as usize).min(delays.len().saturating_sub(1));
+                delays.get(at).copied().unwrap_or_default()
             }
         };
-        pause.min(DELAY_MAX)
+        delay.min(DELAY_MAX)
     }
 }
 
 impl Policy {
-    /// The server's policy, over what was in force before.
+    /// Applies the server's policy. A part that the server omits keeps its value.
     pub(crate) fn merged(&self, policy: Option<&grpc::RetryPolicy>) -> Self {
         let Some(policy) = policy else { return self.clone() };
         let given = u32::try_from(policy.max_attempts).ok().filter(|attempts| *attempts > 0);
@@ -77,8 +77,8 @@ impl Policy {
                     multiplier: *multiplier,
                 })
             }
-            Backoff::Listed(pauses) => Strategy::CustomizedBackoff(grpc::CustomizedBackoff {
-                next: pauses.iter().copied().map(to_wire).collect(),
+            Backoff::Listed(delays) => Strategy::CustomizedBackoff(grpc::CustomizedBackoff {
+                next: delays.iter().copied().map(to_wire).collect(),
             }),
         };
         let max_attempts = i32::try_from(self.attempts_max).unwrap_or(i32::MAX);
@@ -86,7 +86,7 @@ impl Policy {
     }
 }
 
-/// A duration of the protocol; a negative one is none.
+/// Converts a duration of the protocol. A missing or negative one becomes zero.
 pub(crate) fn duration(duration: Option<&prost_types::Duration>) -> Duration {
     duration.and_then(|duration| Duration::try_from(*duration).ok()).unwrap_or_default()
 }
@@ -104,9 +104,9 @@ mod tests {
     #[test]
     fn pauses_grow_to_their_maximum_and_stay() {
         let backoff = Backoff::Exponential { initial: MS(10), max: MS(1000), multiplier: 2.0 };
-        let pauses = [(0, 10), (1, 10), (2, 20), (3, 40), (7, 640), (8, 1000), (u32::MAX, 1000)];
-        for (attempt, pause) in pauses {
-            assert_eq!(backoff.after(attempt), MS(pause), "{attempt}");
+        let delays = [(0, 10), (1, 10), (2, 20), (3, 40), (7, 640), (8, 1000), (u32::MAX, 1000)];
+        for (attempt, delay) in delays {
+            assert_eq!(backoff.after(attempt), MS(delay), "{attempt}");
         }
         let listed = Backoff::Listed(vec![MS(1), MS(5)]);
         assert_eq!([listed.after(1), listed.after(2), listed.after(9)], [MS(1), MS(5), MS(5)]);

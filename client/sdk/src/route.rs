@@ -7,7 +7,7 @@ use siphasher::sip::SipHasher24;
 
 use crate::endpoints::{Address, Endpoints};
 
-/// The keys every SDK hashes message groups with: the bytes 0 to 15.
+/// The keys with which every SDK hashes message groups: the bytes 0 to 15.
 const SIP_KEYS: (u64, u64) = (0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
 
 /// The queues of a topic.
@@ -25,9 +25,9 @@ pub(crate) struct Queue {
     pub(crate) readable: bool,
     pub(crate) writable: bool,
     pub(crate) accepts: Vec<MessageType>,
-    /// Those that serve it best, if some do.
+    /// The proxies that the route prefers for this queue, if any.
     pub(crate) proxies: Vec<Address>,
-    /// As it came, to be given back.
+    /// The queue as the server sent it, for use in requests.
     pub(crate) wire: grpc::MessageQueue,
 }
 
@@ -59,16 +59,18 @@ impl Route {
         self.queues.iter().filter(|queue| queue.writable && queue.broker_id == MASTER)
     }
 
-    /// The queue of all messages of a group, as every SDK chooses it.
+    /// The queue of a message group. Every SDK chooses the same one.
     pub(crate) fn queue_of_group(&self, message_group: &str) -> Option<&Queue> {
         let mut hasher = SipHasher24::new_with_keys(SIP_KEYS.0, SIP_KEYS.1);
         hasher.write(message_group.as_bytes());
         let hash = hasher.finish().cast_signed();
+
         let count = i64::try_from(self.writable().count()).ok().filter(|count| *count > 0)?;
         self.writable().nth(usize::try_from(hash.rem_euclid(count)).ok()?)
     }
 
-    /// The queue for the message of this number, on a broker that has not failed it before if there is one.
+    /// The queue for the message with this number, in round-robin order. The brokers in `failed`
+    /// are avoided if possible.
     pub(crate) fn queue_in_turn(&self, number: usize, failed: &[String]) -> Option<&Queue> {
         let count = self.writable().count();
         let from = number.checked_rem(count)?;
@@ -77,13 +79,13 @@ impl Route {
         other.or_else(|| in_turn.next())
     }
 
-    /// Whether any queue takes messages of this type; servers that do not say take all.
+    /// Whether any queue accepts this type of message. A queue that lists no types accepts all.
     pub(crate) fn accepts(&self, kind: MessageType) -> bool {
         let takes = |queue: &Queue| queue.accepts.is_empty() || queue.accepts.contains(&kind);
         self.queues.is_empty() || self.queues.iter().any(takes)
     }
 
-    /// One queue of each broker to read from, standing for all of that broker.
+    /// One entry for each readable broker. It stands for all queues of that broker.
     pub(crate) fn brokers_to_read(&self) -> Vec<grpc::MessageQueue> {
         const ALL_QUEUES: i32 = -1;
         let mut found: Vec<&Queue> = Vec::new();
@@ -92,6 +94,7 @@ impl Route {
                 found.push(queue);
             }
         }
+
         let all = |queue: &Queue| grpc::MessageQueue { id: ALL_QUEUES, ..queue.wire.clone() };
         found.into_iter().map(all).collect()
     }
@@ -118,7 +121,8 @@ mod tests {
         let queues: Vec<_> = (0..8).map(|id| ("a", id, Permission::ReadWrite)).collect();
         let route = route(&queues);
         let of = |group| route.queue_of_group(group).unwrap().id;
-        // SipHash-2-4 of the empty text with these keys is 726FDB47DD0E0E31, from its authors' vectors.
+        // SipHash-2-4 of the empty text with these keys is 726FDB47DD0E0E31, from its authors'
+        // vectors.
         assert_eq!(of(""), 0x31 % 8);
         assert_eq!(of("orders"), of("orders"));
         assert!(Route::default().queue_of_group("orders").is_none());
@@ -143,12 +147,12 @@ mod tests {
         use Permission::{None, Read, ReadWrite};
         let route =
             route(&[("a", 0, ReadWrite), ("a", 1, ReadWrite), ("b", 3, Read), ("c", 0, None)]);
-        let asked: Vec<_> = route
+        let commands: Vec<_> = route
             .brokers_to_read()
             .into_iter()
             .map(|queue| (queue.broker.unwrap().name, queue.id))
             .collect();
-        assert_eq!(asked, [("a".to_owned(), -1), ("b".to_owned(), -1)]);
+        assert_eq!(commands, [("a".to_owned(), -1), ("b".to_owned(), -1)]);
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The client's session with one proxy: a connection, its telemetry stream, and whether the proxy responds.
+//! The client's session with one proxy: a connection, its telemetry stream, and whether the proxy
+//! responds.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -29,7 +30,7 @@ const COMMANDS_MAX: usize = 64;
 /// A proxy that does not answer the settings within this time is considered dead.
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(6);
 /// The interval at which the settings are resent, in case the proxy has lost them.
-const SETTINGS_EVERY: Duration = Duration::from_secs(300);
+const SETTINGS_PERIOD: Duration = Duration::from_secs(300);
 /// The number of unanswered calls after which the client reconnects.
 const UNANSWERED_MAX: u32 = 2;
 /// With a heartbeat every 10 s, a proxy that answers nothing is noticed within 14 s.
@@ -39,9 +40,10 @@ const RECONNECT: Backoff = Backoff::Exponential {
     max: Duration::from_secs(5),
     multiplier: 2.0,
 };
-/// A message with its properties, and the largest batch an old server answers in one piece.
+/// The limit on one response: a message with its properties, or a batch from an old server.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
+/// The state of the telemetry stream. It is up once the proxy has sent its settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum State {
     Connecting,
@@ -56,7 +58,7 @@ pub(crate) struct Session {
     stub: ArcSwap<Stub>,
     state: watch::Sender<State>,
     /// The reason why the proxy is unavailable.
-    why: Mutex<Error>,
+    last_error: Mutex<Error>,
     /// Calls without an answer since the last answer.
     unanswered: AtomicU32,
     /// A call was answered since the last heartbeat began.
@@ -70,7 +72,7 @@ pub(crate) struct Session {
     /// Notified when a healthy stream must be replaced.
     renew: Notify,
     /// Notified when the settings must be resent.
-    retell: Notify,
+    resend: Notify,
 }
 
 /// The state that all sessions of a client share.
@@ -81,7 +83,7 @@ pub(crate) struct Hub {
     /// The client's current settings.
     pub(crate) introduction: watch::Receiver<grpc::Settings>,
     /// Carries the commands from proxies.
-    pub(crate) heard: mpsc::Sender<Heard>,
+    pub(crate) commands: mpsc::Sender<ProxyCommand>,
     pub(crate) stop: CancellationToken,
     /// Notified whenever the state of a session changes.
     pub(crate) changed: Notify,
@@ -89,29 +91,39 @@ pub(crate) struct Hub {
 
 /// A command that a proxy sent on its telemetry stream.
 #[derive(Debug)]
-pub(crate) struct Heard {
+pub(crate) struct ProxyCommand {
     pub(crate) proxy: Address,
     pub(crate) command: Command,
     /// The channel for the response.
     pub(crate) answer: mpsc::Sender<TelemetryCommand>,
 }
 
+impl ProxyCommand {
+    /// Answers the command on the stream from which it came.
+    pub(crate) fn reply(&self, code: Code, command: Command) {
+        let status = Some(grpc::Status { code: code.into(), message: String::new() });
+        if self.answer.try_send(TelemetryCommand { status, command: Some(command) }).is_err() {
+            debug!(proxy = %self.proxy, "cannot send the response to a command from the proxy");
+        }
+    }
+}
+
 impl Session {
     pub(crate) fn new(address: Address, hub: &Hub) -> Result<Self, Error> {
         let stub = ArcSwap::from_pointee(stub(hub.dialler.channel(&address)?));
-        let why = unreachable(&address, "the proxy has not answered yet".to_owned());
+        let last_error = unreachable(&address, "the proxy has not answered yet".to_owned());
         Ok(Self {
             address,
             stub,
             state: watch::Sender::new(State::Connecting),
-            why: Mutex::new(why),
+            last_error: Mutex::new(last_error),
             unanswered: AtomicU32::new(0),
             has_answered: AtomicBool::new(false),
             idle: AtomicU32::new(0),
             stop: hub.stop.child_token(),
             reopen: Notify::new(),
             renew: Notify::new(),
-            retell: Notify::new(),
+            resend: Notify::new(),
         })
     }
 
@@ -123,8 +135,8 @@ impl Session {
         *self.state.borrow()
     }
 
-    pub(crate) fn why(&self) -> Error {
-        self.why.lock().clone()
+    pub(crate) fn last_error(&self) -> Error {
+        self.last_error.lock().clone()
     }
 
     /// Marks the session as used.
@@ -134,11 +146,13 @@ impl Session {
         }
     }
 
-    /// How often this has been called since the last use.
+    /// Counts a route refresh, and returns the number of earlier ones since the last use.
     pub(crate) fn idle_rounds(&self) -> u32 {
         self.idle.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// Records a call that was answered. It writes only after a change, because every call does
+    /// this.
     pub(crate) fn answered(&self) {
         if !self.has_answered.load(Ordering::Relaxed) {
             self.has_answered.store(true, Ordering::Relaxed);
@@ -153,15 +167,17 @@ impl Session {
         self.unanswered.load(Ordering::Relaxed) > 0
     }
 
-    /// Records a call that timed out. One timeout may be a slow server, but several suggest a broken connection.
+    /// Records a call that timed out. One timeout may be a slow server, but several suggest a
+    /// broken connection.
     pub(crate) fn unanswered(&self) {
         if self.unanswered.fetch_add(1, Ordering::Relaxed) + 1 >= UNANSWERED_MAX {
             self.reopen.notify_one();
         }
     }
 
-    /// Waits for a heartbeat. If neither it nor any other call is answered in time, the connection is opened anew: a hung
-    /// proxy, or a load balancer in front of a lost one, keeps the socket alive.
+    /// Waits for a heartbeat. If neither it nor any other call is answered in time, the connection
+    /// is opened anew: a hung proxy, or a load balancer in front of a lost one, keeps the socket
+    /// alive.
     pub(crate) async fn heartbeat<T>(&self, call: impl Future<Output = T>) -> Option<T> {
         self.has_answered.store(false, Ordering::Relaxed);
         let answer = tokio::time::timeout(HEARTBEAT_TIMEOUT, call).await.ok();
@@ -178,7 +194,7 @@ impl Session {
 
     /// Resends the settings, because the proxy no longer knows this client.
     pub(crate) fn introduce_again(&self) {
-        self.retell.notify_one();
+        self.resend.notify_one();
     }
 
     fn set(&self, state: State, hub: &Hub) {
@@ -194,39 +210,48 @@ fn stub(channel: Channel) -> Stub {
 }
 
 /// Keeps a telemetry stream to the proxy open, and reconnects until the client stops.
-pub(crate) async fn keep(session: Arc<Session>, hub: Arc<Hub>) {
+pub(crate) async fn run(session: Arc<Session>, hub: Arc<Hub>) {
     let mut failures = 0;
     loop {
         let outcome = tokio::select! {
             outcome = stream(&session, &hub) => outcome,
             () = session.stop.cancelled() => return,
         };
+
         let was_up = session.state() == State::Up;
-        *session.why.lock() = match &outcome {
+        *session.last_error.lock() = match &outcome {
             Ok(()) => {
                 unreachable(&session.address, "the proxy ended the telemetry stream".to_owned())
             }
             Err(error) => error.clone(),
         };
+
         session.answered();
         session.set(State::Down, &hub);
         failures = if was_up { 0 } else { failures + 1 };
+
         match outcome {
             Ok(()) => {
                 info!(proxy = %session.address, "the telemetry stream ended; opening another")
             }
             Err(error) if failures <= 1 => {
-                warn!(proxy = %session.address, %error, "lost the connection to the proxy; reconnecting");
+                warn!(
+                    proxy = %session.address, %error,
+                    "lost the connection to the proxy; reconnecting"
+                );
             }
             Err(error) => {
                 debug!(proxy = %session.address, %error, failures, "the proxy is still unreachable")
             }
         }
-        // Pause even after a healthy stream, because a proxy may close each stream as soon as it has answered.
+
+        // Pause even after a healthy stream, because a proxy may close each stream as soon as it
+        // has answered.
         tokio::select! {
             () = tokio::time::sleep(RECONNECT.after(failures)) => {}
             () = session.stop.cancelled() => return,
         }
+
         match hub.dialler.channel(&session.address) {
             Ok(channel) => session.stub.store(Arc::new(stub(channel))),
             Err(error) => warn!(proxy = %session.address, %error, "cannot connect"),
@@ -237,16 +262,18 @@ pub(crate) async fn keep(session: Arc<Session>, hub: Arc<Hub>) {
     }
 }
 
-/// One telemetry stream, from the introduction to its end.
+/// Runs one telemetry stream, from the first settings to its end.
 async fn stream(session: &Session, hub: &Hub) -> Result<(), Error> {
     let (answer, outgoing) = mpsc::channel(COMMANDS_MAX);
     let mut introduction = hub.introduction.clone();
-    let tell = |settings: grpc::Settings| TelemetryCommand {
+
+    let settings_command = |settings: grpc::Settings| TelemetryCommand {
         status: Some(grpc::Status { code: Code::Ok.into(), message: String::new() }),
         command: Some(Command::Settings(settings)),
     };
-    let first = tell(introduction.borrow_and_update().clone());
+    let first = settings_command(introduction.borrow_and_update().clone());
     answer.try_send(first).expect("the channel is new");
+
     let mut request = tonic::Request::new(ReceiverStream::new(outgoing));
     *request.metadata_mut() = tonic::metadata::MetadataMap::from_headers(hub.signer.headers()?);
     let mut stub = session.stub();
@@ -256,23 +283,25 @@ async fn stream(session: &Session, hub: &Hub) -> Result<(), Error> {
         Ok(Err(status)) => return Err(failure(&session.address, &status, SETTINGS_TIMEOUT)),
         Err(_) => return Err(Error::TimedOut(SETTINGS_TIMEOUT)),
     };
-    let mut again = tokio::time::interval(SETTINGS_EVERY);
-    again.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    again.reset();
-    let silence = tokio::time::sleep(SETTINGS_TIMEOUT);
-    tokio::pin!(silence);
+
+    let mut resend_timer = tokio::time::interval(SETTINGS_PERIOD);
+    resend_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    resend_timer.reset();
+    let deadline = tokio::time::sleep(SETTINGS_TIMEOUT);
+    tokio::pin!(deadline);
+
     loop {
         let up = session.state() == State::Up;
         tokio::select! {
-            heard = incoming.message() => match heard {
-                Ok(Some(command)) => hear(session, hub, &answer, command)?,
+            message = incoming.message() => match message {
+                Ok(Some(command)) => handle_command(session, hub, &answer, command)?,
                 Ok(None) => return Ok(()),
                 Err(status) => return Err(failure(&session.address, &status, SETTINGS_TIMEOUT)),
             },
-            () = &mut silence, if !up => return Err(Error::TimedOut(SETTINGS_TIMEOUT)),
+            () = &mut deadline, if !up => return Err(Error::TimedOut(SETTINGS_TIMEOUT)),
             () = session.reopen.notified() => {
-                let reason = "the connection to the proxy may be broken and is being reopened".to_owned();
-                return Err(unreachable(&session.address, reason));
+                let reason = "the connection to the proxy may be broken and is being reopened";
+                return Err(unreachable(&session.address, reason.to_owned()));
             }
             () = session.renew.notified() => return Ok(()),
             changed = introduction.changed() => {
@@ -280,31 +309,34 @@ async fn stream(session: &Session, hub: &Hub) -> Result<(), Error> {
                     return Ok(());
                 }
                 // If the proxy does not read, the settings are sent with the next attempt.
-                let _ = answer.try_send(tell(introduction.borrow_and_update().clone()));
+                let _ = answer.try_send(settings_command(introduction.borrow_and_update().clone()));
             }
-            _ = again.tick() => { let _ = answer.try_send(tell(introduction.borrow().clone())); }
-            () = session.retell.notified() => {
-                let _ = answer.try_send(tell(introduction.borrow().clone()));
+            _ = resend_timer.tick() => {
+                let _ = answer.try_send(settings_command(introduction.borrow().clone()));
+            }
+            () = session.resend.notified() => {
+                let _ = answer.try_send(settings_command(introduction.borrow().clone()));
             }
         }
     }
 }
 
 /// Handles one command. An error ends the stream.
-fn hear(
+fn handle_command(
     session: &Session,
     hub: &Hub,
     answer: &mpsc::Sender<TelemetryCommand>,
-    said: TelemetryCommand,
+    message: TelemetryCommand,
 ) -> Result<(), Error> {
-    let Some(command) = said.command else {
-        if let Some(status) = &said.status {
+    let Some(command) = message.command else {
+        if let Some(status) = &message.status {
             error::check(Some(status), "")?;
         }
         return Ok(());
     };
+
     if let Command::Settings(_) = &command {
-        if let Some(status) = &said.status {
+        if let Some(status) = &message.status {
             error::check(Some(status), "")?;
         }
         session.set(State::Up, hub);
@@ -314,9 +346,13 @@ fn hear(
         session.reopen.notify_one();
         return Ok(());
     }
+
     let proxy = session.address.clone();
-    if hub.heard.try_send(Heard { proxy, command, answer: answer.clone() }).is_err() {
-        warn!(proxy = %session.address, "dropped a command from the proxy because too many are queued");
+    if hub.commands.try_send(ProxyCommand { proxy, command, answer: answer.clone() }).is_err() {
+        warn!(
+            proxy = %session.address,
+            "dropped a command from the proxy because too many are queued"
+        );
     }
     Ok(())
 }
@@ -332,8 +368,10 @@ pub(crate) fn failure(address: &Address, status: &tonic::Status, timeout: Durati
         Unauthenticated, Unavailable, Unknown,
     };
     let reason = reason(status);
-    // A broken connection has an underlying error. A response from the server with the same code has none.
+    // A broken connection has an underlying error. A response from the server with the same code
+    // has none.
     let broken = std::error::Error::source(status).is_some();
+
     match status.code() {
         Unavailable => unreachable(address, reason),
         Cancelled | Unknown | Internal if broken => unreachable(address, reason),

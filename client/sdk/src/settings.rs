@@ -14,7 +14,7 @@ pub(crate) const LONG_POLLING_MAX: Duration = Duration::from_secs(300);
 
 /// The effective settings of a client. They are defaults until the server's settings arrive.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) struct Agreed {
+pub(crate) struct Negotiated {
     pub(crate) retry: Policy,
     pub(crate) body_bytes_max: usize,
     pub(crate) validate_message_type: bool,
@@ -27,8 +27,8 @@ pub(crate) struct Agreed {
     pub(crate) long_polling: Duration,
 }
 
-impl Agreed {
-    pub(crate) fn before(attempts_max: u32) -> Self {
+impl Negotiated {
+    pub(crate) fn defaults(attempts_max: u32) -> Self {
         let initial = Duration::from_millis(10);
         let max = Duration::from_secs(1);
         let backoff = Backoff::Exponential { initial, max, multiplier: 2.0 };
@@ -50,43 +50,45 @@ impl Agreed {
 
     /// Applies the server's settings. A setting that the server omits keeps its value.
     pub(crate) fn merged(&self, settings: &grpc::Settings) -> Self {
-        let mut agreed = self.clone();
-        agreed.retry = self.retry.merged(settings.backoff_policy.as_ref());
+        let mut negotiated = self.clone();
+        negotiated.retry = self.retry.merged(settings.backoff_policy.as_ref());
         if !matches!(settings.pub_sub, Some(PubSub::Subscription(_))) {
             // A producer sets its own number of attempts. The server sets the number of deliveries.
-            agreed.retry.attempts_max = self.retry.attempts_max;
+            negotiated.retry.attempts_max = self.retry.attempts_max;
         }
+
         match &settings.pub_sub {
             Some(PubSub::Publishing(publishing)) => {
                 let bytes = usize::try_from(publishing.max_body_size).ok();
                 if let Some(bytes) = bytes.filter(|bytes| *bytes > 0) {
-                    agreed.body_bytes_max = bytes;
+                    negotiated.body_bytes_max = bytes;
                 }
-                agreed.validate_message_type = publishing.validate_message_type;
+                negotiated.validate_message_type = publishing.validate_message_type;
             }
             Some(PubSub::Subscription(subscription)) => {
-                agreed.fifo = agreed.lite || subscription.fifo.unwrap_or(agreed.fifo);
+                negotiated.fifo = negotiated.lite || subscription.fifo.unwrap_or(negotiated.fifo);
                 if let Some(quota) = subscription.lite_subscription_quota {
-                    agreed.lite_quota = quota.try_into().unwrap_or(usize::MAX);
+                    negotiated.lite_quota = quota.try_into().unwrap_or(usize::MAX);
                 }
                 let batch = subscription.receive_batch_size.and_then(|size| size.try_into().ok());
                 if let Some(batch) = batch.filter(|batch: &usize| *batch > 0) {
-                    agreed.receive_batch = batch.min(RECEIVE_BATCH_MAX);
+                    negotiated.receive_batch = batch.min(RECEIVE_BATCH_MAX);
                 }
                 let polling = duration(subscription.long_polling_timeout.as_ref());
                 if !polling.is_zero() {
-                    agreed.long_polling = polling.min(LONG_POLLING_MAX);
+                    negotiated.long_polling = polling.min(LONG_POLLING_MAX);
                 }
             }
             None => {}
         }
-        agreed
+        negotiated
     }
 }
 
 /// Selects the messages of a topic that a consumer receives.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Filter {
+    /// Every message.
     All,
     /// One tag, or several tags separated by `||`.
     Tag(String),
@@ -181,6 +183,7 @@ impl Introduction {
                 })
             }
         };
+
         grpc::Settings {
             client_type: Some(role.client_type().into()),
             access_point: Some(self.access_point.clone()),
@@ -198,7 +201,7 @@ impl Introduction {
     }
 }
 
-/// What servers are told this client can do: the protocol's release, not this crate's.
+/// The version that servers are told. It is the release of the protocol, not of this crate.
 pub(crate) const VERSION: &str = "5.2.0";
 
 #[cfg(test)]
@@ -217,7 +220,7 @@ mod tests {
 
     #[test]
     fn what_the_server_leaves_out_stays() {
-        let before = Agreed::before(3);
+        let before = Negotiated::defaults(3);
         assert_eq!(before.merged(&grpc::Settings::default()), before);
         let subscription = grpc::Subscription {
             fifo: Some(true),
@@ -226,16 +229,16 @@ mod tests {
             ..Default::default()
         };
         let pub_sub = Some(PubSub::Subscription(subscription));
-        let agreed = before.merged(&grpc::Settings { pub_sub, ..Default::default() });
-        assert!(agreed.fifo);
-        assert_eq!((agreed.receive_batch, agreed.long_polling), (32, LONG_POLLING_MAX));
+        let negotiated = before.merged(&grpc::Settings { pub_sub, ..Default::default() });
+        assert!(negotiated.fifo);
+        assert_eq!((negotiated.receive_batch, negotiated.long_polling), (32, LONG_POLLING_MAX));
         let publishing = grpc::Publishing { max_body_size: 1024, ..Default::default() };
         let pub_sub = Some(PubSub::Publishing(publishing));
-        let backoff_policy = Some(Agreed::before(9).retry.to_wire());
-        let agreed =
-            agreed.merged(&grpc::Settings { pub_sub, backoff_policy, ..Default::default() });
-        assert_eq!(agreed.retry.attempts_max, 3, "it is the sender's affair");
-        assert_eq!((agreed.body_bytes_max, agreed.validate_message_type), (1024, false));
-        assert!(agreed.fifo);
+        let backoff_policy = Some(Negotiated::defaults(9).retry.to_wire());
+        let negotiated =
+            negotiated.merged(&grpc::Settings { pub_sub, backoff_policy, ..Default::default() });
+        assert_eq!(negotiated.retry.attempts_max, 3, "it is the sender's affair");
+        assert_eq!((negotiated.body_bytes_max, negotiated.validate_message_type), (1024, false));
+        assert!(negotiated.fifo);
     }
 }

@@ -1,7 +1,7 @@
 //! The stream through which a consumer passes messages to the application.
 //!
-//! A message belongs to the consumer until the application takes it. A shutdown can therefore release the messages
-//! that are still waiting, and does not depend on the stream being polled.
+//! A message belongs to the consumer until the application takes it. A shutdown can therefore
+//! release the messages that are still waiting, and does not depend on the stream being polled.
 
 use std::fmt;
 use std::pin::Pin;
@@ -16,8 +16,9 @@ use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFutureOw
 /// An item that either the stream or the consumer takes, and the channel that tells the consumer.
 type Slot<T> = Arc<Mutex<Option<(T, oneshot::Sender<()>)>>>;
 
-/// The messages of a consumer, as a [`Stream`]. The stream ends when a shutdown begins, and dropping it stops
-/// receiving. Cancelling a call of `next`, for example in `select!`, loses no message.
+/// The messages of a consumer, as a [`Stream`]. The stream ends when a shutdown begins, and
+/// dropping it stops receiving. Cancelling a call of `next`, for example in `select!`, loses no
+/// message.
 #[must_use = "a stream does nothing unless it is polled"]
 pub struct Messages<T> {
     /// The consumer's cache or batch size limits the length of this queue.
@@ -46,13 +47,14 @@ pub(crate) fn channel<T>(
 }
 
 impl<T> Offers<T> {
-    /// Queues an item at once. The future waits until the application takes the item, or returns the item if the
-    /// stream ends first.
+    /// Queues an item at once. The future waits until the application takes the item, or returns
+    /// the item if the stream ends first.
     pub(crate) fn offer(&self, item: T) -> impl Future<Output = Result<(), T>> {
         let (notify, taken) = oneshot::channel();
         let slot = Arc::new(Mutex::new(Some((item, notify))));
         // This fails only if the stream was dropped, which also cancels `stop`.
         let _ = self.slots.send(slot.clone());
+
         async move {
             self.stop.run_until_cancelled(taken).await;
             let left = slot.lock().take();

@@ -82,6 +82,7 @@ impl Connector {
     {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+
         if let Some(certificate) = self.certificate.clone() {
             match tokio::task::spawn_blocking(move || certificate.load()).await? {
                 Ok(key) => present(Arc::make_mut(&mut self.config.lock()), key),
@@ -89,6 +90,7 @@ impl Connector {
                 Err(error) => warn!(%error, "keeping the previous client certificate"),
             }
         }
+
         let config = self.config.lock().clone();
         TlsConnector::from(config).connect(name, stream).await
     }

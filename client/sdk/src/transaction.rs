@@ -22,8 +22,8 @@ pub enum Resolution {
     Unknown,
 }
 
-/// A message sent with [`send_in_transaction`](crate::Producer::send_in_transaction). If this value is dropped
-/// without a commit or rollback, the server asks the producer's checker for the outcome.
+/// A message sent with [`send_in_transaction`](crate::Producer::send_in_transaction). If this value
+/// is dropped without a commit or rollback, the server asks the producer's checker for the outcome.
 #[derive(Debug)]
 #[must_use = "the message is not delivered before the transaction is committed"]
 pub struct Transaction {
@@ -31,6 +31,7 @@ pub struct Transaction {
     /// The proxy that received the message.
     pub(crate) proxy: Address,
     pub(crate) topic: Topic,
+    /// The confirmation that the uncommitted message is stored.
     pub receipt: Receipt,
 }
 
@@ -55,6 +56,7 @@ impl Transaction {
             Resolution::Rollback => TransactionResolution::Rollback,
             Resolution::Unknown => return Ok(()),
         };
+
         let _unfinished = self.core.unfinished.token();
         let request = grpc::EndTransactionRequest {
             topic: Some(self.core.resource(self.topic.as_str())),
@@ -67,6 +69,7 @@ impl Transaction {
         let call = |mut stub: Stub, request| async move {
             stub.end_transaction(request).await.map(tonic::Response::into_inner)
         };
+
         let proxies = std::slice::from_ref(&self.proxy);
         let (_, answer) = self.core.call(proxies, request, call).await?;
         error::check(answer.status.as_ref(), self.topic.as_str())

@@ -1,5 +1,5 @@
-//! Spans and metrics through the `opentelemetry` API. Spans follow the semantic conventions for messaging.
-//! Metrics have the names, attributes and buckets of RocketMQ's official clients.
+//! Spans and metrics through the `opentelemetry` API. Spans follow the semantic conventions for
+//! messaging. Metrics have the names, attributes and buckets of RocketMQ's official clients.
 
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -20,7 +20,8 @@ use crate::error::Error;
 use crate::message::Message;
 use crate::name::Topic;
 
-/// The tracer and the instruments of one client, taken from the global providers when the client starts.
+/// The tracer and the instruments of one client, taken from the global providers when the client
+/// starts.
 #[derive(Debug)]
 pub(crate) struct Instruments {
     client_id: Arc<str>,
@@ -57,6 +58,7 @@ impl Instruments {
         let scope = InstrumentationScope::builder("ferromq-client");
         let scope = scope.with_version(env!("CARGO_PKG_VERSION")).build();
         let meter = global::meter_with_scope(scope.clone());
+
         // No unit is declared, because Prometheus exporters would append it to the name.
         let histogram = |name, help, bounds: &[u32]| {
             let bounds = bounds.iter().copied().map(f64::from).collect();
@@ -64,6 +66,7 @@ impl Instruments {
         };
         let counter = |name, help| meter.i64_up_down_counter(name).with_description(help).build();
         let network = [1, 5, 10, 20, 50, 200, 500];
+
         Self {
             client_id: client_id.into(),
             group: group.map(Arc::from),
@@ -99,14 +102,17 @@ impl Instruments {
         }
     }
 
-    /// Starts a send of at least one message. The span links to a context that a message already has.
+    /// Starts a send of at least one message. The span links to a context that a message already
+    /// has.
     pub(crate) fn send(&self, messages: &[Message]) -> Operation<'_> {
-        let own =
-            |it: &Message| remote_span(&propagation::extract(&it.properties, &it.trace_context));
+        let own = |message: &Message| {
+            remote_span(&propagation::extract(&message.properties, &message.trace_context))
+        };
         let links: Vec<_> = messages.iter().filter_map(own).collect();
         // Only a span whose context travels in a message is a producer span.
         let kind =
             if links.len() == messages.len() { SpanKind::Client } else { SpanKind::Producer };
+
         let mut send = self.start("send", kind, &messages[0].topic, links, &Context::current());
         send.duration = Some((&self.send_time, messages.len()));
         send
@@ -132,6 +138,7 @@ impl Instruments {
         if let Some(cached) = cached {
             self.await_time.record(millis_since(cached.since), &cached.labels);
         }
+
         let parent = delivery.opentelemetry_context();
         let links = Vec::from_iter(remote_span(&parent));
         let mut process =
@@ -154,7 +161,9 @@ impl Instruments {
         let labels = self.labels(delivery.topic.as_str());
         let bytes = i64::try_from(delivery.body.len()).unwrap_or(i64::MAX);
         let amounts = [(self.cached_messages.clone(), 1), (self.cached_bytes.clone(), bytes)];
-        amounts.iter().for_each(|(counter, amount)| counter.add(*amount, &labels));
+        for (counter, amount) in &amounts {
+            counter.add(*amount, &labels);
+        }
         CachedMessage { since: clock::instant(), labels, amounts }
     }
 
@@ -173,12 +182,15 @@ impl Instruments {
             KeyValue::new("messaging.destination.name", topic.to_string()),
             KeyValue::new("messaging.client.id", self.client_id.clone()),
         ];
-        let group = self.group.clone().map(|it| KeyValue::new("messaging.consumer.group.name", it));
+        let group =
+            self.group.clone().map(|group| KeyValue::new("messaging.consumer.group.name", group));
+
         let span = SpanBuilder::from_name(format!("{name} {topic}"))
             .with_kind(kind)
             .with_attributes(attributes.into_iter().chain(group))
             .with_links(links.into_iter().map(Link::with_context).collect())
             .start_with_context(&self.tracer, parent);
+
         let context = parent.with_span(span);
         let started = clock::instant();
         Operation { instruments: self, context, topic: topic.clone(), started, duration: None }
@@ -209,7 +221,7 @@ impl Operation<'_> {
             Ok(deliveries) => {
                 self.describe(
                     deliveries.len(),
-                    deliveries.first().map(|it| it.message_id.as_str()),
+                    deliveries.first().map(|first| first.message_id.as_str()),
                 );
                 for producer in deliveries.iter().filter_map(producer_context) {
                     self.context.span().add_link(producer, Vec::new());
@@ -276,7 +288,9 @@ impl Drop for Operation<'_> {
 
 impl Drop for CachedMessage {
     fn drop(&mut self) {
-        self.amounts.iter().for_each(|(counter, amount)| counter.add(-amount, &self.labels));
+        for (counter, amount) in &self.amounts {
+            counter.add(-amount, &self.labels);
+        }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Writes the trace context into messages, and reads it from them.
 //!
-//! The field `trace_context` always has a W3C `traceparent` value. If the application has installed a global
-//! propagator, its fields also travel as user properties, as in OpenTelemetry's instrumentations of other clients.
+//! The field `trace_context` always has a W3C `traceparent` value. If the application has installed
+//! a global propagator, its fields also travel as user properties, as in OpenTelemetry's
+//! instrumentations of other clients.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -23,8 +24,9 @@ const TRACEPARENT: &str = "traceparent";
 const SYSTEM_BYTES: usize = 256;
 
 impl Delivery {
-    /// The context in which the message was sent: the producer's span and its baggage. Use it as the parent of the work
-    /// on a message from a stream or from `receive`. A listener already runs in this trace.
+    /// The context in which the message was sent: the producer's span and its baggage. Use it as
+    /// the parent of the work on a message from a stream or from `receive`. A listener already runs
+    /// in this trace.
     pub fn opentelemetry_context(&self) -> Context {
         extract(&self.properties, &self.trace_context)
     }
@@ -48,7 +50,8 @@ pub(super) fn extract(properties: &BTreeMap<String, String>, field: &Option<Stri
     if context.span().span_context().is_valid() {
         return context;
     }
-    match properties.get(TRACEPARENT).into_iter().chain(field).find_map(|it| parse(it)) {
+
+    match properties.get(TRACEPARENT).into_iter().chain(field).find_map(|text| parse(text)) {
         Some(span) => context.with_remote_span_context(span),
         None => context,
     }
@@ -60,17 +63,20 @@ pub(super) fn inject(context: &Context, messages: &mut [grpc::Message]) {
     let traceparent = span.is_valid().then(|| {
         format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), u8::from(span.is_sampled()))
     });
+
     let mut fields = HashMap::<String, String>::new();
     global::get_text_map_propagator(|propagator| propagator.inject_context(context, &mut fields));
     fields.retain(|key, value| {
         !value.is_empty() && !is_reserved(key) && !value.chars().any(char::is_control)
     });
+
     for grpc::Message { system_properties, user_properties, .. } in messages {
         let Some(system) = system_properties else { continue };
         if system.trace_context.is_some() || user_properties.contains_key(TRACEPARENT) {
             continue;
         }
         system.trace_context.clone_from(&traceparent);
+
         let all = user_properties.iter().chain(&fields).flat_map(|(key, value)| [key, value]);
         let bytes: usize = all.chain(&system.keys).chain(&system.tag).map(String::len).sum();
         // Tracing must not make the server refuse a message.
@@ -89,14 +95,17 @@ pub(super) fn inject(context: &Context, messages: &mut [grpc::Message]) {
 /// Parses `00-<32 digits>-<16 digits>-<2 digits>`. Later versions may append fields.
 fn parse(traceparent: &str) -> Option<SpanContext> {
     fn bytes<const N: usize>(text: Option<&str>) -> Option<[u8; N]> {
-        let text = text.filter(|it| it.len() == 2 * N && !it.contains(char::is_uppercase))?;
+        let text =
+            text.filter(|digits| digits.len() == 2 * N && !digits.contains(char::is_uppercase))?;
         hex::read(text)?.try_into().ok()
     }
+
     let mut parts = traceparent.split('-');
     let [version] = bytes(parts.next())?;
     let trace_id = TraceId::from_bytes(bytes(parts.next())?);
     let span_id = SpanId::from_bytes(bytes(parts.next())?);
     let [flags] = bytes(parts.next())?;
+
     let is_known = version != 0xff && (version > 0 || parts.next().is_none());
     let flags = TraceFlags::new(flags) & TraceFlags::SAMPLED;
     let span = SpanContext::new(trace_id, span_id, flags, true, TraceState::NONE);

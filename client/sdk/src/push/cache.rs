@@ -21,13 +21,10 @@ impl Amount {
         Self { messages: (self.messages / queues).max(1), bytes: (self.bytes / queues).max(1) }
     }
 
-    /// The number of messages to request when the cache holds `held`. Sizes are not known in advance, so the cache
-    /// can exceed its byte limit by one receive.
+    /// The number of messages to request when the cache holds `held`. Sizes are not known in
+    /// advance, so the cache can exceed its byte limit by one receive.
     pub(crate) fn room(self, held: Self) -> usize {
-        match held.bytes < self.bytes {
-            true => self.messages.saturating_sub(held.messages),
-            false => 0,
-        }
+        if held.bytes < self.bytes { self.messages.saturating_sub(held.messages) } else { 0 }
     }
 }
 
@@ -38,7 +35,7 @@ pub(crate) struct Cache {
     pub(crate) freed: Notify,
 }
 
-/// A message's place in the cache, free again when dropped.
+/// A message's place in the cache. Dropping it frees the place.
 #[derive(Debug)]
 pub(crate) struct CachePermit {
     cache: Arc<Cache>,

@@ -21,7 +21,7 @@ use crate::delivery::Delivery;
 use crate::error::Error;
 use crate::name::Group;
 use crate::retry::Backoff;
-use crate::settings::Agreed;
+use crate::settings::Negotiated;
 use crate::stream::Offers;
 
 /// The limit on acknowledgements per request.
@@ -30,7 +30,7 @@ const ACKS_MAX: usize = 32;
 const ACK_REQUESTS_MAX: usize = 8;
 /// The number of attempts for an acknowledgement or another call about a message.
 const ACK_ATTEMPTS: u32 = 16;
-const ACK_PAUSES: Backoff = Backoff::Exponential {
+const ACK_BACKOFF: Backoff = Backoff::Exponential {
     initial: Duration::from_millis(100),
     max: Duration::from_secs(5),
     multiplier: 2.0,
@@ -50,11 +50,14 @@ pub(crate) enum Handler {
 }
 
 /// A received message and its place in the cache.
-pub(crate) type Held = (Arc<Delivery>, CachePermit);
+pub(crate) struct Held {
+    pub(crate) delivery: Arc<Delivery>,
+    pub(crate) permit: CachePermit,
+}
 
 /// A message that was consumed and is to be acknowledged; a shutdown waits for it.
 #[derive(Debug)]
-pub(crate) struct Done {
+pub(crate) struct Consumed {
     delivery: Arc<Delivery>,
     _permit: CachePermit,
     _pending: TaskTrackerToken,
@@ -70,24 +73,26 @@ pub(crate) struct ConsumeService {
     pub(crate) handler: Handler,
     /// Messages that are being consumed or acknowledged.
     pub(crate) tasks: TaskTracker,
-    pub(crate) acks: mpsc::Sender<Done>,
+    pub(crate) acks: mpsc::Sender<Consumed>,
 }
 
 impl ConsumeService {
     /// Spawns the tasks that consume received messages.
-    pub(crate) fn take(&self, messages: Vec<Held>, agreed: &Agreed) {
-        if !agreed.fifo {
-            for (delivery, permit) in messages {
+    pub(crate) fn dispatch(&self, messages: Vec<Held>, negotiated: &Negotiated) {
+        if !negotiated.fifo {
+            for Held { delivery, permit } in messages {
                 let this = self.clone();
                 self.tasks.spawn(async move { this.consume(delivery, permit).await });
             }
             return;
         }
-        // A stream can end at any message, and a broker redelivers everything in a queue after the first released
-        // message, even if it was acknowledged. A stream therefore follows the order of the queue.
+
+        // A stream can end at any message, and a broker redelivers everything in a queue after the
+        // first released message, even if it was acknowledged. A stream therefore follows the order
+        // of the queue.
         let sequences = match self.handler {
-            Handler::Stream(_) if !agreed.lite => vec![messages],
-            _ => sequences(messages, agreed.lite),
+            Handler::Stream(_) if !negotiated.lite => vec![messages],
+            _ => sequences(messages, negotiated.lite),
         };
         for sequence in sequences {
             let this = self.clone();
@@ -95,9 +100,10 @@ impl ConsumeService {
         }
     }
 
-    /// Lets the application process a message. `cached` is given for the first attempt with a message. Returns `None`
-    /// if the stream ended or the client stopped before the application took the message.
-    pub(crate) async fn listen(
+    /// Lets the application process a message. `cached` is given for the first attempt with a
+    /// message. Returns `None` if the stream ended or the client stopped before the application
+    /// took the message.
+    pub(crate) async fn process(
         &self,
         delivery: &Arc<Delivery>,
         cached: Option<&CachePermit>,
@@ -109,6 +115,7 @@ impl ConsumeService {
                 if self.core.stop.is_cancelled() {
                     return None;
                 }
+
                 let operation = self.core.instruments.process(delivery, cached);
                 let outcome = operation.scope(call(listener, delivery)).await;
                 (operation, outcome)
@@ -120,27 +127,29 @@ impl ConsumeService {
                 (operation, reported.await.unwrap_or(Outcome::Failure))
             }
         };
+
         operation.processed(outcome == Outcome::Success);
         Some(outcome)
     }
 
     async fn consume(&self, delivery: Arc<Delivery>, permit: CachePermit) {
-        match self.listen(&delivery, Some(&permit)).await {
+        match self.process(&delivery, Some(&permit)).await {
             Some(Outcome::Success) => {
                 // This fails only during shutdown.
-                let done = Done { delivery, _permit: permit, _pending: self.tasks.token() };
-                let _ = self.acks.send(done).await;
+                let consumed = Consumed { delivery, _permit: permit, _pending: self.tasks.token() };
+                let _ = self.acks.send(consumed).await;
             }
             Some(Outcome::Failure) => self.delay(&delivery).await,
-            None => self.give_back([delivery]).await,
+            None => self.release([delivery]).await,
         }
     }
 
     /// Schedules a redelivery. The delay grows with each attempt.
     pub(crate) async fn delay(&self, delivery: &Delivery) {
-        let pause = self.core.agreed().retry.backoff.after(delivery.attempt);
+        let pause = self.core.negotiated().retry.backoff.after(delivery.attempt);
         let pause = pause.max(AT_ONCE);
         debug!(message_id = delivery.message_id, ?pause, "the message will be redelivered");
+
         let group = self.group.as_str();
         self.retry_call(delivery, || async {
             consumer_calls::change_invisible_time(&self.core, group, delivery, pause)
@@ -153,27 +162,31 @@ impl ConsumeService {
     /// Consumes a sequence of messages, one at a time.
     async fn consume_in_order(&self, sequence: Vec<Held>) {
         let mut left = sequence.into_iter();
-        while let Some((delivery, permit)) = left.next() {
+        while let Some(Held { delivery, permit }) = left.next() {
             if !self.consume_until_done(delivery.clone(), &permit).await {
                 // Later messages must not overtake this one, so all of them are redelivered.
-                let these = std::iter::once((delivery, permit)).chain(left);
-                return self.give_back(these.map(|(delivery, _permit)| delivery)).await;
+                let unconsumed = std::iter::once(Held { delivery, permit }).chain(left);
+                return self.release(unconsumed.map(|held| held.delivery)).await;
             }
         }
     }
 
-    /// Releases messages for immediate redelivery, in order. Otherwise the proxy would keep renewing their receipts.
-    pub(crate) async fn give_back(&self, messages: impl IntoIterator<Item = Arc<Delivery>>) {
+    /// Releases messages for immediate redelivery, in order. Otherwise the proxy would keep
+    /// renewing their receipts.
+    pub(crate) async fn release(&self, messages: impl IntoIterator<Item = Arc<Delivery>>) {
         let messages: Vec<_> = messages.into_iter().collect();
         let deliveries = messages.iter().map(Arc::as_ref).collect();
         consumer_calls::release(&self.core, self.group.as_str(), deliveries).await;
     }
 
+    /// Retries a message in place until it is acknowledged or has become a dead letter. Returns
+    /// false if it may be redelivered.
     async fn consume_until_done(&self, mut delivery: Arc<Delivery>, permit: &CachePermit) -> bool {
         let mut cached = Some(permit);
         let group = self.group.as_str();
+
         loop {
-            let Some(outcome) = self.listen(&delivery, cached.take()).await else { return false };
+            let Some(outcome) = self.process(&delivery, cached.take()).await else { return false };
             if outcome == Outcome::Success {
                 let acknowledge = || async {
                     let outcomes =
@@ -182,10 +195,12 @@ impl ConsumeService {
                 };
                 return self.retry_call(&delivery, acknowledge).await;
             }
-            let policy = self.core.agreed().retry;
+
+            let policy = self.core.negotiated().retry;
             if delivery.attempt >= policy.attempts_max {
                 return self.dead_letter(&delivery, policy.attempts_max).await;
             }
+
             tokio::select! {
                 () = tokio::time::sleep(policy.backoff.after(delivery.attempt)) => {}
                 () = self.receiving.cancelled() => return false,
@@ -208,8 +223,9 @@ impl ConsumeService {
         .await
     }
 
-    /// Retries a call until it succeeds. Returns false if the message may be redelivered. That includes an invalid
-    /// receipt, which has either expired or been used by an attempt whose response was lost.
+    /// Retries a call until it succeeds. Returns false if the message may be redelivered. That
+    /// includes an invalid receipt, which has either expired or been used by an attempt whose
+    /// response was lost.
     async fn retry_call<F>(&self, delivery: &Delivery, attempt: impl Fn() -> F) -> bool
     where
         F: Future<Output = Result<(), Error>>,
@@ -219,12 +235,15 @@ impl ConsumeService {
                 Ok(()) => return true,
                 Err(error) if error.is_retryable() && number < ACK_ATTEMPTS => {
                     debug!(message_id = delivery.message_id, %error, number, "trying again");
-                    if !self.pause(number).await {
+                    if !self.back_off(number).await {
                         return false;
                     }
                 }
                 Err(error) => {
-                    warn!(message_id = delivery.message_id, %error, "cannot acknowledge a message; the message will be redelivered");
+                    warn!(
+                        message_id = delivery.message_id, %error,
+                        "cannot acknowledge a message; the message will be redelivered"
+                    );
                     return false;
                 }
             }
@@ -232,28 +251,31 @@ impl ConsumeService {
         false
     }
 
-    async fn pause(&self, number: u32) -> bool {
+    /// Waits before the next attempt. Returns false if the client stops.
+    async fn back_off(&self, number: u32) -> bool {
         tokio::select! {
-            () = tokio::time::sleep(ACK_PAUSES.after(number)) => true,
+            () = tokio::time::sleep(ACK_BACKOFF.after(number)) => true,
             () = self.core.stop.cancelled() => false,
         }
     }
 
     /// Acknowledges consumed messages, in batches if several are ready.
-    pub(crate) async fn acknowledge_all(self, mut done: mpsc::Receiver<Done>) {
+    pub(crate) async fn acknowledge_all(self, mut consumed: mpsc::Receiver<Consumed>) {
         let requests = Arc::new(Semaphore::new(ACK_REQUESTS_MAX));
-        let mut batch: Vec<Done> = Vec::new();
+        let mut batch: Vec<Consumed> = Vec::new();
         loop {
             let Ok(permit) = requests.clone().acquire_owned().await else { return };
             tokio::select! {
-                count = done.recv_many(&mut batch, ACKS_MAX) => if count == 0 { return },
+                count = consumed.recv_many(&mut batch, ACKS_MAX) => if count == 0 { return },
                 () = self.core.stop.cancelled() => return,
             }
-            let mut groups: BTreeMap<_, Vec<Done>> = BTreeMap::new();
-            for one in batch.drain(..) {
-                let key = (one.delivery.topic.clone(), one.delivery.proxy.clone());
-                groups.entry(key).or_default().push(one);
+
+            let mut groups: BTreeMap<_, Vec<Consumed>> = BTreeMap::new();
+            for message in batch.drain(..) {
+                let key = (message.delivery.topic.clone(), message.delivery.proxy.clone());
+                groups.entry(key).or_default().push(message);
             }
+
             let this = self.clone();
             self.tasks.spawn(async move {
                 for messages in groups.into_values() {
@@ -264,37 +286,44 @@ impl ConsumeService {
         }
     }
 
-    async fn acknowledge(&self, mut messages: Vec<Done>) {
+    async fn acknowledge(&self, mut messages: Vec<Consumed>) {
         for number in 1..=ACK_ATTEMPTS {
-            let deliveries: Vec<&Delivery> = messages.iter().map(|done| &*done.delivery).collect();
+            let deliveries: Vec<&Delivery> =
+                messages.iter().map(|consumed| &*consumed.delivery).collect();
             let group = self.group.as_str();
             let outcomes = match consumer_calls::acknowledge(&self.core, group, &deliveries).await {
                 Ok(outcomes) => outcomes,
                 Err(error) => vec![Err(error); messages.len()],
             };
+
             let mut outcomes = outcomes.into_iter();
-            messages.retain(|done| match outcomes.next() {
+            messages.retain(|consumed| match outcomes.next() {
                 Some(Err(error)) if error.is_retryable() => true,
                 Some(Err(error)) => {
-                    warn!(message_id = done.delivery.message_id, %error, "not acknowledged");
+                    warn!(message_id = consumed.delivery.message_id, %error, "not acknowledged");
                     false
                 }
                 _ => false,
             });
-            if messages.is_empty() || !self.pause(number).await {
+
+            if messages.is_empty() || !self.back_off(number).await {
                 return;
             }
         }
+
         let count = messages.len();
         warn!(count, "messages could not be acknowledged; they will be redelivered");
     }
 }
 
-/// Calls a listener. The `tracing` span is created when the future is first polled, because `tracing-opentelemetry`
-/// takes the parent from the context that is current at that moment.
+/// Calls a listener. The `tracing` span is created when the future is first polled, because
+/// `tracing-opentelemetry` takes the parent from the context that is current at that moment.
 async fn call(listener: &Listener, delivery: &Arc<Delivery>) -> Outcome {
     let span = info_span!(
-        "consume", topic = %delivery.topic, message_id = delivery.message_id, attempt = delivery.attempt
+        "consume",
+        topic = %delivery.topic,
+        message_id = delivery.message_id,
+        attempt = delivery.attempt
     );
     // A listener may panic before it returns a future.
     let call = async { listener(delivery.clone()).await };
@@ -307,12 +336,13 @@ async fn call(listener: &Listener, delivery: &Arc<Delivery>) -> Outcome {
     })
 }
 
-/// Groups messages by lite topic or message group, and keeps their order. Messages without either form one sequence.
+/// Groups messages by lite topic or message group, and keeps their order. Messages without either
+/// form one sequence.
 fn sequences(messages: Vec<Held>, lite: bool) -> Vec<Vec<Held>> {
     let mut indexes: HashMap<Option<String>, usize> = HashMap::new();
     let mut sequences: Vec<Vec<Held>> = Vec::new();
     for held in messages {
-        let key = if lite { &held.0.lite_topic } else { &held.0.message_group };
+        let key = if lite { &held.delivery.lite_topic } else { &held.delivery.message_group };
         let at = *indexes.entry(key.clone()).or_insert(sequences.len());
         if at == sequences.len() {
             sequences.push(Vec::new());

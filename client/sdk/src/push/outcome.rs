@@ -1,4 +1,5 @@
-//! How the application reports the result of processing a message: as a listener, or as the reader of a stream.
+//! How the application reports the result of processing a message: as a listener, or as the reader
+//! of a stream.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -16,8 +17,8 @@ pub enum Outcome {
     Failure,
 }
 
-/// A message from [`Builder::start_stream`](crate::push::Builder::start_stream). It dereferences to its [`Delivery`].
-/// Dropping it counts as [`Outcome::Failure`].
+/// A message from [`Builder::start_stream`](crate::push::Builder::start_stream). It dereferences to
+/// its [`Delivery`]. Dropping it counts as [`Outcome::Failure`].
 #[derive(Debug)]
 #[must_use = "the message is redelivered unless it is acknowledged"]
 pub struct Pending {
@@ -26,8 +27,8 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Reports [`Outcome::Success`]. The consumer sends the acknowledgement in the background, and a shutdown waits
-    /// for it.
+    /// Reports [`Outcome::Success`]. The consumer sends the acknowledgement in the background, and
+    /// a shutdown waits for it.
     pub fn ack(self) {
         self.finish(Outcome::Success);
     }

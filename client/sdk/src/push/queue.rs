@@ -9,14 +9,15 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
 use super::cache::{Amount, Cache};
-use super::consume::ConsumeService;
+use super::consume::{ConsumeService, Held};
 use crate::consumer_calls::{self, ReceiveRequest, Received};
 use crate::error::Error;
 use crate::retry::Backoff;
 use crate::settings::Filter;
 
-const THROTTLED: Duration = Duration::from_millis(20);
-const FAILED: Backoff = Backoff::Exponential {
+/// The delays before the next receive, after one that was throttled or has failed.
+const THROTTLED_DELAY: Duration = Duration::from_millis(20);
+const FAILURE_BACKOFF: Backoff = Backoff::Exponential {
     initial: Duration::from_millis(100),
     max: Duration::from_secs(3),
     multiplier: 2.0,
@@ -40,44 +41,51 @@ impl Reader {
         let mut failures = 0;
         // A shutdown waits for the last receive, so that its messages are released.
         let _unfinished = self.service.tasks.token();
+
         while !self.stop.is_cancelled() {
             let Some(room) = self.room().await else { return };
-            let pause = match self.receive(room, attempt_id.clone()).await {
-                Ok(received) if self.stop.is_cancelled() => return self.give_back(received),
-                // A partial result from an ordered queue: a retry with the same attempt id returns all of it again.
-                Ok(received) if received.broken && self.service.core.agreed().fifo => {
-                    FAILED.after(1)
+            let delay = match self.receive(room, attempt_id.clone()).await {
+                Ok(received) if self.stop.is_cancelled() => return self.release(received),
+                // A partial result from an ordered queue: a retry with the same attempt id returns
+                // all of it again.
+                Ok(received) if received.broken && self.service.core.negotiated().fifo => {
+                    FAILURE_BACKOFF.after(1)
                 }
                 Ok(received) => {
-                    self.take(received);
+                    self.dispatch(received);
                     failures = 0;
                     attempt_id = new_attempt_id();
                     continue;
                 }
                 Err(Error::Closed) => return,
-                // Keep the attempt id, so that the server repeats messages that it has already delivered.
+                // Keep the attempt id, so that the server repeats messages that it has already
+                // delivered.
                 Err(Error::TimedOut(_)) => continue,
-                Err(Error::Throttled { .. }) => THROTTLED,
+                Err(Error::Throttled { .. }) => THROTTLED_DELAY,
                 Err(error) => {
                     failures += 1;
                     let broker = self.queue.broker.as_ref().map(|broker| broker.name.as_str());
-                    match failures {
-                        1 => {
-                            warn!(broker, self.queue.id, %error, "cannot receive messages; trying again")
-                        }
-                        _ => debug!(broker, self.queue.id, %error, failures, "cannot receive"),
+                    if failures == 1 {
+                        warn!(
+                            broker, self.queue.id, %error,
+                            "cannot receive messages; trying again"
+                        );
+                    } else {
+                        debug!(broker, self.queue.id, %error, failures, "cannot receive");
                     }
-                    FAILED.after(failures)
+                    FAILURE_BACKOFF.after(failures)
                 }
             };
+
             tokio::select! {
-                () = tokio::time::sleep(pause) => {}
+                () = tokio::time::sleep(delay) => {}
                 () = self.stop.cancelled() => return,
             }
         }
     }
 
-    /// Waits until the cache has room and returns the number of messages that fit. `None` if the reader stops.
+    /// Waits until the cache has room and returns the number of messages that fit. `None` if the
+    /// reader stops.
     async fn room(&self) -> Option<usize> {
         loop {
             let share = self.limits.share(self.queues.load(Ordering::Relaxed));
@@ -94,50 +102,53 @@ impl Reader {
     }
 
     async fn receive(&self, room: usize, attempt_id: String) -> Result<Received, Error> {
-        let agreed = self.service.core.agreed();
-        let wanted = ReceiveRequest {
+        let negotiated = self.service.core.negotiated();
+        let parameters = ReceiveRequest {
             group: self.service.group.as_str(),
             queue: self.queue.clone(),
             filter: &self.filter,
-            batch: agreed.receive_batch.min(room),
+            batch: negotiated.receive_batch.min(room),
             invisible: None,
-            polling: agreed.long_polling,
+            polling: negotiated.long_polling,
             attempt_id: Some(attempt_id),
         };
-        consumer_calls::receive(&self.service.core, wanted, &self.stop).await
+        consumer_calls::receive(&self.service.core, parameters, &self.stop).await
     }
 
     /// Makes received messages visible to other consumers again.
-    fn give_back(&self, received: Received) {
+    fn release(&self, received: Received) {
         let damaged = received.damaged.into_iter().map(|(delivery, _)| delivery);
         let messages: Vec<_> = received.messages.into_iter().chain(damaged).map(Arc::new).collect();
         let service = self.service.clone();
         let tasks = &self.service.tasks;
-        tasks.spawn(async move { service.give_back(messages).await });
+        tasks.spawn(async move { service.release(messages).await });
     }
 
-    fn take(&self, received: Received) {
-        let agreed = self.service.core.agreed();
+    /// Puts received messages into the cache and starts to consume them.
+    fn dispatch(&self, received: Received) {
+        let negotiated = self.service.core.negotiated();
         for (delivery, damage) in received.damaged {
             warn!(message_id = delivery.message_id, damage, "received a damaged message");
             let service = self.service.clone();
-            let attempts_max = agreed.retry.attempts_max;
-            let fifo = agreed.fifo;
+            let attempts_max = negotiated.retry.attempts_max;
+            let fifo = negotiated.fifo;
             self.service.tasks.spawn(async move {
-                match fifo {
-                    true => _ = service.dead_letter(&delivery, attempts_max).await,
-                    false => service.delay(&delivery).await,
+                if fifo {
+                    service.dead_letter(&delivery, attempts_max).await;
+                } else {
+                    service.delay(&delivery).await;
                 }
             });
         }
+
         let hold = |delivery| {
             let delivery: Arc<crate::Delivery> = Arc::new(delivery);
             let mut permit = self.cache.take(delivery.body.len());
             permit.metrics = Some(self.service.core.instruments.cached(&delivery));
-            (delivery, permit)
+            Held { delivery, permit }
         };
         let messages = received.messages.into_iter().map(hold).collect();
-        self.service.take(messages, &agreed);
+        self.service.dispatch(messages, &negotiated);
     }
 }
 

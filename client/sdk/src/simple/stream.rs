@@ -20,11 +20,12 @@ use crate::stream::{self, Messages, Offers};
 
 /// How often new subscriptions and brokers are looked up, and the pause after an error.
 const PERIOD: Duration = Duration::from_secs(1);
-/// The pause after an empty or throttled receive. Without it, a short await duration would cause a busy loop.
-const IDLE: Duration = Duration::from_millis(20);
+/// The pause after an empty or throttled receive. Without it, a short await duration would cause a
+/// busy loop.
+const IDLE_DELAY: Duration = Duration::from_millis(20);
 
-/// A message from [`SimpleConsumer::stream`]. It dereferences to its [`Delivery`]. If it is dropped without
-/// [`Pending::ack`], the message is redelivered when its invisible duration ends.
+/// A message from [`SimpleConsumer::stream`]. It dereferences to its [`Delivery`]. If it is dropped
+/// without [`Pending::ack`], the message is redelivered when its invisible duration ends.
 #[derive(Debug)]
 #[must_use = "the message is redelivered unless it is acknowledged"]
 pub struct Pending {
@@ -72,6 +73,7 @@ impl Feed {
     async fn keep_readers(self: Arc<Self>) {
         let core = &self.consumer.core;
         let mut readers: HashMap<(Topic, String), JoinHandle<()>> = HashMap::new();
+
         while !self.offers.stop.is_cancelled() {
             readers.retain(|_, reader| !reader.is_finished());
             let topics: Vec<Topic> = self.consumer.subscriptions.read().keys().cloned().collect();
@@ -88,6 +90,7 @@ impl Feed {
                     Err(error) => self.report(error).await,
                 }
             }
+
             self.pause(PERIOD).await;
         }
     }
@@ -97,17 +100,19 @@ impl Feed {
         let consumer = &self.consumer;
         let stop = &self.offers.stop;
         let Ok(_unfinished) = consumer.core.admit() else { return };
+
         while !stop.is_cancelled() {
             let Some(filter) = consumer.subscriptions.read().get(&topic).cloned() else { return };
             let Ok(route) = consumer.core.route(&topic).await else { return };
             let mut queues = route.brokers_to_read().into_iter();
             let Some(queue) = queues.find(|queue| broker_name(queue) == broker) else { return };
+
             let operation = consumer.core.instruments.receive(&topic);
             let received = consumer.receive_from(&topic, &filter, queue, self.batch, stop).await;
             operation.received(received.as_deref());
             match received {
-                Ok(deliveries) if !deliveries.is_empty() => self.pass_on(deliveries).await,
-                Ok(_) | Err(Error::Throttled { .. }) => self.pause(IDLE).await,
+                Ok(deliveries) if !deliveries.is_empty() => self.offer_all(deliveries).await,
+                Ok(_) | Err(Error::Throttled { .. }) => self.pause(IDLE_DELAY).await,
                 Err(error) => {
                     self.report(error).await;
                     self.pause(PERIOD).await;
@@ -116,8 +121,9 @@ impl Feed {
         }
     }
 
-    /// Waits until the application has taken the messages, and releases the rest if the stream ends.
-    async fn pass_on(&self, deliveries: Vec<Delivery>) {
+    /// Waits until the application has taken the messages, and releases the rest if the stream
+    /// ends.
+    async fn offer_all(&self, deliveries: Vec<Delivery>) {
         let SimpleConsumer { core, group, .. } = &self.consumer;
         let mut offered = Vec::new();
         let mut left = Vec::new();
@@ -129,12 +135,14 @@ impl Feed {
             let pending = Pending { delivery, consumer, _unfinished, _in_use };
             offered.push(self.offers.offer(Ok(pending)));
         }
+
         for offer in offered {
             if let Err(Ok(pending)) = offer.await {
                 left.push(pending.delivery);
             }
         }
-        if !left.is_empty() && core.agreed().lite {
+
+        if !left.is_empty() && core.negotiated().lite {
             // A release would include the messages that the application is still processing.
             in_use.close();
             core.stop.run_until_cancelled(in_use.wait()).await;
@@ -142,6 +150,7 @@ impl Feed {
         consumer_calls::release(core, group.as_str(), left.iter().collect()).await;
     }
 
+    /// Logs a temporary error, and passes any other to the application.
     async fn report(&self, error: Error) {
         if error.is_retryable() {
             warn!(%error, "cannot receive messages; trying again");

@@ -9,8 +9,9 @@ use rustls::{CertificateError, InconsistentKeys};
 use super::pem;
 use crate::error::Error;
 
-/// A certificate chain and its private key, for [`Options::client_certificate`](crate::Options::client_certificate).
-/// Both are in PEM format, and the key is not encrypted. A client fails to start if they are invalid.
+/// A certificate chain and its private key, for
+/// [`Options::client_certificate`](crate::Options::client_certificate). Both are in PEM format, and
+/// the key is not encrypted. A client fails to start if they are invalid.
 #[derive(Debug, Clone)]
 pub struct ClientCertificate {
     chain: Source,
@@ -24,8 +25,8 @@ enum Source {
 }
 
 impl ClientCertificate {
-    /// Reads the files again for each new connection, so that a renewed certificate needs no restart. Both paths may
-    /// name the same file. A file can have at most 1 MiB.
+    /// Reads the files again for each new connection, so that a renewed certificate needs no
+    /// restart. Both paths may name the same file. A file can have at most 1 MiB.
     pub fn from_files(chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         Self { chain: Source::File(chain.into()), key: Source::File(key.into()) }
     }
@@ -41,8 +42,10 @@ impl ClientCertificate {
         let key = self.key.parse(pem::key).map_err(invalid)?;
         let key = super::provider().key_provider.load_private_key(key);
         let certified = CertifiedKey::new(chain, key.map_err(|error| invalid(error.to_string()))?);
+
         match certified.keys_match() {
-            // rustls cannot parse X.509 version 1, which `openssl x509 -req` creates and servers accept.
+            // rustls cannot parse X.509 version 1, which `openssl x509 -req` creates and servers
+            // accept.
             Ok(()) | Err(rustls::Error::InvalidCertificate(CertificateError::Other(_))) => {
                 Ok(certified)
             }

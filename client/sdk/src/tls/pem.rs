@@ -13,7 +13,8 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
-    let read = File::open(path).and_then(|it| it.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    let read =
+        File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
     match read {
         Ok(count) if count as u64 <= FILE_BYTES_MAX => Ok(bytes),
         Ok(_) => Err(format!("{} is larger than the limit of 1 MiB", path.display())),
@@ -21,7 +22,8 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-/// Returns at least one certificate. The parser's errors are not passed on, because they may quote a key.
+/// Returns at least one certificate. The parser's errors are not passed on, because they may quote
+/// a key.
 pub(super) fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
     let pem = text::pem(pem);
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();

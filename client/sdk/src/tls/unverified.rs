@@ -4,8 +4,8 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
-/// Accepts every certificate. It also skips the signature of the handshake, which proves nothing without a trusted
-/// certificate, so that certificates in old formats are accepted too.
+/// Accepts every certificate. It also skips the signature of the handshake, which proves nothing
+/// without a trusted certificate, so that certificates in old formats are accepted too.
 #[derive(Debug)]
 pub(super) struct AnyServer;
 
