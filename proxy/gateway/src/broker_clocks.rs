@@ -1,4 +1,5 @@
-//! The times that brokers have stated. A receipt handle contains a broker's time, which the proxy's clock cannot judge.
+//! The times that brokers have stated. A receipt handle contains a broker's time, which the proxy's
+//! clock cannot judge.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -28,7 +29,8 @@ struct Entry {
 }
 
 impl BrokerClocks {
-    /// Records a time from the response to a call that began at `started`, and logs if the clocks differ.
+    /// Records a time from the response to a call that began at `started`, and logs if the clocks
+    /// differ.
     pub fn observe(&self, broker: &str, broker_ms: i64, started: Instant) {
         let now = clock::instant();
         let local_ms = clock::now_ms();
@@ -51,8 +53,11 @@ impl BrokerClocks {
             let entry = Entry { broker_ms, received: now, difference: None, warned: None };
             entries.insert(broker.to_owned(), entry);
         }
+
         let entry = entries.get_mut(broker)?;
-        (entry.broker_ms, entry.received) = (broker_ms, now);
+        entry.broker_ms = broker_ms;
+        entry.received = now;
+
         let ahead_ms = reading.difference_ms()?.saturating_neg();
         // A long poll understates the difference, so it does not replace a recent measurement.
         if entry.difference.is_none_or(|(_, at)| now - at >= DIFFERENCE_FOR)
@@ -60,6 +65,7 @@ impl BrokerClocks {
         {
             entry.difference = Some((ahead_ms, now));
         }
+
         let is_due = entry.warned.is_none_or(|at| now - at >= WARNING_PERIOD);
         is_due.then(|| {
             entry.warned = Some(now);
@@ -67,14 +73,16 @@ impl BrokerClocks {
         })
     }
 
-    /// A time that the broker's clock has reached by `now`. `None` if the broker has not been heard from recently.
+    /// A time that the broker's clock has reached by `now`. `None` if the broker has not been heard
+    /// from recently.
     pub fn reached_ms(&self, broker: &str, now: Instant) -> Option<i64> {
         let entries = self.0.lock();
         let entry = entries.get(broker).filter(|entry| now - entry.received < KNOWN_FOR)?;
         Some(entry.broker_ms.saturating_add((now - entry.received).as_millis() as i64))
     }
 
-    /// The brokers whose clocks differ, each with the milliseconds by which the proxy's clock is ahead.
+    /// The brokers whose clocks differ, each with the milliseconds by which the proxy's clock is
+    /// ahead.
     pub fn differences(&self, now: Instant) -> BTreeMap<String, i64> {
         let recent = |(broker, entry): (&String, &Entry)| {
             let (ahead_ms, _) = entry.difference.filter(|(_, at)| now - *at < DIFFERENCE_FOR)?;

@@ -47,78 +47,97 @@ pub struct Gateway {
     pub receives: Receives,
     pub receipts: Mutex<Receipts>,
     pub half_messages: HalfMessages,
-    /// Set off when a renewal has ended.
+    /// Notified when a renewal has ended.
     pub renewed: Notify,
-    /// How many subscriptions to lite topics there have been in this second.
+    /// Limits the rate of subscriptions to lite topics.
     pub subscribing: Mutex<RateLimit>,
-    /// Whose turn it is among equals: queues, brokers, producers.
+    /// The counter for round-robin choices among queues, brokers and producers.
     pub turn: AtomicUsize,
     pub stats: Stats,
     pub started_ms: i64,
-    /// The same by a clock that nobody sets.
+    /// The start by the monotonic clock.
     pub started: Instant,
-    /// As brokers know us.
+    /// The client id with which this proxy registers at brokers.
     pub own_id: String,
-    /// The process ends: nobody waits for messages any more.
+    /// Cancelled when the process stops, which ends all long polls.
     pub ending: Shutdown,
 }
 
-/// What a proxy counts.
+/// The counters of a proxy.
 #[derive(Debug, Default)]
 pub struct Stats {
     pub connections: AtomicU64,
     pub messages_in: AtomicU64,
     pub messages_out: AtomicU64,
     pub request_times: RequestTimes,
-    /// Who is served without being known.
+    /// The clients that are served without authentication.
     pub unsigned: Unsigned,
-    /// Messages a second, in and out, over the last period.
+    /// Messages per second, in and out, over the last period.
     pub rates: Mutex<(f64, f64)>,
-    sampled: Mutex<Option<(Instant, u64, u64)>>,
+    sampled: Mutex<Option<Sample>>,
 }
 
-/// Rates are worked out over no less than this.
+/// The message counters at one time.
+#[derive(Debug, Clone, Copy)]
+struct Sample {
+    at: Instant,
+    messages_in: u64,
+    messages_out: u64,
+}
+
+/// The shortest period over which rates are computed.
 const SAMPLE_MIN: Duration = Duration::from_secs(5);
 
 impl Stats {
-    /// Works out the rates since this was called last, if that is long enough ago.
+    /// Computes the rates since the last sample, if that is old enough.
     pub fn sample(&self, at: Instant) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let now = (at, read(&self.messages_in), read(&self.messages_out));
+        let now = Sample {
+            at,
+            messages_in: read(&self.messages_in),
+            messages_out: read(&self.messages_out),
+        };
+
         let mut sampled = self.sampled.lock();
         let before = *sampled.get_or_insert(now);
-        let seconds = at.duration_since(before.0);
+        let seconds = at.duration_since(before.at);
         if seconds >= SAMPLE_MIN {
             let rate = |now: u64, before: u64| (now - before) as f64 / seconds.as_secs_f64();
-            *self.rates.lock() = (rate(now.1, before.1), rate(now.2, before.2));
+            *self.rates.lock() = (
+                rate(now.messages_in, before.messages_in),
+                rate(now.messages_out, before.messages_out),
+            );
             *sampled = Some(now);
         }
     }
 }
 
-/// How long an acknowledgement waits for renewals of its receipts: clients wait for three seconds, and the
-/// broker has to answer within what is left.
+/// How long an acknowledgement waits for renewals of its receipts. Clients wait for three seconds,
+/// and the broker needs the rest of that time.
 const RENEWAL_WAIT: Duration = Duration::from_secs(1);
 
-/// How soon messages come back whose consumer is gone.
+/// The delay before the messages of a consumer that is gone are redelivered.
 pub const RETURN_MS: i64 = 1000;
 
 /// Why messages are given back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Return {
-    /// They were not sent to a client. They are available at once, and the delivery does not count as an attempt.
+    /// They were not sent to a client. They are available at once, and the delivery does not count
+    /// as an attempt.
     Unsent,
-    /// Their client has shut down, and its application may not have seen them. The delivery does not count.
+    /// Their client has shut down, and its application may not have seen them. The delivery does
+    /// not count.
     Terminated,
-    /// Their client or this proxy is gone. The delivery counts, because a message may have crashed the client.
+    /// Their client or this proxy is gone. The delivery counts, because a message may have crashed
+    /// the client.
     Lost,
 }
 
-/// Receipts of one broker that are renewed or given back at the same time.
+/// The limit on concurrent renewals or releases at one broker.
 pub const AT_ONCE_MAX: usize = 32;
 
 impl Gateway {
-    /// A gateway in front of `backend`.
+    /// Creates a gateway in front of `backend`.
     pub fn new(config: Config, backend: Backend, ending: Shutdown) -> Arc<Self> {
         let own_id = format!("ferromq-proxy@{}@{}", config.name, std::process::id());
         Arc::new(Self {
@@ -156,7 +175,7 @@ impl Gateway {
         time.duration_since(self.started).as_millis() as i64
     }
 
-    /// Where a topic is; a topic that is nowhere is an error of the client.
+    /// The route of a topic. Fails with the client's error code if the topic does not exist.
     pub async fn route(&self, topic: &str) -> Result<Arc<Route>, Failure> {
         let route = self.backend.route(topic).await?;
         route.ok_or_else(|| {
@@ -164,22 +183,25 @@ impl Gateway {
         })
     }
 
-    /// The newest handles of messages whose receipts may have been renewed; renewed no more from here on.
-    /// One whose renewal does not end stays what it is, and its client may ask again.
+    /// Stops renewing receipts, and returns their newest handles. If a renewal does not end in
+    /// time, its receipt is kept and yields an error, so that the client can try again.
     pub async fn release_receipts(
         &self,
         client: &str,
         group: &str,
         handles: &[&str],
     ) -> Vec<Result<String, Failure>> {
-        let message = "the receipt handle is being renewed, and the broker that stores the message does not respond";
+        let message = "the receipt handle is being renewed, and the broker that stores the \
+                       message does not respond";
         let busy = || Err(Failure::new(Code::ProxyTimeout, message));
         let mut newest: Vec<Result<String, Failure>> = vec![busy(); handles.len()];
+
         let waiting = async {
             loop {
                 let mut renewed = pin!(self.renewed.notified());
-                // From here on no renewal ends unseen.
+                // This must precede the check, or the end of a renewal could be missed.
                 renewed.as_mut().enable();
+
                 let mut all_released = true;
                 {
                     let mut receipts = self.receipts.lock();
@@ -192,18 +214,19 @@ impl Gateway {
                         }
                     }
                 }
+
                 if all_released {
                     break;
                 }
                 renewed.await;
             }
         };
-        // Those that are not open any more are of use without the others.
+        // After a timeout, the handles that were released are still returned.
         let _ = tokio::time::timeout(RENEWAL_WAIT, waiting).await;
         newest
     }
 
-    /// The same for one message.
+    /// Like [`Self::release_receipts`], for one message.
     pub async fn release_receipt(
         &self,
         client: &str,
@@ -214,7 +237,7 @@ impl Gateway {
         newest.pop().expect("as many as handles")
     }
 
-    /// Acknowledges messages, each broker's at once; as many outcomes as handles.
+    /// Acknowledges messages, with one request for each broker. Returns one result for each handle.
     pub async fn ack(
         &self,
         group: &str,
@@ -223,8 +246,10 @@ impl Gateway {
     ) -> Vec<Result<(), Failure>> {
         if let [Handle { broker, .. }] = handles {
             let answers = self.backend.ack(broker, group, topic, handles).await.into_iter();
-            return answers.map(|it| it.map_err(|it| self.receipt_failure(broker, it))).collect();
+            let convert = |failed| self.receipt_failure(broker, failed);
+            return answers.map(|answer| answer.map_err(convert)).collect();
         }
+
         let mut outcomes: Vec<Result<(), Failure>> = vec![Ok(()); handles.len()];
         let mut done = vec![false; handles.len()];
         while let Some(first) = done.iter().position(|done| !done) {
@@ -241,7 +266,7 @@ impl Gateway {
         outcomes
     }
 
-    /// Hides a message for `invisible_ms` from now on, and gives the new handle.
+    /// Hides a message for `invisible_ms` from now on, and returns the new handle.
     pub async fn change_invisible_time(
         &self,
         group: &str,
@@ -257,7 +282,8 @@ impl Gateway {
         Ok(handle.renewed(pop_time, invisible_time, revive_qid))
     }
 
-    /// Converts the failure of a request about a receipt. Clients do not repeat a request whose handle is invalid.
+    /// Converts the failure of a request about a receipt. Clients do not repeat a request whose
+    /// handle is invalid.
     fn receipt_failure(&self, broker: &str, failed: Failed) -> Failure {
         let Failed::Refused { code, remark } = &failed else { return failed.into() };
         let is_invalid = match ReplyCode::from_wire(*code) {
@@ -270,6 +296,7 @@ impl Gateway {
             }
             _ => false,
         };
+
         if is_invalid {
             Failure::new(Code::InvalidReceiptHandle, remark.clone())
         } else {
@@ -277,7 +304,7 @@ impl Gateway {
         }
     }
 
-    /// Gives messages back that their consumers have left or never got: every broker's at the same time.
+    /// Releases messages whose consumers have left or never got them, at all brokers concurrently.
     pub async fn give_back(&self, left: Vec<Left>, why: Return) {
         let mut by_broker: HashMap<String, Vec<(Left, bool)>> = HashMap::new();
         // One request suspends the whole delivery of a lite topic.
@@ -289,10 +316,12 @@ impl Gateway {
                 by_broker.entry(handle.broker.to_owned()).or_default().push((left, suspend));
             }
         }
+
         let after_ms = if why == Return::Unsent { 1 } else { RETURN_MS };
         join_all(by_broker.into_values().map(|left| self.give_back_to_one(left, after_ms))).await;
     }
 
+    /// Each message comes with whether its delivery is not to count as an attempt.
     async fn give_back_to_one(&self, left: Vec<(Left, bool)>, after_ms: i64) {
         let each = |(left, suspend)| self.return_message(left, suspend, after_ms);
         stream::iter(left).for_each_concurrent(AT_ONCE_MAX, each).await;
@@ -309,11 +338,14 @@ impl Gateway {
         if let Err(failure) =
             self.change_invisible_time(&group, &topic, &handle, after_ms, reason).await
         {
-            debug!(group, topic, %failure, "cannot release a message; it is redelivered after its invisible time");
+            debug!(
+                group, topic, %failure,
+                "cannot release a message; it is redelivered after its invisible time"
+            );
         }
     }
 
-    /// Tells a client something on its stream.
+    /// Sends a command on the telemetry stream of a client.
     pub fn tell(&self, client_id: &str, command: TelemetryCommand) -> bool {
         self.clients.tell(client_id, command)
     }

@@ -1,7 +1,7 @@
 //! Remembers which broker holds the half message of a transaction.
 //!
-//! The Go client ends a transaction without naming a broker or a topic. The request cannot go to all brokers, because
-//! another broker may hold a different half message at the same position.
+//! The Go client ends a transaction without naming a broker or a topic. The request cannot go to
+//! all brokers, because another broker may hold a different half message at the same position.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -63,7 +63,10 @@ impl HalfMessages {
 
     fn get(&self, position: i64, unique_id: &str) -> Option<String> {
         let key = self.hasher.hash_one((position, unique_id));
-        self.brokers.lock().iter().find_map(|it| it.get(&key).map(ToString::to_string))
+        self.brokers
+            .lock()
+            .iter()
+            .find_map(|generation| generation.get(&key).map(ToString::to_string))
     }
 }
 

@@ -15,11 +15,11 @@ use protocol::record::{Record, sys_flag};
 
 use crate::grpc::{check, time};
 
-/// The user property with all stored properties of a Kafka record, whose order is that of its headers. No message can
-/// have this name.
+/// The user property with all stored properties of a Kafka record, whose order is that of its
+/// headers. No message can have this name.
 pub const STORED_PROPERTIES: &str = "\u{1}";
 
-/// Names that mean something to servers only and are not shown among a message's own properties.
+/// Properties that only servers use. Consumers do not get them as user properties.
 const INTERNAL: [&str; 9] = [
     name::SHARDING_KEY,
     name::TRACE_CONTEXT,
@@ -32,7 +32,8 @@ const INTERNAL: [&str; 9] = [
     name::REDIRECT,
 ];
 
-/// Reserved properties that nearly every message has and that no consumer gets. They are skipped before any decoding.
+/// Reserved properties that nearly every message has and that no consumer gets. They are skipped
+/// before any decoding.
 const UNUSED: [&str; 6] = [
     name::PRODUCER_GROUP,
     name::BORN_TIMESTAMP,
@@ -42,7 +43,7 @@ const UNUSED: [&str; 6] = [
     name::CLUSTER,
 ];
 
-/// The bits a message is stored with.
+/// The system flags with which a message is stored.
 pub fn sys_flags(message: &Message) -> i32 {
     let Some(system) = &message.system_properties else { return 0 };
     let mut flags = 0;
@@ -55,7 +56,7 @@ pub fn sys_flags(message: &Message) -> i32 {
     flags
 }
 
-/// The delay levels that delays are rounded up to, if they are.
+/// The delay levels to which delays are rounded up, if the proxy uses levels.
 #[derive(Debug, Clone, Copy)]
 pub struct Delays<'a> {
     pub levels_ms: Option<&'a [i64]>,
@@ -63,7 +64,7 @@ pub struct Delays<'a> {
 }
 
 impl Delays<'_> {
-    /// The level, from 1, that waits at least for `delay_ms`; the longest when none does.
+    /// The first level, counted from 1, that waits at least `delay_ms`, or else the longest.
     fn level(&self, delay_ms: i64) -> Option<usize> {
         let levels = self.levels_ms?;
         if delay_ms <= 0 {
@@ -78,12 +79,14 @@ pub fn to_entry(message: &Message, topic: &str, remote: &str, delays: &Delays<'_
     static NONE: LazyLock<SystemProperties> = LazyLock::new(SystemProperties::default);
     let kind = check::kind(message);
     let system = message.system_properties.as_ref().unwrap_or(&NONE);
+
     let mut stored = Vec::with_capacity(256);
     let mut put = |name: &str, value: &str| {
         if !value.is_empty() {
             properties::append(&mut stored, name, value.as_bytes());
         }
     };
+
     for (key, value) in &message.user_properties {
         put(key, value);
     }
@@ -92,6 +95,7 @@ pub fn to_entry(message: &Message, topic: &str, remote: &str, delays: &Delays<'_
         put(name::KEYS, system.keys.join(" ").trim());
     }
     put(name::UNIQ_KEY, &system.message_id);
+
     if kind == MessageType::Transaction {
         put(name::TRANSACTION_PREPARED, "true");
         if let Some(duration) = &system.orphaned_transaction_recovery_duration {
@@ -99,6 +103,7 @@ pub fn to_entry(message: &Message, topic: &str, remote: &str, delays: &Delays<'_
             put(name::CHECK_IMMUNITY_TIME_IN_SECONDS, &seconds);
         }
     }
+
     if let Some(at) = &system.delivery_timestamp {
         let delay_ms = check::delay_ms(system, delays.now_ms).unwrap_or(0);
         if let Some(level) = delays.level(delay_ms) {
@@ -110,9 +115,10 @@ pub fn to_entry(message: &Message, topic: &str, remote: &str, delays: &Delays<'_
         }
         put(name::TIMER_DELIVER_MS, itoa::Buffer::new().format(time::timestamp_ms(at)));
     }
-    // What a client says of a message that it sends for the first time means nothing.
-    let again = topic.starts_with(protocol::name::RETRY_PREFIX);
-    let reconsume_times = system.delivery_attempt.filter(|_| again).unwrap_or_default().max(0);
+
+    // The number of attempts counts only in a message for a retry topic.
+    let is_retry = topic.starts_with(protocol::name::RETRY_PREFIX);
+    let reconsume_times = system.delivery_attempt.filter(|_| is_retry).unwrap_or_default().max(0);
     put(name::PRODUCER_GROUP, topic);
     put(name::SHARDING_KEY, system.message_group.as_deref().unwrap_or_default());
     put(name::TRACE_CONTEXT, system.trace_context.as_deref().unwrap_or_default());
@@ -120,18 +126,20 @@ pub fn to_entry(message: &Message, topic: &str, remote: &str, delays: &Delays<'_
     if let Some(priority) = system.priority {
         put(name::PRIORITY, itoa::Buffer::new().format(priority));
     }
+
     let born_host = system.born_host.trim();
     put(name::BORN_HOST, if born_host.is_empty() { remote } else { born_host });
     if let Some(born) = &system.born_timestamp {
         put(name::BORN_TIMESTAMP, itoa::Buffer::new().format(time::timestamp_ms(born)));
     }
+
     Entry { body: message.body.clone(), properties: stored, reconsume_times }
 }
 
-/// How a message came to its consumer.
+/// The fields of a message that depend on its delivery.
 #[derive(Debug, Clone, Default)]
 pub struct Delivery {
-    /// The topic that was asked for; a retried record may bear another.
+    /// The topic that the consumer asked for. A retried record may have another.
     pub topic: Resource,
     pub handle: Option<String>,
     pub attempt: i32,
@@ -153,23 +161,26 @@ pub fn from_record(record: &Record<'_>, records: &Bytes, delivery: Delivery) -> 
         delivery_attempt: Some(delivery.attempt),
         ..SystemProperties::default()
     };
+
     let mut message = Message {
         topic: Some(delivery.topic),
         body: records.slice_ref(record.body),
         ..Message::default()
     };
-    let mut seen = ExtraProperties::default();
+
+    let mut extra = ExtraProperties::default();
     for (name, value) in properties::pairs(record.properties) {
         if UNUSED.iter().any(|unused| unused.as_bytes() == name) {
             continue;
         }
         let name = String::from_utf8_lossy(name);
         let value = String::from_utf8_lossy(value);
-        seen.property(&name, &value, &mut system);
+        extra.property(&name, &value, &mut system);
         if !properties::is_reserved(&name) && !INTERNAL.contains(&name.as_ref()) {
             message.user_properties.insert(name.into_owned(), value.into_owned());
         }
     }
+
     if system.message_id.is_empty() {
         system.message_id =
             protocol::id::encode_offset_id(record.store_host, record.physical_offset);
@@ -177,11 +188,12 @@ pub fn from_record(record: &Record<'_>, records: &Bytes, delivery: Delivery) -> 
     if system.born_host.is_empty() {
         system.born_host = record.born_host.ip().to_string();
     }
-    system.message_type = seen.kind(&system).into();
-    system.dead_letter_queue = match (seen.dead_topic, seen.dead_id) {
+    system.message_type = extra.kind(&system).into();
+    system.dead_letter_queue = match (extra.dead_topic, extra.dead_id) {
         (Some(topic), Some(message_id)) => Some(DeadLetterQueue { topic, message_id }),
         _ => None,
     };
+
     message.system_properties = Some(system);
     message
 }
@@ -244,12 +256,12 @@ impl ExtraProperties {
     }
 }
 
-/// What consumers decompress: anything compressed is named gzip, as the stock proxy does.
+/// Reports every compressed body as gzip, as the stock proxy does.
 fn encoding(flags: i32) -> Encoding {
     if flags & sys_flag::COMPRESSED == 0 { Encoding::Identity } else { Encoding::Gzip }
 }
 
-/// The checksum every client agrees on: MD5 in upper-case hex digits.
+/// The checksum that every client supports: MD5 in upper-case hexadecimal digits.
 pub(crate) fn digest(body: &[u8]) -> Digest {
     Digest { r#type: DigestType::Md5.into(), checksum: hex::upper(&Md5::digest(body)) }
 }

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use crate::message::{Delivery, from_record};
 
-/// A message that is now hidden from others.
+/// A popped message, which is hidden from other consumers.
 #[derive(Debug, Clone)]
 pub struct Taken {
     pub message: Message,
@@ -20,10 +20,11 @@ pub struct Taken {
     pub attempt: i32,
 }
 
-/// Messages one pop may bring.
+/// The limit on the messages of one pop.
 const MESSAGES_MAX: usize = 1024;
 
-/// Reads the records; one that cannot be read ends its piece, as nothing after it can be found.
+/// Converts the records of a pop. A damaged record ends its buffer, because the next record cannot
+/// be found.
 pub fn messages(
     popped: &PoppedMessages,
     broker: &str,
@@ -36,9 +37,10 @@ pub fn messages(
         Some(info) if in_order => counts(info),
         _ => BTreeMap::new(),
     };
+
     let mut taken = Vec::with_capacity(popped.records.len());
-    for piece in &popped.records {
-        read(popped, piece.clone(), &mut taken, |record, records| {
+    for buffer in &popped.records {
+        read(popped, buffer.clone(), &mut taken, |record, records| {
             let mut taken = message(popped, record, records, broker, topic, &starts, &counts)?;
             if wants_stored_properties
                 && properties::contains(record.properties, protocol::kafka::PROPERTY)
@@ -55,13 +57,13 @@ pub fn messages(
     taken
 }
 
-/// The same for messages of lite topics, which are counted by the light queue that each of them stands in.
+/// Like [`messages`], for lite topics. The offset of such a message is that in its light queue.
 pub fn lite_messages(popped: &PoppedMessages, broker: &str, topic: &Resource) -> Vec<Taken> {
     let counts = popped.header.order_count_info.as_deref().unwrap_or_default();
     let mut counts = counts.split(';').map(|times| times.parse().unwrap_or(0));
     let mut taken = Vec::new();
-    for piece in &popped.records {
-        read(popped, piece.clone(), &mut taken, |record, records| {
+    for buffer in &popped.records {
+        read(popped, buffer.clone(), &mut taken, |record, records| {
             let times = counts.next().unwrap_or(0);
             lite_message(popped, record, records, broker, topic, times)
         });
@@ -84,6 +86,7 @@ fn lite_message(
         warn!(broker, topic = topic.name, "a message of a lite topic has no queue offset");
         return None;
     };
+
     let start = handle::HandleFields {
         start_offset: 0,
         pop_time_ms: header.pop_time,
@@ -95,6 +98,7 @@ fn lite_message(
         offset,
     };
     let handle = format!("{} {lite_topic}", start.handle(record.physical_offset));
+
     let attempt = times.max(0).saturating_add(1);
     let delivery = Delivery {
         topic: topic.clone(),
@@ -102,6 +106,7 @@ fn lite_message(
         attempt,
         invisible_ms: Some(header.invisible_time),
     };
+
     let mut message = from_record(record, records, delivery);
     if let Some(system) = &mut message.system_properties {
         system.queue_offset = Some(offset);
@@ -109,7 +114,7 @@ fn lite_message(
     Some(Taken { message, handle, attempt })
 }
 
-/// Reads one piece, record by record.
+/// Reads one buffer, record by record.
 fn read(
     popped: &PoppedMessages,
     mut rest: bytes::Bytes,
@@ -142,8 +147,9 @@ fn message(
     let queue = record.queue_id;
     let offset = record.queue_offset;
     let retry = Retry::of(record.topic, &topic.name);
-    // A message that comes again may carry what its broker made for it: stock brokers write it into retries
-    // when they give them the name of their topic back; others leave them the name they are stored under.
+
+    // A stock broker that restores the original topic of a retried message writes the handle into a
+    // property. Other retries keep the name of their retry topic.
     let handle = match properties::get_str(record.properties, name::POP_CK) {
         Some(extra_info) => format!("{extra_info} {}", record.physical_offset),
         None => handle::HandleFields {
@@ -162,10 +168,12 @@ fn message(
         warn!(broker, topic = topic.name, handle, "a popped message has no valid receipt handle");
         return None;
     }
+
     let count = |offset| counts.get(&(retry.flag(), queue, offset));
     let counted = count(Some(offset)).or_else(|| count(None));
     let times = counted.copied().filter(|times| *times > 0).unwrap_or(record.reconsume_times);
     let attempt = times.saturating_add(1);
+
     let delivery = Delivery {
         topic: topic.clone(),
         handle: Some(handle.clone()),
@@ -176,24 +184,29 @@ fn message(
     Some(Taken { message, handle, attempt })
 }
 
-/// `retry queue offset;…` by retry flag and queue.
+/// Parses the first offsets, `retry queue offset;…`. The key is the retry flag and the queue.
 fn starts(info: &str) -> BTreeMap<(&str, i32), i64> {
     let mut starts = BTreeMap::new();
     starts.extend(info.split(';').filter_map(|entry| {
         let mut words = entry.split_ascii_whitespace();
         let retry = words.next()?;
-        Some(((retry, words.next()?.parse::<i32>().ok()?), words.next()?.parse::<i64>().ok()?))
+        let queue: i32 = words.next()?.parse().ok()?;
+        let offset: i64 = words.next()?.parse().ok()?;
+        Some(((retry, queue), offset))
     }));
     starts
 }
 
-/// `retry queue times;…` for whole queues and `retry qo<queue>%<offset> times` for one message.
+/// Parses the numbers of earlier deliveries: `retry queue times;…` for a whole queue, and
+/// `retry qo<queue>%<offset> times` for one message. The key is the retry flag, the queue and the
+/// offset.
 fn counts<'i>(info: &'i str) -> BTreeMap<(&'i str, i32, Option<i64>), i32> {
     let read = |entry: &'i str| {
         let mut words = entry.split(' ');
         let retry = words.next()?;
         let position = words.next()?;
         let times = words.next()?.parse().ok()?;
+
         let position = match position.strip_prefix("qo") {
             Some(position) => {
                 let (queue, offset) = position.split_once('%')?;

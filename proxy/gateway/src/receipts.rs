@@ -1,6 +1,30 @@
-//! Tracks the receipt handles to renew for each consumer, and when. Pure: the driver calls the brokers.
+//! Tracks the receipt handles to renew for each consumer, and when. This module does no I/O;
+//! [`crate::renewal`] calls the brokers.
 //!
-//! All times are those of the proxy's monotonic clock. The times in a handle are a broker's, and are not read here.
+//! A consumer keeps the handle with which it received a message. A renewal may give the message a
+//! newer handle, which only this proxy knows. All times are those of the proxy's monotonic clock.
+//! The times in a handle are a broker's, and are not read here.
+//!
+//! # States
+//!
+//! | state | meaning | next |
+//! | --- | --- | --- |
+//! | held | `take` has added it | renewing by `begin`; former or gone by `release` or `due` |
+//! | renewing | a request is at the broker | held by `renewed` or `failed` |
+//! | former | it was renewed and is no longer held | gone after ten minutes |
+//!
+//! `due` drops a receipt that has expired, has been held for [`HELD_MAX_MS`], or whose response was
+//! lost. `abandon`, `leave` and `end` remove receipts that are held or renewing.
+//!
+//! # Invariant
+//!
+//! A receipt has at most one renewal in progress, and `release` returns no handle during it. An
+//! acknowledgement therefore does not use a handle that a renewal is about to replace.
+//!
+//! # After a crash
+//!
+//! Nothing is stored. The renewals stop, and the broker redelivers each unacknowledged message when
+//! its invisible time ends.
 
 mod attempts;
 mod former;
@@ -15,19 +39,20 @@ pub use former::{Former, FormerReceipts};
 
 use crate::http2::Arrival;
 
-/// A receipt is renewed when its message would be visible in so long.
+/// A receipt is renewed this long before its message would become visible.
 pub const AHEAD_MS: i64 = 10_000;
-/// No message is kept from others for longer than this.
+/// No message is hidden from other consumers for longer than this.
 pub const HELD_MAX_MS: i64 = 3 * 60 * 60 * 1000;
 /// Limit (gRPC): Receipt handles that one proxy renews. Further messages keep the invisible time
 /// with which they were received.
 pub const RECEIPTS_MAX: usize = 1_000_000;
-/// Renewals of one look; what is due beyond has its turn at the next.
+/// The limit on renewals in one round. The others wait for the next round.
 const DUE_MAX: usize = 100_000;
-/// A receipt is verified at most once in this time, however often its client asks for more messages.
+/// A receipt is verified at most once in this time, however often its client asks for more
+/// messages.
 const VERIFY_PERIOD_MS: i64 = 500;
 
-/// Receipts to be renewed.
+/// The receipts that this proxy renews.
 #[derive(Debug, Default)]
 pub struct Receipts {
     by_client: HashMap<String, HashMap<Key, Held>>,
@@ -43,7 +68,8 @@ pub struct Delivery<'d> {
     pub group: &'d str,
     pub topic: &'d str,
     pub visible_at_ms: i64,
-    /// The receipts of a lost response are not renewed, so its messages return after their invisible time.
+    /// The receipts of a lost response are not renewed, so its messages return after their
+    /// invisible time.
     pub arrival: &'d Arc<Arrival>,
 }
 
@@ -64,7 +90,9 @@ struct Held {
     /// The earliest time of the next verification.
     verify_at_ms: i64,
     arrival: Arc<Arrival>,
+    /// Whether a renewal has succeeded.
     renewed: bool,
+    /// Whether a renewal is in progress.
     busy: bool,
 }
 
@@ -88,30 +116,30 @@ impl Held {
     }
 }
 
-/// One renewal to be asked for.
+/// A renewal to request from a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Renewal {
     pub client: String,
     pub group: String,
     pub topic: String,
-    /// What names the receipt here.
+    /// The handle that the consumer has.
     pub handle: String,
-    /// What names it to the broker.
+    /// The handle that the broker knows.
     pub newest: String,
 }
 
-/// A receipt that its consumer has done with.
+/// The result of releasing a receipt.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Released {
     /// No newer handle is known.
     Unknown,
-    /// The handle the broker knows.
+    /// The handle that the broker knows.
     Now(String),
-    /// A renewal is under way; ask again when it has ended.
+    /// A renewal is in progress. Try again when it has ended.
     Busy,
 }
 
-/// A message that its consumer has left or never got.
+/// A message whose consumer has left, or has never received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Left {
     pub group: String,
@@ -120,12 +148,13 @@ pub struct Left {
 }
 
 impl Receipts {
-    /// Adds one message of a delivery; false when there are too many.
+    /// Adds one message of a delivery. Returns false if the limit of receipts is reached.
     pub fn take(&mut self, delivery: &Delivery<'_>, handle: &str, now_ms: i64) -> bool {
         let Delivery { client, group, topic, visible_at_ms, arrival } = *delivery;
         if self.count >= RECEIPTS_MAX {
             return false;
         }
+
         let held = Held {
             topic: topic.to_owned(),
             newest: handle.to_owned(),
@@ -136,6 +165,7 @@ impl Receipts {
             renewed: false,
             busy: false,
         };
+
         let key = Key { group: group.to_owned(), handle: handle.to_owned() };
         if self.by_client.entry(client.to_owned()).or_default().insert(key, held).is_none() {
             self.count += 1;
@@ -143,7 +173,8 @@ impl Receipts {
         true
     }
 
-    /// The consumer is done with the message: nothing is renewed any more. A repeated call returns the same handle.
+    /// Stops renewing a receipt, because its consumer has finished with the message. A repeated
+    /// call returns the same handle.
     pub fn release(&mut self, client: &str, group: &str, handle: &str, now_ms: i64) -> Released {
         let key = Key { group: group.to_owned(), handle: handle.to_owned() };
         match self.by_client.get(client).and_then(|held| held.get(&key)) {
@@ -160,41 +191,45 @@ impl Receipts {
         }
     }
 
-    /// The message did not reach its consumer: nobody has the receipt any more. What the broker knows it by.
+    /// Removes the receipt of a message that did not reach its consumer. The result has the newest
+    /// handle.
     pub fn abandon(&mut self, client: &str, group: &str, handle: &str) -> Option<Left> {
         let key = Key { group: group.to_owned(), handle: handle.to_owned() };
         let gone = self.remove(client, &key)?;
         Some(Left { group: key.group, topic: gone.topic, handle: gone.newest })
     }
 
-    /// What has to be renewed now, by broker, without those of brokers that are `passed_over`. A renewal is
-    /// to be begun with [`Receipts::begin`], as much may have happened until its turn comes.
+    /// The renewals that are due, by broker, except at the brokers that are `skipped`. The caller
+    /// must confirm each with [`Receipts::begin`], because its receipt may change while it waits.
     pub fn due(
         &mut self,
         now_ms: i64,
-        passed_over: impl Fn(&str) -> bool,
+        skipped: impl Fn(&str) -> bool,
     ) -> HashMap<String, Vec<Renewal>> {
         let mut due: HashMap<String, Vec<Renewal>> = HashMap::new();
         let mut found = 0;
         let mut dropped = 0;
+
         self.former.expire(now_ms);
         self.attempts.expire();
+
         self.by_client.retain(|client, receipts| {
             receipts.retain(|key, held| {
                 if held.busy || held.visible_at_ms - now_ms > AHEAD_MS {
                     return true;
                 }
-                let over = now_ms - held.taken_ms >= HELD_MAX_MS
+                let has_ended = now_ms - held.taken_ms >= HELD_MAX_MS
                     || held.visible_at_ms <= now_ms
                     || held.arrival.is_lost();
-                let handle = Handle::parse(&held.newest).ok().filter(|_| !over);
+                let handle = Handle::parse(&held.newest).ok().filter(|_| !has_ended);
                 let Some(broker) = handle.map(|handle| handle.broker) else {
                     dropped += 1;
                     // The broker accepts an acknowledgement until it redelivers the message.
                     held.leave_to(&mut self.former, key, now_ms);
                     return false;
                 };
-                if found >= DUE_MAX || passed_over(broker) {
+
+                if found >= DUE_MAX || skipped(broker) {
                     return true;
                 }
                 found += 1;
@@ -203,11 +238,13 @@ impl Receipts {
             });
             !receipts.is_empty()
         });
+
         self.count -= dropped;
         due
     }
 
-    /// Early renewals for the receipts of a client. A broker refuses those whose messages the client no longer holds.
+    /// Early renewals for the receipts of a client. A broker refuses those whose messages the
+    /// client no longer holds.
     pub fn verifications(&mut self, client: &str, now_ms: i64) -> Vec<Renewal> {
         let mut renewals = Vec::new();
         for (key, held) in self.by_client.get_mut(client).into_iter().flatten() {
@@ -227,8 +264,8 @@ impl Receipts {
         }
     }
 
-    /// Whether a renewal still makes sense. If so, it is then to be reported as `renewed` or `failed`, and
-    /// until then the receipt cannot be released.
+    /// Begins a renewal, unless it is no longer needed. If this returns true, the receipt cannot be
+    /// released until the caller reports the result with `renewed` or `failed`.
     pub fn begin(&mut self, renewal: &Renewal, now_ms: i64) -> bool {
         let is_current = |held: &&mut Held| !held.busy && held.newest == renewal.newest;
         let Some(held) = self.held(renewal).filter(is_current) else { return false };
@@ -236,8 +273,8 @@ impl Receipts {
         held.busy
     }
 
-    /// The broker hides the message until `visible_at_ms` under the handle `newest`; false when nobody
-    /// holds the receipt any more.
+    /// Records that the broker hides the message until `visible_at_ms` under the handle `newest`.
+    /// Returns false if the receipt has been removed in the meantime.
     #[must_use]
     pub fn renewed(&mut self, renewal: &Renewal, newest: String, visible_at_ms: i64) -> bool {
         let Some(held) = self.held(renewal) else { return false };
@@ -248,16 +285,17 @@ impl Receipts {
         true
     }
 
-    /// The broker did not; `finally` when it never will. Otherwise the renewal is repeated until the message is visible.
-    pub fn failed(&mut self, renewal: &Renewal, finally: bool, now_ms: i64) {
+    /// Records a failed renewal. Unless the failure `is_final`, the renewal is repeated until the
+    /// message is visible.
+    pub fn failed(&mut self, renewal: &Renewal, is_final: bool, now_ms: i64) {
         let Some(held) = self.held(renewal) else { return };
         held.busy = false;
-        if finally {
+        if is_final {
             self.release(&renewal.client, &renewal.group, &renewal.handle, now_ms);
         }
     }
 
-    /// The client is gone: what it held.
+    /// Removes and returns the receipts of a client that is gone.
     pub fn leave(&mut self, client: &str) -> Vec<Left> {
         let held = self.by_client.remove(client).unwrap_or_default();
         self.count -= held.len();
@@ -266,8 +304,9 @@ impl Receipts {
             .collect()
     }
 
-    /// Renews nothing any more. Gives those that were renewed: the broker may have replaced the handle
-    /// that their consumers have, and no other proxy knows the newer one. The others can go to another proxy.
+    /// Removes all receipts, and returns those that were renewed. The broker may have replaced
+    /// their handles, and no other proxy knows the newer ones. The other receipts remain valid at
+    /// any proxy.
     pub fn end(&mut self) -> Vec<Left> {
         let all = std::mem::take(&mut self.by_client).into_values().flatten();
         self.count = 0;
@@ -276,7 +315,7 @@ impl Receipts {
             .collect()
     }
 
-    /// How many messages a client holds.
+    /// The number of messages that a client holds.
     pub fn held_by(&self, client: &str) -> usize {
         let held = self.by_client.get(client).into_iter().flat_map(HashMap::values);
         held.filter(|held| !held.arrival.is_lost()).count()

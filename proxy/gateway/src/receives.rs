@@ -1,6 +1,7 @@
 //! The receive calls that are waiting for messages, so that their clients can end them.
 //!
-//! A client that cancels a call loses the response that may be in flight. A call that is ended responds as usual.
+//! A client that cancels a call loses the response that may be in flight. A call that is ended
+//! responds as usual.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,8 +9,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use remoting::process::Shutdown;
 
-/// The client, its id for the call, and a serial number.
-type Key = (String, String, u64);
+/// Identifies a call. The order keeps the calls of a client, and those with one id, together.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    client: String,
+    /// The id that the client gave the call.
+    id: String,
+    serial: u64,
+}
 
 /// The waiting calls of all clients.
 #[derive(Debug, Default)]
@@ -29,7 +36,9 @@ pub struct Receive<'r> {
 
 impl Receives {
     pub fn begin(&self, client: &str, id: &str) -> Receive<'_> {
-        let key = (client.to_owned(), id.to_owned(), self.serials.fetch_add(1, Ordering::Relaxed));
+        let serial = self.serials.fetch_add(1, Ordering::Relaxed);
+        let key = Key { client: client.to_owned(), id: id.to_owned(), serial };
+
         let ended = Shutdown::new();
         self.waiting.lock().insert(key.clone(), ended.clone());
         Receive { all: self, key, ended }
@@ -37,9 +46,10 @@ impl Receives {
 
     /// Ends the calls of a client that have this id, or else all of its calls.
     pub fn end(&self, client: &str, id: Option<&str>) {
-        let first = (client.to_owned(), id.unwrap_or_default().to_owned(), 0);
+        let first =
+            Key { client: client.to_owned(), id: id.unwrap_or_default().to_owned(), serial: 0 };
         let waiting = self.waiting.lock();
-        let is_meant = |key: &Key| key.0 == client && id.is_none_or(|id| key.1 == id);
+        let is_meant = |key: &Key| key.client == client && id.is_none_or(|id| key.id == id);
         for (_, ended) in waiting.range(first..).take_while(|(key, _)| is_meant(key)) {
             ended.cancel();
         }

@@ -1,4 +1,5 @@
-//! Renews receipts in time, and gives back those whose clients are gone: the driver of [`crate::receipts`].
+//! Renews receipts in time, and releases those whose clients are gone. This is the driver of
+//! [`crate::receipts`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,20 +20,23 @@ use crate::grpc::status::Failure;
 use crate::members;
 use crate::receipts::Renewal;
 
-/// How long a process that ends takes to give back what nobody else can.
-const RETURN_MAX: Duration = Duration::from_secs(3);
+/// How long a stopping proxy may take to release the messages whose newest handles only it knows.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a receive call waits for the verification of its client's receipts.
-const VERIFY_MAX: Duration = Duration::from_secs(1);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Looks at receipts and clients again and again until `served`: until nobody acknowledges anything any more.
+/// Renews receipts and expires clients periodically, until `served` says that the last call has
+/// ended.
 pub async fn run(gateway: Arc<Gateway>, served: Shutdown) {
     let mut period = tokio::time::interval(gateway.config.renew_period);
     let mut renewing: HashMap<String, JoinHandle<()>> = HashMap::new();
+
     while served.run_until_cancelled(period.tick()).await.is_some() {
         gateway.stats.sample(clock::instant());
         expire(&gateway);
+
         renewing.retain(|_, task| !task.is_finished());
-        // A broker that does not answer has but its own receipts waiting.
+        // Each broker has its own task, so one that does not respond delays only its own receipts.
         let due = gateway
             .receipts
             .lock()
@@ -41,10 +45,13 @@ pub async fn run(gateway: Arc<Gateway>, served: Shutdown) {
             renewing.insert(broker, tokio::spawn(renew_all(gateway.clone(), renewals)));
         }
     }
-    renewing.into_values().for_each(|task| task.abort());
+
+    for task in renewing.into_values() {
+        task.abort();
+    }
     let left = gateway.receipts.lock().end();
     let count = left.len();
-    if tokio::time::timeout(RETURN_MAX, gateway.give_back(left, Return::Lost)).await.is_err() {
+    if tokio::time::timeout(RETURN_TIMEOUT, gateway.give_back(left, Return::Lost)).await.is_err() {
         debug!(count, "timed out while releasing unacknowledged messages");
     }
 }
@@ -59,22 +66,25 @@ fn expire(gateway: &Arc<Gateway>) {
     }
 }
 
-/// Releases the messages of a client that is silent here, unless a load balancer sends its calls to other proxies.
+/// Releases the messages of a client that is silent here, unless a load balancer sends its calls to
+/// other proxies.
 async fn release_when_gone(gateway: Arc<Gateway>, client: String) {
     // Until then, the brokers may still have this proxy's own report of the client.
     tokio::time::sleep(3 * members::REPORT_DELAY).await;
-    let patience = gateway.config.client_silent_max.min(ABSENT_MAX);
-    let mut listed = None;
+    let timeout = gateway.config.client_silent_max.min(ABSENT_MAX);
+    let mut listed_at = None;
+
     loop {
         let Some(receipt) = gateway.receipts.lock().any_of(&client) else { return };
         let Ok(Handle { broker, .. }) = Handle::parse(&receipt.newest) else { break };
         if members::is_listed(&gateway, broker, &receipt.group, &client).await {
-            listed = Some(clock::instant());
+            listed_at = Some(clock::instant());
         }
+
         if gateway.clients.knows(&client) {
             return;
         }
-        if listed.is_none_or(|listed| listed.elapsed() >= patience) {
+        if listed_at.is_none_or(|listed_at| listed_at.elapsed() >= timeout) {
             break;
         }
         tokio::time::sleep(gateway.config.renew_period).await;
@@ -89,7 +99,7 @@ pub(crate) async fn verify(gateway: &Arc<Gateway>, client: &str) {
     let renewals = gateway.receipts.lock().verifications(client, gateway.running_ms());
     // A renewal that has begun must end, even if the caller stops waiting.
     let renewing = tokio::spawn(renew_all(gateway.clone(), renewals));
-    let _ = tokio::time::timeout(VERIFY_MAX, renewing).await;
+    let _ = tokio::time::timeout(VERIFY_TIMEOUT, renewing).await;
 }
 
 async fn renew_all(gateway: Arc<Gateway>, renewals: Vec<Renewal>) {
@@ -103,10 +113,11 @@ async fn renew(gateway: &Gateway, renewal: Renewal) {
     if !gateway.receipts.lock().begin(&renewal, asked_ms) {
         return;
     }
+
     let group = &renewal.group;
     let topic = &renewal.topic;
     let outcome = match Handle::parse(&renewal.newest) {
-        // Never for long: if this proxy is killed, the message comes back only after that.
+        // The time is short, because a message returns only after it if this proxy is killed.
         Ok(handle) => {
             gateway
                 .change_invisible_time(group, topic, &handle, invisible_ms, Reason::Renewal)
@@ -114,13 +125,15 @@ async fn renew(gateway: &Gateway, renewal: Renewal) {
         }
         Err(error) => Err(Failure::new(Code::InvalidReceiptHandle, error.to_string())),
     };
+
     match outcome {
         Ok(newest) => {
             let visible_ms = asked_ms.saturating_add(invisible_ms);
             let held = gateway.receipts.lock().renewed(&renewal, newest.clone(), visible_ms);
             if !held && let Ok(handle) = Handle::parse(&newest) {
-                // The message was given back in the meantime, and this renewal may have undone that. The handle is
-                // kept, so that the other request still decides whether the delivery counts.
+                // The message was given back in the meantime, and this renewal may have undone
+                // that. The handle is kept, so that the other request still decides whether the
+                // delivery counts.
                 let undone = gateway.change_invisible_time(
                     group,
                     topic,
@@ -135,9 +148,10 @@ async fn renew(gateway: &Gateway, renewal: Renewal) {
         }
         Err(failure) => {
             debug!(group, topic, %failure, "cannot renew a receipt handle");
-            let finally = failure.code == Code::InvalidReceiptHandle;
-            gateway.receipts.lock().failed(&renewal, finally, gateway.running_ms());
+            let is_final = failure.code == Code::InvalidReceiptHandle;
+            gateway.receipts.lock().failed(&renewal, is_final, gateway.running_ms());
         }
     }
+
     gateway.renewed.notify_waiters();
 }

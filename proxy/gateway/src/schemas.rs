@@ -1,4 +1,5 @@
-//! The interface through which the gateway checks messages against the enforced schemas of their topics.
+//! The interface through which the gateway checks messages against the enforced schemas of their
+//! topics.
 
 use std::fmt::{Debug, Display};
 

@@ -27,14 +27,17 @@ pub(crate) async fn ack_message(
         let message = format!("the request has too many entries; the limit is {ENTRIES_MAX}");
         return Err(Failure::new(Code::BadRequest, message));
     }
-    let handles: Vec<&str> = request.entries.iter().map(|it| it.receipt_handle.as_str()).collect();
+
+    // A renewal may have replaced the handle that the client has.
+    let handles: Vec<&str> =
+        request.entries.iter().map(|entry| entry.receipt_handle.as_str()).collect();
     let newest = gateway.release_receipts(&context.client_id, group, &handles).await;
-    let read: Vec<Result<Handle<'_>, Failure>> = newest
+    let parsed: Vec<Result<Handle<'_>, Failure>> = newest
         .iter()
         .zip(&request.entries)
         .map(|(newest, entry)| {
             let newest = newest.as_ref().map_err(Failure::clone)?;
-            let handle = readable(newest)?;
+            let handle = parse_handle(newest)?;
             if *newest == entry.receipt_handle && has_expired(gateway, context, &handle) {
                 return Err(Failure::new(
                     Code::InvalidReceiptHandle,
@@ -44,11 +47,13 @@ pub(crate) async fn ack_message(
             Ok(handle.of_lite_topic(entry.lite_topic.as_deref()))
         })
         .collect();
-    let good: Vec<Handle<'_>> = read.iter().flatten().copied().collect();
-    let mut outcomes = gateway.ack(group, topic, &good).await.into_iter();
+
+    let valid: Vec<Handle<'_>> = parsed.iter().flatten().copied().collect();
+    let mut outcomes = gateway.ack(group, topic, &valid).await.into_iter();
+
     let mut entries = Vec::with_capacity(request.entries.len());
-    for (entry, read) in request.entries.iter().zip(&read) {
-        let outcome = match read {
+    for (entry, parsed) in request.entries.iter().zip(&parsed) {
+        let outcome = match parsed {
             Ok(_) => outcomes.next().unwrap_or(Ok(())),
             Err(failure) => Err(failure.clone()),
         };
@@ -56,19 +61,22 @@ pub(crate) async fn ack_message(
         let status = Some(outcome.map_or_else(Failure::status, |()| ok()));
         entries.push(AckMessageResultEntry { message_id, receipt_handle, status });
     }
+
     let status = Some(overall(entries.iter().map(|entry| &entry.status)));
     Ok(AckMessageResponse { status, entries })
 }
 
-/// Whether the invisible time that the consumer chose has ended by the broker's clock. In doubt, the broker decides.
+/// Whether the invisible time that the consumer chose has ended by the broker's clock. In doubt,
+/// the broker decides.
 ///
-/// A push consumer chooses no time, and another proxy may have renewed its handle. If only other proxies know the kind of
-/// a client, it is recognized by the invisible time that proxies choose.
+/// A push consumer chooses no time, and another proxy may have renewed its handle. If only other
+/// proxies know the kind of a client, it is recognized by the invisible time that proxies choose.
 fn has_expired(gateway: &Gateway, context: &Context, handle: &Handle<'_>) -> bool {
     let broker_ms = gateway.broker_clocks.reached_ms(handle.broker, clock::instant());
     if broker_ms.is_none_or(|broker_ms| handle.visible_at_ms() >= broker_ms) {
         return false;
     }
+
     match gateway.clients.kind(&context.client_id) {
         ClientType::PushConsumer | ClientType::LitePushConsumer => false,
         ClientType::Unspecified if !context.client_id.is_empty() => {
@@ -78,8 +86,8 @@ fn has_expired(gateway: &Gateway, context: &Context, handle: &Handle<'_>) -> boo
     }
 }
 
-/// A handle as its client sent it.
-pub(super) fn readable(text: &str) -> Result<Handle<'_>, Failure> {
+/// Parses a receipt handle from a client.
+pub(super) fn parse_handle(text: &str) -> Result<Handle<'_>, Failure> {
     let malformed = |error: backend::handle::MalformedHandle| {
         Failure::new(Code::InvalidReceiptHandle, error.to_string())
     };

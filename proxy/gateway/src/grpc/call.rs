@@ -1,4 +1,5 @@
-//! One call of the messaging service: reads its request, admits its caller, and writes its response.
+//! One call of the messaging service: reads its request, admits its caller, and writes its
+//! response.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::http2::Arrival;
 use crate::http2::stream::{Gone, Responder};
 use crate::reading::Counted;
 
-/// A response that the client has not read after this time is given up, even if the call has a later deadline or none.
+/// A response that the client has not read after this time is given up, even if the call has a
+/// later deadline or none.
 const READ_WITHIN: Duration = Duration::from_secs(600);
 
 /// The state that all calls of a connection share.
@@ -47,7 +49,8 @@ pub(super) trait Request: access::Asked + codec::Asked + prost::Message + Defaul
 impl<T: access::Asked + codec::Asked + prost::Message + Default> Request for T {}
 
 impl Call {
-    /// Serves a call with one response message, whose status reports any failure. `metadata` goes into the response.
+    /// Serves a call with one response message, whose status reports any failure. `metadata` goes
+    /// into the response.
     pub(super) async fn unary<Q: Request, A: Reply>(
         &mut self,
         metadata: HeaderMap,
@@ -56,6 +59,7 @@ impl Call {
         let Some(request) = self.request::<Q>().await? else { return Ok(()) };
         let begun = clock::instant();
         let context = self.admit(&request).await?;
+
         let gateway = &self.channel.gateway;
         let outcome = match context {
             Ok(ref context) => {
@@ -65,8 +69,10 @@ impl Call {
             }
             Err(failure) => Err(failure),
         };
+
         let code = outcome.as_ref().err().map_or(Code::Ok, |failure| failure.code);
         gateway.stats.request_times.answered(A::NAME, code, begun.elapsed());
+
         let mut writer = Writer::begin(&mut self.responder, metadata)?;
         writer.push(&outcome.unwrap_or_else(|failure| A::failed(failure.status())));
         writer.end().map_err(|_| Gone)
@@ -83,6 +89,7 @@ impl Call {
         let context = self.admit(&request).await?;
         // Thousands of these calls may wait for messages.
         self.headers = HeaderMap::new();
+
         let parts = match &context {
             Ok(context) => {
                 self.responder
@@ -91,18 +98,20 @@ impl Call {
             }
             Err(failure) => failed(failure.clone()),
         };
+
         let mut writer = Writer::begin(&mut self.responder, HeaderMap::new())?;
         let mut parts = parts.into_iter();
         let latest = begun.elapsed() + READ_WITHIN;
         let timeout = context.as_ref().ok().and_then(|context| context.timeout);
         let deadline = begun + timeout.map_or(latest, |timeout| timeout.min(latest));
+
         // One message at a time, so that only one decompressed body is in memory.
         while let Some(mut part) = parts.next() {
             if let (Ok(context), Some(message)) = (&context, part.message())
                 && message
                     .system_properties
                     .as_ref()
-                    .is_some_and(|it| it.body_encoding() == Encoding::Gzip)
+                    .is_some_and(|system| system.body_encoding() == Encoding::Gzip)
             {
                 Formats::of(context).adapt(message).await;
             }
@@ -110,6 +119,7 @@ impl Call {
             drop(part);
             writer.make_room(deadline).await.map_err(|unsent| parts.take_back(unsent))?;
         }
+
         if let Some(arrival) = parts.arrival() {
             self.responder.watch(arrival);
         }
@@ -161,10 +171,10 @@ macro_rules! replies {
 }
 
 replies! {
-    QueryRouteResponse HeartbeatResponse SendMessageResponse QueryAssignmentResponse AckMessageResponse
-    ForwardMessageToDeadLetterQueueResponse UpdateOffsetResponse GetOffsetResponse QueryOffsetResponse
-    EndTransactionResponse NotifyClientTerminationResponse ChangeInvisibleDurationResponse
-    RecallMessageResponse SyncLiteSubscriptionResponse
+    QueryRouteResponse HeartbeatResponse SendMessageResponse QueryAssignmentResponse
+    AckMessageResponse ForwardMessageToDeadLetterQueueResponse UpdateOffsetResponse
+    GetOffsetResponse QueryOffsetResponse EndTransactionResponse NotifyClientTerminationResponse
+    ChangeInvisibleDurationResponse RecallMessageResponse SyncLiteSubscriptionResponse
 }
 
 /// The response messages of a stream. Those that the client did not get remain in this iterator.

@@ -36,15 +36,15 @@ fn full_name(resource: Option<&Resource>) -> Option<&str> {
     resource.map(|resource| resource.name.as_str()).filter(|name| !name.is_empty())
 }
 
-/// The delay of a message that has a delivery time. A sender that means a duration states it in `invisible_duration`
-/// as well, so that its clock does not matter.
+/// The delay of a message that has a delivery time. A sender that means a duration states it in
+/// `invisible_duration` as well, so that its clock does not matter.
 pub fn delay_ms(system: &protocol::grpc::SystemProperties, now_ms: i64) -> Option<i64> {
     let at_ms = super::time::timestamp_ms(system.delivery_timestamp.as_ref()?);
     let stated_ms = system.invisible_duration.as_ref().map(super::time::duration_ms);
     Some(stated_ms.unwrap_or_else(|| at_ms.saturating_sub(now_ms)).max(0))
 }
 
-/// One message, as far as it can be judged by itself.
+/// Applies the checks that need nothing but the message.
 pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
     let system = message
         .system_properties
@@ -52,8 +52,9 @@ pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
         .ok_or_else(|| Failure::new(Code::IllegalMessageId, "the system properties are missing"))?;
     body(config, message.body.len())?;
     user_properties(config, message)?;
+
     if config.delay_max_ms > 0
-        && delay_ms(system, now_ms).is_some_and(|it| it > config.delay_max_ms)
+        && delay_ms(system, now_ms).is_some_and(|delay| delay > config.delay_max_ms)
     {
         let message = format!("the delay exceeds the limit of {} ms", config.delay_max_ms);
         return Err(Failure::new(Code::IllegalDeliveryTime, message));
@@ -62,6 +63,7 @@ pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
         let message = "a transactional message cannot have a delivery time";
         return Err(Failure::new(Code::IllegalDeliveryTime, message));
     }
+
     let recovery = system.orphaned_transaction_recovery_duration.as_ref();
     if let Some(duration) = recovery
         && config.transaction_recovery_seconds_max > 0
@@ -71,6 +73,7 @@ pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
         let message = format!("the transaction recovery duration exceeds the limit of {max} s");
         return Err(Failure::new(Code::BadRequest, message));
     }
+
     if system.message_id.trim().is_empty() {
         return Err(Failure::new(Code::IllegalMessageId, "the message id is blank"));
     }
@@ -80,10 +83,11 @@ pub fn message(config: &Config, message: &Message, now_ms: i64) -> Checked {
         ("trace context", system.trace_context(), Code::BadRequest),
     ] {
         // These two bytes separate stored properties.
-        if text.bytes().any(|it| it == properties::NAME_END || it == properties::VALUE_END) {
+        if text.bytes().any(|byte| byte == properties::NAME_END || byte == properties::VALUE_END) {
             return Err(Failure::new(code, format!("the {field} contains a control character")));
         }
     }
+
     if let Some(group) = system.message_group.as_deref().filter(|group| !group.is_empty()) {
         message_group(config, group)?;
     }
@@ -121,6 +125,7 @@ fn user_properties(config: &Config, message: &Message) -> Checked {
             user.len()
         ));
     }
+
     let illegal = |message: String| Failure::new(Code::IllegalMessagePropertyKey, message);
     let mut bytes = 0usize;
     for (key, value) in user {
@@ -135,8 +140,10 @@ fn user_properties(config: &Config, message: &Message) -> Checked {
         }
         bytes += key.len() + value.len();
     }
+
     let system = message.system_properties.as_ref();
-    if let Some(tag) = system.and_then(|system| system.tag.as_deref()).filter(|t| !t.is_empty()) {
+    if let Some(tag) = system.and_then(|system| system.tag.as_deref()).filter(|tag| !tag.is_empty())
+    {
         self::tag(tag)?;
         bytes += tag.len();
     }
@@ -152,6 +159,7 @@ fn user_properties(config: &Config, message: &Message) -> Checked {
         }
         bytes += key.len();
     }
+
     let max = config.user_properties_bytes_max;
     if bytes > max {
         return too_large(format!("the user properties have {bytes} bytes; the limit is {max}"));
@@ -213,7 +221,7 @@ fn has_control(text: &str) -> bool {
     text.chars().any(char::is_control)
 }
 
-/// The kind of a message by what it carries.
+/// The type of a message, derived from its properties.
 pub fn kind(message: &Message) -> MessageType {
     let Some(system) = &message.system_properties else { return MessageType::Normal };
     if system.message_type() == MessageType::Transaction {
@@ -231,13 +239,13 @@ pub fn kind(message: &Message) -> MessageType {
     }
 }
 
-/// How a message that was taken stays hidden.
+/// Checks the invisible time of a receive call.
 pub fn invisible_on_receive(config: &Config, duration_ms: i64) -> Checked {
     let range = config.invisible_on_receive_min_ms..=config.invisible_max_ms;
     invisible(range, duration_ms)
 }
 
-/// How a message that is hidden already stays so; 0 gives it back at once.
+/// Checks a new invisible time. With 0, the message is released at once.
 pub fn invisible_on_change(config: &Config, duration_ms: i64) -> Checked {
     invisible(0..=config.invisible_max_ms, duration_ms)
 }
@@ -254,7 +262,7 @@ fn invisible(range: std::ops::RangeInclusive<i64>, duration_ms: i64) -> Checked 
     }
 }
 
-/// How many messages at once; who asks for too many gets fewer.
+/// The batch size of a receive call, reduced to the limit.
 pub fn batch_size(count: i32) -> Checked<i32> {
     if count < 1 {
         let message = format!("the batch size is {count}; it must be at least 1");
@@ -285,28 +293,31 @@ pub fn filter(expression: Option<&FilterExpression>) -> Checked<(&'static str, &
     }
 }
 
-/// What a client says of itself in its own words.
-pub fn client_properties(said: &std::collections::HashMap<String, String>) -> Checked {
+/// Checks the properties with which a client describes itself.
+pub fn client_properties(pairs: &std::collections::HashMap<String, String>) -> Checked {
     const PAIRS_MAX: usize = 32;
     const KEY_CHARS_MAX: usize = 64;
     const VALUE_CHARS_MAX: usize = 256;
     const BYTES_MAX: usize = 4096;
+
     let invalid = |message: String| Err(Failure::new(Code::InvalidClientProperties, message));
-    if said.len() > PAIRS_MAX {
+    if pairs.len() > PAIRS_MAX {
         return invalid(format!("there are too many client properties; the limit is {PAIRS_MAX}"));
     }
-    if said.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > BYTES_MAX {
+    if pairs.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > BYTES_MAX {
         return invalid(format!("the client properties exceed the limit of {BYTES_MAX} bytes"));
     }
-    for (key, value) in said {
-        let named = (1..=KEY_CHARS_MAX).contains(&key.len())
+
+    for (key, value) in pairs {
+        let has_valid_name = (1..=KEY_CHARS_MAX).contains(&key.len())
             && key.starts_with(|first: char| first.is_ascii_alphabetic())
             && key.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.' | b'-'));
-        if !named || value.chars().count() > VALUE_CHARS_MAX {
+        if !has_valid_name || value.chars().count() > VALUE_CHARS_MAX {
             let key: String = key.chars().take(KEY_CHARS_MAX).collect();
             return invalid(format!(
-                "the client property `{key}` is invalid; a name starts with a letter and has at most {KEY_CHARS_MAX} letters, \
-                 digits, `_`, `.` or `-`, and a value has at most {VALUE_CHARS_MAX} characters"
+                "the client property `{key}` is invalid; a name starts with a letter and has at \
+                 most {KEY_CHARS_MAX} letters, digits, `_`, `.` or `-`, and a value has at most \
+                 {VALUE_CHARS_MAX} characters"
             ));
         }
     }

@@ -14,7 +14,7 @@ use super::status::Failure;
 pub struct Connection {
     pub remote: SocketAddr,
     pub local: SocketAddr,
-    /// What the listener tells clients of itself; without it they get back what they dialled.
+    /// The endpoints that routes name. Without them, routes repeat those that the client dialled.
     pub advertise: Option<Endpoints>,
     /// The client's IP address as text.
     pub host: String,
@@ -26,7 +26,7 @@ impl Connection {
     }
 }
 
-/// One request's circumstances.
+/// The caller of a request, and what its metadata asks for.
 #[derive(Debug, Clone)]
 pub struct Context {
     pub client_id: String,
@@ -40,14 +40,14 @@ pub struct Context {
     pub wants_stored_properties: bool,
     /// Whether a single message goes to the partition of its key in a topic with Kafka's placement.
     pub places_key: bool,
-    /// How long the client waits, from when the request came.
+    /// How long the client waits, counted from the arrival of the request.
     pub timeout: Option<Duration>,
     /// The receive call that this request is, or that this heartbeat ends.
     pub receive_id: Option<String>,
     pub connection: Arc<Connection>,
 }
 
-/// Nobody waits longer for anything; what clients mean as "for ever" stays within what timers can do.
+/// A longer timeout is reduced to this one, so that timers cannot overflow.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl Context {
@@ -67,7 +67,7 @@ impl Context {
         }
     }
 
-    /// Reads the metadata; a client has to say who it is.
+    /// Reads the metadata. Fails without a client id.
     pub fn read(metadata: &HeaderMap, connection: &Arc<Connection>) -> Result<Self, Failure> {
         let context = Self::read_any(metadata, connection);
         if context.client_id.trim().is_empty() {
@@ -77,7 +77,7 @@ impl Context {
         Ok(context)
     }
 
-    /// Reads the metadata of an operator, too, who need not say who it is.
+    /// Like [`Self::read`], but also for an operator's request, which needs no client id.
     pub fn read_any(metadata: &HeaderMap, connection: &Arc<Connection>) -> Self {
         let [mut id, mut language, mut version, mut time, mut receive_id] = [None::<&str>; 5];
         // One pass is cheaper than hashing each name.
@@ -92,6 +92,7 @@ impl Context {
             };
             *slot = slot.or_else(|| value.to_str().ok());
         }
+
         Self {
             client_id: id.unwrap_or_default().to_owned(),
             language: language.unwrap_or_default().to_owned(),
@@ -110,6 +111,7 @@ fn timeout(text: &str) -> Option<Duration> {
     if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
+
     let count: u64 = digits.parse().ok()?;
     let duration = match unit {
         'H' => Duration::from_secs(count * 3600),

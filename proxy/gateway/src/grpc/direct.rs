@@ -1,4 +1,5 @@
-//! The calls that other interfaces of the proxy make without a gRPC connection. The caller checks the permissions.
+//! The calls that other interfaces of the proxy make without a gRPC connection. The caller checks
+//! the permissions.
 //!
 //! The futures are boxed, so that the handlers are compiled only in this crate.
 

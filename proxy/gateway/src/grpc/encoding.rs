@@ -1,8 +1,8 @@
 //! Decompresses the bodies that a gRPC client cannot decompress itself.
 //!
-//! The protocol calls every compressed body GZIP, although remoting producers use zlib, LZ4 or Zstandard. The official
-//! clients read different subsets of these formats. For the others they fail the whole receive call, discard the
-//! message, or return the compressed bytes.
+//! The protocol calls every compressed body GZIP, although remoting producers use zlib, LZ4 or
+//! Zstandard. The official clients read different subsets of these formats. For the others they
+//! fail the whole receive call, discard the message, or return the compressed bytes.
 
 use protocol::compression::{GZIP_MAGIC, decompress};
 use protocol::grpc::{Encoding, Message};
@@ -23,7 +23,8 @@ pub(super) enum Formats {
     All,
     GzipAndZlib,
     Zlib,
-    /// Only those that would be too large otherwise. This client fails its whole receive call on a damaged body.
+    /// Only those that would be too large otherwise. This client fails its whole receive call on a
+    /// damaged body.
     LargeGzip,
     None,
 }
@@ -44,6 +45,7 @@ impl Formats {
     /// Gives a compressed message a body that the client reads.
     pub(super) async fn adapt(self, message: &mut Message) {
         let Some(system) = &mut message.system_properties else { return };
+
         let is_gzip = message.body.starts_with(GZIP_MAGIC);
         let is_zlib = message.body.first() == Some(&ZLIB_START);
         let is_read = match self {
@@ -55,6 +57,7 @@ impl Formats {
         if is_read {
             return;
         }
+
         let body = message.body.clone();
         let work = move || decompress(&body).map(|plain| (digest(&plain), plain));
         // A body that cannot be decompressed is delivered with the bytes that its producer sent.
@@ -62,7 +65,8 @@ impl Formats {
             if self == Self::LargeGzip && is_gzip && plain.len() > NODE_BODY_BYTES_MAX {
                 return;
             }
-            (system.body_digest, message.body) = (Some(checksum), plain.into());
+            system.body_digest = Some(checksum);
+            message.body = plain.into();
         }
         system.body_encoding = Encoding::Identity.into();
     }

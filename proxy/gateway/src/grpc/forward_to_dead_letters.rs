@@ -8,7 +8,7 @@ use protocol::grpc::{
 };
 use protocol::header::send::ConsumerSendMsgBack;
 
-use super::ack_message::readable;
+use super::ack_message::parse_handle;
 use super::check;
 use super::context::Context;
 use super::status::{Failure, ok};
@@ -22,19 +22,27 @@ pub(super) async fn forward(
 ) -> Result<ForwardMessageToDeadLetterQueueResponse, Failure> {
     let topic = check::topic(request.topic.as_ref())?;
     let group = check::group(request.group.as_ref())?;
-    readable(&request.receipt_handle)?;
+    parse_handle(&request.receipt_handle)?;
+
     let newest =
         gateway.release_receipt(&context.client_id, group, &request.receipt_handle).await?;
-    let handle = readable(&newest)?.of_lite_topic(request.lite_topic.as_deref());
-    // A client repeats the request after a failure or a lost response, which must not make a second copy.
+    let handle = parse_handle(&newest)?.of_lite_topic(request.lite_topic.as_deref());
+
+    // A client repeats the request after a failure or a lost response, which must not make a second
+    // copy.
     let given = &request.receipt_handle;
-    let is_copied =
-        gateway.receipts.lock().former.get(group, given).is_some_and(|it| it.is_dead_letter);
+    let is_copied = gateway
+        .receipts
+        .lock()
+        .former
+        .get(group, given)
+        .is_some_and(|former| former.is_dead_letter);
     if !is_copied {
         copy(gateway, group, topic, &handle, &request.message_id).await?;
         let former = Former { newest: newest.clone(), is_dead_letter: true };
         gateway.receipts.lock().former.keep(group, given, former, gateway.running_ms());
     }
+
     acknowledge(gateway, group, topic, &handle).await?;
     Ok(ForwardMessageToDeadLetterQueueResponse { status: Some(ok()) })
 }
@@ -64,10 +72,11 @@ async fn copy(
             "the receipt handle does not contain the commit log offset of the message",
         )
     })?;
+
     let request = ConsumerSendMsgBack {
         offset: position,
         group: group.to_owned(),
-        // Never again.
+        // This level means the dead-letter queue instead of a retry.
         delay_level: -1,
         origin_msg_id: Some(message_id.to_owned()),
         origin_topic: Some(handle.real_topic(topic, group).into_owned()),
@@ -78,7 +87,8 @@ async fn copy(
     Ok(())
 }
 
-/// Fails only if a repetition can succeed. With a stale handle, the message is a dead letter and is also redelivered.
+/// Fails only if a repetition can succeed. With a stale handle, the message is a dead letter and is
+/// also redelivered.
 async fn acknowledge(
     gateway: &Gateway,
     group: &str,

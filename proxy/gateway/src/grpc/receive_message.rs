@@ -1,4 +1,8 @@
-//! `ReceiveMessage`: pops messages; waits when there are none, but never longer than the client does.
+//! `ReceiveMessage`: pops messages. Waits if there are none, but never longer than the client does.
+//!
+//! A pop hides messages from the whole group, so those that do not reach the client are released.
+//! [`PendingPop`] does that if the call ends before the pop, and [`Answers`] if it ends during the
+//! response.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -32,7 +36,7 @@ use crate::{lite, renewal};
 /// How long after the end of its poll a broker may still answer.
 const GRACE: Duration = Duration::from_secs(10);
 
-/// What a request comes to: everything a pop has to know.
+/// A validated request, with everything that its pop needs.
 struct ReceiveRequest {
     client: String,
     group: String,
@@ -40,18 +44,26 @@ struct ReceiveRequest {
     broker: String,
     queue_id: i32,
     batch: i32,
-    filter: (&'static str, String),
+    filter: Filter,
     in_order: bool,
-    /// Messages come from the lite topics that the client has asked for.
+    /// Whether the messages come from the lite topics that the client subscribes to.
     lite: bool,
     attempts_max: i32,
     invisible_ms: i64,
+    /// Whether the proxy renews the receipts.
     renew: bool,
     attempt_id: Option<String>,
     /// Present if the call has an attempt id and its receipts are renewed.
     attempt: Option<Attempt>,
     copies: auth::CopyCheck,
     wants_stored_properties: bool,
+}
+
+/// A filter in the form that brokers expect.
+struct Filter {
+    /// `TAG` or `SQL92`.
+    kind: &'static str,
+    expression: String,
 }
 
 pub(crate) async fn receive_message(
@@ -63,57 +75,62 @@ pub(crate) async fn receive_message(
     let receive = gateway
         .receives
         .begin(&context.client_id, context.receive_id.as_deref().unwrap_or_default());
+
     let polling = polling(gateway, context, &request);
-    let wanted = match wanted(gateway, context, request).await {
-        Ok(wanted) => wanted,
+    let request = match validate(gateway, context, request).await {
+        Ok(request) => request,
         Err(failure) => return failed(failure),
     };
-    // Looking things up took its part of the time.
+
+    // The lookups have used some of the time.
     let polling = polling.saturating_sub(started.elapsed());
-    let pending = PendingPop::new(gateway.clone(), Arc::new(wanted), polling);
+    let pending = PendingPop::new(gateway.clone(), Arc::new(request), polling);
     let limit = context.timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
     let limit = limit.unwrap_or(polling + GRACE);
-    // Half of the reserve is for the broker's lateness, half for the way to the client.
+    // Half of the reserve is for a late broker, and half for the response to reach the client.
     let limit = limit.saturating_sub(gateway.config.polling_reserve / 2);
+
     tokio::select! {
         biased;
         taken = pending => taken.map_or_else(failed, |taken| found(gateway, taken)),
-        () = tokio::time::sleep(limit) => failed(nothing()),
-        () = receive.ended.cancelled() => failed(nothing()),
-        () = gateway.ending.cancelled() => failed(nothing()),
+        () = tokio::time::sleep(limit) => failed(no_message()),
+        () = receive.ended.cancelled() => failed(no_message()),
+        () = gateway.ending.cancelled() => failed(no_message()),
     }
 }
 
-fn nothing() -> Failure {
+fn no_message() -> Failure {
     Failure::new(Code::MessageNotFound, "no new message")
 }
 
-/// How long to wait for messages: as the client asks, within its deadline and our limit.
+/// How long to wait for messages: as long as the client asks, within its deadline and the proxy's
+/// limit.
 fn polling(gateway: &Gateway, context: &Context, request: &ReceiveMessageRequest) -> Duration {
     let millis =
         |duration| Duration::from_millis(time::duration_ms(duration).max(0).cast_unsigned());
     let asked = match (&request.long_polling_timeout, context.timeout) {
         (Some(asked), _) => millis(asked),
         (None, Some(timeout)) => {
-            let said = gateway.clients.settings(&context.client_id);
-            let spare = said.as_ref().and_then(|said| said.request_timeout.as_ref());
-            within(timeout, spare.map(millis).unwrap_or_default())
+            let settings = gateway.clients.settings(&context.client_id);
+            let spare = settings.as_ref().and_then(|settings| settings.request_timeout.as_ref());
+            polling_within(timeout, spare.map(millis).unwrap_or_default())
         }
         (None, None) => gateway.config.polling_max,
     };
+
     let left =
         context.timeout.map(|timeout| timeout.saturating_sub(gateway.config.polling_reserve));
     asked.min(gateway.config.polling_max).min(left.unwrap_or(Duration::MAX))
 }
 
-/// How long a client means to wait that says nothing but its deadline, which is that time and `spare` for a
-/// request to come and go. Half of the spare time is left for this one's way and for what delays it.
-fn within(deadline: Duration, spare: Duration) -> Duration {
+/// The polling time of a client that states only its deadline. That deadline is the polling time
+/// plus `spare`, its request timeout. Half of `spare` is left for the network and other delays.
+fn polling_within(deadline: Duration, spare: Duration) -> Duration {
     deadline.saturating_sub(spare / 2)
 }
 
-/// Checks the request; what it leaves open comes from the group and the client's settings, if there are any.
-async fn wanted(
+/// Validates the request, and completes it from the settings of the group and of the client.
+async fn validate(
     gateway: &Arc<Gateway>,
     context: &Context,
     request: ReceiveMessageRequest,
@@ -123,9 +140,10 @@ async fn wanted(
     let group = check::group(request.group.as_ref())?;
     let batch = check::batch_size(request.batch_size)?;
     let (kind, expression) = check::filter(request.filter_expression.as_ref())?;
+
     let renew = request.auto_renew && gateway.config.auto_renew;
     let invisible_ms = if renew {
-        // Whose messages we keep for it has to be known here.
+        // The proxy renews receipts only for a client that it knows.
         if !gateway.clients.beat(context, ClientType::Unspecified, None, clock::instant()) {
             return Err(super::telemetry::too_many_clients());
         }
@@ -136,14 +154,16 @@ async fn wanted(
         asked
     };
     let attempt = renew.then(|| begin_attempt(gateway, context, &request)).flatten();
-    let rules = gateway.backend.group(group).await?;
+
+    let group_config = gateway.backend.group(group).await?;
     let client_kind = gateway.clients.kind(&context.client_id);
-    let lite = lite::reads(client_kind, group, &rules)?;
+    let lite = lite::reads(client_kind, group, &group_config)?;
     if lite {
-        lite::check_topic(topic, group, &rules)?;
+        lite::check_topic(topic, group, &group_config)?;
         check_lite_receipts(gateway, &context.client_id).await?;
     }
-    let in_order = rules.consume_message_orderly;
+    let in_order = group_config.consume_message_orderly;
+
     let route = gateway.route(topic).await?;
     let named = queue.and_then(|queue| queue.broker.as_ref()).map(|broker| broker.name.as_str());
     let named = named.filter(|name| !name.is_empty());
@@ -158,26 +178,29 @@ async fn wanted(
     let holder = holder.filter(|holder| holder.readable).ok_or_else(|| {
         Failure::new(Code::Forbidden, format!("the topic `{topic}` has no readable queue"))
     })?;
-    // A consumer in order that pushes reads each of its queues; everybody else takes from all of a broker.
+
+    // A push consumer of an ordered group reads each queue separately. Other consumers pop from all
+    // queues of a broker.
     let id = queue.map_or(-1, |queue| queue.id);
     let one_queue = in_order
         && !route.is_static
         && (0..holder.read_queues).contains(&id)
         && match client_kind {
-            // It has not said yet what it is. Only those that push let us renew receipts.
+            // The client has not sent its settings yet. Only push consumers ask for renewals.
             ClientType::Unspecified => request.auto_renew,
             kind => kind == ClientType::PushConsumer,
         };
+
     Ok(ReceiveRequest {
         client: context.client_id.clone(),
         group: group.to_owned(),
         broker: holder.broker.clone(),
         queue_id: if one_queue { id } else { -1 },
         batch,
-        filter: (kind, expression.to_owned()),
+        filter: Filter { kind, expression: expression.to_owned() },
         in_order,
         lite,
-        attempts_max: settings::attempts(&rules),
+        attempts_max: settings::attempts(&group_config),
         invisible_ms,
         renew,
         topic: queue.and_then(|queue| queue.topic.clone()).unwrap_or_default(),
@@ -218,40 +241,42 @@ async fn check_lite_receipts(gateway: &Arc<Gateway>, client: &str) -> Result<(),
     if held < limit {
         return Ok(());
     }
+
     let message = format!(
-        "the client already has {held} unacknowledged messages of lite topics; acknowledge some first"
+        "the client already has {held} unacknowledged messages of lite topics; acknowledge some \
+         first"
     );
     Err(Failure::new(Code::Forbidden, message))
 }
 
 type Pop = Pin<Box<dyn Future<Output = Result<Vec<Taken>, Failure>> + Send>>;
 
-/// A pop under way. Dropped before its end, because the client has left or its time is over, it goes on by
-/// itself and gives back what still comes.
+/// A pop in progress. If it is dropped early, because the client has left or the time is over, the
+/// pop continues in a task that releases its messages.
 struct PendingPop {
     gateway: Arc<Gateway>,
-    wanted: Arc<ReceiveRequest>,
+    request: Arc<ReceiveRequest>,
     pop: Option<Pop>,
-    /// Tells the pop that nobody waits for it any more.
+    /// Cancelled when the call no longer waits for the pop.
     gone: Shutdown,
 }
 
 impl PendingPop {
-    fn new(gateway: Arc<Gateway>, wanted: Arc<ReceiveRequest>, polling: Duration) -> Self {
+    fn new(gateway: Arc<Gateway>, request: Arc<ReceiveRequest>, polling: Duration) -> Self {
         let gone = Shutdown::new();
-        let pop = take(gateway.clone(), wanted.clone(), polling, gone.clone());
-        Self { gateway, wanted, pop: Some(Box::pin(pop)), gone }
+        let pop = pop_and_filter(gateway.clone(), request.clone(), polling, gone.clone());
+        Self { gateway, request, pop: Some(Box::pin(pop)), gone }
     }
 }
 
 impl Future for PendingPop {
-    type Output = Result<Given, Failure>;
+    type Output = Result<PoppedBatch, Failure>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<Self::Output> {
-        let Some(pop) = &mut self.pop else { return Poll::Ready(Err(nothing())) };
+        let Some(pop) = &mut self.pop else { return Poll::Ready(Err(no_message())) };
         let outcome = std::task::ready!(pop.as_mut().poll(cx));
         self.pop = None;
-        Poll::Ready(outcome.map(|taken| Given { taken, wanted: self.wanted.clone() }))
+        Poll::Ready(outcome.map(|taken| PoppedBatch { taken, request: self.request.clone() }))
     }
 }
 
@@ -259,23 +284,24 @@ impl Drop for PendingPop {
     fn drop(&mut self) {
         let Some(pop) = self.pop.take() else { return };
         self.gone.cancel();
+
         let gateway = self.gateway.clone();
-        let wanted = self.wanted.clone();
+        let request = self.request.clone();
         tokio::spawn(async move {
             if let Ok(taken) = pop.await {
-                give_back(&gateway, &wanted, taken.into_iter().map(|taken| taken.handle));
+                give_back(&gateway, &request, taken.into_iter().map(|taken| taken.handle));
             }
         });
     }
 }
 
-/// Gives messages back that do not reach whoever asked, and renews them no more.
+/// Releases messages that will not reach the client, and stops renewing them.
 fn give_back(
     gateway: &Arc<Gateway>,
-    wanted: &ReceiveRequest,
+    request: &ReceiveRequest,
     handles: impl Iterator<Item = String>,
 ) {
-    let ReceiveRequest { client, group, topic, .. } = wanted;
+    let ReceiveRequest { client, group, topic, .. } = request;
     let mut receipts = gateway.receipts.lock();
     let left: Vec<Left> = handles
         .map(|handle| {
@@ -286,140 +312,154 @@ fn give_back(
         })
         .collect();
     drop(receipts);
+
     let gateway = gateway.clone();
     tokio::spawn(async move { gateway.give_back(left, Return::Unsent).await });
 }
 
-/// Messages on their way to whoever asked.
-struct Given {
+/// Popped messages that have not been sent to the client yet.
+struct PoppedBatch {
     taken: Vec<Taken>,
-    wanted: Arc<ReceiveRequest>,
+    request: Arc<ReceiveRequest>,
 }
 
-/// Pops, and sees to what must not reach the client.
-async fn take(
+/// Pops, and removes the messages that must not reach the client.
+async fn pop_and_filter(
     gateway: Arc<Gateway>,
-    wanted: Arc<ReceiveRequest>,
+    request: Arc<ReceiveRequest>,
     polling: Duration,
     gone: Shutdown,
 ) -> Result<Vec<Taken>, Failure> {
     let started = clock::instant();
-    let popped = match pop(&gateway, &wanted, polling, &gone).await {
+    let popped = match pop(&gateway, &request, polling, &gone).await {
         Ok(backend::PopResult::Found(popped)) => popped,
-        Ok(backend::PopResult::Nothing) => return Err(nothing()),
+        Ok(backend::PopResult::Nothing) => return Err(no_message()),
         Ok(backend::PopResult::Full) => {
             let message = "too many consumers are waiting for messages; try again later";
             return Err(Failure::new(Code::TooManyRequests, message));
         }
         Err(failed) => return Err(failed.into()),
     };
-    gateway.broker_clocks.observe(&wanted.broker, popped.header.pop_time, started);
-    let mut wrong_tag = Vec::new();
-    let mut dead = Vec::new();
-    let mut taken = if wanted.lite {
-        popped::lite_messages(&popped, &wanted.broker, &wanted.topic)
+
+    gateway.broker_clocks.observe(&request.broker, popped.header.pop_time, started);
+    let mut taken = if request.lite {
+        popped::lite_messages(&popped, &request.broker, &request.topic)
     } else {
         popped::messages(
             &popped,
-            &wanted.broker,
-            &wanted.topic,
-            wanted.in_order,
-            wanted.wants_stored_properties,
+            &request.broker,
+            &request.topic,
+            request.in_order,
+            request.wants_stored_properties,
         )
     };
-    if let Err(refusal) = wanted.copies.records(&popped.records) {
-        give_back(&gateway, &wanted, taken.into_iter().map(|taken| taken.handle));
+
+    if let Err(refusal) = request.copies.records(&popped.records) {
+        give_back(&gateway, &request, taken.into_iter().map(|taken| taken.handle));
         return Err(Failure::new(Code::Forbidden, refusal.remark));
     }
+
+    let mut wrong_tag = Vec::new();
+    let mut dead = Vec::new();
     taken.retain(|taken| {
-        let keeps = if !wants(&wanted.filter, &taken.message) {
+        let rejected = if !matches_tag(&request.filter, &taken.message) {
             &mut wrong_tag
-        } else if taken.attempt > wanted.attempts_max {
+        } else if taken.attempt > request.attempts_max {
             &mut dead
         } else {
             return true;
         };
-        keeps.push(taken.clone());
+        rejected.push(taken.clone());
         false
     });
-    dispose_of_unwanted(&gateway, &wanted, wrong_tag, dead);
+    dispose_of_unwanted(&gateway, &request, wrong_tag, dead);
+
     if taken.is_empty() {
-        return Err(nothing());
+        return Err(no_message());
     }
     Ok(taken)
 }
 
 async fn pop(
     gateway: &Gateway,
-    wanted: &ReceiveRequest,
+    request: &ReceiveRequest,
     polling: Duration,
     gone: &Shutdown,
 ) -> Result<backend::PopResult, Failed> {
     let poll_time = i64::try_from(polling.as_millis()).unwrap_or(i64::MAX);
     // RocketMQ counts `poll_time` from this time, and replaces 0 with its own.
     let born_time = 0;
-    if wanted.lite {
-        let request = PopLiteMessage {
-            client_id: wanted.client.clone(),
-            consumer_group: wanted.group.clone(),
-            topic: wanted.topic.name.clone(),
-            max_msg_num: wanted.batch,
-            invisible_time: wanted.invisible_ms,
+    if request.lite {
+        let header = PopLiteMessage {
+            client_id: request.client.clone(),
+            consumer_group: request.group.clone(),
+            topic: request.topic.name.clone(),
+            max_msg_num: request.batch,
+            invisible_time: request.invisible_ms,
             poll_time,
             born_time,
-            attempt_id: wanted.attempt_id.clone(),
+            attempt_id: request.attempt_id.clone(),
         };
-        let pop = gateway.backend.pop_lite(&wanted.broker, &request, polling + GRACE, gone);
+        let pop = gateway.backend.pop_lite(&request.broker, &header, polling + GRACE, gone);
         return Box::pin(pop).await;
     }
-    let request = PopMessage {
-        consumer_group: wanted.group.clone(),
-        topic: wanted.topic.name.clone(),
-        queue_id: wanted.queue_id,
-        max_msg_nums: wanted.batch,
-        invisible_time: wanted.invisible_ms,
+
+    let header = PopMessage {
+        consumer_group: request.group.clone(),
+        topic: request.topic.name.clone(),
+        queue_id: request.queue_id,
+        max_msg_nums: request.batch,
+        invisible_time: request.invisible_ms,
         poll_time,
         born_time,
-        // A group that is new begins with what comes from now on.
+        // A new group starts at the end of the queue.
         init_mode: 1,
-        exp_type: Some(wanted.filter.0.to_owned()),
-        exp: Some(wanted.filter.1.clone()),
-        order: Some(wanted.in_order),
-        attempt_id: wanted.attempt_id.clone(),
+        exp_type: Some(request.filter.kind.to_owned()),
+        exp: Some(request.filter.expression.clone()),
+        order: Some(request.in_order),
+        attempt_id: request.attempt_id.clone(),
     };
-    gateway.backend.pop(&wanted.broker, &request, polling + GRACE, gone).await
+    gateway.backend.pop(&request.broker, &header, polling + GRACE, gone).await
 }
 
-/// Brokers filter by the hash of a tag; here its letters count.
-fn wants((kind, expression): &(&str, String), message: &Message) -> bool {
+/// Compares the tag itself, because brokers compare only its hash.
+fn matches_tag(Filter { kind, expression }: &Filter, message: &Message) -> bool {
     if *kind != "TAG" || expression == "*" {
         return true;
     }
     let tag = message.system_properties.as_ref().and_then(|system| system.tag.as_deref());
-    tag.is_some_and(|tag| expression.split("||").any(|wanted| wanted.trim() == tag))
+    tag.is_some_and(|tag| expression.split("||").any(|listed| listed.trim() == tag))
 }
 
-/// Acknowledges what nobody asked for, and puts away what was delivered too often; without letting the
-/// client wait for it.
+/// Acknowledges the messages with a wrong tag, and moves those without attempts left to the
+/// dead-letter queue. The client does not wait for this.
 fn dispose_of_unwanted(
     gateway: &Arc<Gateway>,
-    wanted: &Arc<ReceiveRequest>,
-    other: Vec<Taken>,
+    request: &Arc<ReceiveRequest>,
+    wrong_tag: Vec<Taken>,
     dead: Vec<Taken>,
 ) {
-    if other.is_empty() && dead.is_empty() {
+    if wrong_tag.is_empty() && dead.is_empty() {
         return;
     }
+
     let gateway = gateway.clone();
-    let wanted = wanted.clone();
+    let request = request.clone();
     tokio::spawn(async move {
-        let group = &wanted.group;
-        let topic = &wanted.topic.name;
-        let other: Vec<_> =
-            other.iter().filter_map(|taken| Handle::parse(&taken.handle).ok()).collect();
-        for failure in gateway.ack(group, topic, &other).await.into_iter().filter_map(Result::err) {
-            tracing::debug!(group, topic, %failure, "cannot acknowledge a message that the tag filter excludes; it will be filtered again");
+        let group = &request.group;
+        let topic = &request.topic.name;
+        let wrong_tag: Vec<_> =
+            wrong_tag.iter().filter_map(|taken| Handle::parse(&taken.handle).ok()).collect();
+        for failure in
+            gateway.ack(group, topic, &wrong_tag).await.into_iter().filter_map(Result::err)
+        {
+            tracing::debug!(
+                group, topic, %failure,
+                "cannot acknowledge a message that the tag filter excludes; it will be filtered \
+                 again"
+            );
         }
+
         for taken in dead {
             let Ok(handle) = Handle::parse(&taken.handle) else { continue };
             let system = taken.message.system_properties.unwrap_or_default();
@@ -428,13 +468,16 @@ fn dispose_of_unwanted(
                 &gateway, group, topic, &handle, &id,
             );
             if let Err(failure) = forwarded.await {
-                tracing::warn!(group, topic, id, %failure, "cannot move a message to the dead-letter queue yet");
+                tracing::warn!(
+                    group, topic, id, %failure,
+                    "cannot move a message to the dead-letter queue yet"
+                );
             }
         }
     });
 }
 
-/// A status, the messages, and when they were delivered.
+/// The parts of a response: a status, the messages, and the time of the delivery.
 #[expect(missing_debug_implementations, reason = "it holds whole messages")]
 pub struct Answers {
     status: Option<Status>,
@@ -453,41 +496,44 @@ pub(super) fn failed(failure: Failure) -> Answers {
     Answers { status, taken: Vec::new(), handed_over: 0, delivered_ms, owner: None, arrival: None }
 }
 
-/// Renews the receipts from now on. Not for a client that has left while the pop went on: nobody would ever
-/// acknowledge them.
-fn registered(gateway: &Gateway, given: &Given, arrival: &Arc<Arrival>) -> bool {
-    let Given { taken, wanted } = given;
-    let ReceiveRequest { client, group, .. } = &**wanted;
-    let topic = &wanted.topic.name;
+/// Starts renewing the receipts. Returns false if the client has left during the pop, in which case
+/// it would never acknowledge them.
+fn register_receipts(gateway: &Gateway, batch: &PoppedBatch, arrival: &Arc<Arrival>) -> bool {
+    let PoppedBatch { taken, request } = batch;
+    let ReceiveRequest { client, group, .. } = &**request;
+    let topic = &request.topic.name;
     let now_ms = gateway.running_ms();
-    let visible_at_ms = now_ms.saturating_add(wanted.invisible_ms);
+    let visible_at_ms = now_ms.saturating_add(request.invisible_ms);
     let delivery = Delivery { client, group, topic, visible_at_ms, arrival };
+
     let mut receipts = gateway.receipts.lock();
-    for one in taken {
-        receipts.take(&delivery, &one.handle, now_ms);
+    for message in taken {
+        receipts.take(&delivery, &message.handle, now_ms);
     }
-    if let Some(attempt) = wanted.attempt {
+    if let Some(attempt) = request.attempt {
         receipts.attempts.answered(attempt, arrival);
     }
     drop(receipts);
-    // Whoever leaves from here on finds them.
+
+    // A client that leaves after this check finds the receipts, and releases them.
     gateway.clients.knows(client)
 }
 
-fn found(gateway: &Arc<Gateway>, given: Given) -> Answers {
-    let arrival = given.wanted.renew.then(Arc::<Arrival>::default);
-    if arrival.as_ref().is_some_and(|arrival| !registered(gateway, &given, arrival)) {
-        let handles = given.taken.into_iter().map(|taken| taken.handle);
-        give_back(gateway, &given.wanted, handles);
-        return failed(nothing());
+fn found(gateway: &Arc<Gateway>, batch: PoppedBatch) -> Answers {
+    let arrival = batch.request.renew.then(Arc::<Arrival>::default);
+    if arrival.as_ref().is_some_and(|arrival| !register_receipts(gateway, &batch, arrival)) {
+        let handles = batch.taken.into_iter().map(|taken| taken.handle);
+        give_back(gateway, &batch.request, handles);
+        return failed(no_message());
     }
-    gateway.stats.messages_out.fetch_add(given.taken.len() as u64, Ordering::Relaxed);
+
+    gateway.stats.messages_out.fetch_add(batch.taken.len() as u64, Ordering::Relaxed);
     Answers {
         status: Some(ok()),
-        taken: given.taken,
+        taken: batch.taken,
         handed_over: 0,
         delivered_ms: Some(clock::now_ms()),
-        owner: Some((gateway.clone(), given.wanted)),
+        owner: Some((gateway.clone(), batch.request)),
         arrival,
     }
 }
@@ -523,15 +569,16 @@ impl Parts for Answers {
     }
 }
 
-/// The client has gone before it could read everything.
+/// Releases the messages that were not handed over, because the client has left.
 impl Drop for Answers {
     fn drop(&mut self) {
         let sent = self.handed_over.saturating_sub(1);
         if sent >= self.taken.len() {
             return;
         }
-        let Some((gateway, wanted)) = self.owner.take() else { return };
-        give_back(&gateway, &wanted, self.taken.drain(sent..).map(|taken| taken.handle));
+
+        let Some((gateway, request)) = self.owner.take() else { return };
+        give_back(&gateway, &request, self.taken.drain(sent..).map(|taken| taken.handle));
     }
 }
 
@@ -543,7 +590,7 @@ mod tests {
     fn a_deadline_alone_leaves_half_of_its_spare_time() {
         let seconds = Duration::from_secs;
         for (deadline, spare, polling) in [(20, 10, 15), (13, 4, 11), (10, 0, 10), (2, 6, 0)] {
-            let polled = within(seconds(deadline), seconds(spare));
+            let polled = polling_within(seconds(deadline), seconds(spare));
             assert_eq!(polled.as_secs(), polling, "{deadline} s, {spare} s of them to spare");
         }
     }

@@ -1,4 +1,4 @@
-//! Stores one or many messages of one topic; as many entries in the answer as messages were sent.
+//! `SendMessage`: stores messages of one topic. The response has one entry for each message.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,15 +27,22 @@ use crate::schemas::SchemaCheck;
 
 /// Limit (gRPC): Messages in one send request.
 const MESSAGES_MAX: usize = 1024;
-/// Bytes of messages that are joined into one batch. A broker applies `maxMessageSize` to the whole batch.
+/// Bytes of messages that are joined into one batch. A broker applies `maxMessageSize` to the whole
+/// batch.
 const PART_BYTES_MAX: usize = 1 << 20;
+/// The number of attempts for one part.
+const ATTEMPTS_MAX: usize = 3;
+/// The delay after a broker was busy. Each further attempt adds this much.
+const BUSY_DELAY: Duration = Duration::from_millis(20);
+/// The part of a client's timeout that is left for the response to reach it.
+const REPLY_MARGIN: Duration = Duration::from_millis(200);
 
 /// Messages that go to the broker together.
 struct Part<'m> {
-    /// Their places in the request.
+    /// Their positions in the request.
     indexes: Vec<usize>,
     entries: Vec<Entry>,
-    /// What decides on the queue, if anything does: their message group or lite topic.
+    /// The message group or lite topic, which selects the queue.
     key: Option<&'m str>,
     /// The partition of the record's key, which takes precedence.
     partition: Option<(usize, i32)>,
@@ -44,7 +51,8 @@ struct Part<'m> {
     /// The born time of the first message.
     born_ms: i64,
     bytes: usize,
-    alone: bool,
+    /// Whether no further message may join this part.
+    is_alone: bool,
 }
 
 pub(crate) async fn send_message(
@@ -53,7 +61,8 @@ pub(crate) async fn send_message(
     request: SendMessageRequest,
 ) -> Result<SendMessageResponse, Failure> {
     let now_ms = clock::now_ms();
-    let until = context.timeout.map(|timeout| clock::instant() + answered_within(timeout));
+    let until = context.timeout.map(|timeout| clock::instant() + broker_timeout(timeout));
+
     let Some(first) = request.messages.first() else {
         return Err(Failure::new(Code::MessageCorrupted, "the request contains no message"));
     };
@@ -61,6 +70,7 @@ pub(crate) async fn send_message(
         let message = format!("the request has too many messages; the limit is {MESSAGES_MAX}");
         return Err(Failure::new(Code::BadRequest, message));
     }
+
     let topic = check::topic(first.topic.as_ref())?;
     if request.messages[1..].iter().any(|message| message.topic != first.topic) {
         return Err(Failure::new(
@@ -71,33 +81,39 @@ pub(crate) async fn send_message(
     for message in &request.messages {
         check::message(&gateway.config, message, now_ms)?;
     }
+
     let mut route = gateway.route(topic).await?;
     if gateway.config.check_message_type {
         check_kinds(gateway, topic, &request.messages).await?;
     }
+
     let count = request.messages.len();
     gateway.stats.messages_in.fetch_add(count as u64, Ordering::Relaxed);
+    // The catalogue lists a producer by its user (`u`), or else by its address (`a`).
     let remote = &context.connection.host;
     let client = match &context.user {
         Some(user) => ["u", user].concat(),
         None => ["a", remote.strip_prefix("::ffff:").unwrap_or(remote)].concat(),
     };
+
     let mut entries = vec![SendResultEntry::default(); count];
     let levels_ms = gateway.config.delay_levels_ms.as_deref();
     let delays = Delays { levels_ms, now_ms };
     // All messages without a key go to the same queue, so that they stay in order too.
     let turn = gateway.turn.fetch_add(1, Ordering::Relaxed);
     // Later messages of a key must not overtake those that the client sends again.
-    let mut stopped: BTreeMap<&str, Code> = BTreeMap::new();
-    let mut parts = parts(&request.messages, topic, remote, &delays);
+    let mut failed_keys: BTreeMap<&str, Code> = BTreeMap::new();
+
+    let mut parts = split_into_parts(&request.messages, topic, remote, &delays);
     if context.places_key && count == 1 {
         Box::pin(place_key(gateway, topic, &mut route, &mut parts[0])).await?;
     }
     if let Some(check) = gateway.send_check() {
         Box::pin(check_schemas(check, topic, &parts)).await?;
     }
+
     for part in &parts {
-        let outcome = match part.key.and_then(|key| stopped.get(key)) {
+        let outcome = match part.key.and_then(|key| failed_keys.get(key)) {
             Some(code) => {
                 let message = "an earlier message of the same message group or lite topic failed";
                 Err(Failure::new(*code, message))
@@ -105,11 +121,14 @@ pub(crate) async fn send_message(
             None => send_part(gateway, topic, &route, turn, part, &client, until).await,
         };
         if let (Some(key), Err(failure)) = (part.key, &outcome) {
-            stopped.insert(key, failure.code);
+            failed_keys.insert(key, failure.code);
         }
+
         for (at, index) in part.indexes.iter().enumerate() {
             entries[*index] = match &outcome {
-                Ok((broker, stored)) => entry(&request.messages[*index], broker, &stored[at]),
+                Ok((broker, stored)) => {
+                    result_entry(&request.messages[*index], broker, &stored[at])
+                }
                 Err(failure) => SendResultEntry {
                     status: Some(failure.clone().status()),
                     ..SendResultEntry::default()
@@ -117,11 +136,13 @@ pub(crate) async fn send_message(
             };
         }
     }
+
     let status = Some(overall(entries.iter().map(|entry| &entry.status)));
     Ok(SendMessageResponse { status, entries })
 }
 
-/// Gives a part with one message the partition of its key. That refers to a newer route, which replaces `route`.
+/// Gives a part with one message the partition of its key. The partition refers to the route of its
+/// table, which replaces `route`.
 async fn place_key(
     gateway: &Gateway,
     topic: &str,
@@ -156,10 +177,11 @@ fn born_ms(message: &Message, now_ms: i64) -> i64 {
     born.filter(|born| *born > 0).unwrap_or(now_ms)
 }
 
-/// Whether the topic takes messages like these.
+/// Fails unless the topic accepts the types of all messages.
 async fn check_kinds(gateway: &Gateway, topic: &str, messages: &[Message]) -> Result<(), Failure> {
-    // If nobody can say what the topic takes the broker decides.
+    // If the topic's type is unknown, the broker decides.
     let Some(accepted) = gateway.backend.message_types(topic).await else { return Ok(()) };
+
     for message in messages {
         let kind = check::kind(message);
         if !accepted.contains(&kind) {
@@ -175,9 +197,9 @@ async fn check_kinds(gateway: &Gateway, topic: &str, messages: &[Message]) -> Re
     Ok(())
 }
 
-/// Splits a request into sends. The messages of one key keep their order. A message goes alone if a batch cannot carry
-/// it, also on a RocketMQ broker or an earlier release.
-fn parts<'m>(
+/// Splits a request into sends. The messages of one key keep their order. A message is sent alone
+/// if a batch cannot carry it to every broker, including those of RocketMQ and of earlier releases.
+fn split_into_parts<'m>(
     messages: &'m [Message],
     topic: &str,
     remote: &str,
@@ -188,20 +210,28 @@ fn parts<'m>(
         let flags = message::sys_flags(message);
         let kind = check::kind(message);
         let system = message.system_properties.as_ref();
-        let said = |key: &'m Option<String>| key.as_deref().filter(|key| !key.is_empty());
-        let key = system.and_then(|it| said(&it.message_group).or_else(|| said(&it.lite_topic)));
+
+        let non_empty = |key: &'m Option<String>| key.as_deref().filter(|key| !key.is_empty());
+        let key = system.and_then(|system| {
+            non_empty(&system.message_group).or_else(|| non_empty(&system.lite_topic))
+        });
         let priority = system.and_then(|system| system.priority);
         let priority = priority.filter(|_| kind == MessageType::Priority);
-        let alone = !matches!(kind, MessageType::Normal | MessageType::Fifo)
+        let is_alone = !matches!(kind, MessageType::Normal | MessageType::Fifo)
             || message.user_properties.contains_key(EXPECTED_KEY_OFFSET)
             || name::retry_group(topic).is_some();
+
         let born_ms = born_ms(message, delays.now_ms);
         let entry = message::to_entry(message, topic, remote, delays);
         let bytes = entry.body.len() + entry.properties.len() + BATCH_ENTRY_OVERHEAD;
+
         // Only the last part of a key may grow.
         let last = parts.iter_mut().rfind(|part| part.key == key);
         let fits = |part: &&mut Part<'_>| {
-            !alone && !part.alone && part.flags == flags && part.bytes + bytes <= PART_BYTES_MAX
+            !is_alone
+                && !part.is_alone
+                && part.flags == flags
+                && part.bytes + bytes <= PART_BYTES_MAX
         };
         match last.filter(fits) {
             Some(part) => {
@@ -221,23 +251,22 @@ fn parts<'m>(
                     flags,
                     born_ms,
                     bytes,
-                    alone,
+                    is_alone,
                 });
             }
         }
     }
+
     parts
 }
 
-/// How long brokers may take, so that a client that waits for `timeout` hears of one that does not answer.
-fn answered_within(timeout: Duration) -> Duration {
+/// The time that brokers may take, so that the client gets our error before its own `timeout` ends.
+fn broker_timeout(timeout: Duration) -> Duration {
     timeout - REPLY_MARGIN.min(timeout / 4)
 }
 
-/// What of a client's time is left for the way of the answer.
-const REPLY_MARGIN: Duration = Duration::from_millis(200);
-
-/// Sends to the queue of the key, or to any; to another broker only if the first has not stored it.
+/// Sends a part to the queue of its key, or else to any queue. Tries another broker only if the
+/// first cannot have stored it. Returns the broker and one result for each message.
 async fn send_part<'r>(
     gateway: &Gateway,
     topic: &str,
@@ -248,10 +277,13 @@ async fn send_part<'r>(
     until: Option<Instant>,
 ) -> Result<(&'r str, Vec<SendResult>), Failure> {
     let mut failure = None;
-    let mut unwilling = Vec::new();
+    let mut refusing = Vec::new();
     for attempt in 0..ATTEMPTS_MAX {
-        let Some((holder, queue_id)) = queue(gateway, route, part, turn, &unwilling) else { break };
+        let Some((holder, queue_id)) = choose_queue(gateway, route, part, turn, &refusing) else {
+            break;
+        };
         let broker = &route.brokers[holder].broker;
+
         let messages = SendRequest {
             topic,
             queue_id,
@@ -259,33 +291,36 @@ async fn send_part<'r>(
             born_ms: part.born_ms,
             messages: &part.entries,
         };
-        let watch = Watch::new(&gateway.faults, broker);
+
+        let timer = SendTimer::new(&gateway.faults, broker);
         let Some(outcome) = gateway.backend.send_for(broker, messages, client, until).await else {
             let message = format!("the broker `{broker}` did not respond in time");
             return Err(Failure::new(Code::ProxyTimeout, message));
         };
-        watch.ended(match &outcome {
+        timer.ended(match &outcome {
             Ok(_) => true,
             Err(Failed::Refused { code, .. }) => *code != ReplyCode::ServiceNotAvailable.to_wire(),
             Err(_) => false,
         });
+
         match outcome {
             Ok(stored) => return Ok((broker, stored)),
-            // The broker has more to do than it can; in a moment it may take the message.
+            // The broker is overloaded, and may accept the message in a moment.
             Err(error) if is_busy(&error) => {
                 failure = Some(error.into());
-                tokio::time::sleep(BUSY_PAUSE * (attempt as u32 + 1)).await;
+                tokio::time::sleep(BUSY_DELAY * (attempt as u32 + 1)).await;
             }
-            // Its other queues would say the same.
-            Err(error) if is_unwilling(&error) && part.key.is_none() => {
+            // Its other queues would refuse the message too.
+            Err(error) if is_refusing(&error) && part.key.is_none() => {
                 failure = Some(error.into());
-                unwilling.push(holder);
+                refusing.push(holder);
             }
-            Err(error) if not_sent(&error) && part.key.is_none() => {
+            Err(error) if is_unsent(&error) && part.key.is_none() => {
                 failure = Some(error.into());
                 turn = turn.wrapping_add(1);
             }
-            // The proxy chose the queue, from a route that is out of date. Another attempt may succeed.
+            // The proxy chose the queue, from a route that is out of date. Another attempt may
+            // succeed.
             Err(Failed::Refused { code, remark })
                 if code == ReplyCode::InvalidParameter.to_wire() =>
             {
@@ -294,21 +329,22 @@ async fn send_part<'r>(
             Err(error) => return Err(error.into()),
         }
     }
+
     Err(failure.unwrap_or_else(|| {
         Failure::new(Code::Forbidden, format!("the topic `{topic}` has no writable queue"))
     }))
 }
 
-/// A send that is under way. One that is given up late, by us or by its client, says as much of its broker as
-/// one without an answer.
-struct Watch<'a> {
+/// Times a send for the fault tracker. A slow send that the proxy or the client abandons counts as
+/// one without a response.
+struct SendTimer<'a> {
     faults: &'a FaultTracker,
     broker: &'a str,
     started: Instant,
     ended: bool,
 }
 
-impl<'a> Watch<'a> {
+impl<'a> SendTimer<'a> {
     fn new(faults: &'a FaultTracker, broker: &'a str) -> Self {
         Self { faults, broker, started: clock::instant(), ended: false }
     }
@@ -320,7 +356,7 @@ impl<'a> Watch<'a> {
     }
 }
 
-impl Drop for Watch<'_> {
+impl Drop for SendTimer<'_> {
     fn drop(&mut self) {
         if self.ended {
             return;
@@ -332,41 +368,38 @@ impl Drop for Watch<'_> {
     }
 }
 
-/// Brokers tried for one part.
-const ATTEMPTS_MAX: usize = 3;
-
-/// How long a busy broker is left alone first, and again as long each time after.
-const BUSY_PAUSE: Duration = Duration::from_millis(20);
-
-/// Whether a broker refused because it was busy: it has stored nothing.
+/// Whether a broker refused because it was busy. It has then stored nothing.
 fn is_busy(failed: &Failed) -> bool {
     matches!(failed, Failed::Refused { code, .. } if *code == ReplyCode::SystemBusy.to_wire())
 }
 
-/// Whether a broker does not take the message, as with a full disk, or cannot promise that it keeps it.
-fn is_unwilling(failed: &Failed) -> bool {
+/// Whether a broker accepts no messages for the topic, for example because its disk is full.
+fn is_refusing(failed: &Failed) -> bool {
     let codes = [ReplyCode::ServiceNotAvailable, ReplyCode::NoPermission].map(ReplyCode::to_wire);
     matches!(failed, Failed::Refused { code, .. } if codes.contains(code))
 }
 
 /// Whether the message has not left this process.
-fn not_sent(failed: &Failed) -> bool {
+fn is_unsent(failed: &Failed) -> bool {
     use remoting::peer::CallError;
     matches!(failed, Failed::Call(CallError::Connect { .. } | CallError::Full(_)))
 }
 
-/// The queue for a part: by its key, by its priority at the next broker, or the next whose broker is not to be avoided;
-/// none of a broker that is unwilling.
-fn queue(
+/// Chooses the queue for a part, as an index into the brokers of the route and a queue id.
+///
+/// A key decides alone. Other parts take the queues in turn, but skip the brokers in `refusing`
+/// and, if possible, those that have failed recently.
+fn choose_queue(
     gateway: &Gateway,
     route: &Route,
     part: &Part<'_>,
     turn: usize,
-    unwilling: &[usize],
+    refusing: &[usize],
 ) -> Option<(usize, i32)> {
     if part.partition.is_some() {
         return part.partition;
     }
+
     let count = route.writable.len();
     if count == 0 {
         return None;
@@ -374,36 +407,40 @@ fn queue(
     if let Some(key) = part.key {
         return route.queue_of(key);
     }
-    // Of a broker's queues the higher ones are read first.
+
+    // A priority selects the queue within a broker, which delivers from its higher queues first.
     let ranked = |(at, id): (usize, i32)| {
         let last = route.brokers[at].write_queues - 1;
         (at, part.priority.map_or(id, |priority| priority.max(0).min(last)))
     };
-    if route.brokers.len() == 1 && unwilling.is_empty() {
+    if route.brokers.len() == 1 && refusing.is_empty() {
         return Some(ranked(route.writable[turn % count]));
     }
+
     let now = clock::instant();
     let in_turn = (0..count).map(|step| route.writable[(turn + step) % count]);
-    let mut willing = in_turn.filter(|(at, _)| !unwilling.contains(at));
-    let mut good =
-        willing.clone().filter(|(at, _)| !gateway.faults.avoids(&route.brokers[*at].broker, now));
-    // When all are bad, any is as good.
-    good.next().or_else(|| willing.next()).map(ranked)
+    let mut accepting = in_turn.filter(|(at, _)| !refusing.contains(at));
+    let mut healthy =
+        accepting.clone().filter(|(at, _)| !gateway.faults.avoids(&route.brokers[*at].broker, now));
+    // If all brokers have failed recently, any of them will do.
+    healthy.next().or_else(|| accepting.next()).map(ranked)
 }
 
-/// What is said of a message that the broker has.
-fn entry(message: &Message, broker: &str, stored: &SendResult) -> SendResultEntry {
+/// The response entry for a message that the broker has stored.
+fn result_entry(message: &Message, broker: &str, stored: &SendResult) -> SendResultEntry {
     let code = match ReplyCode::from_wire(stored.code) {
         Some(ReplyCode::Success) => None,
         Some(ReplyCode::FlushDiskTimeout) => Some(Code::MasterPersistenceTimeout),
         Some(ReplyCode::FlushSlaveTimeout) => Some(Code::SlavePersistenceTimeout),
         _ => Some(Code::HaNotAvailable),
     };
+
     if let Some(code) = code {
         let status =
             status(code, "the message is stored, but the disk or the slaves did not confirm it");
         return SendResultEntry { status: Some(status), ..SendResultEntry::default() };
     }
+
     let message_id = message.system_properties.as_ref().map_or("", |system| &system.message_id);
     let transaction_id = match check::kind(message) {
         MessageType::Transaction => TransactionId {
@@ -415,6 +452,7 @@ fn entry(message: &Message, broker: &str, stored: &SendResult) -> SendResultEntr
         .to_string(),
         _ => String::new(),
     };
+
     SendResultEntry {
         status: Some(ok()),
         message_id: message_id.to_owned(),

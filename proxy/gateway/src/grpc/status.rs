@@ -8,7 +8,7 @@ use remoting::pool::Failed;
 
 use crate::schemas::Rejection;
 
-/// Why a request was not served: what the client is told.
+/// The reason why a request failed, as it is reported to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{code:?}: {message}")]
 pub struct Failure {
@@ -21,7 +21,8 @@ impl Failure {
         Self { code, message: message.into() }
     }
 
-    /// The same in a code that a client of this version knows; some crash at others.
+    /// Replaces a code that a client of this version does not know, because some clients crash on
+    /// it.
     pub fn told_to(self, version: &str) -> Self {
         let code = match self.code {
             Code::MessageBodyEmpty if is_before(version, BODY_EMPTY_SINCE) => Code::BadRequest,
@@ -38,14 +39,14 @@ impl Failure {
 /// The first version of the clients that know `MESSAGE_BODY_EMPTY`.
 const BODY_EMPTY_SINCE: [u32; 3] = [5, 0, 8];
 
-/// Whether a client says that it is older; one that says nothing is not.
+/// Whether a client is older than `since`. A client without a valid version is not.
 pub(super) fn is_before(version: &str, since: [u32; 3]) -> bool {
     let digits = |part: &str| part.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
     let parts: Option<Vec<u32>> = version.split('.').take(since.len()).map(digits).collect();
     parts.is_some_and(|parts| parts.as_slice() < since.as_slice())
 }
 
-/// A status with its sentence.
+/// A status with a message.
 pub fn status(code: Code, message: impl Into<Cow<'static, str>>) -> Status {
     Status { code: code.into(), message: message.into().into_owned() }
 }
@@ -55,8 +56,8 @@ pub fn ok() -> Status {
     status(Code::Ok, "OK")
 }
 
-/// What many results come to: the one code they share, or that they differ. Clients look for the code's name
-/// in the text; people read why.
+/// The status of a response with many results: their common code, or `MULTIPLE_RESULTS`. The text
+/// has the code's name, which clients search for, and the reason.
 pub fn overall<'s>(statuses: impl IntoIterator<Item = &'s Option<Status>>) -> Status {
     let mut codes = statuses.into_iter().flatten();
     let Some(first) = codes.next() else { return ok() };
@@ -72,7 +73,7 @@ pub fn overall<'s>(statuses: impl IntoIterator<Item = &'s Option<Status>>) -> St
     }
 }
 
-/// What a broker's answer means here.
+/// Translates a broker's failure into the codes of gRPC.
 impl From<Failed> for Failure {
     fn from(failed: Failed) -> Self {
         let message = failed.to_string();
@@ -97,7 +98,8 @@ impl From<Rejection> for Failure {
     }
 }
 
-/// Brokers report these mistakes of a client as system errors. RocketMQ and FerroMQ begin the remarks with the same words.
+/// Brokers report these mistakes of a client as system errors. RocketMQ and FerroMQ begin the
+/// remarks with the same words.
 const MISTAKES: [(&str, Code); 8] = [
     ("The broker does not support consumer to filter", Code::IllegalFilterExpression),
     ("timer message is not enabled", Code::IllegalDeliveryTime),

@@ -2,7 +2,7 @@
 
 use prost_types::{Duration, Timestamp};
 
-/// Milliseconds since 1970; what does not fit is as far away as can be said.
+/// Milliseconds since 1970. The result saturates.
 pub fn timestamp_ms(timestamp: &Timestamp) -> i64 {
     millis(timestamp.seconds, timestamp.nanos)
 }

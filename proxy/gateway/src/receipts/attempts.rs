@@ -1,4 +1,5 @@
-//! The last response with messages for each queue of a client, which is lost if the client repeats its attempt id.
+//! The last response with messages for each queue of a client, which is lost if the client repeats
+//! its attempt id.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
@@ -22,24 +23,33 @@ impl Attempt {
 
 #[derive(Debug, Default)]
 pub struct Attempts {
-    by_queue: HashMap<u64, (u64, Weak<Arrival>)>,
+    by_queue: HashMap<u64, Response>,
+}
+
+#[derive(Debug)]
+struct Response {
+    attempt_id: u64,
+    arrival: Weak<Arrival>,
 }
 
 impl Attempts {
+    /// Marks the last response for the queue as lost if it had the same attempt id.
     pub fn begin(&mut self, attempt: Attempt) {
-        let repeated = self.by_queue.get(&attempt.queue).filter(|(id, _)| *id == attempt.id);
-        if let Some(arrival) = repeated.and_then(|(_, arrival)| arrival.upgrade()) {
+        let repeated =
+            self.by_queue.get(&attempt.queue).filter(|last| last.attempt_id == attempt.id);
+        if let Some(arrival) = repeated.and_then(|last| last.arrival.upgrade()) {
             arrival.mark_lost();
         }
     }
 
     pub fn answered(&mut self, attempt: Attempt, arrival: &Arc<Arrival>) {
-        self.by_queue.insert(attempt.queue, (attempt.id, Arc::downgrade(arrival)));
+        let response = Response { attempt_id: attempt.id, arrival: Arc::downgrade(arrival) };
+        self.by_queue.insert(attempt.queue, response);
     }
 
     /// Forgets the responses that have no receipts left.
     pub(super) fn expire(&mut self) {
-        self.by_queue.retain(|_, (_, arrival)| arrival.strong_count() > 0);
+        self.by_queue.retain(|_, last| last.arrival.strong_count() > 0);
     }
 }
 

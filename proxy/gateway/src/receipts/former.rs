@@ -1,4 +1,5 @@
-//! Receipts that are no longer renewed, kept for consumers that repeat a request after a failure or a lost response.
+//! Receipts that are no longer renewed, kept for consumers that repeat a request after a failure or
+//! a lost response.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -33,6 +34,7 @@ impl FormerReceipts {
         if handle.len() > HANDLE_BYTES_MAX {
             return;
         }
+
         let key = (group.to_owned(), handle.to_owned());
         if self.by_key.insert(key.clone(), former).is_none() {
             self.by_age.push_back((now_ms, key));
