@@ -9,6 +9,7 @@ mod topic;
 use std::io::Write;
 
 use ::backup::{CreateOptions, Manifest, Repository, Selection};
+use admin::text::counted;
 use anyhow::{Result, bail};
 use cli::notice;
 use cli::output::{Format, Table};
@@ -17,7 +18,7 @@ use remoting::clock;
 use serde_json::json;
 
 use location::LocationFlags;
-use terminal::{EVENT_KEY, count, observed, size, size_cell, with_status};
+use terminal::{EVENT_KEY, observed, size, size_cell, with_status};
 
 /// Back up a running cluster, and restore its brokers.
 #[derive(Debug, clap::Args)]
@@ -191,7 +192,7 @@ fn verify(args: &One, output: Format, out: &mut dyn Write) -> Result<()> {
     let repository = args.location.open()?;
     let found = observed(|observer| ::backup::verify(&repository, args.id.as_deref(), observer))?;
     if found.problems.is_empty() && output.is_for_people() {
-        let backups = count(found.backups.len(), "backup");
+        let backups = counted(found.backups.len(), "backup");
         let objects = found.objects;
         return Ok(writeln!(
             out,
@@ -203,7 +204,7 @@ fn verify(args: &One, output: Format, out: &mut dyn Write) -> Result<()> {
     if !found.problems.is_empty() {
         bail!(
             "found {}; `ferromq backup create --full` replaces the objects whose data the brokers still have",
-            count(found.problems.len(), "damaged or missing object")
+            counted(found.problems.len(), "damaged or missing object")
         );
     }
     Ok(())

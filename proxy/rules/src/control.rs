@@ -14,6 +14,7 @@ mod webhooks;
 
 use std::sync::Arc;
 
+use admin::text::counted;
 use api::{Error, Result};
 use backend::Backend;
 use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Replay, topic_name};
@@ -23,7 +24,7 @@ use serde_json::Value;
 use tracing::warn;
 use worker::topics;
 
-use crate::names::{QUEUES, counted};
+use crate::names::QUEUES;
 use crate::plan::Configuration;
 use crate::plan::keys::{key, replay_details};
 use references::References;

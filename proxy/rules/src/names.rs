@@ -78,9 +78,3 @@ impl Reader {
         }
     }
 }
-
-/// A number with its noun, such as `1 day` or `2 days`.
-pub(crate) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
-    let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
-}

@@ -288,8 +288,8 @@ fn print_sent(
 
 fn print_count(args: &Args, count: u64, out: &mut dyn Write) -> std::io::Result<()> {
     if args.output.is_for_people() {
-        let plural = if count == 1 { "" } else { "s" };
-        return writeln!(out, "{}: {count} message{plural}", names::typed_topic(&args.topic));
+        let messages = counted(count, "message");
+        return writeln!(out, "{}: {messages}", names::typed_topic(&args.topic));
     }
     let mut table = Table::new("topic messages");
     table.row([json!(args.topic), json!(count)]);

@@ -7,18 +7,18 @@ use super::terminal::EVENT_KEY;
 /// The data that is lost, or may be.
 pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String> {
     let mut all = Vec::new();
-    if let Some(topics) = counted(&effects.left_out) {
+    if let Some(topics) = with_counts(&effects.left_out) {
         all.push(format!("--without-archive leaves out these messages, which were only in tiered storage: {topics}"));
     }
     if effects.has_uncounted {
         all.push("--without-archive leaves out more messages than can be counted, because objects are damaged; see `ferromq backup verify`".to_owned());
     }
-    if let Some(topics) = counted(&effects.expired) {
+    if let Some(topics) = with_counts(&effects.expired) {
         all.push(format!(
             "these messages are older than the retention time, so the broker may delete them as soon as it starts: {topics}. To keep them, raise fileReservedTime"
         ));
     }
-    if let Some(topics) = counted(&effects.past_own_limit) {
+    if let Some(topics) = with_counts(&effects.past_own_limit) {
         all.push(format!(
             "these messages are older than the retention of their own topic, so the broker purges them as soon as it starts: {topics}. To get them back, start the cluster, and then restore each topic from this backup with --topic NAME --as OTHER, where its retention begins again"
         ));
@@ -32,12 +32,12 @@ pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String>
     }
     let window =
         format!("the copies of the other groups may end up to {} ms earlier", effects.window_ms);
-    if let Some(groups) = counted(&effects.consumed_in_window) {
+    if let Some(groups) = with_counts(&effects.consumed_in_window) {
         all.push(format!(
             "{window}, so their topics may lack the output for up to this many events that rules finished in that time: {groups}"
         ));
     }
-    if let Some(topics) = counted(&effects.stored_in_window) {
+    if let Some(topics) = with_counts(&effects.stored_in_window) {
         all.push(format!(
             "{window}, and this group stored these messages in that time: {topics}. Those that came from a rule or flow of another group may be repeated, and checkpoints among them may cover output that another group lacks. A Kafka transaction of that time may be restored only in part"
         ));
@@ -86,7 +86,7 @@ pub(super) fn damage(broker: &str, places: u64) -> String {
 }
 
 /// A list such as `orders (60), prices (5)`, unless it is empty.
-pub(super) fn counted(counts: &Counts) -> Option<String> {
+pub(super) fn with_counts(counts: &Counts) -> Option<String> {
     joined(counts.iter().map(|(name, count)| format!("{name} ({count})")))
 }
 

@@ -47,10 +47,6 @@ pub(super) fn with_status(error: ::backup::Error) -> anyhow::Error {
     }
 }
 
-pub(super) fn count(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 pub(super) fn size_cell(bytes: u64, output: Format) -> serde_json::Value {
     if output.is_for_people() { json!(size(bytes)) } else { json!(bytes) }
 }

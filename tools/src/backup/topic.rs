@@ -3,14 +3,15 @@
 use std::io::Write;
 
 use admin::cluster::Cluster;
+use admin::text::counted;
 use anyhow::Result;
 use backup::{Point, Repository, TopicGroup, TopicOptions, TopicReport};
 use cli::failure::Failure;
 use cli::output::Format;
 use cli::time;
 
-use super::effects::{counted, damage};
-use super::terminal::{count, observed, size};
+use super::effects::{damage, with_counts};
+use super::terminal::{observed, size};
 
 #[derive(Debug, clap::Args)]
 #[group(id = "topic-flags")]
@@ -113,7 +114,7 @@ pub(super) fn run(
     let before = sum(|it| it.stored_before);
     let mut action = format!(
         "{} ({}) of {} as of {} from the backup {} into {}",
-        count(messages as usize, "message"),
+        counted(messages, "message"),
         size(sum(|it| it.bytes)),
         options.topic,
         time::text(report.time_ms),
@@ -121,7 +122,7 @@ pub(super) fn run(
         options.target
     );
     if delayed > 0 {
-        action += &format!(", and {}", count(delayed as usize, "delayed message"));
+        action += &format!(", and {}", counted(delayed, "delayed message"));
     }
     if before > 0 {
         action += &format!("; an earlier run has stored {before} of them");
@@ -151,14 +152,14 @@ fn remarks(report: &TopicReport, options: &TopicOptions) -> Vec<String> {
         let created = if report.created.contains(target) { ", where the topic is new" } else { "" };
         all.push(format!(
             "note: {} from {source} to {target}{created}",
-            count(*messages as usize, "message")
+            counted(messages, "message")
         ));
         if *delayed > 0 && !options.with_delayed {
-            let delayed = count(*delayed as usize, "pending delayed message");
+            let delayed = counted(delayed, "pending delayed message");
             all.push(format!("warning: not restored from {source}: {delayed}; add --with-delayed, unless the cluster still has them (`ferromq message timer list`)"));
         }
         if *open_transactions > 0 {
-            let open = count(*open_transactions as usize, "open transaction");
+            let open = counted(open_transactions, "open transaction");
             all.push(format!("warning: not restored from {source}: {open}"));
         }
         if *damaged > 0 {
@@ -170,11 +171,11 @@ fn remarks(report: &TopicReport, options: &TopicOptions) -> Vec<String> {
         all.push(format!("note: the restore includes the versions of these subjects, but not their setting `enforce`: {subjects}"));
     }
     if report.other_messages > 0 {
-        let others = count(report.other_messages as usize, "other message");
+        let others = counted(report.other_messages, "other message");
         all.push(format!("warning: {topic} has {others}; the restored ones follow them, are not compared with them, and replace the values of compacted keys"));
     }
     all.extend(report.differences.iter().map(|text| format!("warning: {text}")));
-    if let Some(groups) = counted(&report.consumers) {
+    if let Some(groups) = with_counts(&report.consumers) {
         all.push(format!(
             "warning: the offsets and retries of these groups are not restored; each had not consumed up to this many of the messages: {groups}. Set their positions with `ferromq group reset GROUP --topic {topic}`"
         ));

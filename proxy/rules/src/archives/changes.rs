@@ -1,6 +1,7 @@
 //! Saves and deletes archives, and finds the events that a change would drop.
 
 use admin::archives::retention::{self, BrokerRetention};
+use admin::text::counted;
 use api::{Error, Result};
 use backend::append::AppendError;
 use backend::{Backend, Failed};
@@ -19,7 +20,7 @@ use super::definition::{Archive, HOUR_MS, Storage};
 use super::{brokers, status};
 use crate::bus::Buses;
 use crate::control::trial::Trial;
-use crate::names::{CONFIG, QUEUES, Reader, counted};
+use crate::names::{CONFIG, QUEUES, Reader};
 use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended};
 use crate::plan::keys::{ARCHIVE, key};
 

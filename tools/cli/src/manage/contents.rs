@@ -6,6 +6,7 @@ use std::time::Duration;
 use admin::Admin;
 use admin::hazard::listed;
 use admin::retention::TopicRetention;
+use admin::text::counted;
 use admin::topics::contents::TopicDescription;
 use admin::topics::{KafkaTopic, TopicSummary};
 use serde_json::json;
@@ -124,7 +125,7 @@ fn retention(name: &str, topic: &TopicDescription) -> Option<String> {
 pub(super) async fn purge(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
     let plan = admin.plan_purge_topic(topic).await?;
     names::look_up(admin.cluster(), plan.unread.keys()).await;
-    let mut action = format!("remove {} from the topic {topic}", messages(plan.messages));
+    let mut action = format!("remove {} from the topic {topic}", counted(plan.messages, "message"));
     let unread = plan.unread.iter().map(|(group, count)| format!("{count} by {group}"));
     let unread: Vec<_> = unread.collect();
     if !unread.is_empty() {
@@ -139,11 +140,7 @@ pub(super) async fn purge(admin: &Admin, common: &Common, topic: &str) -> Result
         return Ok(Output::dry_run(&action, &plan.hazards));
     }
     let (count, outcome) = plan.apply().await;
-    let change = format!("removed {} from {topic}", messages(count));
+    let change = format!("removed {} from {topic}", counted(count, "message"));
     report(outcome).inspect_err(|_| notice(&change))?;
     Ok(Output::Change(change))
-}
-
-fn messages(count: i64) -> String {
-    format!("{count} message{}", if count == 1 { "" } else { "s" })
 }

@@ -8,6 +8,7 @@ use admin::groups::GroupSummary;
 use admin::hazard::Hazard;
 use admin::locate::{Located, Position};
 use admin::scan::Select;
+use admin::text::counted;
 use admin::text_search::{Body, Phrase};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::builder::NonEmptyStringValueParser;
@@ -244,11 +245,8 @@ async fn settle(
         Progress::start(format!("{} dead letters", if redrive { "redriving" } else { "purging" }));
     let total = Some(plan.selected.unsigned_abs());
     let (count, outcome) = plan.apply(&|done| progress.set(done.unsigned_abs(), total)).await;
-    let plural = if count == 1 { "" } else { "s" };
-    let change = format!(
-        "{} {count} dead letter{plural} of {group}",
-        if redrive { "redrove" } else { "purged" }
-    );
+    let verb = if redrive { "redrove" } else { "purged" };
+    let change = format!("{verb} {} of {group}", counted(count, "dead letter"));
     report(outcome).inspect_err(|_| notice(&change))?;
     if is_incomplete {
         let remark = format!("{change}, but not every broker answered; repeat the command later");

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use admin::text::counted;
 use api::{Call, Deleted, Error, Json, Result};
 use mirror::api::{Mirror, MirrorLosses};
 use mirror::definition::Definition;
@@ -148,9 +149,9 @@ async fn losses(mirrors: &Mirrors, name: &str, record: &Record) -> Vec<String> {
         let more = status.followers.len().saturating_sub(FOLLOWERS_MAX);
         losses.extend((more > 0).then(|| format!("those of {more} more followers")));
         let held = status.held.messages;
-        losses.extend((held > 0).then(|| {
-            format!("{held} delayed message{} that it holds", if held == 1 { "" } else { "s" })
-        }));
+        losses.extend(
+            (held > 0).then(|| format!("{} that it holds", counted(held, "delayed message"))),
+        );
     }
     losses
 }

@@ -3,6 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
+use admin::text::counted;
 use anyhow::{Result, bail};
 use clap::Args;
 use flow::api::{
@@ -187,8 +188,10 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
         let Compared { rows, differing, changing, differences, warnings } = found;
         warnings.iter().for_each(|it| notice(&format!("{table} at the target `{target}`: {it}")));
         failures += usize::from(differing > 0);
-        let mut line =
-            format!("{table} at the target `{target}`: {rows} rows compared, {differing} differ");
+        let rows_compared = counted(rows, "row");
+        let mut line = format!(
+            "{table} at the target `{target}`: {rows_compared} compared, {differing} differ"
+        );
         line.extend((repaired > 0).then(|| format!(", {repaired} repaired")));
         line.extend(
             (changing > 0).then(|| format!(", {changing} changed too often to be compared")),
