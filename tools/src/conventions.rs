@@ -26,6 +26,8 @@ const SHORT_FLAGS: [(char, &str); 13] = [
 const REPLACED_FLAGS: [&str; 10] =
     ["count", "max", "hours", "minutes", "seconds", "json", "force", "format", "from", "without"];
 const REPLACED_VERBS: [&str; 8] = ["set", "get", "save", "edit", "remove", "del", "rm", "ls"];
+/// These commands end a membership. They delete no data, so `delete` would mislead.
+const REMOVALS: [&str; 1] = ["ferromq cluster broker remove"];
 /// A trial is `--dry-run` or `test`.
 const TRIAL_VERBS: [&str; 6] = ["check", "preview", "dry-run", "validate", "try", "simulate"];
 /// The commands that check something that exists. RocketMQ also calls it a check to ask the producer of a transaction.
@@ -124,7 +126,7 @@ fn every_command_follows_the_conventions() {
         if command.get_about().is_none() {
             all.push(format!("{path} has no help text"));
         }
-        if REPLACED_VERBS.contains(&command.get_name()) {
+        if REPLACED_VERBS.contains(&command.get_name()) && !REMOVALS.contains(&path.as_str()) {
             all.push(format!("{path}: the verbs are list, show, create, update and delete"));
         }
         if TRIAL_VERBS.contains(&command.get_name()) && !CHECKS.contains(&path.as_str()) {

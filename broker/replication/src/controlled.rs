@@ -279,7 +279,11 @@ impl Task {
         }
         // Nobody tells a master of a replica that is new and not in sync, or forgotten.
         let leads = self.ordered.as_ref().is_some_and(|ordered| ordered.leads);
-        let is_due = leads && self.learned.is_none_or(|learned| now - learned > COUNT);
+        // A master that refuses writes asks at once, because a removed replica lowers its minimum.
+        let refuses_writes =
+            self.replica.leader().is_some_and(|leader| leader.ask(|set| set.lacks().is_some()));
+        let is_stale = self.learned.is_none_or(|learned| now - learned > COUNT);
+        let is_due = leads && (refuses_writes || is_stale);
         if is_new || known.master_broker_id.is_none() || self.ordered.is_none() || is_due {
             self.learned = Some(now);
             self.learn().await;

@@ -130,7 +130,7 @@ async fn metadata(cluster: &Cluster, address: &str) -> Result<GetMetaDataReply, 
 }
 
 /// Asks all controllers at the same time, and returns the leader from the first reply that names one.
-async fn leader(cluster: &Cluster, controllers: &[String]) -> Result<String, Error> {
+pub(crate) async fn leader(cluster: &Cluster, controllers: &[String]) -> Result<String, Error> {
     let no_leader = || Error::Refused {
         address: String::new(),
         request: 0,

@@ -131,6 +131,16 @@ pub enum Hazard {
         broker: String,
         compacted: Vec<String>,
     },
+    /// No replica that stays in the group is known to have all messages.
+    RemovedInSyncReplicas {
+        broker: String,
+    },
+    /// All replicas of a group in service are removed.
+    UnretiredBroker {
+        broker: String,
+        /// What depends on the group; `None` if it has no master to ask.
+        dependents: Option<Vec<String>>,
+    },
     /// `messages` counts the delayed messages and open transactions of deleted topics, in words.
     OrphanedMessages {
         messages: String,
@@ -246,6 +256,10 @@ impl Hazard {
             Self::ForgottenBroker { broker, compacted } => ("forgetsBroker", Confirmation,
                 format!("give up all messages, delayed messages, offsets and archived events on {broker}{}, so that queries, replays, exports and backups succeed without them",
                     if compacted.is_empty() { String::new() } else { format!(", and its compacted topics ({})", listed(compacted, ", ")) })),
+            Self::RemovedInSyncReplicas { broker } => ("removesInSyncReplicas", Refusal,
+                format!("risk the messages of {broker}: the group must have a master, and a replica that stays must be running and in sync; see `ferromq cluster broker replicas`")),
+            Self::UnretiredBroker { broker, dependents } => ("removesUnretiredBroker", Refusal,
+                unretired(broker, dependents.as_deref())),
             Self::OrphanedMessages { messages, topics } => ("orphansMessages", Warning,
                 format!("leave {messages} of {} without a topic; each is lost when it becomes due or is committed, unless the topic has been created again and receives it", listed(topics, ", "))),
             Self::OpenTransactions { ids, effect } => ("affectsTransactions", Warning,
@@ -322,6 +336,19 @@ fn skipped(brokers: &[String]) -> String {
         "be incomplete: {} is skipped because it has no master that answers; repeat the change when it has one",
         listed(brokers, " is skipped, ")
     )
+}
+
+fn unretired(broker: &str, dependents: Option<&[String]>) -> String {
+    let retire = format!("`ferromq cluster broker retire {broker} --wait`");
+    let remedy = match dependents {
+        Some([]) => format!("first run {retire}"),
+        Some(all) => format!("these depend on it: {}; first run {retire}", listed(all, ", ")),
+        None => format!(
+            "start its brokers and run {retire}, or give up its data with \
+             `ferromq cluster broker forget {broker}`"
+        ),
+    };
+    format!("remove the last replicas of {broker}, which is not retired; {remedy}")
 }
 
 /// Joins the first names, and counts the others.

@@ -87,6 +87,13 @@ impl Cluster {
         groups.into_iter().filter(|(_, it)| it.has_left()).map(|(name, _)| name).collect()
     }
 
+    /// The list with the groups of `info` and those that have left. Fails if it cannot be read.
+    pub(crate) async fn known_groups(&self, info: &ClusterInfo) -> Result<KnownGroups, Error> {
+        let Lists { mut known, silent, .. } = self.lists(info).await;
+        known.add_registered(info);
+        silent.into_iter().next().map_or(Ok(known), |group| Err(group.into()))
+    }
+
     /// Records the groups of `info` at the nameservers if none of them keeps a list, as in a cluster of RocketMQ brokers.
     pub async fn record_groups(&self, info: &ClusterInfo) -> Result<(), Error> {
         let Lists { mut known, is_from_brokers, silent } = self.lists(info).await;

@@ -1,4 +1,5 @@
-//! Adds a broker group to a cluster, and retires one. `docs/operate/scaling.md` has the runbooks.
+//! Adds a broker group to a cluster, retires one, and removes brokers.
+//! `docs/operate/scaling.md` has the runbooks.
 
 mod absent;
 mod add;
@@ -19,6 +20,7 @@ mod mirrors;
 mod partitions;
 mod producers;
 mod relocations;
+mod remove;
 mod report;
 mod retained;
 mod retire;
@@ -27,6 +29,7 @@ mod static_topics;
 
 pub use add::{AddOptions, AddPlan};
 pub use protocol::body::scaling::Phase;
+pub use remove::{Removal, RemoveOptions, RemovePlan};
 pub use report::{Dependent, DependentKind, Handling, RetireReport};
 pub use retire::{DEFAULT_GRACE, RetireOptions, RetirePlan};
 

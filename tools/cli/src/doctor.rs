@@ -75,7 +75,7 @@ fn command_for(remedy: &Remedy) -> String {
         Remedy::UseAdminCredentials => "`ferromq context create`".to_owned(),
         Remedy::UseTls => "add --tls".to_owned(),
         Remedy::CompareSettings => "`ferromq cluster broker config ADDRESS KEY`".to_owned(),
-        Remedy::ShowSyncStateSet => "`ferromq tools admin getSyncStateSet`".to_owned(),
+        Remedy::ShowSyncStateSet => "`ferromq cluster broker replicas`".to_owned(),
         Remedy::ResumeBroker(name) => format!("`ferromq cluster broker resume {name}`"),
     }
 }

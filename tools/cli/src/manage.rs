@@ -10,6 +10,7 @@ mod found;
 pub mod group;
 pub mod message;
 mod permissions;
+pub mod removal;
 mod reset;
 pub mod role;
 pub mod scaling;

@@ -73,7 +73,7 @@ pub(super) async fn unregistered(
                 continue;
             }
             let message = format!("the replica at {address} is not registered with the nameserver");
-            let advice = "start the replica, or check its network; if it will not return, remove it with `ferromq tools admin cleanBrokerMetadata`";
+            let advice = "start the replica, or check its network; if it will not return, remove it with `ferromq cluster broker remove ADDRESS`";
             let values = json!({"broker": broker, "replica": id, "address": address});
             let finding = Finding::warning(format!("replica {id} of {broker}"), message, advice);
             findings.push(finding.coded(Code::ReplicaOutOfSync, values));

@@ -35,6 +35,17 @@ pub struct Dependent {
     pub detail: String,
 }
 
+impl Dependent {
+    /// The kind with the name, such as `unread billing in orders`.
+    pub fn title(&self) -> String {
+        let kind = serde_json::json!(self.kind);
+        let kind = format!("{} ", kind.as_str().unwrap_or_default());
+
+        // The name of a registered mirror begins with its kind.
+        format!("{kind}{}", self.name.trim_start_matches(&kind)).trim().to_owned()
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub enum DependentKind {

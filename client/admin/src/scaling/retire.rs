@@ -158,7 +158,7 @@ impl RetirePlan {
     }
 
     /// The report without the messages that move when nothing else depends on the group.
-    async fn obstacles(&self) -> Result<RetireReport, Error> {
+    pub(super) async fn obstacles(&self) -> Result<RetireReport, Error> {
         let (info, mover, _) = self.connect().await?;
         let Mover { source, target, .. } = &mover;
         let mut all = self.dependents(source).await?;

@@ -47,7 +47,7 @@ impl Group {
         self.start_with(store, &[])
     }
 
-    fn start_with(&self, store: &str, more: Settings<'_>) -> Process {
+    pub(crate) fn start_with(&self, store: &str, more: Settings<'_>) -> Process {
         let settings = [
             ("enableControllerMode", "true"),
             ("controllerAddr", self.controller.as_str()),
@@ -58,7 +58,7 @@ impl Group {
         self.site.start(store, &[&settings, more].concat())
     }
 
-    fn state(&self) -> Option<ReplicasInfo> {
+    pub(crate) fn state(&self) -> Option<ReplicasInfo> {
         let mut wire = Wire::connect(self.controller.parse().unwrap()).ok()?;
         let names = br#"["broker-a"]"#.to_vec();
         let body = wire.ask_plain(RequestCode::ControllerGetSyncStateData, names).ok()?;

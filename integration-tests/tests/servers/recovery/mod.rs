@@ -8,6 +8,7 @@ mod earlier_release;
 mod fixed_roles;
 mod histories;
 mod kept;
+mod removal;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -9,8 +9,8 @@ export default new Map([
     "请启动该副本，或检查其磁盘和网络。有意移除的副本在主节点重启前仍会被报告。",
   ],
   [
-    "start the replica, or check its network; if it will not return, remove it with `ferromq tools admin cleanBrokerMetadata`",
-    "请启动该副本，或检查其网络。如果它不会恢复，请用 ferromq tools admin cleanBrokerMetadata 将其移除。",
+    "start the replica, or check its network; if it will not return, remove it with `ferromq cluster broker remove ADDRESS`",
+    "请启动该副本，或检查其网络。如果它不会恢复，请用 ferromq cluster broker remove ADDRESS 将其移除。",
   ],
   [
     "start the brokers of the cluster, or correct its name; a proxy takes the name from `rocketMQClusterName`",

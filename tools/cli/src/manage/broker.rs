@@ -10,7 +10,7 @@ use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
 use super::common::{Common, Output};
-use super::scaling;
+use super::{removal, scaling};
 use crate::complete;
 use crate::failure::Failure;
 use crate::output::{Format, Table};
@@ -41,6 +41,8 @@ pub enum Command {
     Add(scaling::AddArgs),
     /// Stop new writes to a broker group, move its data, and say when it can be switched off
     Retire(scaling::RetireArgs),
+    /// Remove stopped replicas from their groups in the controllers, or all of a retired group
+    Remove(removal::RemoveArgs),
     /// Stop expecting a broker group that is lost, or was removed without a retirement
     Forget {
         /// Name of the broker group, as `ferromq cluster broker list` shows it
@@ -78,6 +80,7 @@ pub async fn run(common: &Common, command: Command, out: &mut dyn Write) -> Resu
     match &command {
         Command::Add(args) => return scaling::add(common, args, out).await,
         Command::Retire(args) => return scaling::retire(common, args, out).await,
+        Command::Remove(args) => return removal::run(common, args, out).await,
         _ => {}
     }
 
@@ -90,7 +93,7 @@ pub async fn run(common: &Common, command: Command, out: &mut dyn Write) -> Resu
         Command::Config { args, key, .. } => settings(admin, &args.broker, key.as_deref()).await,
         Command::Drain(args) => set_writable(admin, common, args, false).await,
         Command::Resume(args) => set_writable(admin, common, args, true).await,
-        Command::Add(_) | Command::Retire(_) => {
+        Command::Add(_) | Command::Retire(_) | Command::Remove(_) => {
             unreachable!("these commands print their own output")
         }
         Command::Forget { broker } => forget(admin, common, broker).await,

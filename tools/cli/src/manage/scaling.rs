@@ -4,17 +4,18 @@ use std::io::Write;
 use std::time::Duration;
 
 use admin::hazard::listed;
-use admin::scaling::{AddOptions, AddPlan, DEFAULT_GRACE, RetireOptions, RetirePlan, RetireReport};
+use admin::scaling::{
+    AddOptions, AddPlan, DEFAULT_GRACE, Dependent, RetireOptions, RetirePlan, RetireReport,
+};
 use admin::text::counted;
 use admin::{Admin, ErrorKind};
 use clap_complete::engine::ArgValueCompleter;
 use remoting::clock;
-use serde_json::json;
 
 use super::common::{Common, Output, print_record};
 use crate::failure::Failure;
 use crate::names;
-use crate::output::{Format, Table, text};
+use crate::output::{Format, Table};
 use crate::progress::Progress;
 use crate::terminal::notice;
 use crate::{complete, time};
@@ -178,12 +179,7 @@ async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, F
                 most_left = most_left.max(left);
                 waiting.set(most_left - left, Some(most_left).filter(|_| left > 0));
 
-                let name = |it: &admin::scaling::Dependent| {
-                    // The name of a registered mirror begins with its kind.
-                    let kind = format!("{} ", text(&json!(it.kind)));
-                    format!("{kind}{}", it.name.trim_start_matches(&kind)).trim().to_owned()
-                };
-                listed(&Vec::from_iter(report.dependents.iter().map(name)), ", ")
+                listed(&Vec::from_iter(report.dependents.iter().map(Dependent::title)), ", ")
             }
             Err(error)
                 if is_last
