@@ -36,7 +36,7 @@ pub async fn run(
     loop {
         let mut findings = admin.doctor().await;
         flows::check(&admin, &common.target, &mut findings).await?;
-        if common.target.encryption.accepts_any_server(&common.target.context()?)? {
+        if common.target.accepts_any_server()? {
             let message =
                 "this command connects with TLS, but without `--trust` accepts any server";
             let advice = "add --trust FILE, or set it in the context";

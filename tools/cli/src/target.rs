@@ -1,5 +1,7 @@
 //! Selects the target cluster, the credentials for it, and whether to use TLS.
 
+pub(crate) mod inherited;
+
 use std::path::PathBuf;
 
 use admin::cluster::{self, Cluster};
@@ -10,6 +12,7 @@ use crate::context::{self, Context, Contexts};
 use crate::discovery;
 use crate::events::http::Endpoint;
 use crate::failure::{self, Failure};
+use inherited::Inherited;
 
 /// The flags that select a cluster.
 #[derive(Debug, Clone, Default, clap::Args)]
@@ -51,18 +54,12 @@ pub struct Encryption {
 }
 
 impl Encryption {
-    /// Whether TLS is enabled without certificates against which servers are verified.
-    pub(crate) fn accepts_any_server(&self, context: &Context) -> Result<bool, Failure> {
-        let has_trust =
-            self.trust.is_some() || set("FERROMQ_TRUST").is_some() || context.trust.is_some();
-        Ok(!has_trust && self.connector(context)?.is_some())
-    }
-
     /// The proxy at `host:port` or at a URL, with the credentials from the context, or else from the environment.
     pub(crate) fn endpoint<'a>(
         &self,
         proxy: &'a str,
         context: &Context,
+        inherited: &Inherited,
     ) -> Result<Endpoint<'a>, Failure> {
         let address = proxy.trim_start_matches("http://").trim_start_matches("https://");
         let address = address.trim_end_matches('/');
@@ -75,11 +72,21 @@ impl Encryption {
         let encryption = Self { tls: self.tls || proxy.starts_with("https://"), ..self.clone() };
         let of_context = context.access_key.clone().zip(context.secret_key.clone());
         let user = of_context.or_else(|| set("FERROMQ_ACCESS_KEY").zip(set("FERROMQ_SECRET_KEY")));
-        Ok(Endpoint { address, tls: encryption.connector(context)?, user })
+        Ok(Endpoint { address, tls: encryption.connector(context, inherited)?, user })
     }
 
-    /// The TLS connector, if TLS is enabled. Flags override the environment, which overrides the context.
-    pub(crate) fn connector(&self, context: &Context) -> Result<Option<tls::Connector>, Failure> {
+    /// The TLS connector, if TLS is enabled.
+    fn connector(
+        &self,
+        context: &Context,
+        inherited: &Inherited,
+    ) -> Result<Option<tls::Connector>, Failure> {
+        let settings = self.settings(context, inherited)?;
+        tls::Connector::new(&settings).map_err(|error| Failure::Wrong(error.to_string()))
+    }
+
+    /// Flags override the environment, which overrides the context. A broker's settings come last.
+    fn settings(&self, context: &Context, inherited: &Inherited) -> Result<tls::Settings, Failure> {
         let file =
             |flag: &Option<PathBuf>, name| flag.clone().or_else(|| set(name).map(PathBuf::from));
         let trust = file(&self.trust, "FERROMQ_TRUST");
@@ -87,7 +94,7 @@ impl Encryption {
         let key = file(&self.tls_key, "FERROMQ_TLS_KEY");
         let encrypts = match set("FERROMQ_TLS").as_deref() {
             _ if self.tls || trust.is_some() || cert.is_some() => true,
-            None => context.tls,
+            None => context.tls || inherited.tls.is_some(),
             Some("true") => true,
             Some("false") => false,
             Some(other) => {
@@ -95,14 +102,20 @@ impl Encryption {
                 return Err(Failure::Wrong(error));
             }
         };
-        let trust_path = trust.or_else(|| context.trust.clone());
+
+        let of_broker = inherited.tls.clone().unwrap_or_default();
+        let trust_path = trust.or_else(|| context.trust.clone()).or(of_broker.trust_path);
+        let has_no_cert = cert.is_none() && context.tls_cert.is_none();
         let (cert_path, key) = match cert {
             Some(cert) => (Some(cert), key),
+            None if has_no_cert => (of_broker.cert_path, of_broker.key_path),
             None => (context.tls_cert.clone(), context.tls_key.clone()),
         };
         let key_path = key.or_else(|| cert_path.clone());
         let key_password = set("FERROMQ_TLS_KEY_PASSWORD").map(auth::Secret::new);
         let key_password = key_password.or_else(|| self.tls_key_password.clone());
+        let key_password = key_password.or(of_broker.key_password.filter(|_| has_no_cert));
+
         let client = tls::Party {
             verify: trust_path.is_some(),
             trust_path,
@@ -110,13 +123,12 @@ impl Encryption {
             key_path,
             key_password,
         };
-        let settings = tls::Settings {
+        Ok(tls::Settings {
             client_enabled: encrypts,
             test_mode: false,
             client,
             ..tls::Settings::default()
-        };
-        tls::Connector::new(&settings).map_err(|error| Failure::Wrong(error.to_string()))
+        })
     }
 }
 
@@ -139,7 +151,7 @@ impl Target {
             return self.connect(&self.nameservers_of(proxy, &context)?, &context);
         }
         if self.given().is_some() || !context.namesrv.is_empty() {
-            let endpoint = self.encryption.endpoint(proxy, &context)?;
+            let endpoint = self.encryption.endpoint(proxy, &context, &Inherited::default())?;
             discovery::require_same_cluster(&endpoint, || self.cluster_of_nameservers())?;
         }
         self.cluster_of_nameservers()
@@ -160,8 +172,9 @@ impl Target {
     }
 
     fn connect(&self, nameservers: &str, context: &Context) -> Result<Cluster, Failure> {
-        let tls = self.encryption.connector(context)?;
-        let cluster = Cluster::new(nameservers, credentials(context), tls)?;
+        let inherited = self.inherited()?;
+        let tls = self.encryption.connector(context, &inherited)?;
+        let cluster = Cluster::new(nameservers, credentials(context, &inherited), tls)?;
         Ok(cluster.with_scope(match self.cluster_name(context) {
             None => Scope::Unnamed,
             Some(name) if name == "*" => Scope::All,
@@ -177,7 +190,7 @@ impl Target {
     }
 
     fn nameservers_of(&self, proxy: &str, context: &Context) -> Result<String, Failure> {
-        let endpoint = self.encryption.endpoint(proxy, context)?;
+        let endpoint = self.encryption.endpoint(proxy, context, &Inherited::default())?;
         discovery::nameservers(&endpoint, |found| self.connect(found, context)).map_err(|error| {
             let (reason, exit) = failure::describe(&error);
             let said = format!(
@@ -189,7 +202,25 @@ impl Target {
 
     /// The name of the user with which requests are signed.
     pub(crate) fn user(&self) -> Result<Option<String>, Failure> {
-        Ok(credentials(&self.context()?).map(|it| it.access_key))
+        let credentials = credentials(&self.context()?, &self.inherited()?);
+        Ok(credentials.map(|credentials| credentials.access_key))
+    }
+
+    /// Whether TLS is enabled without certificates against which servers are verified.
+    pub(crate) fn accepts_any_server(&self) -> Result<bool, Failure> {
+        let settings = self.encryption.settings(&self.context()?, &self.inherited()?)?;
+        Ok(settings.client_enabled && !settings.client.verify)
+    }
+
+    /// Whether the nameservers are those of `$NAMESRV_ADDR` or the default one. A broker's variables
+    /// apply only then, so that the credentials of its cluster are not sent to another cluster.
+    pub(crate) fn is_own_cluster(&self) -> Result<bool, Failure> {
+        let has_flag = self.namesrv.is_some() || self.context.is_some();
+        Ok(!has_flag && (self.given().is_some() || self.is_default()?))
+    }
+
+    fn inherited(&self) -> Result<Inherited, Failure> {
+        Inherited::read_if(self.is_own_cluster()?)
     }
 
     /// The selected context, without the parts that belong to another cluster than the flags and variables name.
@@ -242,9 +273,11 @@ impl Target {
     }
 }
 
-/// The credentials from the context, the environment or the configuration of RocketMQ's tools, in this order.
-pub(crate) fn credentials(context: &Context) -> Option<auth::Credentials> {
+/// The credentials from the context, the environment, the configuration of RocketMQ's tools or the
+/// variables of a broker, in this order.
+pub(crate) fn credentials(context: &Context, inherited: &Inherited) -> Option<auth::Credentials> {
     let from_environment =
         || Some(auth::Credentials::new(set("FERROMQ_ACCESS_KEY")?, set("FERROMQ_SECRET_KEY")?));
-    context.credentials().or_else(from_environment).or_else(context::of_stock_tools)
+    let of_user = context.credentials().or_else(from_environment).or_else(context::of_stock_tools);
+    of_user.or_else(|| inherited.credentials.clone())
 }

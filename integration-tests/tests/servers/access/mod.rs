@@ -3,6 +3,7 @@
 mod audit;
 mod certificates;
 mod commands;
+mod containers;
 mod guards;
 mod http;
 mod roles;

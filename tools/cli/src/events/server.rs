@@ -22,6 +22,7 @@ use crate::manage::common::Common;
 use crate::output::{Format, Table};
 use crate::printable::Printable;
 use crate::progress::Stdout;
+use crate::target::inherited::Inherited;
 use crate::target::{Target, credentials};
 use crate::terminal;
 
@@ -40,6 +41,8 @@ pub(crate) struct Server {
     found: Arc<OnceLock<Server>>,
     /// Whether the brokers have named this proxy, so that their credentials apply to it.
     is_reported: bool,
+    /// Whether the proxy was found through nameservers for which [`Target::is_own_cluster`] holds.
+    is_of_own_cluster: bool,
 }
 
 impl Args for Server {
@@ -156,6 +159,7 @@ impl Server {
                 let at_url = Target { proxy: Some(url), ..target.clone() };
                 let Some(mut server) = Self::of(&at_url)? else { continue };
                 server.is_reported = true;
+                server.is_of_own_cluster = target.is_own_cluster()?;
                 if server.is_proxy(&report.id) {
                     return Ok(Some(server));
                 }
@@ -193,7 +197,8 @@ impl Server {
             return Ok(target.is_default()?.then(|| self.clone()));
         };
 
-        let mut server = Self { is_reported: found.is_reported, ..self.clone() };
+        let Self { is_reported, is_of_own_cluster, .. } = found;
+        let mut server = Self { is_reported, is_of_own_cluster, ..self.clone() };
         server.common.target.proxy = found.common.target.proxy;
         server.common.target.context = found.common.target.context;
         Ok(Some(server))
@@ -258,6 +263,7 @@ impl Server {
             Err(_) if target.has_default_nameserver()? => {
                 let mut local = Self { found: Arc::default(), ..self.clone() };
                 local.common.target.proxy = Some(DEFAULT_PROXY.to_owned());
+                local.is_of_own_cluster = target.is_own_cluster()?;
                 local
             }
             Err(error) => return Err(error.context(REMEDY)),
@@ -381,11 +387,16 @@ impl Server {
             None => return self.found()?.with_endpoint(call),
         };
 
-        let mut endpoint = target.encryption.endpoint(address, &context)?;
-        if self.is_reported {
-            endpoint.user =
-                credentials(&context).map(|it| (it.access_key, it.secret.reveal().to_owned()));
-        }
+        let is_default = target.proxy.is_none() && context.proxy.is_none();
+        let inherited = Inherited::read_if(self.is_of_own_cluster || is_default)?;
+        let mut endpoint = target.encryption.endpoint(address, &context, &inherited)?;
+
+        let as_user = |keys: auth::Credentials| (keys.access_key, keys.secret.reveal().to_owned());
+        endpoint.user = if self.is_reported {
+            credentials(&context, &inherited).map(as_user)
+        } else {
+            endpoint.user.or(inherited.credentials.map(as_user))
+        };
         call(&endpoint)
     }
 
