@@ -1,8 +1,8 @@
 //! Admin requests for users and ACLs (codes 3001 to 3010). Secrets are accepted but never returned.
 
 use auth::{
-    Access, Acl, NAME_BYTES_MAX, PolicyType, Principal, Secret, User, UserInfo, UserStatus,
-    UserType, is_sealed,
+    Access, Acl, NAME_BYTES_MAX, PolicyType, Principal, SECRET_BYTES, Secret, User, UserInfo,
+    UserStatus, UserType, is_sealed,
 };
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome};
@@ -27,7 +27,6 @@ use crate::admin::once::once;
 
 /// Users a broker may have.
 const USERS_MAX: usize = 100_000;
-const SECRET_BYTES: std::ops::RangeInclusive<usize> = 3..=1024;
 
 fn done() -> Command<'static> {
     Command::reply(&Empty {})

@@ -173,6 +173,11 @@ impl Cluster {
         pool.signing_as(self.credentials.clone())
     }
 
+    /// The credentials with which requests are signed.
+    pub(crate) fn credentials(&self) -> Option<&Credentials> {
+        self.credentials.as_ref()
+    }
+
     /// Signs and sends a command, and returns the reply without checking its code.
     pub async fn call(
         &self,

@@ -30,6 +30,7 @@ pub mod mirrors;
 pub mod names;
 pub mod offsets;
 mod order_keys;
+pub mod passwords;
 pub mod pending;
 pub mod placement;
 pub mod policies;

@@ -7,6 +7,8 @@ use crate::secret::Secret;
 
 /// Bytes of a name.
 pub const NAME_BYTES_MAX: usize = 255;
+/// Bytes of a password.
+pub const SECRET_BYTES: std::ops::RangeInclusive<usize> = 3..=1024;
 
 /// A user and their secret key.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,11 +1,12 @@
-//! Reads a secret from standard input, because an argument would be visible to all users of the machine.
+//! Reads a secret from standard input or a file, because all users of a machine see an argument.
 //!
 //! The input is one line with the secret, or a pair of keys as in the broker's `first-user.txt`.
 
 use std::fs::File;
-use std::io::{BufRead, IsTerminal as _};
+use std::io::{BufRead, BufReader, IsTerminal as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
 use crate::failure::Failure;
 use crate::progress;
@@ -21,7 +22,12 @@ pub(crate) fn read(user: Option<&str>) -> Result<String, Failure> {
     if std::io::stdin().is_terminal() {
         notice("Type the password or secret key and press Enter:");
     }
-    progress::prompting(|| parse(std::io::stdin().lock(), user))
+    progress::prompting(|| parse(std::io::stdin().lock(), "standard input", user))
+}
+
+/// Like [`read`], from a file.
+pub(crate) fn read_file(path: &Path, user: &str) -> Result<String, Failure> {
+    parse(BufReader::new(File::open(path)?), "the file", Some(user))
 }
 
 /// The access key, if standard input is a file with a pair of keys. It consumes nothing, because a script may be reading
@@ -46,7 +52,8 @@ fn labelled<'a>(line: &'a str, labels: [&str; 2]) -> Option<&'a str> {
     Some(value.trim().trim_matches(['"', '\'']))
 }
 
-fn parse(input: impl BufRead, user: Option<&str>) -> Result<String, Failure> {
+/// `source` names the input in errors.
+fn parse(input: impl BufRead, source: &str, user: Option<&str>) -> Result<String, Failure> {
     let wrong = |text: String| Err(Failure::Wrong(text));
     let mut input = input.take(INPUT_BYTES_MAX);
     let mut line = String::new();
@@ -54,16 +61,14 @@ fn parse(input: impl BufRead, user: Option<&str>) -> Result<String, Failure> {
 
     if let Some(owner) = access_key(&line).map(str::to_owned) {
         if let Some(user) = user.filter(|user| *user != owner) {
-            return wrong(format!(
-                "standard input has the keys of the user {owner}, not of {user}"
-            ));
+            return wrong(format!("{source} has the keys of the user {owner}, not of {user}"));
         }
         line.clear();
         input.read_line(&mut line)?;
         if labelled(&line, SECRET_KEY).is_none() {
-            return wrong(
-                "standard input has an access key, but no secret key on the next line".to_owned(),
-            );
+            return wrong(format!(
+                "{source} has an access key, but no secret key on the next line"
+            ));
         }
     }
     if input.limit() == 0 {
@@ -74,9 +79,9 @@ fn parse(input: impl BufRead, user: Option<&str>) -> Result<String, Failure> {
 
     let plain = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     match labelled(&line, SECRET_KEY).unwrap_or(plain) {
-        "" => wrong(
-            "expected a password or secret key on the first line of standard input, but the line is empty".to_owned(),
-        ),
+        "" => wrong(format!(
+            "expected a password or secret key on the first line of {source}, but the line is empty"
+        )),
         secret => Ok(secret.to_owned()),
     }
 }
@@ -100,7 +105,7 @@ mod tests {
             ("\n", Err("the line is empty")),
             (long.as_str(), Err("shorter than 65536 bytes")),
         ] {
-            match (parse(input.as_bytes(), Some("admin")), expected) {
+            match (parse(input.as_bytes(), "the input", Some("admin")), expected) {
                 (Ok(secret), Ok(expected)) => assert_eq!(secret, expected),
                 (Err(error), Err(words)) => assert!(error.to_string().contains(words), "{error}"),
                 (result, _) => panic!("{input:.40}: {result:?}"),

@@ -45,3 +45,33 @@ fn the_credentials_of_a_cluster_go_only_to_the_servers_of_its_environment() {
         assert_eq!(output.status.code(), Some(5), "{line}: {}", printed(&output));
     }
 }
+
+#[test]
+fn a_cluster_file_takes_passwords_from_files() {
+    let (_server, shell) = start_secured();
+    let folder = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
+    let line = format!("apply -f {}", folder.path().join("cluster.yaml").display());
+    let apply = || printed(&in_container(&shell, &line));
+    write("cluster.yaml", "users: [{name: ann, admin: true, passwordFile: ann.txt}]");
+
+    assert!(apply().contains("cannot read the password of the user `ann`"));
+    write("ann.txt", "x");
+    assert!(apply().contains("3 to 1024 bytes"));
+
+    write("ann.txt", "\u{feff}first-sesame\r\nignored");
+    assert_eq!(apply(), "applied: 1 user\nuser `ann` created\n");
+    assert_eq!(apply(), "applied: 1 user\n");
+    shell.signed_in("ann", "first-sesame");
+
+    write("ann.txt", "second-sesame");
+    let said = apply();
+    assert!(said.contains("passwordChanged") && !said.contains("sesame"), "{said}");
+    let ann = shell.signed_in("ann", "second-sesame");
+
+    // An administrator cannot compare passwords, and may replace its own.
+    write("ann.txt", "third-sesame");
+    assert_eq!(ann.ok(&line, ""), "applied: 1 user\n");
+    let exported = shell.signed_in("ann", "third-sesame").ok("export", "");
+    assert!(!exported.contains("sesame") && !exported.contains("passwordFile"), "{exported}");
+}

@@ -122,14 +122,14 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     progress.label("applying the files");
     server.note_change();
     if let Some(brokers) = &brokers {
-        brokers::apply(&brokers.plan).await?;
+        brokers.save().await?;
         describe(&described, "").iter().for_each(|line| notice(line));
     }
     let mut answer = pending.save(server, &files)?;
     delete(server, &pruning.deletions)?;
     let skipped_users = brokers.as_ref().map_or(0, BrokerChanges::skipped_users);
     if let Some(brokers) = brokers {
-        brokers.delete().await?;
+        brokers.finish().await?;
     }
     let mut applied = answer["applied"].take();
     for kind in KINDS

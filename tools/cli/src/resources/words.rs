@@ -4,7 +4,7 @@
 
 use admin::access::PolicyEntry;
 use admin::roles::RoleSpec;
-use admin::setup::Topic;
+use admin::setup::{Account, Topic};
 use admin::topics::QUEUES;
 use anyhow::{Context as _, Result, bail, ensure};
 use protocol::attributes::MESSAGE_TYPE;
@@ -14,6 +14,8 @@ use serde_json::{Map, Value, json};
 /// The values of `access`, with their permission bits.
 const ACCESS: [(&str, i64); 4] = [("read-write", 6), ("read", 4), ("write", 2), ("none", 0)];
 const KINDS: [&str; 7] = ["normal", "fifo", "delay", "transaction", "lite", "priority", "mixed"];
+/// The field of a user that names the file with its password.
+pub(crate) const PASSWORD_FILE: &str = "passwordFile";
 
 type Fields = Map<String, Value>;
 
@@ -26,6 +28,16 @@ pub(crate) struct TopicWords {
     access: String,
     #[schemars(flatten)]
     others: Topic,
+}
+
+/// The same for a user.
+#[derive(JsonSchema)]
+#[schemars(rename_all = "camelCase")]
+#[expect(dead_code, reason = "the type only describes an entry")]
+pub(crate) struct UserWords {
+    password_file: String,
+    #[schemars(flatten)]
+    others: Account,
 }
 
 /// The same for a role.
@@ -44,6 +56,7 @@ pub(crate) fn read(list: &str, entry: &mut Value) -> Result<()> {
     match (list, entry) {
         ("topics", Value::Object(topic)) => read_topic(topic),
         ("roles", Value::Object(role)) => read_role(role),
+        ("users", Value::Object(user)) => take(user, PASSWORD_FILE, &[]).map(drop),
         _ => Ok(()),
     }
 }

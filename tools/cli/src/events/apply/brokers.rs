@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use admin::Admin;
 use admin::import::{Action, Change, ImportOptions, ImportPlan};
-use admin::setup::{self, Account, Group, Setup};
+use admin::passwords::PasswordPlan;
+use admin::setup::{self, Group, Setup};
 use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
 use events::unknown;
@@ -19,7 +20,7 @@ use crate::names;
 use crate::progress::Progress;
 use crate::resources::kind::{KINDS, Place};
 use crate::resources::prune::{Pruning, keeps_own_user};
-use crate::resources::words::{self, RoleWords, TopicWords};
+use crate::resources::words::{self, RoleWords, TopicWords, UserWords};
 use crate::terminal::{notice, report};
 
 /// The topics, groups and users of the files.
@@ -27,7 +28,7 @@ pub(super) fn setup(files: &Files) -> Result<Setup> {
     let mut setup = Setup {
         topics: entries::<_, TopicWords>(files, "topics", &json!({}))?,
         groups: entries::<_, Group>(files, "groups", &json!({}))?,
-        users: entries::<_, Account>(files, "users", &json!({"enabled": true}))?,
+        users: entries::<_, UserWords>(files, "users", &json!({"enabled": true}))?,
         roles: entries::<_, RoleWords>(files, "roles", &json!({}))?,
     };
     for entry in files.entries("topics").filter(|entry| entry["queues"].is_null()) {
@@ -94,6 +95,7 @@ pub(super) struct BrokerChanges {
     /// The plan without its deletions, which wait until the resources of proxies are deleted.
     pub(super) plan: ImportPlan,
     pub(super) deletions: Vec<Change>,
+    passwords: PasswordPlan,
 }
 
 impl BrokerChanges {
@@ -114,18 +116,30 @@ impl BrokerChanges {
         let with_retention = desired.topics.iter().filter(|(_, topic)| topic.retention.is_some());
         let explicit = Vec::from_iter(with_retention.map(|(name, _)| name.clone()));
 
+        let passwords = files.passwords()?;
         let mut plan = names::plan_import(admin, desired, options, &keeps).await?;
         plan.warnings.iter().for_each(|warning| notice(warning));
         warn_of_reserve_times(&plan, &explicit);
-        for name in plan.desired.users.keys().filter(|it| !plan.current.users.contains_key(*it)) {
+        let passwords = Box::pin(admin.plan_passwords(&passwords)).await?;
+        for name in skipped_users(&plan, &passwords) {
             notice(&format!(
-                "warning: the user `{name}` is not created, because it needs a password: run `ferromq user create {name}`, \
-                 then apply the file again"
+                "warning: the user `{name}` is not created, because it needs a password: add \
+                 `passwordFile`, or run `ferromq user create {name}`, then apply the file again"
             ));
         }
-        plan.changes.retain(|it| (it.kind, it.action) != (setup::Kind::User, Action::Create));
+
+        plan.changes.retain(|change| {
+            let is_new_user = (change.kind, change.action) == (setup::Kind::User, Action::Create);
+            !is_new_user || passwords.changes(&change.name)
+        });
         let deletions = plan.changes.extract_if(.., |it| it.action == Action::Delete).collect();
-        Ok(Self { plan, deletions })
+        Ok(Self { plan, deletions, passwords })
+    }
+
+    /// Applies all changes except the deletions and the caller's own password.
+    pub(super) async fn save(&self) -> Result<()> {
+        Box::pin(self.passwords.apply(&self.plan.desired)).await?;
+        apply(&self.plan).await
     }
 
     /// The changes other than deletions, in the form of the response of `/v1/apply`.
@@ -137,19 +151,38 @@ impl BrokerChanges {
                 setup::Kind::User => json!(setup.users.get(name)),
                 setup::Kind::Role => json!(setup.roles.get(name)),
             };
+            let mut after = settings(&self.plan.desired);
+            if *kind == setup::Kind::User && self.passwords.changes(name) {
+                after["passwordChanged"] = true.into();
+            }
             match action {
                 Action::Create => json!({"kind": kind, "name": name, "change": "create"}),
                 _ => json!({"kind": kind, "name": name, "change": "update",
-                    "before": settings(&self.plan.current), "after": settings(&self.plan.desired)}),
+                    "before": settings(&self.plan.current), "after": after}),
             }
         };
-        json!({"changes": Value::from_iter(self.plan.changes.iter().map(describe))})
+        let of_passwords = self.password_changes();
+        let changes = self.plan.changes.iter().chain(&of_passwords);
+        json!({"changes": Value::from_iter(changes.map(describe))})
+    }
+
+    /// A change for each existing user that differs only in its password.
+    fn password_changes(&self) -> Vec<Change> {
+        let ImportPlan { desired, current, .. } = &self.plan;
+        let mut changes = Vec::new();
+        for (name, account) in &desired.users {
+            if current.users.get(name) == Some(account) && self.passwords.changes(name) {
+                let kind = setup::Kind::User;
+                let name = name.clone();
+                changes.push(Change { kind, name, action: Action::Change, masters: Vec::new() });
+            }
+        }
+        changes
     }
 
     /// The number of users in the files that are not created, because they need a password.
     pub(super) fn skipped_users(&self) -> usize {
-        let existing = &self.plan.current.users;
-        self.plan.desired.users.keys().filter(|name| !existing.contains_key(*name)).count()
+        skipped_users(&self.plan, &self.passwords).len()
     }
 
     /// The data that the deletions drop.
@@ -162,15 +195,23 @@ impl BrokerChanges {
         data.into_iter().filter_map(lost).collect()
     }
 
-    pub(super) async fn delete(mut self) -> Result<()> {
+    /// Applies the deletions, and then the caller's own password, after which no request may follow.
+    pub(super) async fn finish(mut self) -> Result<()> {
         self.plan.changes = self.deletions;
         apply(&self.plan).await?;
         self.plan
             .changes
             .iter()
             .for_each(|it| notice(&format!("{} `{}` deleted", it.kind.name(), it.name)));
-        Ok(())
+        Ok(Box::pin(self.passwords.apply_own(&self.plan.desired)).await?)
     }
+}
+
+/// The new users that have no password.
+fn skipped_users<'a>(plan: &'a ImportPlan, passwords: &PasswordPlan) -> Vec<&'a String> {
+    let is_skipped =
+        |name: &str| !plan.current.users.contains_key(name) && !passwords.changes(name);
+    plan.desired.users.keys().filter(|name| is_skipped(name)).collect()
 }
 
 pub(crate) async fn apply(plan: &ImportPlan) -> Result<()> {

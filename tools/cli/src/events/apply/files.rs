@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use auth::Secret;
 use protocol::spelling::closest;
 use serde_json::Value;
 
@@ -17,6 +18,8 @@ use crate::resources::entry::{Entry, Lists, elements};
 use crate::resources::kind::{Form, KINDS, Kind};
 use crate::resources::snapshot::CREATE_PAUSED;
 use crate::resources::subjects;
+use crate::resources::words::PASSWORD_FILE;
+use crate::secret;
 use crate::terminal::notice;
 
 /// The limit of nested folders, which also ends a cycle of symbolic links.
@@ -124,6 +127,26 @@ impl Files {
 
     pub(in crate::events) fn entries(&self, key: &str) -> impl Iterator<Item = &Value> {
         self.0.iter().flat_map(move |file| list(&file.lists[key]))
+    }
+
+    /// Reads the password of each user that has a `passwordFile`.
+    pub(super) fn passwords(&self) -> Result<BTreeMap<String, Secret>> {
+        let mut passwords = BTreeMap::new();
+        for file in &self.0 {
+            for user in list(&file.lists["users"]).filter(|user| !user[PASSWORD_FILE].is_null()) {
+                let name = user["name"].as_str().unwrap_or_default();
+                let path = user[PASSWORD_FILE].as_str();
+                let path = path
+                    .with_context(|| format!("user `{name}`: `{PASSWORD_FILE}` must be a path"))?;
+
+                let path = file.path.parent().unwrap_or(&file.path).join(path);
+                let password = secret::read_file(&path, name).with_context(|| {
+                    format!("cannot read the password of the user `{name}` from {}", path.display())
+                })?;
+                passwords.insert(name.to_owned(), Secret::new(password));
+            }
+        }
+        Ok(passwords)
     }
 
     /// The paths and texts of the files that have flows.
