@@ -12,7 +12,7 @@ use protocol::header::controller::ApplyBrokerId;
 
 const RECORDED: &str = include_str!("controllers.txt");
 
-/// Where stock prints the first, we print the second; `docs/operate/replication.md` lists these.
+/// Where stock prints the first, we print the second; `docs/reference/replication.md` lists these.
 const DIFFERENT: [(&str, &str); 4] = [
     ("unknown : x", "unknown key `unknown`"),
     ("IllegalArgumentException", "clusterName option can not be empty."),

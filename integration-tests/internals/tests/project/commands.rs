@@ -30,7 +30,6 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("backup create s3:", "needs an object store"),
     ("bindAddress=0.0.0.0", "listens outside loopback"),
     ("brokerIP1=10.0.0.7", "listens outside loopback"),
-    ("cleanBrokerMetadata", "needs a replaced machine"),
     ("ferromq mirror", "needs a second cluster; the test `mirrors` follows the runbooks"),
     ("allow mirror-user", "needs a second cluster; the test `mirrors` grants the permissions"),
     ("-f mirrors.yaml", "needs a second cluster; the test `mirrors` applies the file"),

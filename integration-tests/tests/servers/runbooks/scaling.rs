@@ -1,4 +1,5 @@
-//! The runbooks of `docs/operate/scaling.md`: draining, adding and retiring a broker group.
+//! The runbooks of `docs/operate/scaling.md` and `docs/operate/retiring.md`: draining, adding and
+//! retiring a broker group.
 
 mod retained;
 

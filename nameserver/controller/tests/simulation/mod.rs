@@ -2,7 +2,7 @@
 //! over before they end. In the worlds with `ASYNC_FLUSH`, replicas also lose the end of their logs, by power cuts and by
 //! restores from snapshots.
 //!
-//! The replicas are small models that keep to the rules of `docs/operate/replication.md`. Each planted bug breaks one of
+//! The replicas are small models that keep to the rules of `docs/internals/replication.md`. Each planted bug breaks one of
 //! them, and the simulation has to notice. `FERROMQ_SEEDS=1000000 cargo test -p controller --release --test main simulation::`
 //! runs longer.
 
