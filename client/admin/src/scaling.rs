@@ -1,5 +1,5 @@
 //! Adds a broker group to a cluster, retires one, and removes brokers.
-//! `docs/operate/scaling.md` has the runbooks.
+//! The runbooks are `scaling.md`, `retiring.md` and `replacing.md` in `docs/operate/`.
 
 mod absent;
 mod add;
