@@ -160,7 +160,7 @@ impl Core {
     }
 
     /// The proxies in order of preference: the given proxies, then the configured endpoints.
-    fn order(&self, proxies: &[Address]) -> Vec<Address> {
+    pub(super) fn order(&self, proxies: &[Address]) -> Vec<Address> {
         let mut order = Vec::new();
         for list in [proxies, &self.options.endpoints.addresses] {
             let from = self.seed.checked_rem(list.len()).unwrap_or_default();
@@ -175,7 +175,7 @@ impl Core {
 
     /// Opens sessions with the first `count` proxies, and returns all open sessions with these
     /// proxies.
-    fn open(&self, order: &[Address], count: usize) -> Result<Vec<Arc<Session>>, Error> {
+    pub(super) fn open(&self, order: &[Address], count: usize) -> Result<Vec<Arc<Session>>, Error> {
         let mut sessions = self.sessions.lock();
         let mut opened = Vec::new();
         for (at, address) in order.iter().enumerate() {

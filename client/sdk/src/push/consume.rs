@@ -370,13 +370,13 @@ mod tests {
             });
             let message = grpc::Message { system_properties, ..Default::default() };
             let proxy = "a:1".parse().unwrap();
-            (Arc::new(Delivery::open(message, &proxy).0), cache.take(0))
+            Held { delivery: Arc::new(Delivery::open(message, &proxy).0), permit: cache.take(0) }
         };
         let messages = [(Some("a"), 0), (None, 1), (Some("b"), 2), (Some("a"), 3), (None, 4)];
         let sequences = sequences(messages.into_iter().map(held).collect(), false);
         let offsets: Vec<Vec<i64>> = sequences
             .iter()
-            .map(|sequence| sequence.iter().map(|(held, _)| held.queue_offset).collect())
+            .map(|sequence| sequence.iter().map(|held| held.delivery.queue_offset).collect())
             .collect();
         assert_eq!(offsets, [vec![0, 3], vec![1, 4], vec![2]]);
     }
