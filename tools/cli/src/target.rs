@@ -114,7 +114,7 @@ impl Encryption {
         let key_path = key.or_else(|| cert_path.clone());
         let key_password = set("FERROMQ_TLS_KEY_PASSWORD").map(auth::Secret::new);
         let key_password = key_password.or_else(|| self.tls_key_password.clone());
-        let key_password = key_password.or(of_broker.key_password.filter(|_| has_no_cert));
+        let key_password = key_password.or_else(|| of_broker.key_password.filter(|_| has_no_cert));
 
         let client = tls::Party {
             verify: trust_path.is_some(),

@@ -395,7 +395,7 @@ impl Server {
         endpoint.user = if self.is_reported {
             credentials(&context, &inherited).map(as_user)
         } else {
-            endpoint.user.or(inherited.credentials.map(as_user))
+            endpoint.user.or_else(|| inherited.credentials.map(as_user))
         };
         call(&endpoint)
     }
