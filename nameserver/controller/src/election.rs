@@ -96,7 +96,9 @@ pub fn choose<'b>(
             |(id, beat): &(BrokerId, &Heartbeat)| group.is_master(*id, beat.incarnation);
         let mut candidates = living.clone();
         candidates.retain(|candidate @ (_, beat)| {
-            !beat.unverified || is_master(it) || (unclean && beat.reported_in == Some(group.epoch))
+            !beat.unverified
+                || is_master(candidate)
+                || (unclean && beat.reported_in == Some(group.epoch))
         });
         // A broker that is shutting down is a candidate only if there is no other.
         if candidates.iter().any(|(_, beat)| !beat.leaves) {

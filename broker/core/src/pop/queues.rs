@@ -208,7 +208,7 @@ impl Pop {
     ) -> Result<Option<i64>, Refusal> {
         let broker = &*self.broker;
         let group = &*self.subscription.group;
-        subscribed::note(broker, group, &topic.name);
+        subscribed::record_start(broker, group, &topic.name);
         if topic.mapping.is_some() {
             // The queue may have moved while this request waited.
             let topic = &*broker.topic(&topic.name)?;

@@ -1,11 +1,13 @@
-//! Makes the `UNIQ_KEY` properties for a group of messages, without a lock or an allocation for each.
+//! Makes the `UNIQ_KEY` properties for a group of messages, without a lock or an allocation for
+//! each.
 
 use protocol::id;
 use protocol::properties::{self, name};
 
 use crate::broker::Broker;
 
-/// The ids of a block have the same time. It is small, so that the counter cannot wrap within a millisecond.
+/// The ids of a block have the same time. It is small, so that the counter cannot wrap within a
+/// millisecond.
 const BLOCK_IDS_MAX: usize = 64;
 
 #[derive(Default)]
