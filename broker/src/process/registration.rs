@@ -82,7 +82,18 @@ pub async fn run(broker: Arc<Broker>) {
     loop {
         // An operator can change the list at run time.
         let nameservers = broker.config.load().nameservers.clone();
-        let found = broker.pool.names.resolve(&nameservers).await;
+        let preferred = broker.pool.names.resolve(&nameservers).await;
+
+        let mut attempts = broker.registered.subscribe();
+        let have_all_failed = |attempts: &BTreeMap<String, Option<u64>>| {
+            preferred.iter().all(|address| attempts.get(address) == Some(&None))
+        };
+        let is_cut_off = have_all_failed(&attempts.borrow());
+        let mut found = preferred.clone();
+        if is_cut_off {
+            found.extend_from_slice(&broker.config.load().fallback_nameservers);
+        }
+
         for address in &found {
             if !known.contains_key(address) {
                 // It has nothing yet, which is worth waiting for; one that turns out to be away is not.
@@ -98,7 +109,7 @@ pub async fn run(broker: Arc<Broker>) {
             if !stays {
                 info!(
                     nameserver = address,
-                    "no longer registering here, because namesrvAddr no longer resolves to this address"
+                    "no longer registering here, because this is not an address of namesrvAddr"
                 );
                 keeping.abort();
                 broker.registered.send_modify(|all| {
@@ -110,6 +121,7 @@ pub async fn run(broker: Arc<Broker>) {
         let wait = tokio::time::sleep(broker.config.load().register_period.min(LOOK_UP_PERIOD));
         tokio::select! {
             () = wait => {}
+            _ = attempts.wait_for(have_all_failed), if !is_cut_off => {}
             () = broker.shutdown.cancelled() => break,
         }
     }

@@ -60,6 +60,8 @@ pub struct Config {
     pub nameservers: Vec<String>,
     /// The nameservers of the file, the flags and the environment, before any change at run time.
     pub configured_nameservers: Vec<String>,
+    /// Used only while none of `nameservers` can be reached.
+    pub fallback_nameservers: Vec<String>,
     pub store_root: PathBuf,
     pub commit_log: Option<PathBuf>,
     pub segment_bytes: u64,
@@ -478,6 +480,7 @@ impl Config {
             ha_port: read.port("haListenPort")?,
             nameservers: addresses(&values["namesrvAddr"]),
             configured_nameservers: addresses(&values["namesrvAddr"]),
+            fallback_nameservers: addresses(&values["namesrvFallbackAddr"]),
             store_root: read.text("storePathRootDir").into(),
             commit_log: Some(read.text("storePathCommitLog"))
                 .filter(|path| !path.is_empty() && path != "null")

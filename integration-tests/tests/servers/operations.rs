@@ -64,6 +64,27 @@ fn a_broker_is_drained_by_its_address_although_a_nameserver_is_down() {
 }
 
 #[test]
+fn a_broker_registers_with_its_fallback_only_while_it_reaches_no_other_nameserver() {
+    let data = tempfile::tempdir().unwrap();
+    let nameserver = |name: &str| cluster::nameserver_with(&data.path().join(name), &[]).unwrap();
+    let (mut preferred, preferred_address) = nameserver("preferred");
+    let (_fallback, fallback) = nameserver("fallback");
+    let fallback = fallback.to_string();
+    let settings = [("brokerName", "broker-a"), ("namesrvFallbackAddr", &*fallback)];
+    let store = data.path().join("broker");
+    let _broker = cluster::broker(&store, &preferred_address.to_string(), &settings).unwrap();
+
+    let is_listed = |nameserver: &str| run(nameserver, "cluster broker list").contains("broker-a");
+    cluster::until("the registration", || is_listed(&preferred_address.to_string()).then_some(()))
+        .unwrap();
+    assert!(!is_listed(&fallback));
+
+    preferred.terminate().unwrap();
+    preferred.ended().unwrap();
+    cluster::until("the fallback", || is_listed(&fallback).then_some(())).unwrap();
+}
+
+#[test]
 fn a_quiet_time_before_a_message_is_no_lag() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();

@@ -2,6 +2,7 @@
 export default new Map([
   ["rocketmqHome", "RocketMQ 的安装目录，从中导入 conf/plain_acl.yml"],
   ["namesrvAddr", "NameServer 列表，格式为 host:port，以分号分隔"],
+  ["namesrvFallbackAddr", "备用 NameServer；仅当 namesrvAddr 全部不可达时，Broker 才向其注册"],
   ["listenPort", "服务器监听客户端的端口"],
   ["brokerIP1", "Broker 向客户端公布的地址或主机名"],
   ["brokerIP2", "Broker 向副本公布的地址或主机名，默认为 brokerIP1"],
