@@ -108,13 +108,14 @@ async fn open_and_serve(
 }
 
 impl Running {
-    /// Says whether clients find here what others know: right after its start a nameserver knows no broker.
+    /// Says whether clients find here what others know: right after its start a nameserver
+    /// knows no broker, and a slave may register before its master.
     pub fn is_ready(&self) -> impl Fn() -> Result<(), String> + Send + Sync + use<> {
         let nameserver = self.metrics.0.clone();
         move || {
             let waited = nameserver.started.elapsed() > FIRST_BROKER_MAX;
-            let ready = waited || nameserver.routes.read().counts().1 > 0;
-            ready.then_some(()).ok_or_else(|| "no broker has registered yet".to_owned())
+            let ready = waited || !nameserver.routes.read().masters().is_empty();
+            ready.then_some(()).ok_or_else(|| "no master has registered yet".to_owned())
         }
     }
 
