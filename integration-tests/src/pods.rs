@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use remoting::clock;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::cluster::{self, PATIENCE, Process, a_moment, workspace};
@@ -328,7 +328,20 @@ fn objects() -> Result<Vec<Value>> {
     let folder = workspace().join("deploy/kubernetes/base");
     let list = documents(&folder.join("kustomization.yaml"))?;
     let files = items(&list[0]["resources"]).map(|file| documents(&folder.join(text(file))));
-    Ok(files.collect::<Result<Vec<_>>>()?.concat())
+    let mut objects = files.collect::<Result<Vec<_>>>()?.concat();
+
+    for generator in items(&list[0]["configMapGenerator"]) {
+        let mut data = BTreeMap::new();
+        for file in items(&generator["files"]).map(text) {
+            data.insert(file, fs::read_to_string(folder.join(file))?);
+        }
+        let literals = items(&generator["literals"]).filter_map(|it| text(it).split_once('='));
+        data.extend(literals.map(|(name, value)| (name, value.to_owned())));
+
+        let metadata = json!({"name": generator["name"]});
+        objects.push(json!({"kind": "ConfigMap", "metadata": metadata, "data": data}));
+    }
+    Ok(objects)
 }
 
 fn documents(path: &Path) -> Result<Vec<Value>> {
@@ -353,12 +366,12 @@ fn names(objects: &[Value], pods: &[(&Value, u64, Ipv4Addr)]) -> (Vec<(String, S
     let mut names = Vec::new();
     let mut hosts = "127.0.0.1 localhost\n".to_owned();
     for (owner, index, ip) in pods {
-        if let Some(service) = owner["spec"]["serviceName"].as_str() {
-            let name = format!("{}-{index}.{service}", text(&owner["metadata"]["name"]));
-            names.push((format!("{name}.{NAMESPACE}.svc.cluster.local"), ip.to_string()));
-            names.push((name, ip.to_string()));
-        }
+        let service = format!("{}-{index}-internal", text(&owner["metadata"]["name"]));
+        names.push((format!("{service}.{NAMESPACE}.svc.cluster.local"), ip.to_string()));
     }
+    // A full name stands for the same pods as the short one, which is handled below.
+    names.push((format!(".{NAMESPACE}.svc.cluster.local:"), ":".to_owned()));
+
     for service in objects.iter().filter(|it| it["kind"] == "Service") {
         let selector: BTreeMap<_, _> =
             service["spec"]["selector"].as_object().into_iter().flatten().collect();

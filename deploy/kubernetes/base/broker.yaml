@@ -1,51 +1,87 @@
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: broker-a
+  labels: {"app.kubernetes.io/name":"ferromq"}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/component: broker, ferromq/group: "broker-a"}
+---
 apiVersion: v1
 kind: Service
-metadata: {name: broker}
+metadata:
+  name: broker
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
   clusterIP: None
-  # Replicas have to find their master before they are ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: broker}
   ports: [{name: remoting, port: 10911}, {name: replication, port: 10912}]
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: broker-a}
+apiVersion: v1
+kind: Service
+metadata:
+  name: broker-a-0-internal
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/component: broker, ferromq/group: broker-a}
+  # Peers must find each other before they are ready.
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: broker-a-0}
+  ports: [{name: remoting, port: 10911}, {name: replication, port: 10912}]
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: broker-a-1-internal
+  labels: {"app.kubernetes.io/name":"ferromq"}
+spec:
+  # Peers must find each other before they are ready.
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: broker-a-1}
+  ports: [{name: remoting, port: 10911}, {name: replication, port: 10912}]
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: broker-a-2-internal
+  labels: {"app.kubernetes.io/name":"ferromq"}
+spec:
+  # Peers must find each other before they are ready.
+  publishNotReadyAddresses: true
+  selector: {statefulset.kubernetes.io/pod-name: broker-a-2}
+  ports: [{name: remoting, port: 10911}, {name: replication, port: 10912}]
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: broker-a}
+metadata:
+  name: broker-a
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
   serviceName: broker
   replicas: 3
   podManagementPolicy: Parallel
+  # A broker is ready when it is in sync, and an upgrade waits for that before it takes the next.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   selector:
-    matchLabels: {app.kubernetes.io/component: broker, ferromq/group: broker-a}
+    matchLabels: {app.kubernetes.io/component: broker, ferromq/group: "broker-a"}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   template:
     metadata:
       labels:
-        app.kubernetes.io/name: ferromq
         app.kubernetes.io/component: broker
+        app.kubernetes.io/name: ferromq
         ferromq/group: broker-a
     spec:
       automountServiceAccountToken: false
-      # Longer than a broker takes to finish what is in flight and to close its store.
-      terminationGracePeriodSeconds: 60
-      securityContext:
-        {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
-      priorityClassName: ""
+      enableServiceLinks: false
+      securityContext: {"fsGroup":65532,"fsGroupChangePolicy":"OnRootMismatch","runAsNonRoot":true,"runAsUser":65532,"seccompProfile":{"type":"RuntimeDefault"}}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
-            matchLabels: {app.kubernetes.io/component: broker, ferromq/group: broker-a}
+            matchLabels: {app.kubernetes.io/component: broker, ferromq/group: "broker-a"}
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -53,38 +89,42 @@ spec:
               podAffinityTerm:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
-                  matchLabels: {app.kubernetes.io/component: broker, ferromq/group: broker-a}
+                  matchLabels: {app.kubernetes.io/component: broker, ferromq/group: "broker-a"}
+      # Longer than a broker takes to hand over and to close its store.
+      terminationGracePeriodSeconds: 60
       containers:
         - name: broker
-          image: ferromq:0.5.0
-          args: [server, broker, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
+          image: "ferromq:0.5.0"
+          args: ["server","broker","-c","/etc/ferromq/ferromq.toml"]
+          envFrom:
+            - configMapRef: {name: ferromq-env}
+            - secretRef: {name: ferromq, optional: true}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: FERROMQ_BROKER__BROKER_NAME, value: broker-a}
-            # The name stays when the pod gets another address. The pod knows its own full name from the start.
-            - {name: FERROMQ_BROKER__BROKER_IP1, value: $(POD_NAME).broker.$(POD_NAMESPACE).svc.cluster.local}
+            - {name: NAMESRV_ADDR, value: "nameserver.$(POD_NAMESPACE).svc.cluster.local:9876"}
+            - {name: FERROMQ_BROKER__BROKER_IP1, value: "$(POD_NAME)-internal.$(POD_NAMESPACE).svc.cluster.local"}
+            - {name: FERROMQ_BROKER__BROKER_NAME, value: "broker-a"}
+            - {name: FERROMQ_BROKER__CONTROLLER_ADDR, value: "controller-0-internal.$(POD_NAMESPACE).svc.cluster.local:9878;controller-1-internal.$(POD_NAMESPACE).svc.cluster.local:9878;controller-2-internal.$(POD_NAMESPACE).svc.cluster.local:9878"}
+          resources: {"limits":{"memory":"4Gi"},"requests":{"cpu":"250m","memory":"1Gi"}}
+          securityContext: {"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true}
+          volumeMounts:
+            - {name: secrets, mountPath: /run/secrets/ferromq}
+            - {name: config, mountPath: /etc/ferromq}
+            - {name: store, mountPath: /var/lib/ferromq}
           ports:
             - {name: remoting, containerPort: 10911}
             - {name: replication, containerPort: 10912}
             - {name: http, containerPort: 5557}
-          startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 2, failureThreshold: 900}
-          # A replica is ready when it is in sync: an upgrade waits for that before it takes the next.
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
+          startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 1800}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 6}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
-          resources:
-            requests: {cpu: 500m, memory: 1Gi}
-            limits: {memory: 4Gi}
-          securityContext:
-            {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts:
-            - {name: store, mountPath: /var/lib/ferromq}
-            - {name: config, mountPath: /etc/ferromq}
-            - {name: secrets, mountPath: /run/secrets/ferromq}
       volumes:
+        - name: secrets
+          projected:
+            sources:
+              - secret: {name: ferromq-files, optional: true}
         - {name: config, configMap: {name: ferromq}}
-        - {name: secrets, secret: {secretName: ferromq-files, optional: true}}
   volumeClaimTemplates:
     - metadata: {name: store}
       spec:

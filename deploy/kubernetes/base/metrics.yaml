@@ -1,9 +1,9 @@
 apiVersion: v1
 kind: Service
 metadata:
-  # Prometheus names its job after this, and the alerts look at jobs that begin with `ferromq`.
+  # Prometheus names its job after this Service, and the alerts expect `ferromq` at its start.
   name: ferromq-metrics
-  labels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: metrics}
+  labels: {"app.kubernetes.io/component":"metrics","app.kubernetes.io/name":"ferromq"}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

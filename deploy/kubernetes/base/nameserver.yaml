@@ -1,44 +1,64 @@
-apiVersion: v1
-kind: Service
-metadata: {name: nameserver}
-spec:
-  # For clients and proxies: one that has just begun gets none of them before it knows a broker.
-  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
-  ports: [{name: remoting, port: 9876}]
----
-apiVersion: v1
-kind: Service
-metadata: {name: nameserver-all}
-spec:
-  # For brokers: the name has the addresses of all nameservers, and they register with each.
-  clusterIP: None
-  publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
-  ports: [{name: remoting, port: 9876}]
----
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: nameserver}
+metadata:
+  name: nameserver
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
 ---
+apiVersion: v1
+kind: Service
+metadata:
+  name: nameserver
+  labels: {"app.kubernetes.io/name":"ferromq"}
+spec:
+  # For clients and proxies. A new nameserver gets none of them before it knows a broker.
+  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+  ports: [{name: remoting, port: 9876}]
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: nameserver-all
+  labels: {"app.kubernetes.io/name":"ferromq"}
+spec:
+  # For brokers. The name has the addresses of all nameservers, and a broker registers with each.
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+  ports: [{name: remoting, port: 9876}]
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: nameserver-any
+  labels: {"app.kubernetes.io/name":"ferromq"}
+spec:
+  # For brokers, while DNS caches still hold the addresses of nameservers that were all replaced.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+  ports: [{name: remoting, port: 9876}]
+---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: nameserver}
+metadata:
+  name: nameserver
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
   replicas: 2
   selector:
     matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+      labels:
+        app.kubernetes.io/component: nameserver
+        app.kubernetes.io/name: ferromq
     spec:
       automountServiceAccountToken: false
-      securityContext:
-        {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
-      priorityClassName: ""
+      enableServiceLinks: false
+      securityContext: {"fsGroup":65532,"fsGroupChangePolicy":"OnRootMismatch","runAsNonRoot":true,"runAsUser":65532,"seccompProfile":{"type":"RuntimeDefault"}}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -55,23 +75,32 @@ spec:
                   matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
       containers:
         - name: nameserver
-          image: ferromq:0.5.0
-          args: [server, nameserver, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
-          ports: [{name: remoting, containerPort: 9876}, {name: http, containerPort: 5559}]
-          startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 60}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
-          livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
-          resources:
-            {requests: {cpu: 50m, memory: 64Mi}}
-          securityContext:
-            {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
+          image: "ferromq:0.5.0"
+          args: ["server","nameserver","-d","/var/lib/ferromq","-c","/etc/ferromq/ferromq.toml"]
+          envFrom:
+            - configMapRef: {name: ferromq-env}
+            - secretRef: {name: ferromq, optional: true}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
+            - {name: NAMESRV_ADDR, value: "nameserver.$(POD_NAMESPACE).svc.cluster.local:9876"}
+          resources: {"requests":{"cpu":"50m","memory":"64Mi"}}
+          securityContext: {"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true}
           volumeMounts:
-            - {name: data, mountPath: /var/lib/ferromq}
-            - {name: config, mountPath: /etc/ferromq}
             - {name: secrets, mountPath: /run/secrets/ferromq}
+            - {name: config, mountPath: /etc/ferromq}
+            - {name: data, mountPath: /var/lib/ferromq}
+          ports: [{name: remoting, containerPort: 9876}, {name: http, containerPort: 5559}]
+          # New connections arrive until every node has dropped this pod from the Service.
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 60}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 6}
+          livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
       volumes:
-        # Brokers register again, so that nothing here has to stay.
-        - {name: data, emptyDir: {}}
+        - name: secrets
+          projected:
+            sources:
+              - secret: {name: ferromq-files, optional: true}
         - {name: config, configMap: {name: ferromq}}
-        - {name: secrets, secret: {secretName: ferromq-files, optional: true}}
+        # Brokers register again after a restart, so a nameserver needs no lasting volume.
+        - {name: data, emptyDir: {}}

@@ -1,7 +1,9 @@
-# Replicas and controllers ask nobody for a name and a password: only brokers and controllers reach them.
+# Only the brokers of this release reach the replication port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: broker}
+metadata:
+  name: broker
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: broker}
@@ -13,9 +15,12 @@ spec:
             matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: broker}
       ports: [{port: replication}]
 ---
+# Only the pods of this release reach the controllers. Proxies need them for the console.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: controller}
+metadata:
+  name: controller
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
@@ -24,6 +29,5 @@ spec:
     - ports: [{port: http}]
     - from:
         - podSelector:
-            matchExpressions:
-              - {key: app.kubernetes.io/component, operator: In, values: [broker, controller]}
+            matchLabels: {app.kubernetes.io/name: ferromq}
       ports: [{port: remoting}]

@@ -1,36 +1,41 @@
-apiVersion: v1
-kind: Service
-metadata: {name: proxy}
-spec:
-  # Clients outside the cluster need it as type LoadBalancer: a proxy tells them the address that they dialled.
-  type: ClusterIP
-  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
-  ports: [{name: grpc, port: 8081}, {name: remoting, port: 8080}, {name: kafka, port: 9092, targetPort: 8081}]
----
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata: {name: proxy}
+metadata:
+  name: proxy
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
 ---
+apiVersion: v1
+kind: Service
+metadata:
+  name: proxy
+  labels: {"app.kubernetes.io/name":"ferromq"}
+spec:
+  type: ClusterIP
+  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+  ports: [{name: grpc, port: 8081}, {name: remoting, port: 8080}, {name: kafka, port: 9092, targetPort: 8081}]
+---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: proxy}
+metadata:
+  name: proxy
+  labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
   replicas: 2
   selector:
     matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+      labels:
+        app.kubernetes.io/component: proxy
+        app.kubernetes.io/name: ferromq
     spec:
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 60
-      securityContext:
-        {runAsNonRoot: true, runAsUser: 65532, seccompProfile: {type: RuntimeDefault}}
-      priorityClassName: ""
+      enableServiceLinks: false
+      securityContext: {"fsGroup":65532,"fsGroupChangePolicy":"OnRootMismatch","runAsNonRoot":true,"runAsUser":65532,"seccompProfile":{"type":"RuntimeDefault"}}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -45,31 +50,38 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+      terminationGracePeriodSeconds: 60
       containers:
         - name: proxy
-          image: ferromq:0.5.0
-          args: [server, proxy, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
+          image: "ferromq:0.5.0"
+          args: ["server","proxy","-c","/etc/ferromq/ferromq.toml"]
+          envFrom:
+            - configMapRef: {name: ferromq-env}
+            - secretRef: {name: ferromq, optional: true}
           env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            # A Kafka request has no host name, so clients outside the cluster need the load balancer's address here.
+            - {name: NAMESRV_ADDR, value: "nameserver.$(POD_NAMESPACE).svc.cluster.local:9876"}
+            - {name: FERROMQ_PROXY__HTTP_HOSTS, value: "proxy,proxy.$(POD_NAMESPACE),proxy.$(POD_NAMESPACE).svc,proxy.$(POD_NAMESPACE).svc.cluster.local"}
             - {name: FERROMQ_PROXY__KAFKA_ADVERTISE, value: "proxy.$(POD_NAMESPACE).svc:9092"}
+            - {name: FERROMQ_PROXY__REMOTING_ACCESS_ADDR, value: "proxy.$(POD_NAMESPACE).svc"}
+          resources: {"requests":{"cpu":"250m","memory":"256Mi"}}
+          securityContext: {"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true}
+          volumeMounts:
+            - {name: secrets, mountPath: /run/secrets/ferromq}
+            - {name: config, mountPath: /etc/ferromq}
           ports:
             - {name: grpc, containerPort: 8081}
             - {name: remoting, containerPort: 8080}
             - {name: http, containerPort: 5558}
-          # New connections still come until everybody knows that this pod ends.
+          # New connections arrive until every node has dropped this pod from the Service.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 60}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 6}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
-          resources:
-            {requests: {cpu: 250m, memory: 256Mi}}
-          securityContext:
-            {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts:
-            - {name: config, mountPath: /etc/ferromq}
-            - {name: secrets, mountPath: /run/secrets/ferromq}
       volumes:
+        - name: secrets
+          projected:
+            sources:
+              - secret: {name: ferromq-files, optional: true}
         - {name: config, configMap: {name: ferromq}}
-        - {name: secrets, secret: {secretName: ferromq-files, optional: true}}

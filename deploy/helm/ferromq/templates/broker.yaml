@@ -1,107 +1,77 @@
+{{- $broker := .Values.broker -}}
+{{- $replicas := include "ferromq.brokerReplicas" . | int -}}
+{{- $ports := "[{name: remoting, port: 10911}, {name: replication, port: 10912}]" -}}
+{{- $controllers := list -}}
+{{- range until 3 -}}
+  {{- $controllers = append $controllers (printf "%s:9878" (include "ferromq.host" (list $ (printf "controller-%d-internal" .)))) -}}
+{{- end -}}
 apiVersion: v1
 kind: Service
-metadata: {name: broker}
+metadata:
+  {{- include "ferromq.metadata" (list . "broker") | nindent 2 }}
 spec:
   clusterIP: None
-  # Replicas have to find their master before they are ready.
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: broker}
-  ports: [{name: remoting, port: 10911}, {name: replication, port: 10912}]
-{{- range $group := .Values.broker.groups }}
+  selector: {{ include "ferromq.selector" (list . "broker") }}
+  ports: {{ $ports }}
+{{- range $group := $broker.groups }}
+{{- $selector := include "ferromq.groupSelector" (list $ $group) }}
+{{- $pod := dict "root" $ "role" "broker" "labels" (fromYaml $selector) "spread" $selector }}
+{{- $keys := dict "brokerName" $group "controllerAddr" (join ";" $controllers) "brokerIP1" (include "ferromq.brokerHost" (list $ "$(POD_NAME)")) }}
+{{- $_ := set $keys "namesrvAddr" (printf "%s:9876" (include "ferromq.host" (list $ "nameserver-all"))) }}
+{{- $_ := set $keys "namesrvFallbackAddr" (printf "%s:9876" (include "ferromq.host" (list $ "nameserver-any"))) }}
+{{- if $broker.externalDomain }}
+  {{- $_ := set $keys "brokerIP2" (printf "$(POD_NAME)-internal.$(POD_NAMESPACE).svc.%s" $.Values.clusterDomain) }}
+{{- end }}
+{{- $_ := set $pod "env" (include "ferromq.variables" (list $ "broker" $keys)) }}
+{{- $store := "- {name: store, mountPath: /var/lib/ferromq}" }}
+{{- $backups := dict }}
+{{- range until $replicas }}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: {{ $group }}}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/component: broker, ferromq/group: {{ $group }}}
+{{ include "ferromq.podService" (dict "root" $ "pod" (printf "%s-%d" $group .) "ports" $ports) }}
+{{- end }}
+---
+{{ include "ferromq.disruptionBudget" (dict "root" $ "name" $group "selector" $selector) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: {{ $group }}}
+metadata:
+  {{- include "ferromq.metadata" (list $ $group) | nindent 2 }}
 spec:
-  serviceName: broker
-  replicas: {{ $.Values.broker.replicas }}
+  serviceName: {{ include "ferromq.name" (list $ "broker") }}
+  replicas: {{ $replicas }}
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ $.Values.broker.partition }}}}
+  # A broker is ready when it is in sync, and an upgrade waits for that before it takes the next.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ $broker.partition }}}}
   selector:
-    matchLabels: {app.kubernetes.io/component: broker, ferromq/group: {{ $group }}}
+    matchLabels: {{ $selector }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   template:
     metadata:
-      labels:
-        app.kubernetes.io/name: ferromq
-        app.kubernetes.io/component: broker
-        ferromq/group: {{ $group }}
-        {{- if $.Values.broker.serviceAccountName }}
-        # AKS gives a workload identity only to pods with this label. Other clouds ignore it.
-        azure.workload.identity/use: "true"
-        {{- end }}
+      {{- include "ferromq.podMetadata" $pod | nindent 6 }}
     spec:
-      {{- if $.Values.broker.serviceAccountName }}
-      serviceAccountName: "{{ $.Values.broker.serviceAccountName }}"
-      {{- end }}
-      automountServiceAccountToken: false
-      # Longer than a broker takes to finish what is in flight and to close its store.
+      {{- include "ferromq.podSpec" $pod | nindent 6 }}
+      # Longer than a broker takes to hand over and to close its store.
       terminationGracePeriodSeconds: 60
-      securityContext:
-        {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
-      priorityClassName: "{{ $.Values.priorityClassName }}"
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {app.kubernetes.io/component: broker, ferromq/group: {{ $group }}}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {app.kubernetes.io/component: broker, ferromq/group: {{ $group }}}
+      {{- with $.Values.backup.restore }}
+      {{- $backups = include "ferromq.backups" $ | fromJson }}
+      {{- $args := concat (list "backup" "restore" "-c" "/etc/ferromq/ferromq.toml") $backups.args (without (list .) "newest") }}
+      initContainers:
+        {{- include "ferromq.container" (merge (dict "name" "restore" "args" $args "mounts" (print $store "\n" $backups.mounts)) $pod) | nindent 8 }}
+      {{- end }}
       containers:
-        - name: broker
-          image: {{ $.Values.image }}
-          args: [server, broker, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
-          env:
-            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            - {name: FERROMQ_BROKER__BROKER_NAME, value: {{ $group }}}
-            # The name stays when the pod gets another address. The pod knows its own full name from the start.
-            {{- if not $.Values.broker.externalDomain }}
-            - {name: FERROMQ_BROKER__BROKER_IP1, value: $(POD_NAME).broker.$(POD_NAMESPACE).svc.{{ $.Values.clusterDomain }}}
-            {{- end }}
-            {{- if $.Values.broker.externalDomain }}
-            - {name: FERROMQ_BROKER__BROKER_IP2, value: $(POD_NAME).broker.$(POD_NAMESPACE).svc.{{ $.Values.clusterDomain }}}
-            - {name: FERROMQ_BROKER__BROKER_IP1, value: $(POD_NAME).{{ $.Values.broker.externalDomain }}}
-            {{- end }}
+        {{- $args := list "server" "broker" "-c" "/etc/ferromq/ferromq.toml" }}
+        {{- include "ferromq.container" (merge (dict "name" "broker" "args" $args "mounts" $store) $pod) | nindent 8 }}
           ports:
             - {name: remoting, containerPort: 10911}
             - {name: replication, containerPort: 10912}
             - {name: http, containerPort: 5557}
-          startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 2, failureThreshold: 900}
-          # A replica is ready when it is in sync: an upgrade waits for that before it takes the next.
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
-          livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
-          resources:
-            requests: {cpu: {{ $.Values.broker.cpu }}, memory: {{ $.Values.broker.memory }}}
-            limits: {memory: {{ $.Values.broker.memoryLimit }}}
-          securityContext:
-            {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts:
-            - {name: store, mountPath: /var/lib/ferromq}
-            - {name: config, mountPath: /etc/ferromq}
-            - {name: secrets, mountPath: /run/secrets/ferromq}
+          {{- include "ferromq.probes" 1800 | nindent 10 }}
       volumes:
-        - {name: config, configMap: {name: ferromq}}
-        - {name: secrets, secret: {secretName: ferromq-files, optional: true}}
+        {{- include "ferromq.volumes" $pod | nindent 8 }}
+        {{- with $backups.volumes }}
+        {{- . | nindent 8 }}
+        {{- end }}
   volumeClaimTemplates:
-    - metadata: {name: store}
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: {{ $.Values.broker.storage }}}}
+    {{- include "ferromq.claim" (list "store" $broker) | nindent 4 }}
 {{- end }}

@@ -1,82 +1,50 @@
+{{- $pod := dict "root" . "role" "controller" -}}
+{{- $selector := include "ferromq.selector" (list . "controller") -}}
+{{- $peers := list -}}
 apiVersion: v1
 kind: Service
-metadata: {name: controller}
+metadata:
+  {{- include "ferromq.metadata" (list . "controller") | nindent 2 }}
 spec:
   clusterIP: None
-  # Controllers have to find each other before one of them is ready.
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
+  selector: {{ $selector }}
   ports: [{name: remoting, port: 9878}]
+{{- range until 3 }}
+{{- $peers = append $peers (printf "n%d-%s:9878" . (include "ferromq.host" (list $ (printf "controller-%d-internal" .)))) }}
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: controller}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
+{{ include "ferromq.podService" (dict "root" $ "pod" (printf "controller-%d" .) "ports" "[{name: remoting, port: 9878}]") }}
+{{- end }}
+---
+{{ include "ferromq.disruptionBudget" (dict "root" . "name" "controller" "selector" $selector) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
-metadata: {name: controller}
+metadata:
+  {{- include "ferromq.metadata" (list . "controller") | nindent 2 }}
 spec:
-  serviceName: controller
-  # Their addresses stand below and in the ConfigMap.
+  serviceName: {{ include "ferromq.name" (list . "controller") }}
   replicas: 3
   podManagementPolicy: Parallel
-  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ $.Values.controller.partition }}}}
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: {{ .Values.controller.partition }}}}
   selector:
-    matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
+    matchLabels: {{ $selector }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
+      {{- include "ferromq.podMetadata" $pod | nindent 6 }}
     spec:
-      automountServiceAccountToken: false
-      securityContext:
-        {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
-      priorityClassName: "{{ $.Values.priorityClassName }}"
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
+      {{- include "ferromq.podSpec" (merge (dict "spread" $selector) $pod) | nindent 6 }}
       containers:
-        - name: controller
-          image: {{ .Values.image }}
-          args: [server, controller, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
-          env:
-            - {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
-            - {name: FERROMQ_NAMESERVER__CONTROLLER_DLEGER_SELF_ID, value: n$(POD_INDEX)}
-            - name: FERROMQ_NAMESERVER__CONTROLLER_DLEGER_PEERS
-              value: n0-controller-0.controller:9878;n1-controller-1.controller:9878;n2-controller-2.controller:9878
+        {{- $args := list "server" "controller" "-d" "/var/lib/ferromq" "-c" "/etc/ferromq/controller.toml" }}
+        {{- $index := `- {name: POD_INDEX, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}` }}
+        {{- $keys := dict "controllerDLegerSelfId" "n$(POD_INDEX)" "controllerDLegerPeers" (join ";" $peers) }}
+        {{- $env := print $index (include "ferromq.variables" (list . "controller" $keys)) }}
+        {{- $mounts := "- {name: data, mountPath: /var/lib/ferromq}" }}
+        {{- include "ferromq.container" (merge (dict "name" "controller" "args" $args "env" $env "mounts" $mounts) $pod) | nindent 8 }}
           ports: [{name: remoting, containerPort: 9878}, {name: http, containerPort: 5560}]
-          startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 300}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
-          livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
-          resources:
-            {requests: {cpu: 50m, memory: {{ .Values.controller.memory }}}}
-          securityContext:
-            {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/ferromq}
-            - {name: config, mountPath: /etc/ferromq}
-            - {name: secrets, mountPath: /run/secrets/ferromq}
+          {{- include "ferromq.probes" 300 | nindent 10 }}
       volumes:
-        - {name: config, configMap: {name: ferromq}}
-        - {name: secrets, secret: {secretName: ferromq-files, optional: true}}
+        {{- include "ferromq.volumes" $pod | nindent 8 }}
   volumeClaimTemplates:
-    - metadata: {name: data}
-      spec:
-        accessModes: [ReadWriteOnce]
-        resources: {requests: {storage: {{ .Values.controller.storage }}}}
+    {{- include "ferromq.claim" (list "data" .Values.controller) | nindent 4 }}

@@ -1,11 +1,11 @@
 apiVersion: v1
 kind: Service
 metadata:
-  # Prometheus names its job after this, and the alerts look at jobs that begin with `ferromq`.
-  name: ferromq-metrics
-  labels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: metrics}
+  # Prometheus names its job after this Service, and the alerts expect `ferromq` at its start.
+  name: ferromq-{{ include "ferromq.prefix" . }}metrics
+  labels: {{ merge (dict "app.kubernetes.io/name" "ferromq" "app.kubernetes.io/component" "metrics") .Values.commonLabels | toJson }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: ferromq}
+  selector: {app.kubernetes.io/name: {{ include "ferromq.name" (list . "ferromq") }}}
   ports: [{name: http, port: 5557, targetPort: http}]

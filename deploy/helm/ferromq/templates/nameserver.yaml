@@ -1,77 +1,59 @@
+{{- $pod := dict "root" . "role" "nameserver" -}}
+{{- $selector := include "ferromq.selector" (list . "nameserver") -}}
 apiVersion: v1
 kind: Service
-metadata: {name: nameserver}
+metadata:
+  {{- include "ferromq.metadata" (list . "nameserver") | nindent 2 }}
 spec:
-  # For clients and proxies: one that has just begun gets none of them before it knows a broker.
-  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+  # For clients and proxies. A new nameserver gets none of them before it knows a master.
+  selector: {{ $selector }}
   ports: [{name: remoting, port: 9876}]
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: nameserver-all}
+metadata:
+  {{- include "ferromq.metadata" (list . "nameserver-all") | nindent 2 }}
 spec:
-  # For brokers: the name has the addresses of all nameservers, and they register with each.
+  # For brokers. The name has the addresses of all nameservers, and a broker registers with each.
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+  selector: {{ $selector }}
   ports: [{name: remoting, port: 9876}]
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: nameserver}
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "ferromq.metadata" (list . "nameserver-any") | nindent 2 }}
 spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+  # For brokers, while DNS caches still hold the addresses of nameservers that were all replaced.
+  publishNotReadyAddresses: true
+  selector: {{ $selector }}
+  ports: [{name: remoting, port: 9876}]
+---
+{{ include "ferromq.disruptionBudget" (dict "root" . "name" "nameserver" "selector" $selector) }}
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: nameserver}
+metadata:
+  {{- include "ferromq.metadata" (list . "nameserver") | nindent 2 }}
 spec:
   replicas: {{ .Values.nameserver.replicas }}
   selector:
-    matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+    matchLabels: {{ $selector }}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+      {{- include "ferromq.podMetadata" $pod | nindent 6 }}
     spec:
-      automountServiceAccountToken: false
-      securityContext:
-        {runAsNonRoot: true, runAsUser: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
-      priorityClassName: "{{ $.Values.priorityClassName }}"
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
+      {{- include "ferromq.podSpec" (merge (dict "spread" $selector) $pod) | nindent 6 }}
       containers:
-        - name: nameserver
-          image: {{ .Values.image }}
-          args: [server, nameserver, -d, /var/lib/ferromq, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
+        {{- $args := list "server" "nameserver" "-d" "/var/lib/ferromq" "-c" "/etc/ferromq/ferromq.toml" }}
+        {{- $mounts := "- {name: data, mountPath: /var/lib/ferromq}" }}
+        {{- include "ferromq.container" (merge (dict "name" "nameserver" "args" $args "mounts" $mounts) $pod) | nindent 8 }}
           ports: [{name: remoting, containerPort: 9876}, {name: http, containerPort: 5559}]
-          startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 60}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
-          livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
-          resources:
-            {requests: {cpu: 50m, memory: {{ .Values.nameserver.memory }}}}
-          securityContext:
-            {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts:
-            - {name: data, mountPath: /var/lib/ferromq}
-            - {name: config, mountPath: /etc/ferromq}
-            - {name: secrets, mountPath: /run/secrets/ferromq}
+          # New connections arrive until every node has dropped this pod from the Service.
+          lifecycle: {preStop: {sleep: {seconds: 5}}}
+          {{- include "ferromq.probes" 60 | nindent 10 }}
       volumes:
-        # Brokers register again, so that nothing here has to stay.
+        {{- include "ferromq.volumes" $pod | nindent 8 }}
+        # Brokers register again after a restart, so a nameserver needs no lasting volume.
         - {name: data, emptyDir: {}}
-        - {name: config, configMap: {name: ferromq}}
-        - {name: secrets, secret: {secretName: ferromq-files, optional: true}}

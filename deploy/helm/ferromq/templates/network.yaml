@@ -1,29 +1,36 @@
-# Replicas and controllers ask nobody for a name and a password: only brokers and controllers reach them.
+{{- if .Values.networkPolicy.enabled -}}
+# Only the brokers of this release reach the replication port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: broker}
+metadata:
+  {{- include "ferromq.metadata" (list . "broker") | nindent 2 }}
 spec:
   podSelector:
-    matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: broker}
+    matchLabels: {{ include "ferromq.selector" (list . "broker") }}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: remoting}, {port: http}]
     - from:
         - podSelector:
-            matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: broker}
+            matchLabels: {{ include "ferromq.selector" (list . "broker") }}
       ports: [{port: replication}]
 ---
+# Only the pods of this release reach the controllers. Proxies need them for the console.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata: {name: controller}
+metadata:
+  {{- include "ferromq.metadata" (list . "controller") | nindent 2 }}
 spec:
   podSelector:
-    matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
+    matchLabels: {{ include "ferromq.selector" (list . "controller") }}
   policyTypes: [Ingress]
   ingress:
     - ports: [{port: http}]
     - from:
         - podSelector:
-            matchExpressions:
-              - {key: app.kubernetes.io/component, operator: In, values: [broker, controller]}
+            matchLabels: {app.kubernetes.io/name: {{ include "ferromq.name" (list . "ferromq") }}}
+        {{- range .Values.networkPolicy.controllerClients }}
+        - {{ toJson . }}
+        {{- end }}
       ports: [{port: remoting}]
+{{- end }}

@@ -1,95 +1,86 @@
+{{- $proxy := .Values.proxy -}}
+{{- $name := include "ferromq.name" (list . "proxy") -}}
+{{- $selector := include "ferromq.selector" (list . "proxy") -}}
+{{- $pod := dict "root" . "role" "proxy" "spread" $selector -}}
+
+{{- /* Remoting and Kafka clients get the Service's address, which outlives every pod. */ -}}
+{{- $service := printf "%s.$(POD_NAMESPACE).svc" $name -}}
+{{- $keys := dict "kafka.advertise" ($proxy.kafkaAdvertise | default (print $service ":9092")) -}}
+{{- $_ := set $keys "namesrvAddr" (printf "%s:9876" (include "ferromq.host" (list . "nameserver"))) -}}
+{{- with .Values.external.address -}}
+  {{- $grpc := dict "name" "grpc" "bind" "0.0.0.0:8081" -}}
+  {{- $remoting := dict "name" "remoting" "bind" "0.0.0.0:8080" "advertise" (print $service ":8080") -}}
+  {{- $external := dict "name" "external" "bind" "0.0.0.0:8082" "advertise" . -}}
+  {{- $_ := set $keys "listeners" (toJson (list $grpc $remoting $external)) -}}
+{{- else -}}
+  {{- $_ := set $keys "remotingAccessAddr" $service -}}
+{{- end -}}
+
+{{- $hosts := list $name (print $name ".$(POD_NAMESPACE)") $service (include "ferromq.host" (list . "proxy")) -}}
+{{- $hosts = concat $hosts (compact (list .Values.ingress.host ($proxy.settings | default dict).httpHosts)) -}}
+{{- $env := printf "- {name: FERROMQ_PROXY__HTTP_HOSTS, value: %q}" (join "," $hosts) -}}
+{{- $env = print $env (include "ferromq.variables" (list . "proxy" $keys)) -}}
 apiVersion: v1
 kind: Service
-metadata: {name: proxy}
+metadata:
+  {{- include "ferromq.metadata" (list . "proxy") | nindent 2 }}
+  {{- with $proxy.serviceAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
-  # Clients outside the cluster need it as type LoadBalancer: a proxy tells them the address that they dialled.
-  type: {{ .Values.proxy.serviceType }}
-  selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+  type: {{ $proxy.serviceType | default "ClusterIP" }}
+  selector: {{ $selector }}
   ports: [{name: grpc, port: 8081}, {name: remoting, port: 8080}, {name: kafka, port: 9092, targetPort: 8081}]
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata: {name: proxy}
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+{{ include "ferromq.disruptionBudget" (dict "root" . "name" "proxy" "selector" $selector) }}
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata: {name: proxy}
+metadata:
+  {{- include "ferromq.metadata" (list . "proxy") | nindent 2 }}
 spec:
-  {{- if not .Values.proxy.replicasMax }}
-  replicas: {{ .Values.proxy.replicas }}
+  {{- if not $proxy.replicasMax }}
+  replicas: {{ $proxy.replicas }}
   {{- end }}
   selector:
-    matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+    matchLabels: {{ $selector }}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
+      {{- include "ferromq.podMetadata" $pod | nindent 6 }}
     spec:
-      automountServiceAccountToken: false
+      {{- include "ferromq.podSpec" $pod | nindent 6 }}
       terminationGracePeriodSeconds: 60
-      securityContext:
-        {runAsNonRoot: true, runAsUser: 65532, seccompProfile: {type: RuntimeDefault}}
-      priorityClassName: "{{ $.Values.priorityClassName }}"
-      topologySpreadConstraints:
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
-      affinity:
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: proxy}
       containers:
-        - name: proxy
-          image: {{ .Values.image }}
-          args: [server, proxy, -c, /etc/ferromq/ferromq.toml]
-          envFrom: [{configMapRef: {name: ferromq-env}}, {secretRef: {name: ferromq, optional: true}}]
-          env:
-            - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
-            # A Kafka request has no host name, so clients outside the cluster need the load balancer's address here.
-            - {name: FERROMQ_PROXY__KAFKA_ADVERTISE, value: "{{ .Values.proxy.kafkaAdvertise }}"}
+        {{- $args := list "server" "proxy" "-c" "/etc/ferromq/ferromq.toml" }}
+        {{- include "ferromq.container" (merge (dict "name" "proxy" "args" $args "env" $env) $pod) | nindent 8 }}
           ports:
             - {name: grpc, containerPort: 8081}
             - {name: remoting, containerPort: 8080}
+            {{- if .Values.external.address }}
+            - {name: external, containerPort: 8082}
+            {{- end }}
             - {name: http, containerPort: 5558}
-          # New connections still come until everybody knows that this pod ends.
+          # New connections arrive until every node has dropped this pod from the Service.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
-          startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 60}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 5}
-          livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
-          resources:
-            {requests: {cpu: {{ .Values.proxy.cpu }}, memory: {{ .Values.proxy.memory }}}}
-          securityContext:
-            {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-          volumeMounts:
-            - {name: config, mountPath: /etc/ferromq}
-            - {name: secrets, mountPath: /run/secrets/ferromq}
+          {{- include "ferromq.probes" 60 | nindent 10 }}
       volumes:
-        - {name: config, configMap: {name: ferromq}}
-        - {name: secrets, secret: {secretName: ferromq-files, optional: true}}
-{{- if .Values.proxy.replicasMax }}
+        {{- include "ferromq.volumes" $pod | nindent 8 }}
+{{- if $proxy.replicasMax }}
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
-metadata: {name: proxy}
+metadata:
+  {{- include "ferromq.metadata" (list . "proxy") | nindent 2 }}
 spec:
-  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: proxy}
-  minReplicas: {{ .Values.proxy.replicas }}
-  maxReplicas: {{ .Values.proxy.replicasMax }}
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: {{ $name }}}
+  minReplicas: {{ $proxy.replicas }}
+  maxReplicas: {{ $proxy.replicasMax }}
   metrics:
     - {type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: 80}}}
-    {{- if .Values.proxy.flowLagSeconds }}
+    {{- with $proxy.flowLagSeconds }}
     - type: External
       external:
         metric: {name: ferromq_flow_lag_seconds}
-        target: {type: Value, value: "{{ .Values.proxy.flowLagSeconds }}"}
+        target: {type: Value, value: "{{ . }}"}
     {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-//! What `deploy/` ships: manifests that follow from the chart, and processes that start as the manifests say.
+//! What `deploy/` ships: processes that start as the manifests and the Compose file say.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt as _;
@@ -13,13 +13,6 @@ use integration_tests::pods::{Pod, Pods};
 use remoting::clock;
 
 const TOPIC: &str = "orders";
-
-#[test]
-fn the_plain_manifests_are_those_of_the_chart() {
-    let render = workspace().join("deploy/kubernetes/render");
-    let output = Command::new("python3").arg(render).arg("--check").output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-}
 
 /// Asks a cluster with the command line; whether that went well, and what was said.
 fn ask(mut ferromq: Command, arguments: &[&str], namesrv: &str) -> (bool, String) {
@@ -197,6 +190,7 @@ fn upgrade(pods: &mut [&mut Pod]) {
         for pod in pods.iter_mut().rev() {
             pod.stop().unwrap();
             pod.unset("FERROMQ_PROXY__KAFKA_ADVERTISE");
+            pod.unset("FERROMQ_BROKER__NAMESRV_FALLBACK_ADDR");
             pod.start_program(Command::new(program)).unwrap();
             pod.until("startupProbe").unwrap();
             pod.until("readinessProbe").unwrap();

@@ -1,0 +1,76 @@
+{{/*
+Compares the values with the release that is running, and refuses what would harm it.
+Returns JSON with the broker groups that are `added` and the addresses that are `removed`.
+Without access to Kubernetes, as in `helm template`, all groups look new.
+*/}}
+{{- define "ferromq.changes" -}}
+{{- $broker := .Values.broker -}}
+{{- $prefix := include "ferromq.prefix" . -}}
+{{- $replicas := include "ferromq.brokerReplicas" . | int -}}
+{{- $removed := list -}}
+{{- $isRestoring := false -}}
+
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
+{{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
+  {{- $name := .metadata.name -}}
+  {{- $pod := .spec.template -}}
+  {{- $role := get $pod.metadata.labels "app.kubernetes.io/component" -}}
+  {{- $group := trimPrefix $prefix $name -}}
+  {{- $stays := or (eq $role "controller") (has $group $broker.groups) -}}
+
+  {{- if ne (get $pod.metadata.labels "app.kubernetes.io/name") (printf "%sferromq" $prefix) -}}
+    {{- fail (printf "namePrefix cannot change, because the pods of %s would lose their volumes" $name) -}}
+  {{- end -}}
+
+  {{- $storage := (first .spec.volumeClaimTemplates).spec.resources.requests.storage -}}
+  {{- if and $stays (ne (include "ferromq.bytes" $storage) (include "ferromq.bytes" (get $.Values $role).storage)) -}}
+    {{- fail (printf "%s.storage is %s in this release, and a StatefulSet cannot change it. Enlarge the claims, run `kubectl -n %s delete statefulset %s --cascade=orphan`, and upgrade again" $role $storage $.Release.Namespace $name) -}}
+  {{- end -}}
+
+  {{- if eq $role "broker" -}}
+    {{- range $pod.spec.initContainers }}{{ $isRestoring = or $isRestoring (eq .name "restore") }}{{ end -}}
+    {{- $kept := ternary $replicas 0 $stays -}}
+    {{- range untilStep $kept (int .spec.replicas) 1 -}}
+      {{- $host := "" -}}
+      {{- range (first $pod.spec.containers).env -}}
+        {{- if eq .name "FERROMQ_BROKER__BROKER_IP1" }}{{ $host = .value }}{{ end -}}
+      {{- end -}}
+      {{- $removed = append $removed (printf "%s:10911" (replace "$(POD_NAME)" (printf "%s-%d" $name .) $host)) -}}
+    {{- end -}}
+
+    {{- /* The replicas that stay must keep running while the others leave the in-sync set. */ -}}
+    {{- $checksum := dig "metadata" "annotations" "ferromq/checksum" "" $pod -}}
+    {{- $isSame := eq $checksum (include "ferromq.checksum" (list $ "broker")) -}}
+    {{- if and $stays (lt $replicas (int .spec.replicas)) (not $isSame) (not $.Values.backup.restore) -}}
+      {{- fail "lower broker.replicas in an upgrade of its own, which changes nothing else about the brokers" -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- $controllers := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%scontroller-0" $prefix) -}}
+{{- if and .Values.backup.restore $controllers (not $isRestoring) -}}
+  {{- fail (printf "backup.restore needs a new release without volumes, but the claim %s exists. Install under another name or in another namespace" $controllers.metadata.name) -}}
+{{- end -}}
+
+{{- /* A group keeps its disruption budget while its StatefulSet is deleted for larger volumes. */ -}}
+{{- $added := list -}}
+{{- range $broker.groups -}}
+  {{- if not (lookup "policy/v1" "PodDisruptionBudget" $.Release.Namespace (print $prefix .)) -}}
+    {{- $added = append $added . -}}
+  {{- end -}}
+{{- end -}}
+{{- dict "added" $added "removed" $removed | toJson -}}
+{{- end -}}
+
+{{/* A restored broker must become the master before replicas with empty stores start. */}}
+{{- define "ferromq.brokerReplicas" -}}
+{{- ternary .Values.broker.replicas 1 (empty .Values.backup.restore) -}}
+{{- end -}}
+
+{{/* The bytes in a size such as 20Gi. Kubernetes may show a size in another unit than it got. */}}
+{{- define "ferromq.bytes" -}}
+{{- $number := regexFind "^[0-9.]+" . -}}
+{{- $units := dict "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 -}}
+{{- mulf $number (get $units (trimPrefix $number .) | default 1) | int64 -}}
+{{- end -}}
