@@ -54,7 +54,7 @@ class Scenario:
         run("javac", "-proc:none", "-cp", f"{CLASSES}/lib/*", "-d", CLASSES, HERE / "Load.java")
         run(HERE / "cluster", "up")
 
-        current = os.environ["CARGO_BIN_EXE_ferromq"]
+        current = os.environ["CARGO_BIN_EXE_ferromq"]  # noqa: SIM112
         shutil.copy(os.environ.get("FERROMQ_BEFORE", current), self.program)
         load_image("ferromq:0.4.0", self.program)
         shutil.copy(current, self.program)

@@ -84,6 +84,7 @@ fn every_part_is_run_and_every_exception_is_needed() {
 }
 
 /// Runs each page in a terminal of its own. If `PAGE` is set, only pages whose path contains it run.
+#[expect(clippy::print_stdout, reason = "a failure then names its page")]
 fn follow(pages: &[PathBuf]) {
     let selected = std::env::var("PAGE").unwrap_or_default();
     for page in pages.iter().filter(|page| page.to_string_lossy().contains(&selected)) {
@@ -187,6 +188,7 @@ impl Terminal {
         let server = Standalone::start(&self.folder.path().join("server"), &settings).unwrap();
         let http = scrape::port(&server.process).unwrap();
         self.addresses.extend([(9876, server.nameserver), (8081, server.proxy), (5557, http)]);
+        self.brokers.push(server.broker);
         self.servers.push(server.process);
         self.use_context();
     }

@@ -64,7 +64,8 @@ fn limits(source: &str) -> Result<Vec<Limit>, String> {
         let first = lines.next();
         let paragraph = first.into_iter().chain(lines.map_while(|line| line.strip_prefix("/// ")));
         let text = Vec::from_iter(paragraph).join(" ").replace('|', "\\|");
-        let (item, remarks) = text.split_once(". ").unwrap_or((text.trim_end_matches('.'), ""));
+        let sentences = text.split_once(". ");
+        let (item, remarks) = sentences.unwrap_or_else(|| (text.trim_end_matches('.'), ""));
 
         let mut code = rest.lines().skip(1).map(str::trim);
         let declaration = code.find(|line| !line.starts_with("//") && !line.starts_with("#["));
