@@ -46,7 +46,9 @@ pub use finding::Finding;
 pub use parameter::{Parameter, ValueKind};
 pub use preview::{RequestPreview, preview};
 pub use settings::Settings;
-pub use sink::{Delivery, Guarantee, Outgoing, Place, Receipt, Sink, SinkError, TargetTables};
+pub use sink::{
+    Delivery, Guarantee, Outgoing, Place, Receipt, Sink, SinkError, TablePlace, TargetTables,
+};
 pub use sinks::CONNECTORS;
 pub use sinks::bus::bus_event;
 pub use sinks::http::HTTP_CREDENTIALS;

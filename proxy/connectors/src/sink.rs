@@ -77,6 +77,11 @@ pub trait Sink: Send + Sync {
         Box::pin(async { Ok(false) })
     }
 
+    /// The pairs of tables that a foreign key links at the receiver, without their schemas.
+    fn foreign_keys(&self) -> Asked<'_, Vec<[String; 2]>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     /// Deletes what the sink has stored at the receiver about the streams whose names begin with
     /// `prefix`. The runtime calls this when their flow is deleted. It never deletes delivered
     /// events.
@@ -114,6 +119,19 @@ pub struct Place<'a> {
     pub offset: i64,
 }
 
+/// The table of a change, in a stream in which one table can fall behind the others. A sink with
+/// [`Guarantee::Positions`] then also stores a position for each table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TablePlace {
+    /// A hash of the name that the table has at the source.
+    pub table: u64,
+    /// Whether earlier events of other tables still wait, so that the position of the whole stream
+    /// must not move. It is the same for all events of a batch.
+    pub is_ahead: bool,
+    /// The table of the event [`Delivery::accepted`].
+    pub accepted_table: Option<u64>,
+}
+
 /// The request, message or line that a sink sends for one event.
 #[derive(Debug, Clone, Default)]
 pub struct Outgoing {
@@ -145,6 +163,7 @@ pub struct Delivery<'a> {
     pub traceparent: Option<&'a str>,
     /// Set if a flow delivers exactly once. All events of a batch then belong to the same stream.
     pub place: Option<Place<'a>>,
+    pub table_place: Option<TablePlace>,
     /// The offset of an earlier event of the stream that the sink has accepted. If its stored place
     /// is lower, the receiver has lost events.
     pub accepted: Option<i64>,
@@ -163,6 +182,7 @@ impl<'a> Delivery<'a> {
             replay: None,
             traceparent: None,
             place: None,
+            table_place: None,
             accepted: None,
             version: None,
         }
@@ -198,6 +218,9 @@ pub struct SinkError {
     pub is_retryable: bool,
     /// Whether the sink knows that the contents of an event caused the error.
     pub is_refusal: bool,
+    /// Whether the receiver works, and the error concerns the table or the index of an event. A
+    /// copy then continues with its other tables.
+    pub is_of_table: bool,
     /// The pause that the receiver requested. If the error is retryable, all deliveries to the
     /// target wait for it.
     pub retry_after_ms: Option<i64>,
@@ -216,7 +239,18 @@ impl SinkError {
     }
 
     pub fn permanent(message: impl ToString) -> Self {
-        let message = message.to_string();
-        Self { message, is_retryable: false, is_refusal: false, retry_after_ms: None, status: None }
+        Self {
+            message: message.to_string(),
+            is_retryable: false,
+            is_refusal: false,
+            is_of_table: false,
+            retry_after_ms: None,
+            status: None,
+        }
+    }
+
+    /// Sets [`Self::is_of_table`].
+    pub fn of_table(self) -> Self {
+        Self { is_of_table: true, ..self }
     }
 }

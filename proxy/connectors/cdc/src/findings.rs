@@ -82,6 +82,27 @@ impl TargetOptions {
         findings
     }
 
+    /// Gives the findings about a missing copy the statement that creates it.
+    pub fn add_creation(
+        &self,
+        findings: &mut [Finding],
+        table: &SourceTable,
+        engine: Engine,
+        statement: &dyn Fn(&Alteration) -> String,
+    ) {
+        if self.mode != Mode::Cdc || self.evolves {
+            return;
+        }
+
+        let source = &table.shape;
+        let key = if self.key.is_empty() { &source.key } else { &self.key };
+        let creation = Comparison { source, key, engine }.creation();
+        let fix = creation.iter().map(statement).collect::<Vec<_>>().join("; ") + ";";
+        for finding in findings {
+            finding.fix.get_or_insert_with(|| fix.clone());
+        }
+    }
+
     /// The warning for a table to which several tables of the source go.
     pub fn check_sharing(&self, table: &str, sources: &[&SourceTable]) -> Option<Finding> {
         let ([first, second, ..], Mode::Cdc) = (sources, self.mode) else { return None };

@@ -9,6 +9,7 @@ mod origin;
 mod parameters;
 mod pattern;
 mod plan;
+mod positions;
 mod reader;
 mod row;
 mod schema;
@@ -31,6 +32,7 @@ pub use parameters::{
 };
 pub use pattern::TablePatterns;
 pub use plan::{Action, Destination, Plan, Statement};
+pub use positions::StoredPosition;
 pub use reader::Change;
 pub use row::Row;
 pub use schema::{SchemaChange, read_schema};

@@ -22,19 +22,6 @@ pub enum Work<T> {
 }
 
 impl TargetOptions {
-    /// The number of events of a batch that earlier attempts have written, given the position that the database has
-    /// stored. A copy waits if its database has gone back behind an event that it had committed.
-    pub fn written(&self, batch: &[Delivery<'_>], stored: i64) -> Result<usize, SinkError> {
-        if self.mode == Mode::Cdc && batch.iter().any(|it| it.accepted > Some(stored)) {
-            return Err(SinkError::retryable(
-                "the database lacks changes that the flow has already written, as after a restore, a failover to a \
-                 standby that was behind, or a change of `url`; to continue with this database, run \
-                 `ferromq flow skip FLOW TARGET`, and then `ferromq flow snapshot FLOW '*'`",
-            ));
-        }
-        Ok(batch.partition_point(|it| it.place.is_some_and(|place| place.offset <= stored)))
-    }
-
     /// Returns the first step of a batch, and the number of events that it covers.
     pub fn next_work<T>(
         &self,

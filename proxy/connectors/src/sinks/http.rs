@@ -359,7 +359,7 @@ impl HttpSink {
         let hint = if status.is_redirection() { "; redirects are not followed" } else { "" };
         let message = format!("the target answered {status}{hint}: {}", quoted.trim());
         let status = Some(status.as_u16());
-        SinkError { message, is_retryable, is_refusal: false, retry_after_ms, status }
+        SinkError { is_retryable, retry_after_ms, status, ..SinkError::permanent(message) }
     }
 }
 

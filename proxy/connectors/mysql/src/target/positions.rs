@@ -1,6 +1,6 @@
 //! Stores how far each stream of deliveries is written, in the transaction that writes its rows.
 
-use cdc::Origin;
+use cdc::{Origin, StoredPosition};
 use connector::Place;
 
 use crate::column::TableName;
@@ -46,13 +46,39 @@ impl Positions {
         position.parse().map_err(|_| Failure::malformed())
     }
 
+    /// The rows of the tables of a stream whose own row is locked.
+    pub(super) async fn of_tables(
+        &self,
+        session: &mut Session,
+        stream: &str,
+    ) -> Result<Vec<StoredPosition>, Failure> {
+        let sql =
+            format!("SELECT stream, position FROM {} WHERE stream LIKE ?", self.name.quoted());
+        let pattern = StoredPosition::table_prefix(stream) + "%";
+        let rows = session.select::<2>(&sql, &[&pattern]).await?;
+
+        let parse = |[name, position]: [String; 2]| {
+            Ok(StoredPosition {
+                name,
+                position: position.parse().map_err(|_| Failure::malformed())?,
+            })
+        };
+        rows.into_iter().map(parse).collect()
+    }
+
     pub(super) async fn store(
         &self,
         session: &mut Session,
-        place: Place<'_>,
+        rows: Vec<StoredPosition>,
     ) -> Result<(), Failure> {
-        let sql = format!("UPDATE {} SET position = ? WHERE stream = ?", self.name.quoted());
-        session.execute(&sql, vec![place.offset.into(), place.stream.into()]).await
+        let sql = format!(
+            "INSERT INTO {} (stream, position) VALUES (?, ?) ON DUPLICATE KEY UPDATE position = ?",
+            self.name.quoted()
+        );
+        for StoredPosition { name, position } in rows {
+            session.execute(&sql, vec![name.into(), position.into(), position.into()]).await?;
+        }
+        Ok(())
     }
 
     /// Records the origins of a batch.

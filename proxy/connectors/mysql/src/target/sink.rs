@@ -1,11 +1,12 @@
 //! Keeps the connections of a target, and runs the transactions of a batch.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cdc::{MODE, Mode, Origin, Plan, TargetOptions, Work};
+use cdc::{Engine, MODE, Mode, Origin, Plan, StoredPosition, TargetOptions, Work};
 use connector::{
     Asked, CompiledTarget, Context, Delivery, Finding, Outgoing, Receipt, Sink, SinkError,
     SourceTable, TargetTables,
@@ -31,6 +32,9 @@ const DEFINITION_LIFETIME: Duration = Duration::from_secs(5);
 /// `wait_timeout`, the server releases the locks of a proxy that has vanished in a transaction.
 const VARIABLES: &str = "sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_VALUE_ON_ZERO,NO_ENGINE_SUBSTITUTION', \
     sql_notes = 1, sql_safe_updates = 0, completion_type = 0, wait_timeout = 60";
+const FOREIGN_KEYS: &str = "SELECT DISTINCT TABLE_NAME, REFERENCED_TABLE_NAME \
+    FROM information_schema.KEY_COLUMN_USAGE \
+    WHERE TABLE_SCHEMA = ? AND REFERENCED_TABLE_NAME IS NOT NULL";
 
 pub(super) struct Database {
     target: Arc<CompiledTarget>,
@@ -148,9 +152,18 @@ impl Database {
         connection: &mut Connection,
         batch: &[Delivery<'_>],
     ) -> Result<usize, SinkError> {
-        let written = self.lock(&mut connection.session, batch).await?;
+        let unwritten = self.lock(&mut connection.session, batch).await?;
+        let count = self.step(connection, &batch[unwritten.clone()]).await;
+        Ok(unwritten.start + count.map_err(SinkError::of_table)?)
+    }
+
+    /// Runs the first step of these events, and returns their number.
+    async fn step(
+        &self,
+        connection: &mut Connection,
+        batch: &[Delivery<'_>],
+    ) -> Result<usize, SinkError> {
         let options = &self.options;
-        let batch = &batch[written..];
         let (work, count) = options.next_work(&self.target, batch, |it| self.table_of(it))?;
         let last = batch[..count].last().and_then(|it| it.place);
         match work {
@@ -174,7 +187,7 @@ impl Database {
                 .truncate(table)
                 .await?
                 {
-                    return Ok(written);
+                    return Ok(0);
                 }
             }
             Work::Schema(name, description) => {
@@ -184,27 +197,33 @@ impl Database {
                     evolve::apply(session, &self.table_name(&name), &description, options).await?;
                 // An alteration has ended the transaction, so another attempt may have passed this event.
                 session.run("START TRANSACTION").await?;
-                if self.lock(session, &batch[..count]).await? == count {
-                    return Ok(written + count);
+                if self.lock(session, &batch[..count]).await?.is_empty() {
+                    return Ok(count);
                 }
                 session.execute(&store, values).await?;
             }
         }
-        if let Some(last) = last {
-            self.positions.store(&mut connection.session, last).await?;
-        }
-        Ok(written + count)
+        let positions = StoredPosition::after(&batch[..count]);
+        self.positions.store(&mut connection.session, positions).await?;
+        Ok(count)
     }
 
-    /// Locks the position of a batch, and returns the number of its events that earlier attempts have written.
+    /// Locks the position of a batch, and returns its first events that no attempt has written.
     async fn lock(
         &self,
         session: &mut Session,
         batch: &[Delivery<'_>],
-    ) -> Result<usize, SinkError> {
-        let Some(last) = batch.last().and_then(|it| it.place) else { return Ok(0) };
-        let stored = self.positions.lock(session, last.stream).await?;
-        self.options.written(batch, stored)
+    ) -> Result<Range<usize>, SinkError> {
+        let Some(last) = batch.last().and_then(|event| event.place) else {
+            return Ok(0..batch.len());
+        };
+
+        let position = self.positions.lock(session, last.stream).await?;
+        let mut stored = vec![StoredPosition { name: last.stream.to_owned(), position }];
+        if batch[0].table_place.is_some() {
+            stored.extend(self.positions.of_tables(session, last.stream).await?);
+        }
+        self.options.unwritten(batch, &stored)
     }
 
     async fn rows(
@@ -283,7 +302,12 @@ impl Database {
         let options = &self.options;
         let mut findings = Vec::new();
         for (name, sources) in cdc::by_copy(sources, |it| self.table_of_probe(it)) {
-            let (table, own) = check::table(session, &name, options).await?;
+            let (table, mut own) = check::table(session, &name, options).await?;
+            if table.is_none() && matches!(exists(session, &name).await, Ok(false)) {
+                let statements = evolve::Statements::new(session, &name, None).await?;
+                let statement = |creation: &_| statements.write(creation);
+                options.add_creation(&mut own, sources[0], Engine::MySql, &statement);
+            }
             // `check` reports a constant table.
             findings.extend(own.into_iter().filter(|_| self.table.is_none()));
             findings.extend(options.check_sharing(&name.to_string(), &sources));
@@ -351,6 +375,13 @@ impl Sink for Database {
         Box::pin(async move {
             let Some(name) = self.table_of_probe(probe) else { return Ok(false) };
             Ok(self.positions.is_shared(&mut self.connect().await?, &name, own).await?)
+        })
+    }
+
+    fn foreign_keys(&self) -> Asked<'_, Vec<[String; 2]>> {
+        Box::pin(async {
+            let database = self.server.address.path.as_str();
+            Ok(self.connect().await?.select::<2>(FOREIGN_KEYS, &[database]).await?)
         })
     }
 

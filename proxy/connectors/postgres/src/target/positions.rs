@@ -1,6 +1,6 @@
 //! The table in which a target stores how far it has written each stream of a flow.
 
-use cdc::Origin;
+use cdc::{Origin, StoredPosition};
 use connector::{Finding, Place};
 
 use crate::client::{Client, Result};
@@ -25,21 +25,41 @@ pub(super) async fn ensure(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// A statement that locks the row of a stream until the transaction ends, and returns its position.
-pub(super) fn lock(stream: &str) -> String {
-    format!(
-        "INSERT INTO {TABLE} AS p (stream, position) VALUES ({}, -1)
-         ON CONFLICT (stream) DO UPDATE SET position = p.position RETURNING p.position",
+/// Runs `begin`, and locks the row of a stream until the transaction ends. Returns that row, and
+/// the rows of the stream's tables if it can have any.
+pub(super) async fn lock(
+    client: &mut Client,
+    begin: &str,
+    stream: &str,
+    has_tables: bool,
+) -> Result<Vec<StoredPosition>> {
+    let mut query = format!(
+        "{begin}; INSERT INTO {TABLE} AS p (stream, position) VALUES ({}, -1)
+         ON CONFLICT (stream) DO UPDATE SET position = p.position RETURNING p.stream, p.position",
         literal(stream)
-    )
+    );
+    if has_tables {
+        let prefix = literal(&StoredPosition::table_prefix(stream));
+        query +=
+            &format!("; SELECT stream, position FROM {TABLE} WHERE starts_with(stream, {prefix})");
+    }
+
+    // `begin` can return a row too.
+    let records = client.query(&query).await?;
+    let own = records.iter().filter(|record| record.text(0).starts_with(stream));
+    own.map(|record| Ok(StoredPosition { name: record.text(0), position: record.parsed(1)? }))
+        .collect()
 }
 
-pub(super) fn store(place: Place<'_>) -> String {
-    format!(
-        "UPDATE {TABLE} SET position = {} WHERE stream = {}",
-        place.offset,
-        literal(place.stream)
-    )
+/// The statement that stores positions, if there are any.
+pub(super) fn store(rows: &[StoredPosition]) -> Option<String> {
+    let values = list(rows.iter().map(|row| format!("({}, {})", literal(&row.name), row.position)));
+    (!rows.is_empty()).then(|| {
+        format!(
+            "INSERT INTO {TABLE} (stream, position) VALUES {values} \
+             ON CONFLICT (stream) DO UPDATE SET position = excluded.position"
+        )
+    })
 }
 
 /// The statement that records the origins of a batch, if it has any.
@@ -109,6 +129,6 @@ fn the_stored_form_does_not_change() {
     assert!(
         CREATE.ends_with("ferromq_positions (stream text PRIMARY KEY, position bigint NOT NULL)")
     );
-    let stored = store(Place { stream: "f.0", offset: 7 });
-    assert_eq!(stored, "UPDATE ferromq_positions SET position = 7 WHERE stream = E'f.0'");
+    let stored = store(&[StoredPosition { name: "f.0".to_owned(), position: 7 }]).unwrap();
+    assert!(stored.contains("ferromq_positions (stream, position) VALUES (E'f.0', 7)"), "{stored}");
 }

@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use cdc::{Mode, Plan, SCHEMAS_TABLE, TargetOptions, Work};
+use cdc::{Engine, Mode, Plan, SCHEMAS_TABLE, StoredPosition, TargetOptions, Work};
 use connector::{
     Asked, CompiledTarget, Context, Delivery, Finding, Outgoing, Place, Receipt, Sink, SinkError,
     SourceTable, TargetTables,
@@ -36,6 +37,8 @@ const DESCRIPTIONS_MAX: usize = 1024;
 const PART_EVENTS: usize = 512;
 /// A deferred foreign key would fail at the commit, when its statement can no longer be repeated.
 const CHECK_AT_ONCE: &str = "SET CONSTRAINTS ALL IMMEDIATE";
+const FOREIGN_KEYS: &str = "SELECT DISTINCT child.relname, parent.relname FROM pg_constraint
+    JOIN pg_class child ON child.oid = conrelid JOIN pg_class parent ON parent.oid = confrelid";
 
 pub(super) struct Writer {
     target: Arc<CompiledTarget>,
@@ -158,11 +161,21 @@ impl Writer {
         batch: &[Delivery<'_>],
         is_repeated: bool,
     ) -> Result<usize, SinkError> {
-        let written = self.begin(connection, batch).await?;
+        let unwritten = self.begin(connection, batch).await?;
+        let count = self.step(connection, &batch[unwritten.clone()], is_repeated).await;
+        Ok(unwritten.start + count.map_err(SinkError::of_table)?)
+    }
+
+    /// Completes a transaction with the first step of these events, and returns their number.
+    async fn step(
+        &self,
+        connection: &mut Connection,
+        batch: &[Delivery<'_>],
+        is_repeated: bool,
+    ) -> Result<usize, SinkError> {
         let options = &self.options;
-        let batch = &batch[written..];
         let (work, mut count) = options.next_work(&self.target, batch, |it| self.table_of(it))?;
-        let mut last = batch[..count].last().and_then(|delivery| delivery.place);
+        let last = batch[..count].last().and_then(|delivery| delivery.place);
         match work {
             Work::Rows(rows) => self.rows(connection, rows, last, is_repeated).await?,
             Work::Truncation(name, data) => {
@@ -170,7 +183,7 @@ impl Writer {
                 let mut copying = Copying { client: &mut connection.client, table, options };
                 copying.client.query(CHECK_AT_ONCE).await?;
                 if !copying.truncate(&data, last).await? {
-                    (count, last) = (0, None);
+                    count = 0;
                 }
             }
             Work::Schema(name, description) => {
@@ -181,32 +194,34 @@ impl Writer {
             }
         }
         let out = &mut connection.client.output;
-        if let Some(last) = last {
-            statements::execute(&positions::store(last), out)?;
+        if let Some(store) = positions::store(&StoredPosition::after(&batch[..count])) {
+            statements::execute(&store, out)?;
         }
         // After an error, the server skips everything up to `Sync`, including the commit.
         statements::execute("COMMIT", out)?;
         frontend::sync(out);
         connection.client.finish().await.map_err(classify)?;
-        Ok(written + count)
+        Ok(count)
     }
 
-    /// Begins a transaction, and returns the number of events that earlier attempts have written.
+    /// Begins a transaction, and returns the first events that no earlier attempt has written.
     async fn begin(
         &self,
         connection: &mut Connection,
         batch: &[Delivery<'_>],
-    ) -> Result<usize, SinkError> {
+    ) -> Result<Range<usize>, SinkError> {
         let Some(last) = batch.last().and_then(|delivery| delivery.place) else {
-            return Ok(connection.client.query(&self.begin).await.map(|_| 0)?);
+            return Ok(connection.client.query(&self.begin).await.map(|_| 0..batch.len())?);
         };
         if !connection.has_positions {
             positions::ensure(&mut connection.client).await?;
             connection.has_positions = true;
         }
-        let begin = format!("{}; {}", self.begin, positions::lock(last.stream));
-        let stored: i64 = connection.client.query_one(&begin).await?.parsed(0)?;
-        self.options.written(batch, stored)
+
+        let has_tables = batch[0].table_place.is_some();
+        let client = &mut connection.client;
+        let stored = positions::lock(client, &self.begin, last.stream, has_tables).await?;
+        self.options.unwritten(batch, &stored)
     }
 
     /// Sends inserts in parts, so that the server stores one part while the next is encoded. The last part stays in the
@@ -345,7 +360,11 @@ impl Writer {
         let options = &self.options;
         let mut findings = Vec::new();
         for (name, sources) in cdc::by_copy(sources, |it| self.table_of_probe(it)) {
-            let (table, own) = check::table(client, &name, options).await?;
+            let (table, mut own) = check::table(client, &name, options).await?;
+            if table.is_none() && matches!(name.resolve(client).await, Ok(None)) {
+                let statement = |creation: &_| evolve::statement(&name.quoted(), None, creation);
+                options.add_creation(&mut own, sources[0], Engine::Postgres, &statement);
+            }
             // `check` reports a constant table.
             findings.extend(own.into_iter().filter(|_| self.constant.is_none()));
             findings.extend(options.check_sharing(&name.quoted(), &sources));
@@ -415,6 +434,13 @@ impl Sink for Writer {
             let mut client = self.connection().await?.client;
             let Some(table) = Table::find(&mut client, &name, &[]).await? else { return Ok(false) };
             Ok(positions::is_shared(&mut client, &table.destination.name, own).await?)
+        })
+    }
+
+    fn foreign_keys(&self) -> Asked<'_, Vec<[String; 2]>> {
+        Box::pin(async {
+            let records = self.connection().await?.client.query(FOREIGN_KEYS).await?;
+            Ok(records.iter().map(|record| [record.text(0), record.text(1)]).collect())
         })
     }
 

@@ -140,7 +140,7 @@ fn check_key(
     } else {
         true
     };
-    is_same.then_some(()).ok_or_else(|| SinkError::retryable(table.wrong_key()))
+    is_same.then_some(()).ok_or_else(|| SinkError::retryable(table.wrong_key()).of_table())
 }
 
 /// Adds the versions that a change causes. A changed key also deletes the old row.

@@ -44,8 +44,9 @@ impl Table {
         );
         let row = sink.select(&query).await.map_err(SinkError::retryable)?;
         let name = sink.qualified(name);
-        let failed =
-            |why: &str| SinkError::retryable(format!("the table {name} {why}; {ENGINE_ADVICE}"));
+        let failed = |why: &str| {
+            SinkError::retryable(format!("the table {name} {why}; {ENGINE_ADVICE}")).of_table()
+        };
         let definition = row["engine_full"].as_str();
         let definition =
             definition.ok_or_else(|| failed("does not exist, or the user has no right on it"))?;

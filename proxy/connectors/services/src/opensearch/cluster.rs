@@ -171,7 +171,9 @@ impl Cluster {
                 true => SinkError::refused(self.describe(&error)),
                 false => SinkError::retryable(self.describe(&error)),
             };
-            Some(SinkError { status: Some(status), ..error })
+            // Such an index is missing, closed or blocked. Other codes mean overload or an outage.
+            let is_of_table = matches!(status, 400 | 403 | 404);
+            Some(SinkError { status: Some(status), is_of_table, ..error })
         };
         Ok(items.into_iter().map(error).collect())
     }
