@@ -30,6 +30,8 @@ pub struct Definition {
     /// Whether the numbers in keys count as they are written, so that `2.50` and `2.5` are two keys. State of release
     /// 0.4.0 and earlier has such keys. It cannot be converted, because the text of a key selects its partition.
     pub has_literal_keys: bool,
+    /// The default of `independentTables`. It is false for a flow that an earlier release created.
+    pub has_independent_tables: bool,
     root: Node,
 }
 
@@ -54,7 +56,14 @@ impl Definition {
                  names"
             )));
         }
-        Ok(Self { name, added: Vec::new(), bus_topics: Vec::new(), has_literal_keys: false, root })
+        Ok(Self {
+            name,
+            added: Vec::new(),
+            bus_topics: Vec::new(),
+            has_literal_keys: false,
+            has_independent_tables: true,
+            root,
+        })
     }
 
     /// Like [`Self::from_node`], and refuses unknown fields in the start of an outside source and in the transforms of

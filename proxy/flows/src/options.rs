@@ -14,6 +14,8 @@ pub struct Options {
     pub partitions: u32,
     pub on_error: OnError,
     pub on_gap: OnGap,
+    /// Whether the other tables of a copy continue while one table waits.
+    pub has_independent_tables: bool,
     pub copies: Copies,
     /// The limit on the state of this flow in one proxy.
     pub state_bytes_max: u64,
@@ -46,7 +48,8 @@ pub enum OnGap {
 }
 
 impl Options {
-    pub(crate) fn compile(flow: &Field<'_>) -> Checked<Self> {
+    /// `has_independent_tables` is the default of that option.
+    pub(crate) fn compile(flow: &Field<'_>, has_independent_tables: bool) -> Checked<Self> {
         let time = flow.get("time");
         // Only a stateful step reads the time, so a flow without one works with any format.
         let is_stateful =
@@ -68,6 +71,9 @@ impl Options {
             partitions: partitions.unwrap_or(16) as u32,
             on_error: flow.optional("onError", |it| it.choice(&on_error))?.unwrap_or_default(),
             on_gap: flow.optional("onGap", |it| it.choice(&on_gap))?.unwrap_or_default(),
+            has_independent_tables: flow
+                .optional("independentTables", Field::boolean)?
+                .unwrap_or(has_independent_tables),
             copies: flow.optional("copies", |it| it.choice(&copies))?.unwrap_or_default(),
             state_bytes_max: state_bytes_max.unwrap_or(256 << 20),
             backlog_bytes_max: backlog_bytes_max.unwrap_or(1 << 30),

@@ -30,7 +30,7 @@ pub const STEPS_MAX: usize = 64;
 ///
 /// Each stateful step needs a shuffle topic and tasks of its own.
 const STATEFUL_STEPS_MAX: usize = 8;
-const FIELDS: [&str; 13] = [
+const FIELDS: [&str; 14] = [
     "name",
     "description",
     "source",
@@ -40,6 +40,7 @@ const FIELDS: [&str; 13] = [
     "partitions",
     "onError",
     "onGap",
+    "independentTables",
     "copies",
     "stateBytesMax",
     "backlogBytesMax",
@@ -379,7 +380,7 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     // Only `dedupe` passes the events of the source on as they are.
     let first = steps.iter().position(|step| step.stateful().is_some() && step.kind != "dedupe");
     let sides = first.and_then(|index| steps[index].stateful()?.sides());
-    let mut options = Options::compile(&flow)?;
+    let mut options = Options::compile(&flow, definition.has_independent_tables)?;
     options.has_time_path |= sides.is_some_and(Sides::has_times);
     Ok(Compiled {
         topic_join: first.filter(|_| sides.is_some()),

@@ -136,6 +136,7 @@ impl Catalog {
                 && known.record.added_fields == record.added_fields
                 && known.record.bus_topics == record.bus_topics
                 && known.record.plain_keys == record.plain_keys
+                && known.record.independent_tables == record.independent_tables
         });
         let plan = match same_definition.and_then(|known| known.compiled.as_ref().ok()) {
             Some(flow) => Ok(flow.plan.clone()),

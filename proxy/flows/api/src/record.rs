@@ -36,6 +36,9 @@ pub(crate) struct Record {
     /// identity or the layout, because earlier releases drop the unknown fields of these.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) plain_keys: bool,
+    /// See [`Definition::has_independent_tables`]. It is set when the flow is created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) independent_tables: bool,
     pub(crate) paused: bool,
     /// The reason, if a proxy paused the flow and not a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -86,6 +89,7 @@ impl Record {
         definition.added.clone_from(&self.added_fields);
         definition.bus_topics.clone_from(&self.bus_topics);
         definition.has_literal_keys = !self.plain_keys;
+        definition.has_independent_tables = self.independent_tables;
         Ok(definition)
     }
 
@@ -156,5 +160,16 @@ mod tests {
 
         stored["plainKeys"] = json!(true);
         assert!(!has_literal_keys(&stored));
+    }
+
+    #[test]
+    fn the_tables_of_an_earlier_release_wait_together() {
+        let identity = json!({"id": "00000000000000aa", "startedMs": 1, "homes": ["a"],
+            "positionResets": 0, "stateResets": 0, "stateHomes": ["a"]});
+        let stored = json!({"identity": identity, "revision": 3, "definition": r#"{"name":"f"}"#,
+            "paused": false, "layout": {"fingerprints": [], "partitions": 0}, "createdMs": 1,
+            "modifiedMs": 1});
+        let changed = Record::deserialize(&stored).unwrap().next();
+        assert!(!changed.parse().unwrap().has_independent_tables);
     }
 }

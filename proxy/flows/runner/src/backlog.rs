@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use worker::offsets;
 
+use crate::checkpoint::{Split, Work};
 use crate::shared::Instance;
 use crate::store::Task;
 use crate::topology::{Kind, Topology};
@@ -33,35 +34,69 @@ impl Backlog {
         }
     }
 
-    /// The highest number of messages that one task has yet to pass. It includes those for other targets.
+    /// The highest number of messages that one task has yet to pass. It includes those for other
+    /// targets, but not those of tables that wait alone.
     pub(crate) async fn length(&self) -> worker::Result<i64> {
         let mut length = 0;
         for task in &self.tasks {
-            let unread = unread(task).await?;
+            let unread = unread(task, None).await?;
             length = length.max(unread.end - unread.start);
         }
         Ok(length)
     }
 
-    /// Whether all events are delivered that waited at the first call.
-    pub(crate) async fn has_passed_first_ends(&mut self) -> worker::Result<bool> {
+    /// Whether all events of a table are delivered that waited at the first call.
+    pub(crate) async fn has_passed_first_ends(&mut self, table: &str) -> worker::Result<bool> {
         let mut has_passed = true;
         for task in &self.tasks {
-            let unread = unread(task).await?;
+            let unread = unread(task, Some(table)).await?;
             has_passed &=
                 unread.start >= *self.ends.entry(task.spec.name.clone()).or_insert(unread.end);
         }
         Ok(has_passed)
     }
+
+    /// The reason why the events of a table wait, if they do.
+    pub(crate) async fn reason(&self, table: &str) -> worker::Result<Option<String>> {
+        for task in &self.tasks {
+            let flow = &task.instance.flow;
+            let stored = task.stored().await?.filter(|stored| stored.revision >= flow.revision);
+            let Some(checkpoint) = stored else { continue };
+
+            let split = by_table(task, &checkpoint.work);
+            let reason = match split.filter(|_| flow.plan.options().has_independent_tables) {
+                Some(split) => split.group_of(table).and_then(|group| group.reason.clone()),
+                None => checkpoint.waiting,
+            };
+            if reason.is_some() {
+                return Ok(reason);
+            }
+        }
+        Ok(None)
+    }
 }
 
-/// The offsets from a task's first undelivered event to the end of its outbox.
-async fn unread(task: &Task) -> worker::Result<Range<i64>> {
+/// The positions of a task's tables, unless a step can have changed the subjects of their events.
+fn by_table<'w>(task: &Task, work: &'w Work) -> Option<&'w Split> {
+    let Kind::Deliver { target } = task.spec.kind else { return None };
+    work.split.as_ref().filter(|_| task.instance.flow.plan.passes_unchanged(target))
+}
+
+/// The offsets from the first undelivered event of a table to the end of a task's outbox. Without a
+/// table, they begin at the position of the tables that do not wait.
+async fn unread(task: &Task, table: Option<&str>) -> worker::Result<Range<i64>> {
     let cluster = task.cluster();
     let queue = &task.spec.inputs[0];
     let tags = task.tags();
     let work = task.stored().await?.unwrap_or_default().work;
-    let offset = work.positions.first().map_or(0, |it| it.offset.max(0));
+
+    let own = match table {
+        Some(table) => by_table(task, &work)
+            .map(|split| split.group_of(table).map_or(&split.head, |group| &group.position)),
+        None => work.split.as_ref().map(|split| &split.head),
+    };
+    let offset = own.or(work.positions.first()).map_or(0, |position| position.offset.max(0));
+
     let end = offsets::max(&*cluster.backend()?, queue).await?;
     let first =
         if offset < end { cluster.peek(queue, offset, tags.as_deref()).await? } else { None };

@@ -1,7 +1,7 @@
 //! The checkpoint of a task: the JSON value of one key in a compacted topic. Every commit replaces
 //! it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use flow::api::Counts;
 use flow_state::Progress;
@@ -113,6 +113,30 @@ pub(crate) struct Work {
     /// The large events whose first part the reader of an outbox has passed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) large: Vec<LargeEvent>,
+    /// Set while some tables of a copy are behind the others. The position is then that of the
+    /// oldest unfinished event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) split: Option<Split>,
+}
+
+/// The positions of a copy whose tables are out of step.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Split {
+    /// The position of all tables that belong to no group.
+    pub(crate) head: Position,
+    pub(crate) groups: Vec<TableGroup>,
+}
+
+/// A table that is behind the others, and the tables that depend on it.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct TableGroup {
+    pub(crate) position: Position,
+    /// By the subject of each table, the offset from which its events belong to the group.
+    pub(crate) tables: BTreeMap<String, i64>,
+    /// Names of tables at the target, in lowercase. A table whose events go there joins the group.
+    pub(crate) copies: BTreeSet<String>,
+    /// `None` while the group catches up.
+    pub(crate) reason: Option<String>,
 }
 
 /// The offsets of the first and the last part of an event in an outbox.
@@ -137,6 +161,9 @@ pub(crate) struct Newest {
 pub(crate) struct Accepted {
     /// The number of the event in its stream.
     pub(crate) number: i64,
+    /// See [`connector::TablePlace::table`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) table: Option<u64>,
     /// The flow's number of resets at that time. After a reset, the target may begin again without
     /// its data.
     pub(crate) position_resets: u32,
@@ -222,6 +249,24 @@ impl Handover {
     }
 }
 
+impl Split {
+    pub(crate) fn group_of(&self, table: &str) -> Option<&TableGroup> {
+        self.groups.iter().find(|group| group.tables.contains_key(table))
+    }
+
+    /// Whether the event of this table at this offset needs no further delivery.
+    pub(crate) fn is_finished(&self, table: &str, offset: i64) -> bool {
+        let group = self.group_of(table).filter(|group| group.includes(table, offset));
+        offset < group.map_or(&self.head, |group| &group.position).offset
+    }
+}
+
+impl TableGroup {
+    pub(crate) fn includes(&self, table: &str, offset: i64) -> bool {
+        self.tables.get(table).is_some_and(|first| *first <= offset)
+    }
+}
+
 impl Inherited {
     /// Whether the queue had this message at the switch. A topic that was created again has new
     /// messages at old offsets.
@@ -299,6 +344,15 @@ mod tests {
         let work: Work = serde_json::from_str(&format!(r#"{{"partition":{stored}}}"#)).unwrap();
         assert_eq!(serde_json::to_string(&work.partition).unwrap(), stored);
         assert!(!serde_json::to_string(&Work::default()).unwrap().contains("partition"));
+    }
+
+    #[test]
+    fn a_table_that_waits_is_finished_only_up_to_its_group() {
+        let stored = r#"{"head":{"queue":"q","offset":9,"last":null},"groups":[{"copies":["a"],
+            "position":{"queue":"q","offset":4,"last":null},"tables":{"s.a":3,"s.b":6}}]}"#;
+        let split: Split = serde_json::from_str(stored).unwrap();
+        let first_unfinished = |table| (0..).find(|offset| !split.is_finished(table, *offset));
+        assert_eq!(["s.a", "s.b", "s.c"].map(first_unfinished), [Some(4), Some(6), Some(9)]);
     }
 
     #[test]

@@ -64,8 +64,10 @@ impl TargetCopies {
         }
     }
 
-    /// Waits for room behind the events of the copies, or with `is_whole` until those that wait now are delivered.
-    async fn await_backlog(&self, is_whole: bool) -> worker::Result<()> {
+    /// Waits for room behind the events of the copies, or until those of `table` that wait now are
+    /// delivered.
+    async fn await_backlog(&self, table: Option<&TableName>) -> worker::Result<()> {
+        let is_whole = table.is_some();
         let mut slot = if is_whole { &self.earlier } else { &self.backlog }.lock().await;
         let started = clock::instant();
         let mut backlog = match slot.take() {
@@ -73,10 +75,9 @@ impl TargetCopies {
             None => Backlog::of(&self.instance, None).await,
         };
         let room = BACKLOG_EVENTS_MAX * self.instance.flow.plan.targets().len() as i64;
-        while !if is_whole {
-            backlog.has_passed_first_ends().await?
-        } else {
-            backlog.length().await? <= room
+        while match table {
+            Some(table) => !backlog.has_passed_first_ends(&table.to_string()).await?,
+            None => backlog.length().await? > room,
         } {
             if started.elapsed() > BACKLOG_TIMEOUT {
                 *slot = Some(backlog);
@@ -91,7 +92,7 @@ impl TargetCopies {
 
 impl Copies for TargetCopies {
     fn await_room(&self) -> Asked<'_, ()> {
-        Box::pin(async { self.await_backlog(false).await.map_err(SourceError::new) })
+        Box::pin(async { self.await_backlog(None).await.map_err(SourceError::new) })
     }
 
     fn targets<'a>(
@@ -155,7 +156,7 @@ impl Copies for TargetCopies {
         Box::pin(async move {
             if after.is_none() {
                 // An event that still waits can add a row that the source no longer has.
-                self.await_backlog(true).await.map_err(SourceError::new)?;
+                self.await_backlog(Some(table)).await.map_err(SourceError::new)?;
             }
             let mut slot = self.opened.lock().await;
             // The sessions are kept only if they have answered, and have more to tell.
@@ -214,7 +215,7 @@ pub(crate) fn database(instance: &Instance) -> worker::Result<&dyn Database> {
     })
 }
 
-fn open_sink(instance: &Instance, index: usize) -> worker::Result<Box<dyn Sink>> {
+pub(crate) fn open_sink(instance: &Instance, index: usize) -> worker::Result<Box<dyn Sink>> {
     let target = Arc::new(instance.compile_target(index)?);
     let sink = (target.connector.open)(target.clone(), instance.shared.context.clone());
     Ok(sink.map_err(|it| {

@@ -3,11 +3,11 @@
 //! An unavailable target is waited for without a time limit. Only an event that the target refuses
 //! becomes a dead letter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connector::{CompiledTarget, Delivery, Guarantee, Sink, SinkError};
+use connector::{CompiledTarget, Delivery, Guarantee, Sink, SinkError, TablePlace};
 use events::rule::Order;
 use flow::api::Failure;
 use futures_util::future::BoxFuture;
@@ -15,6 +15,7 @@ use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
 use remoting::clock;
 
+use crate::checkpoint::Accepted;
 use crate::draft::Draft;
 use crate::host::Skip;
 use crate::log::BrokerLog;
@@ -23,7 +24,7 @@ use crate::parcel::Parcel;
 use crate::send::send_all;
 use crate::shared::{Instance, is_built_in};
 use crate::topology::Spec;
-use crate::{listing, outside};
+use crate::{listing, names, outside};
 
 /// The longest pause that a target can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -33,12 +34,17 @@ pub(crate) struct Deliverer {
     pub(crate) instance: Arc<Instance>,
     meter: Arc<TaskMeter>,
     /// The index of the target in the plan.
-    index: usize,
+    pub(crate) index: usize,
     pub(crate) guarantee: Guarantee,
     /// The name of the stream, if the target recognizes repeated deliveries.
     pub(crate) stream: Option<String>,
     /// See [`Delivery::accepted`].
-    pub(crate) accepted: Option<i64>,
+    pub(crate) accepted: Option<Accepted>,
+    /// [`TablePlace::is_ahead`], if the reader tracks tables. The error of one table then ends a
+    /// write, because the reader decides what waits.
+    pub(crate) is_ahead: Option<bool>,
+    /// The tables that the source no longer has. Their events from before a reset are skipped.
+    pub(crate) dropped_tables: BTreeSet<String>,
     /// The task that reads the outbox, if there is one.
     pub(crate) spec: Option<Spec>,
     opened: Mutex<Option<Arc<Opened>>>,
@@ -82,6 +88,8 @@ impl Deliverer {
             guarantee: Guarantee::AtLeastOnce,
             stream: None,
             accepted: None,
+            is_ahead: None,
+            dropped_tables: BTreeSet::new(),
             spec: None,
             opened: Mutex::default(),
             next_attempt: Mutex::new(clock::instant()),
@@ -94,7 +102,7 @@ impl Deliverer {
         let opened = self.open()?;
         let target = &opened.target;
         let settings = &opened.target.target;
-        let (parcels, skipped) = self.without_skipped(parcels);
+        let (parcels, skipped) = self.without_skipped(parcels.iter());
 
         let refusals = if target.connector.name == "rocketmq" {
             self.send(target, parcels).await
@@ -125,7 +133,7 @@ impl Deliverer {
         parcels: &[Parcel],
     ) -> worker::Result<Option<Vec<Draft>>> {
         let opened = self.open()?;
-        let (kept, skipped) = self.without_skipped(parcels);
+        let (kept, skipped) = self.without_skipped(parcels.iter());
         let mut groups = opened.target.split(kept, |parcel| parcel.delivery(1, None));
         groups.retain(|group| !group.is_empty());
 
@@ -133,7 +141,7 @@ impl Deliverer {
             0 => Vec::new(),
             1 => match self.write(groups.swap_remove(0)).await {
                 Ok(refusals) => refusals,
-                Err(reason) if parcels.len() == 1 => vec![(&parcels[0], reason.into())],
+                Err(error) if parcels.len() == 1 => vec![(&parcels[0], error.message)],
                 Err(_) => return Ok(None),
             },
             // Writing one group first would move the stored position past the events of the others.
@@ -142,6 +150,54 @@ impl Deliverer {
             _ => self.write_all(groups).await,
         };
         self.dead_letters(refusals, skipped).map(Some)
+    }
+
+    /// Writes changes of a copy, and returns a dead letter for each one that may be left out. After
+    /// an error, some changes may have been written. It is certain to concern a change only if the
+    /// batch has no other.
+    pub(crate) async fn write_changes(
+        &self,
+        target: &CompiledTarget,
+        parcels: Vec<&Parcel>,
+    ) -> Result<Vec<Draft>, SinkError> {
+        let is_single = parcels.len() == 1;
+        let (kept, skipped) = self.without_skipped(parcels.into_iter());
+        let mut groups = target.split(kept, |parcel| parcel.delivery(1, None));
+        groups.retain(|group| !group.is_empty());
+        // Writing one group first would move the stored position past the events of the others.
+        if groups.len() > 1 && self.stream.is_some() {
+            return Err(SinkError::refused("the events cannot share a batch"));
+        }
+
+        let mut refusals = Vec::new();
+        for group in groups {
+            let first = group[0];
+            match self.write(group).await {
+                Ok(refused) => refusals.extend(refused),
+                Err(error) if is_single && !error.is_retryable => {
+                    refusals.push((first, error.message));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+
+        let reason = refusals.first().map(|(_, reason)| reason.clone()).unwrap_or_default();
+        self.dead_letters(refusals, skipped).map_err(|_| SinkError::refused(reason))
+    }
+
+    /// The last event that the target must still have when it gets `next`. With `flow skip` or a
+    /// reset, the user accepts its loss.
+    pub(crate) fn to_keep(&self, accepted: Option<Accepted>, next: &Parcel) -> Option<Accepted> {
+        let is_skipped = self.skips(next.offset()).any(|skip| skip.subject.is_none());
+        let resets = self.instance.flow.identity.position_resets;
+        accepted.filter(|accepted| !is_skipped && accepted.position_resets == resets)
+    }
+
+    /// Whether the source wrote an event before the flow's positions were last reset.
+    pub(crate) fn precedes_reset(&self, parcel: &Parcel) -> bool {
+        let identity = &self.instance.flow.identity;
+        let is_older = |(_, stored_ms): (i64, i64)| stored_ms <= identity.started_ms;
+        identity.position_resets > 0 && parcel.stored.is_some_and(is_older)
     }
 
     /// Whether an event belongs to a table that was excluded while the event waited. A copy of it
@@ -164,11 +220,22 @@ impl Deliverer {
     }
 
     /// Separates the events whose subjects a user has skipped.
-    fn without_skipped<'p>(&self, parcels: &'p [Parcel]) -> (Vec<&'p Parcel>, Vec<&'p Parcel>) {
-        parcels.iter().partition(|parcel| {
+    fn without_skipped<'p>(
+        &self,
+        parcels: impl Iterator<Item = &'p Parcel>,
+    ) -> (Vec<&'p Parcel>, Vec<&'p Parcel>) {
+        parcels.partition(|parcel| {
+            if self.is_obsolete(parcel) {
+                return false;
+            }
+
             let mut skips = parcel.stored.into_iter().flat_map(|(offset, _)| self.skips(offset));
             !skips.any(|skip| skip.subject.is_some() && skip.subject == parcel.event.subject)
         })
+    }
+
+    fn is_obsolete(&self, parcel: &Parcel) -> bool {
+        self.dropped_tables.contains(parcel.table()) && self.precedes_reset(parcel)
     }
 
     fn dead_letters(
@@ -187,9 +254,14 @@ impl Deliverer {
             }
         };
 
-        let skipped = skipped
-            .into_iter()
-            .map(|parcel| dead_letter((parcel, "skipped by `flow skip`".into()), true));
+        let skipped = skipped.into_iter().map(|parcel| {
+            let reason = if self.is_obsolete(parcel) {
+                "skipped by `flow reset`, because the source no longer has the table"
+            } else {
+                "skipped by `flow skip`"
+            };
+            dead_letter((parcel, reason.to_owned()), true)
+        });
         refusals.into_iter().map(|refusal| dead_letter(refusal, false)).chain(skipped).collect()
     }
 
@@ -217,7 +289,7 @@ impl Deliverer {
         while let Some(mut batch) = batches.pop() {
             match self.write(batch.clone()).await {
                 Ok(refused) => refusals.extend(refused),
-                Err(reason) if batch.len() == 1 => refusals.push((batch[0], reason.into())),
+                Err(error) if batch.len() == 1 => refusals.push((batch[0], error.message)),
                 Err(_) => batches.extend([batch.split_off(batch.len() / 2), batch]),
             }
         }
@@ -225,8 +297,9 @@ impl Deliverer {
     }
 
     /// Repeats attempts until the target has accepted or refused each event. The error is the
-    /// reason why it has refused the batch as a whole.
-    async fn write<'p>(&self, mut batch: Vec<&'p Parcel>) -> worker::Result<Vec<Refusal<'p>>> {
+    /// reason why it has refused the batch as a whole. It is retryable only if it concerns a table
+    /// that the reader tracks.
+    async fn write<'p>(&self, mut batch: Vec<&'p Parcel>) -> Result<Vec<Refusal<'p>>, SinkError> {
         let mut retry = self.meter.retry(PAUSE_MAX);
         let mut attempt = 0u32;
         let mut refusals = Vec::new();
@@ -262,8 +335,10 @@ impl Deliverer {
                 }
                 // A batch of a stream is always repeated whole.
                 Ok(mut outcome) => outcome.failed.swap_remove(0).1,
-                Err(BatchError { error, is_refusal: true }) if batch.len() == length => {
-                    return Err(worker::Error::Invalid(error.message));
+                Err(BatchError { error, is_refusal: true })
+                    if batch.len() == length || self.is_ahead.is_some() =>
+                {
+                    return Err(error);
                 }
                 // The other events are finished, so only this rest may be halved.
                 Err(BatchError { is_refusal: true, .. }) => {
@@ -272,6 +347,9 @@ impl Deliverer {
                 }
                 Err(BatchError { error, is_refusal: false }) => error,
             };
+            if error.is_of_table && self.is_ahead.is_some() {
+                return Err(SinkError { is_retryable: true, ..error });
+            }
 
             let requested =
                 Duration::from_millis(error.retry_after_ms.unwrap_or(0).max(0).unsigned_abs());
@@ -297,10 +375,14 @@ impl Deliverer {
         self.wait_for_rate(target.target.rate_per_second, 1).await;
 
         let stream = self.stream.as_deref();
-        let accepted = self.accepted;
+        let accepted = self.accepted.map(|accepted| accepted.number);
         let deliveries: Vec<Delivery<'_>> = batch
             .iter()
-            .map(|parcel| Delivery { accepted, ..parcel.delivery(attempt, stream) })
+            .map(|parcel| Delivery {
+                accepted,
+                table_place: self.table_place(parcel),
+                ..parcel.delivery(attempt, stream)
+            })
             .collect();
         let writing = outside::caught(async {
             for parcel in batch {
@@ -334,6 +416,14 @@ impl Deliverer {
             }
         }
         Ok(outcome)
+    }
+
+    fn table_place(&self, parcel: &Parcel) -> Option<TablePlace> {
+        self.is_ahead.map(|is_ahead| TablePlace {
+            table: names::table_number(parcel.table()),
+            is_ahead,
+            accepted_table: self.accepted.and_then(|accepted| accepted.table),
+        })
     }
 
     /// Refuses a truncation that would also remove the rows of another table. SQL targets notice

@@ -93,6 +93,12 @@ impl<'t> Feed<'t> {
             _ => false,
         };
 
+        // Any other reader repeats the events behind the oldest unfinished one.
+        if !matches!(kind, Kind::Deliver { target } if task.instance.tracks_tables(*target)) {
+            work.split = None;
+        }
+        let head = work.split.as_ref().map(|split| &split.head);
+
         let ahead = watch::Sender::default();
         let positions = work.positions.iter().enumerate();
         let current =
@@ -102,7 +108,7 @@ impl<'t> Feed<'t> {
                 cluster: task.cluster().clone(),
                 queue: names::parse_queue(&position.queue)?,
                 tags: task.tags(),
-                position: position.clone(),
+                position: head.unwrap_or(position).clone(),
                 end,
                 gaps: gaps(task),
                 is_compacted: (!matches!(kind, Kind::Source { .. })).then_some(false),
@@ -308,7 +314,7 @@ impl<'t> Feed<'t> {
 
 /// A copy of a table stays wrong after a gap in its outbox, so `onGap` does not apply there.
 /// `flow skip` accepts one gap.
-fn gaps(task: &Task) -> Gaps {
+pub(crate) fn gaps(task: &Task) -> Gaps {
     let flow = &task.instance.flow;
     let targets = flow.plan.targets();
     if let Kind::Deliver { target } = task.spec.kind

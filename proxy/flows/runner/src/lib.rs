@@ -61,6 +61,7 @@ mod steps;
 mod store;
 mod stream;
 mod supervisor;
+mod tables;
 mod tally;
 mod target_names;
 mod task;

@@ -134,6 +134,13 @@ impl TaskMeter {
         Retry { meter: self.clone(), number, pause: PAUSE_MIN, pause_max }
     }
 
+    /// Like [`Self::retry`], for a reason that must not hide those of the other operations.
+    pub(crate) fn minor_retry(self: &Arc<Self>, pause_max: Duration) -> Retry {
+        let mut retry = self.retry(pause_max);
+        retry.number += u64::MAX / 2;
+        retry
+    }
+
     pub(crate) fn waiting(&self) -> Option<String> {
         self.reasons.borrow().values().next().cloned()
     }

@@ -59,6 +59,11 @@ pub(crate) fn stream(flow_id: &str, target: &str, broker: &str) -> String {
     format!("{flow_id}.{:016x}", hash(&[target.as_bytes(), broker.as_bytes()]))
 }
 
+/// The number by which a target knows a table of the source. Receivers store it.
+pub(crate) fn table_number(table: &str) -> u64 {
+    hash(&[table.as_bytes()])
+}
+
 /// The queue that stands for a partition of an outside source in checkpoints, reports and dead letters. Its offsets count
 /// the partition's events.
 pub(crate) fn partition_queue(kind: &str, partition: &str) -> Queue {

@@ -32,6 +32,16 @@ impl Parcel {
         matches!(self.event.kind.as_str(), "postgres.truncate" | "mysql.truncate")
     }
 
+    /// The source's table, if this is a change of a database.
+    pub(crate) fn table(&self) -> &str {
+        self.event.subject.as_deref().unwrap_or_default()
+    }
+
+    /// The offset of the outbox message.
+    pub(crate) fn offset(&self) -> i64 {
+        self.stored.map_or(0, |(offset, _)| offset)
+    }
+
     pub(crate) fn bytes(&self) -> usize {
         self.event.data.as_ref().map_or(0, |data| data.memory())
     }

@@ -14,6 +14,7 @@ use crate::shared::is_built_in;
 use crate::steps::{Current, Setup, Steps};
 use crate::store::Task;
 use crate::stream::StreamReader;
+use crate::tables::TableReader;
 use crate::threads::{Lease, Lost, STUCK_SECONDS};
 use crate::topology::Kind;
 
@@ -34,6 +35,7 @@ pub(crate) enum Processor {
     Forward(Box<Forwarder>),
     Deliver(Box<TargetReader>),
     Stream(Box<StreamReader>),
+    Tables(Box<TableReader>),
 }
 
 impl Processor {
@@ -96,11 +98,18 @@ impl Processor {
             batch.window_ms = 0;
         }
 
+        let stream = crate::names::stream(&identity.id, &target.name, home);
+        if let Some(limits) = batch.filter(|_| instance.tracks_tables(index)) {
+            // The other copies ignore a repeated change, so they need no ranges.
+            deliverer.stream = (deliverer.guarantee == Guarantee::Positions).then_some(stream);
+            let reader = TableReader::new(task, work, tag, deliverer, limits)?;
+            return Ok(Self::Tables(Box::new(reader)));
+        }
         if deliverer.guarantee == Guarantee::AtLeastOnce {
             return Ok(Self::Deliver(Box::new(TargetReader::new(work, tag, deliverer, batch))));
         }
 
-        deliverer.stream = Some(crate::names::stream(&identity.id, &target.name, home));
+        deliverer.stream = Some(stream);
         let limits = batch.unwrap_or(rule::Batch { count: 1, bytes: usize::MAX, window_ms: 0 });
         Ok(Self::Stream(Box::new(StreamReader::new(work, state, tag, deliverer, limits))))
     }
@@ -111,6 +120,7 @@ impl Processor {
             Self::Forward(forwarder) => return forwarder.run(job),
             Self::Deliver(reader) => return Box::pin(reader.run(job)).await,
             Self::Stream(reader) => return Box::pin(reader.run(job)).await,
+            Self::Tables(reader) => return Box::pin(reader.run(task, job)).await,
             Self::Steps(lease, requests, current) => (lease, requests, current),
         };
 

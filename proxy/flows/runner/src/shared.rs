@@ -177,6 +177,16 @@ impl Instance {
         Draft { to: Destination::DeadLetters, entry, origin }
     }
 
+    /// Whether the target at `index` is a copy of a database that is written in batches, so that
+    /// one of its tables can wait alone.
+    pub(crate) fn tracks_tables(&self, index: usize) -> bool {
+        let plan = &self.flow.plan;
+        let source = plan.source().outside.as_ref();
+        source.is_some_and(|source| matches!(&*source.kind, "postgres" | "mysql"))
+            && flow::is_copy(&plan.targets()[index].target)
+            && self.compile_target(index).is_ok_and(|compiled| compiled.target.batch.is_some())
+    }
+
     pub(crate) fn compile_target(&self, index: usize) -> worker::Result<CompiledTarget> {
         let plan = &self.flow.plan;
         let host = &self.shared.host;

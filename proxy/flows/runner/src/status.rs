@@ -28,6 +28,8 @@ struct Examined {
     has_started: bool,
     layouts: BTreeMap<String, Layout>,
     snapshots: Vec<FlowSnapshot>,
+    /// The reason of each table that waits. The task's own status has room for only one.
+    table_reasons: Vec<String>,
 }
 
 pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
@@ -54,7 +56,9 @@ pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
         counts = instance.meter.metrics("").counts;
     }
     let mut waiting = topology.problems.clone();
-    for reason in tasks.iter().filter_map(|task| task.status.waiting.as_ref()) {
+    for reason in
+        tasks.iter().flat_map(|task| task.status.waiting.iter().chain(&task.table_reasons))
+    {
         if !waiting.contains(reason) {
             waiting.push(reason.clone());
         }
@@ -128,6 +132,7 @@ async fn examine(task: Task) -> Examined {
         has_started: false,
         layouts: BTreeMap::new(),
         snapshots: Vec::new(),
+        table_reasons: Vec::new(),
     };
     let failure = Box::pin(fill(&task, &mut examined)).await.err();
     // A task of this proxy also knows the reasons that it cannot store.
@@ -154,6 +159,9 @@ async fn fill(task: &Task, examined: &mut Examined) -> worker::Result<()> {
     status.proxy = Some(checkpoint.proxy().to_owned()).filter(|proxy| !proxy.is_empty());
     status.waiting = checkpoint.waiting.filter(|_| is_current);
     let mut work = checkpoint.work;
+    let groups =
+        work.split.take().filter(|_| is_current).into_iter().flat_map(|split| split.groups);
+    examined.table_reasons = groups.filter_map(|group| group.reason).collect();
     examined.layouts = work.layouts_after(task.instance.flow.identity.state_resets);
     complete_positions(task, &mut work).await?;
     // An idle task has not noticed that it was stopped.

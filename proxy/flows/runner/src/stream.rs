@@ -81,28 +81,20 @@ impl StreamReader {
             return Ok(self.commit(StateWrite::Snapshot(state), Vec::new(), true));
         }
         self.planned.pop();
-        self.deliverer.accepted = self.accepted();
+        self.deliverer.accepted = self.deliverer.to_keep(self.cursor.work.accepted, &self.held[0]);
         let Some(dead) = Box::pin(self.deliverer.write_once(&self.held[..length])).await? else {
             self.planned.extend([length - length / 2, length / 2]);
             return Ok(Outcome { has_more: true, ..Outcome::default() });
         };
         if dead.is_empty() && !self.stores_ranges {
             let position_resets = self.deliverer.instance.flow.identity.position_resets;
-            self.cursor.work.accepted = end.map(|number| Accepted { number, position_resets });
+            self.cursor.work.accepted =
+                end.map(|number| Accepted { number, table: None, position_resets });
         }
         self.release(length);
         outbox::count(&mut self.cursor.work, self.deliverer.name(), length, dead.len());
         let is_barrier = !dead.is_empty();
         Ok(self.commit(StateWrite::Changes(Bytes::new()), dead, is_barrier))
-    }
-
-    /// The last event that the target must still have. With `flow skip` or a reset, the user accepts its loss.
-    fn accepted(&self) -> Option<i64> {
-        let accepted = self.cursor.work.accepted?;
-        let (offset, _) = self.held.first()?.stored?;
-        let is_skipped = self.deliverer.skips(offset).any(|skip| skip.subject.is_none());
-        let resets = self.deliverer.instance.flow.identity.position_resets;
-        (!is_skipped && accepted.position_resets == resets).then_some(accepted.number)
     }
 
     /// Reads events until they make a batch.

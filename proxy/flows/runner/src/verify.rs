@@ -17,7 +17,7 @@ use worker::Error;
 use self::pair::{Pair, Side};
 use crate::backlog::Backlog;
 use crate::shared::Instance;
-use crate::{copies, snapshots, source_log, status};
+use crate::{copies, snapshots, source_log};
 
 /// A request looks for suspects for this long, or until it has this many.
 const SCAN_PERIOD: Duration = Duration::from_secs(4);
@@ -182,7 +182,6 @@ async fn await_delivery(
     let database = copies::database(instance)?;
     let mark = database.mark().await.map_err(|it| it.0)?;
     let mut backlog = Backlog::of(instance, Some(&request.target)).await;
-    let prefix = format!("target/{}/", request.target);
     loop {
         let position = source_log::position(instance).await?.unwrap_or_default();
         if snapshots::pending(instance, &position).iter().any(|it| it.table == request.table) {
@@ -190,17 +189,14 @@ async fn await_delivery(
         }
         if !position.is_empty()
             && database.has_passed(&position, &mark)
-            && backlog.has_passed_first_ends().await?
+            && backlog.has_passed_first_ends(&request.table).await?
         {
             return Ok(None);
         }
         if instance.flow.paused {
             return Ok(Some("the flow is paused".to_owned()));
         }
-        let mut tasks = Box::pin(status::status(instance)).await.tasks.into_iter();
-        if let Some(reason) =
-            tasks.find_map(|task| task.waiting.filter(|_| task.name.starts_with(&prefix)))
-        {
+        if let Some(reason) = Box::pin(backlog.reason(&request.table)).await? {
             return Ok(Some(format!("the flow waits: {reason}")));
         }
         tokio::time::sleep(POLL_PERIOD).await;

@@ -322,6 +322,7 @@ impl Control {
             added_fields: draft.added_fields.clone(),
             bus_topics: draft.bus_topics.clone(),
             plain_keys: draft.plan.stages() > 1,
+            independent_tables: true,
             paused: options.paused.unwrap_or(false),
             pause_reason: None,
             roles: crate::role::Roles::new(),

@@ -3,14 +3,15 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use backend::PullResult;
+use backend::{Entry, PullResult};
 use bytes::Bytes;
 use protocol::properties::{self, name};
 use worker::{offsets, topics};
 
 use super::snapshot::{SHUFFLE, Saved};
-use crate::checkpoint::{Sender, Work};
+use crate::checkpoint::{Sender, Split, Work};
 use crate::journal::{self, Message};
+use crate::parcel::Parcel;
 use crate::shuffle::{self, Item};
 use crate::store::Task;
 use crate::{draft, large, names};
@@ -60,17 +61,30 @@ pub(super) async fn unread(
                     continue;
                 }
                 let outer = draft::entry_of(&record, &records);
+                let split =
+                    work.split.as_ref().filter(|split| record.queue_offset < split.head.offset);
                 let mut entries = Vec::new();
                 // The position can lie between the parts of a large event.
                 if let Some((envelope, inner)) = draft::unwrap(&outer.properties, &outer.body)
-                    && let Some(((index, _), tag)) = large::place(&inner).zip(found)
-                    && begun.insert(envelope.name.clone())
+                    && let Some(((index, count), tag)) = large::place(&inner).zip(found)
                 {
-                    let parts = (envelope.name.as_str(), index);
-                    entries =
-                        large::earlier(cluster, (&queue, tag), parts, record.queue_offset).await?;
+                    // Only the whole event shows its table.
+                    if split.is_some() && index + 1 < count {
+                        continue;
+                    }
+                    if begun.insert(envelope.name.clone()) {
+                        let parts = (envelope.name.as_str(), index);
+                        entries =
+                            large::earlier(cluster, (&queue, tag), parts, record.queue_offset)
+                                .await?;
+                    }
                 }
-                messages.extend(entries.into_iter().chain([outer]).map(|it| Message {
+                entries.push(outer);
+
+                if split.is_some_and(|split| is_finished(split, &entries, record.queue_offset)) {
+                    continue;
+                }
+                messages.extend(entries.into_iter().map(|it| Message {
                     topic: String::new(),
                     queue: queue.id,
                     properties: it.properties,
@@ -83,6 +97,16 @@ pub(super) async fn unread(
         queues.push(messages);
     }
     Ok(queues)
+}
+
+/// Whether a copy has written the event with these parts, although another table waits before it.
+fn is_finished(split: &Split, parts: &[Entry], offset: i64) -> bool {
+    let last = parts.last().and_then(|last| draft::unwrap(&last.properties, &last.body));
+    let Some((envelope, mut entry)) = last else { return false };
+
+    let bodies: Vec<&[u8]> = parts.iter().map(|part| &part.body[..]).collect();
+    entry.body = bodies.concat().into();
+    split.is_finished(Parcel::new(envelope, &entry, None).table(), offset)
 }
 
 fn too_large(task: &Task) -> String {

@@ -176,6 +176,7 @@ async fn skip_handed_over(task: &Task) -> worker::Result<()> {
         position.last = None;
     }
     work.large.clear();
+    work.split = None;
     let state = StateWrite::Snapshot(Bytes::new());
     Ok(store.commit(task, Batch { work, state, drafts: Vec::new() }).await?)
 }
