@@ -84,8 +84,9 @@ pub struct SnapshotStatus {
 
 /// The tables, indexes and caches of a flow's targets in the mode `cdc`.
 pub trait Copies: Send + Sync {
-    /// Waits briefly until the targets have written most of the rows that they were given. An error means that they have not.
-    fn await_room(&self) -> Asked<'_, ()>;
+    /// Waits briefly until the targets have written most of the rows that precede the next ones of
+    /// this table. An error means that they have not.
+    fn await_room<'a>(&'a self, table: &'a TableName) -> Asked<'a, ()>;
 
     /// The names of the targets that have a copy of this table and of no other table, and identify its rows by `key`.
     /// A copy outside a SQL database does not record its writers, so it counts only if the user has confirmed deletions.

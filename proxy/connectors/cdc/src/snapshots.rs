@@ -334,7 +334,7 @@ impl Snapshots {
             return Ok(Some(Step::Keys { keys: request.keys.clone(), writes_rows: true }));
         }
 
-        self.copies.await_room().await?;
+        self.copies.await_room(&job.table).await?;
         let Some(target) = job.target.clone() else {
             let after = job.after.clone();
             let truncates = after.is_none()

@@ -34,12 +34,12 @@ impl Backlog {
         }
     }
 
-    /// The highest number of messages that one task has yet to pass. It includes those for other
-    /// targets, but not those of tables that wait alone.
-    pub(crate) async fn length(&self) -> worker::Result<i64> {
+    /// The highest number of messages that one task has yet to pass for a table. It includes those
+    /// for other targets and tables.
+    pub(crate) async fn length(&self, table: &str) -> worker::Result<i64> {
         let mut length = 0;
         for task in &self.tasks {
-            let unread = unread(task, None).await?;
+            let unread = unread(task, table).await?;
             length = length.max(unread.end - unread.start);
         }
         Ok(length)
@@ -49,7 +49,7 @@ impl Backlog {
     pub(crate) async fn has_passed_first_ends(&mut self, table: &str) -> worker::Result<bool> {
         let mut has_passed = true;
         for task in &self.tasks {
-            let unread = unread(task, Some(table)).await?;
+            let unread = unread(task, table).await?;
             has_passed &=
                 unread.start >= *self.ends.entry(task.spec.name.clone()).or_insert(unread.end);
         }
@@ -82,19 +82,15 @@ fn by_table<'w>(task: &Task, work: &'w Work) -> Option<&'w Split> {
     work.split.as_ref().filter(|_| task.instance.flow.plan.passes_unchanged(target))
 }
 
-/// The offsets from the first undelivered event of a table to the end of a task's outbox. Without a
-/// table, they begin at the position of the tables that do not wait.
-async fn unread(task: &Task, table: Option<&str>) -> worker::Result<Range<i64>> {
+/// The offsets from the first undelivered event of a table to the end of a task's outbox.
+async fn unread(task: &Task, table: &str) -> worker::Result<Range<i64>> {
     let cluster = task.cluster();
     let queue = &task.spec.inputs[0];
     let tags = task.tags();
     let work = task.stored().await?.unwrap_or_default().work;
 
-    let own = match table {
-        Some(table) => by_table(task, &work)
-            .map(|split| split.group_of(table).map_or(&split.head, |group| &group.position)),
-        None => work.split.as_ref().map(|split| &split.head),
-    };
+    let own = by_table(task, &work)
+        .map(|split| split.group_of(table).map_or(&split.head, |group| &group.position));
     let offset = own.or(work.positions.first()).map_or(0, |position| position.offset.max(0));
 
     let end = offsets::max(&*cluster.backend()?, queue).await?;

@@ -64,10 +64,10 @@ impl TargetCopies {
         }
     }
 
-    /// Waits for room behind the events of the copies, or until those of `table` that wait now are
-    /// delivered.
-    async fn await_backlog(&self, table: Option<&TableName>) -> worker::Result<()> {
-        let is_whole = table.is_some();
+    /// Waits for room behind the events of a table, or with `is_whole` until those that wait now
+    /// are delivered.
+    async fn await_backlog(&self, table: &TableName, is_whole: bool) -> worker::Result<()> {
+        let table = table.to_string();
         let mut slot = if is_whole { &self.earlier } else { &self.backlog }.lock().await;
         let started = clock::instant();
         let mut backlog = match slot.take() {
@@ -75,9 +75,10 @@ impl TargetCopies {
             None => Backlog::of(&self.instance, None).await,
         };
         let room = BACKLOG_EVENTS_MAX * self.instance.flow.plan.targets().len() as i64;
-        while match table {
-            Some(table) => !backlog.has_passed_first_ends(&table.to_string()).await?,
-            None => backlog.length().await? > room,
+        while !if is_whole {
+            backlog.has_passed_first_ends(&table).await?
+        } else {
+            backlog.length(&table).await? <= room
         } {
             if started.elapsed() > BACKLOG_TIMEOUT {
                 *slot = Some(backlog);
@@ -91,8 +92,8 @@ impl TargetCopies {
 }
 
 impl Copies for TargetCopies {
-    fn await_room(&self) -> Asked<'_, ()> {
-        Box::pin(async { self.await_backlog(None).await.map_err(SourceError::new) })
+    fn await_room<'a>(&'a self, table: &'a TableName) -> Asked<'a, ()> {
+        Box::pin(async { self.await_backlog(table, false).await.map_err(SourceError::new) })
     }
 
     fn targets<'a>(
@@ -156,7 +157,7 @@ impl Copies for TargetCopies {
         Box::pin(async move {
             if after.is_none() {
                 // An event that still waits can add a row that the source no longer has.
-                self.await_backlog(Some(table)).await.map_err(SourceError::new)?;
+                self.await_backlog(table, true).await.map_err(SourceError::new)?;
             }
             let mut slot = self.opened.lock().await;
             // The sessions are kept only if they have answered, and have more to tell.

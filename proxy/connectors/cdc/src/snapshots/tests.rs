@@ -10,7 +10,7 @@ use crate::schema::tests::shape;
 struct TwoCopies;
 
 impl Copies for TwoCopies {
-    fn await_room(&self) -> Asked<'_, ()> {
+    fn await_room<'a>(&'a self, _: &'a TableName) -> Asked<'a, ()> {
         Box::pin(async { Ok(()) })
     }
 
