@@ -1,6 +1,7 @@
 //! The source while tables and servers change.
 
 mod events;
+mod independence;
 mod servers;
 mod snapshots;
 mod tables;
