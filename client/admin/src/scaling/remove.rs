@@ -232,7 +232,8 @@ fn require_port(address: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Invalid(format!(
-        "`{address}` is not an address; give HOST:PORT as `ferromq cluster broker replicas` shows it"
+        "`{address}` is not an address; give HOST:PORT as `ferromq cluster broker replicas` \
+         shows it"
     )))
 }
 
