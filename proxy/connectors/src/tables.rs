@@ -44,6 +44,10 @@ pub struct ColumnShape {
     pub fills_rows: bool,
     /// The collation, if it makes different texts equal, such as `ab` and `AB`.
     pub loose_collation: Option<String>,
+    /// A number that stays the same when the column is renamed, if the source is certain of it.
+    pub id: Option<u64>,
+    /// The name in the table's previous definition, if a logged statement has renamed the column.
+    pub former_name: Option<String>,
 }
 
 /// The way in which two values of a column are compared.

@@ -35,9 +35,9 @@ pub enum Alteration {
     Add(NewColumn),
     Widen { column: String, sql_type: Option<SqlType>, drops_not_null: bool },
     AddUnique(Vec<String>),
+    Rename(String, String),
     // A target runs none of the following.
     Drop(String),
-    Rename(String, String),
     Retype(NewColumn),
     Rekey(Vec<String>),
 }
@@ -53,7 +53,7 @@ pub(crate) struct Comparison<'a> {
 
 impl Alteration {
     pub(crate) fn is_destructive(&self) -> bool {
-        matches!(self, Self::Drop(_) | Self::Rename(..) | Self::Retype(_) | Self::Rekey(_))
+        matches!(self, Self::Drop(_) | Self::Retype(_) | Self::Rekey(_))
     }
 
     /// The difference that the alteration removes. The subject of the sentence is the copy.
@@ -190,7 +190,7 @@ impl Comparison<'_> {
     }
 }
 
-fn has(names: &[String], name: &str) -> bool {
+pub(crate) fn has(names: &[String], name: &str) -> bool {
     names.iter().any(|it| it.eq_ignore_ascii_case(name))
 }
 

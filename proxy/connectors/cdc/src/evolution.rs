@@ -3,13 +3,17 @@
 //! A copy can have more columns and wider types than an event for two reasons: the source has dropped or narrowed
 //! them, or the copy is ahead. The target stores the source's last definition to tell these apart.
 
+use std::collections::BTreeMap;
+
 use connector::{ColumnShape, Shape, SinkError};
 use events::event::Event;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::alterations::{Alteration, Comparison, CopyShape, NewColumn, is_same};
+use crate::alterations::{Alteration, Comparison, CopyShape, NewColumn, has, is_same};
 use crate::origin::hash;
+use crate::parameters::TargetOptions;
+use crate::renaming::{Rename, Renaming};
 use crate::schema::{ALL_ROWS, read_schema};
 use crate::types::{Engine, SqlType};
 
@@ -46,6 +50,12 @@ struct History {
     columns: Vec<(String, String)>,
     /// The hashes of all definitions, with this one at the end.
     hashes: Vec<u64>,
+    /// The [`ColumnShape::id`] of each column that had one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    ids: BTreeMap<String, u64>,
+    /// The columns of the copy that `followColumns` has kept after the source dropped them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    kept: Vec<String>,
 }
 
 impl Description {
@@ -73,16 +83,18 @@ impl Description {
         self.shape.columns.iter().map(|it| it.name.as_str())
     }
 
-    /// `key` is the parameter of that name, and `stored` the history, which is empty at first. After a destructive
-    /// change, the error has the statements that the user must run.
+    /// `stored` is the history, which is empty at first. After a destructive change, the error has
+    /// the statements that the user must run.
     pub fn evolve(
         &self,
-        (engine, key): (Engine, &[String]),
+        engine: Engine,
+        options: &TargetOptions,
         copy: Option<CopyShape<'_>>,
         stored: &str,
         statement: &dyn Fn(&Alteration) -> String,
     ) -> Result<Evolution, SinkError> {
         let source = &self.shape_for(engine);
+        let key = &options.key;
         let comparison =
             Comparison { source, key: if key.is_empty() { &source.key } else { key }, engine };
         let last = copy.and_then(|_| serde_json::from_str::<History>(stored).ok());
@@ -97,23 +109,36 @@ impl Description {
                 alterations.iter().map(statement).collect::<Vec<_>>().join("; ")
             )));
         }
+
+        let mut renames = Vec::new();
         if let Some((last, copy)) = last.zip(copy) {
             let own = next.hashes[0];
-            if self.changed_ms < last.changed_ms || last.hashes.last() == Some(&own) {
+            let is_older = self.changed_ms < last.changed_ms;
+            let is_repeated = last.hashes.last() == Some(&own);
+            if is_older || is_repeated {
                 // The rows that follow an unknown older definition need its columns.
-                let is_replaced = last.hashes.contains(&own) && last.hashes.last() != Some(&own);
+                let is_replaced = last.hashes.contains(&own) && !is_repeated;
                 alterations.retain(|it| !it.is_destructive() && !is_replaced);
-                next = History { changed_ms: last.changed_ms.max(self.changed_ms), ..last };
+
+                let ids = if is_older || next.ids.is_empty() { last.ids } else { next.ids };
+                next = History { changed_ms: last.changed_ms.max(self.changed_ms), ids, ..last };
             } else {
-                last.compare(comparison, copy, key.is_empty(), &mut alterations);
+                if options.follows_columns {
+                    alterations = last.follow(comparison, copy, key.is_empty(), &mut next.kept);
+                } else {
+                    last.compare(comparison, copy, key.is_empty(), &mut alterations);
+                    renames = last.renames(source);
+                }
                 next.hashes.splice(
                     ..0,
                     last.hashes[last.hashes.len().saturating_sub(EARLIER_MAX)..].to_vec(),
                 );
             }
         }
+
         if let Some(copy) = copy.filter(|_| alterations.iter().any(Alteration::is_destructive)) {
-            return Err(SinkError::retryable(instructions(copy.name, &alterations, statement)));
+            let instructions = instructions(copy.name, alterations, &renames, statement);
+            return Err(SinkError::retryable(instructions));
         }
         let history = serde_json::to_string(&next).map_err(SinkError::retryable)?;
         Ok(Evolution { statements: alterations.iter().map(statement).collect(), history })
@@ -141,11 +166,70 @@ impl Description {
             key: key.clone(),
             columns: columns.iter().map(|it| (it.name.clone(), it.type_name.clone())).collect(),
             hashes: vec![hash(texts.chain(key.iter().map(String::as_str)))],
+            ids: columns
+                .iter()
+                .filter_map(|column| Some((column.name.clone(), column.id?)))
+                .collect(),
+            kept: Vec::new(),
         }
     }
 }
 
 impl History {
+    /// The columns of this definition that the source is known to have renamed.
+    fn renames(&self, source: &Shape) -> Vec<Rename> {
+        let rename = |column: &ColumnShape| {
+            let former = column.former_name.as_deref().map(str::to_lowercase);
+            let is_same_column = |name: &&String| {
+                column.id.is_some_and(|id| self.ids.get(*name) == Some(&id))
+                    || former.as_ref().is_some_and(|former| *former == name.to_lowercase())
+            };
+            let from = self.columns.iter().map(|(name, _)| name).find(is_same_column)?;
+
+            let is_renamed = !from.eq_ignore_ascii_case(&column.name);
+            is_renamed.then(|| Rename { from: from.clone(), to: column.name.clone() })
+        };
+        source.columns.iter().filter_map(rename).collect()
+    }
+
+    /// The alterations with `followColumns`. `kept` gets the dropped columns that the copy has
+    /// afterwards.
+    fn follow(
+        &self,
+        comparison: Comparison<'_>,
+        copy: CopyShape<'_>,
+        has_source_key: bool,
+        kept: &mut Vec<String>,
+    ) -> Vec<Alteration> {
+        let source = comparison.source;
+        let names: Vec<String> = self.columns.iter().map(|(name, _)| name.clone()).collect();
+        let renaming = Renaming::plan(copy, source, &self.renames(source), &names, &self.kept);
+        let copy = renaming.copy();
+
+        let mut last = self.clone();
+        let columns = last.columns.iter_mut().map(|(name, _)| name);
+        for name in columns.chain(&mut last.key).chain(&mut last.kept) {
+            *name = renaming.new_name(name);
+        }
+        let is_kept =
+            |name: &&String| copy.shape.column(name).is_some() && source.column(name).is_none();
+        kept.extend(last.kept.iter().filter(is_kept).cloned());
+
+        let mut alterations = comparison.alterations(copy);
+        last.compare(comparison, copy, has_source_key, &mut alterations);
+
+        let keep = |alteration: Alteration| {
+            let Alteration::Drop(column) = alteration else { return Some(alteration) };
+            kept.push(column.clone());
+
+            // New rows have no value for the column.
+            let needs_value = copy.shape.column(&column).is_some_and(|own| !own.is_nullable);
+            let is_widened = needs_value && !has(&copy.shape.key, &column);
+            is_widened.then_some(Alteration::Widen { column, sql_type: None, drops_not_null: true })
+        };
+        renaming.merge(alterations.into_iter().filter_map(keep).collect())
+    }
+
     /// Keeps only those destructive alterations that the source's change since this definition causes, and adds the rest.
     fn compare(
         &self,
@@ -189,24 +273,48 @@ impl History {
     }
 }
 
+/// The reason for waiting. It advises only those renames that the source has reported.
 fn instructions(
     table: &str,
-    alterations: &[Alteration],
+    mut alterations: Vec<Alteration>,
+    renames: &[Rename],
     statement: &dyn Fn(&Alteration) -> String,
 ) -> String {
     let reasons: Vec<_> =
         alterations.iter().filter(|it| it.is_destructive()).map(Alteration::reason).collect();
+    let is_drop = |alteration: &Alteration| matches!(alteration, Alteration::Drop(_));
+    let has_lost_column = alterations.iter().any(is_drop);
+
+    for Rename { from, to } in renames {
+        let dropped = alterations.iter().position(
+            |alteration| matches!(alteration, Alteration::Drop(own) if own.eq_ignore_ascii_case(from)),
+        );
+        let added = alterations
+            .iter()
+            .position(|alteration| matches!(alteration, Alteration::Add(new) if new.name == *to));
+        if let Some((dropped, added)) = dropped.zip(added)
+            && let Alteration::Drop(own) = alterations[dropped].clone()
+        {
+            alterations[dropped] = Alteration::Rename(own, to.clone());
+            alterations.remove(added);
+        }
+    }
+
     let statements: Vec<_> = alterations.iter().map(statement).collect();
     let mut text = format!(
         "the table {table} {}. This change can lose data, so the target waits until you run: {};",
         reasons.join(", and "),
         statements.join("; ")
     );
-    let added = alterations.iter().find(|it| matches!(it, Alteration::Add(_)));
-    if let (Some(Alteration::Drop(old)), Some(Alteration::Add(new))) = (alterations.first(), added)
+    if alterations.iter().any(is_drop)
+        && alterations.iter().any(|alteration| matches!(alteration, Alteration::Add(_)))
     {
-        let rename = statement(&Alteration::Rename(old.clone(), new.name.clone()));
-        text.push_str(&format!(" If the column was renamed, run instead: {rename};"));
+        text.push_str(" If the column was renamed, rename it in the copy instead.");
+    }
+    if has_lost_column {
+        text.push_str(
+            " With `followColumns: true`, the target follows such changes and drops nothing.",
+        );
     }
     text
 }
@@ -214,11 +322,15 @@ fn instructions(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::parameters::{Mode, UnknownFields};
 
-    /// Reads columns such as `id int*; note text!`. A star marks the key, and `!` a column without nulls.
+    /// Reads columns such as `id int*; note#2 text!`. A star marks the key, and `!` a column
+    /// without nulls. After a name, `#` precedes the id and `<` the former name.
     fn shape(engine: &str, columns: &str) -> Shape {
         let mut shape = Shape { engine: engine.into(), ..Shape::default() };
         for (name, kind) in columns.split("; ").filter_map(|it| it.split_once(' ')) {
+            let (name, id) = name.split_once('#').unwrap_or((name, ""));
+            let (name, former) = name.split_once('<').unwrap_or((name, ""));
             shape.key.extend(kind.ends_with('*').then(|| name.to_owned()));
             let type_name = kind.trim_end_matches(['*', '!']).to_owned();
             let is_nullable = type_name == kind;
@@ -226,6 +338,8 @@ mod tests {
                 name: name.into(),
                 type_name,
                 is_nullable,
+                id: id.parse().ok(),
+                former_name: (!former.is_empty()).then(|| former.to_owned()),
                 ..ColumnShape::default()
             });
         }
@@ -256,6 +370,26 @@ mod tests {
         copy: &str,
         stored: &str,
     ) -> Result<Evolution, SinkError> {
+        evolve_with(false, changed_ms, source, copy, stored)
+    }
+
+    fn evolve_with(
+        follows_columns: bool,
+        changed_ms: i64,
+        source: &str,
+        copy: &str,
+        stored: &str,
+    ) -> Result<Evolution, SinkError> {
+        let options = TargetOptions {
+            mode: Mode::Cdc,
+            key: Vec::new(),
+            unknown: UnknownFields::Wait,
+            evolves: true,
+            follows_columns,
+            replaces: false,
+            has_body: false,
+            has_edits: false,
+        };
         let description = Description {
             origin: Default::default(),
             changed_ms,
@@ -265,7 +399,7 @@ mod tests {
         };
         let shape = &shape("mysql", copy);
         let copy = (!copy.is_empty()).then_some(CopyShape { name: "t", shape, unique: &[] });
-        description.evolve((Engine::MySql, &[]), copy, stored, &statement)
+        description.evolve(Engine::MySql, &options, copy, stored, &statement)
     }
 
     #[test]
@@ -285,7 +419,9 @@ mod tests {
             (&[(1, "a int*"), (2, "a int!")], "a int*", Err("Rekey([])")),
             (&[(1, "a int; b int"), (2, "a int")], "a int; b int", Err("run: Drop(b);")),
             (&[(1, "a int; b int"), (2, "a int")], "a int; b_old int", Ok("")),
-            (&[(1, "a int"), (2, "b int")], "a int", Err("Drop(a); add b integer; If the column was renamed, run instead: Rename(a, b)")),
+            (&[(1, "a int"), (2, "b int")], "a int", Err("Drop(a); add b integer; If the column was renamed, rename it in")),
+            (&[(1, "a#1 int; b#2 int"), (2, "c#1 int")], "a int; b int", Err("run: Drop(b); Rename(a, c); With")),
+            (&[(1, "a int; b int"), (2, "c<b int")], "a int; b int", Err("run: Rename(b, c); Drop(a); With")),
             (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a varchar(9)", Err("retype a varchar(5)")),
             (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a text", Ok("")),
             // Repeated and older events, and a copy that is ahead.
@@ -309,6 +445,36 @@ mod tests {
                 (Err(error), Err(part)) => assert!(error.message.contains(part), "{error}"),
                 (found, _) => panic!("{events:?}: {found:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_copy_that_follows_columns_renames_them_and_drops_none() {
+        // The source's definitions, the copy before the last one, and the statements for that one.
+        #[rustfmt::skip]
+        let cases: &[(&[&str], &str, &str)] = &[
+            (&["a#1 int*; b#2 int!; c#3 int", "k#1 int*; d#3 bigint"], "a int*; b int!; c int",
+             "widen b - true; widen c bigint false; Rename(a, k); Rename(c, d)"),
+            (&["a int; b int", "c<B int"], "a int; b int", "Rename(b, c)"),
+            (&["a int", "b int"], "a int", "add b integer"),
+            // A name is used again.
+            (&["a#1 int; b#2 int", "a#2 int"], "a int; b int", "Rename(a, a_dropped); Rename(b, a)"),
+            (&["a#1 int; b#2 int", "b#2 int", "a#2 int"], "a int; b int", "Rename(a, a_dropped); Rename(b, a)"),
+            (&["a int; b int", "a int", "a int; b date"], "a int; b int; b_dropped int",
+             "Rename(b, b_dropped_2); add b date"),
+            (&["a#1 int; b#2 int", "b#1 int; a#2 int"], "a int; b int",
+             "Rename(b, b_dropped); Rename(a, a_dropped); Rename(a_dropped, b); Rename(b_dropped, a)"),
+            // An earlier attempt has run the statements.
+            (&["a#1 int; b#2 int", "b#2 int", "a#2 int"], "a_dropped int; a int", ""),
+            (&["a#1 int", "b#1 int; a#2 int"], "b int; a int", ""),
+        ];
+        for (sources, copy, expected) in cases {
+            let mut evolution = Evolution { statements: Vec::new(), history: String::new() };
+            for (at, source) in sources.iter().enumerate() {
+                let copy = if at + 1 == sources.len() { copy } else { &sources[0] };
+                evolution = evolve_with(true, at as i64, source, copy, &evolution.history).unwrap();
+            }
+            assert_eq!(evolution.statements.join("; "), *expected, "{sources:?}");
         }
     }
 

@@ -99,6 +99,14 @@ pub const EVOLVE_SCHEMA: Parameter = Parameter::setting(
 )
 .with_default("false");
 
+pub const FOLLOW_COLUMNS: Parameter = Parameter::setting(
+    "followColumns",
+    ValueKind::Boolean,
+    "Whether `evolveSchema` also renames the columns that the source renames, and keeps those that \
+     it drops, instead of waiting.",
+)
+.with_default("false");
+
 pub const UNIQUE_CONFLICTS: Parameter = Parameter::setting(
     "uniqueConflicts",
     ValueKind::Choice(&["refuse", "replace"]),
@@ -114,6 +122,7 @@ pub struct TargetOptions {
     pub key: Vec<String>,
     pub unknown: UnknownFields,
     pub evolves: bool,
+    pub(crate) follows_columns: bool,
     pub replaces: bool,
     pub(crate) has_body: bool,
     pub(crate) has_edits: bool,
@@ -143,6 +152,7 @@ impl TargetOptions {
             key: settings.list(KEY.name),
             unknown: UnknownFields::of(&settings),
             evolves: settings.flag(EVOLVE_SCHEMA.name),
+            follows_columns: settings.flag(FOLLOW_COLUMNS.name),
             replaces: settings.text(UNIQUE_CONFLICTS.name) == Some("replace"),
             has_body: target.target.config.contains_key("body"),
             has_edits: !target.target.edits.is_empty(),
@@ -161,6 +171,9 @@ impl TargetOptions {
                     format!("`{value}` needs `mode: cdc`"),
                 ));
             }
+        }
+        if is(FOLLOW_COLUMNS.name, "true") && !is(EVOLVE_SCHEMA.name, "true") {
+            return Err(Invalid::new("config.followColumns", "`true` needs `evolveSchema: true`"));
         }
         Ok(())
     }

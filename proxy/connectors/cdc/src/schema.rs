@@ -40,9 +40,17 @@ impl SchemaChange {
 pub(crate) fn write(table: &str, change: SchemaChange, shape: &Shape) -> Value {
     let column = |(at, it): (usize, &ColumnShape)| {
         let kind = KINDS.iter().find(|(kind, _)| *kind == it.kind).map(|(_, name)| name);
-        json!({"name": it.name, "typeName": base_type(&it.type_name).to_uppercase(),
+        let mut column = json!({"name": it.name, "typeName": base_type(&it.type_name).to_uppercase(),
             "typeExpression": it.type_name, "position": at + 1, "optional": it.is_nullable,
-            "kind": kind, "looseCollation": it.loose_collation})
+            "kind": kind, "looseCollation": it.loose_collation});
+
+        if let Some(id) = it.id {
+            column["id"] = id.into();
+        }
+        if let Some(name) = &it.former_name {
+            column["formerName"] = name.as_str().into();
+        }
+        column
     };
     let columns: Vec<Value> = shape.columns.iter().enumerate().map(column).collect();
     json!([{"type": change.name(), "id": table, "engine": shape.engine,
@@ -68,6 +76,8 @@ pub fn read_schema(data: &[u8]) -> Option<Shape> {
             is_nullable: it["optional"].as_bool()?,
             fills_rows: false,
             loose_collation: text(&it["looseCollation"]),
+            id: it["id"].as_u64(),
+            former_name: text(&it["formerName"]),
         })
     };
     Some(Shape {
@@ -102,6 +112,8 @@ pub(crate) fn changes_rows(old: &Shape, new: &Shape) -> bool {
             {
                 true
             }
+            // Another column can have taken the name of the dropped one.
+            Some(before) if has_lost_column && before.id != column.id => true,
             Some(before) => !keeps_values(&before.type_name, &column.type_name),
             None => column.fills_rows || has_lost_column,
         })
@@ -191,8 +203,19 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_column_that_takes_the_name_of_a_dropped_one_needs_a_snapshot() {
+        let mut old = shape("id:int a:text b:text");
+        let mut new = shape("id:int a:text");
+        old.columns[1].id = Some(2);
+        new.columns[1].id = Some(3);
+        assert!(changes_rows(&old, &new));
+    }
+
+    #[test]
     fn a_definition_is_read_back() {
         let mut shape = shape("id:int name:varchar(20)");
+        shape.columns[0].id = Some(7);
+        shape.columns[1].former_name = Some("title".into());
         (shape.columns[0].kind, shape.columns[1].loose_collation) =
             (ColumnKind::Number, Some("ci".into()));
         let message = json!({"tableChanges": write("shop.t", SchemaChange::Alter, &shape)});

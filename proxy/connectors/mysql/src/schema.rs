@@ -200,6 +200,7 @@ impl Definition {
             is_nullable: self.is_nullable,
             fills_rows: self.fills_rows,
             loose_collation: Some(self.collation.clone()).filter(is_loose),
+            ..ColumnShape::default()
         }
     }
 

@@ -266,7 +266,7 @@ fn columns_query(name: &TableName, is_source: bool) -> String {
            (SELECT typname FROM pg_type WHERE oid = base.oid),
            CASE WHEN base.arrays = 0 AND base.oid IN (17, 25, 1042, 1043) THEN 'octet_length'
                 WHEN attlen < 0 THEN 'pg_column_size' END,
-           CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END, attgenerated <> ''
+           CASE WHEN atttypid = 1560 AND atttypmod > 0 THEN atttypmod END, attgenerated <> '', attnum
          FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_attribute ON attrelid = c.oid
            JOIN pg_type y ON y.oid = atttypid
            LEFT JOIN LATERAL (
@@ -311,7 +311,14 @@ fn column_shape(record: &Record) -> Result<ColumnShape> {
         is_nullable: !record.flag(10),
         fills_rows: record.flag(11),
         loose_collation: collation.or_else(|| Some(record.text(13)).filter(|it| it == "citext")),
+        id: Some(column_id(record.parsed(0)?, record.parsed(17)?)),
+        former_name: None,
     })
+}
+
+/// A column keeps its `attnum` when it is renamed, and no later column of its table gets it.
+pub(crate) fn column_id(table: u32, attnum: u16) -> u64 {
+    u64::from(table) << 16 | u64::from(attnum)
 }
 
 /// PostgreSQL's text for a value in the form of Debezium's envelope, or `None` if no key can have it.

@@ -1,5 +1,7 @@
 //! Finds out what a statement such as `ALTER TABLE` does to tables. The binlog has no rows for such a statement.
 
+use std::collections::BTreeMap;
+
 use super::tokens::{Token, table_name, until};
 use crate::column::TableName;
 
@@ -26,6 +28,8 @@ pub(crate) struct Alteration {
     pub rows: Rows,
     /// The names of the dropped columns and the old names of the renamed ones, in lowercase.
     pub dropped: Vec<String>,
+    /// The new name of each of `dropped` that is renamed, by its old name, in lowercase.
+    pub renamed: BTreeMap<String, String>,
     /// Everything that could be the name of an added column, in lowercase.
     pub added: Vec<String>,
 }
@@ -152,11 +156,11 @@ impl Alteration {
                 (Columns::Changed, Rows::Kept)
             }
             "RENAME" if is(&["COLUMN"]) => {
-                self.dropped.extend(names.next());
+                self.rename(names.next(), names.nth(1));
                 (Columns::Changed, Rows::Changed)
             }
             "CHANGE" if names.clone().next() != names.clone().nth(1) => {
-                self.dropped.extend(names.next());
+                self.rename(names.next(), names.next());
                 (Columns::Changed, Rows::Changed)
             }
             // `AUTO_INCREMENT` gives new numbers to the rows that have a zero.
@@ -166,6 +170,11 @@ impl Alteration {
             "CHANGE" | "MODIFY" | "CONVERT" => (Columns::Changed, Rows::Converted),
             _ => Default::default(),
         }
+    }
+
+    fn rename(&mut self, old: Option<String>, new: Option<String>) {
+        self.dropped.extend(old.clone());
+        self.renamed.extend(old.zip(new));
     }
 }
 

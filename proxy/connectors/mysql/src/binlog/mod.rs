@@ -10,4 +10,4 @@ mod packed;
 pub(crate) mod rows;
 pub(crate) mod statement;
 pub(crate) mod table_map;
-mod tokens;
+pub(crate) mod tokens;

@@ -43,6 +43,14 @@ pub(super) fn apply(
             if alteration.rows >= Rows::Removed {
                 output.snapshots.note_loss(&name.into());
             }
+            if capture.reports_schemas && !alteration.dropped.is_empty() {
+                output.position.renames.note(name, alteration);
+            }
+            if !alteration.renamed.is_empty() {
+                // The next rows need a new definition, even if the last one has all their names.
+                output.tables.insert(name.clone(), None);
+            }
+
             // A copy can still have the values of a column that was dropped.
             let dropped = alteration.dropped.iter().filter(|_| capture.has_copies);
             dropped.for_each(|column| gone.insert(name, column));

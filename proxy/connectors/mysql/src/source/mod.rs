@@ -15,6 +15,7 @@ mod link;
 mod log;
 mod output;
 mod position;
+mod renames;
 mod snapshot;
 mod start;
 mod stream;

@@ -94,6 +94,7 @@ impl<'a> Output<'a> {
         self.tables.insert(name.clone(), self.tracks_shapes.then(|| shape.clone()));
         let change =
             self.tracks_shapes.then(|| self.snapshots.describe(&name.into(), shape)).flatten();
+        let shape = &self.position.renames.apply(name, shape);
         let published = change.or(unchanged);
         if let Some(published) = published.filter(|_| self.capture.reports_schemas) {
             let now_ms = clock::now_ms();
@@ -134,6 +135,7 @@ impl<'a> Output<'a> {
 
     /// Notes that a table or a database no longer exists.
     pub(super) fn remove(&mut self, name: &TableName) {
+        self.position.renames.remove(name);
         let removed = self.tables.extract_if(|it, _| name.includes(it)).map(|(it, _)| it);
         for name in removed.chain([name.clone()]) {
             self.position.gone.insert(&name, "");

@@ -5,6 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::renames::Renames;
 use crate::binlog::gtid::{Domains, GtidSet};
 use crate::column::TableName;
 
@@ -40,6 +41,8 @@ pub(super) struct Position {
     /// The tables that cascades can have changed, and whose snapshots have not begun. Parents come first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cascaded: Vec<Cascaded>,
+    #[serde(default, skip_serializing_if = "Renames::is_empty")]
+    pub renames: Renames,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -183,6 +186,7 @@ impl Position {
             file: None,
             overlap: None,
             cascaded: Vec::new(),
+            renames: Renames::default(),
         }
     }
 

@@ -19,6 +19,8 @@ pub(super) struct Statements<'a> {
     /// The result of `SHOW CREATE TABLE`.
     definition: String,
     collation: String,
+    /// MySQL 5.7 renames a column only together with its definition.
+    can_rename: bool,
 }
 
 /// Alters the table, and returns the statement that stores its history, with its values. The server commits before and
@@ -49,7 +51,8 @@ pub(super) async fn apply(
     let table = Table::find(session, name.clone(), options).await?;
     let statements = Statements::new(session, name, table.as_ref()).await?;
     let evolution = description.evolve(
-        (Engine::MySql, &options.key),
+        Engine::MySql,
+        options,
         table.as_ref().map(Table::as_copy),
         stored.first().map_or("", |it| &it[0]),
         &|alteration| statements.write(alteration),
@@ -70,6 +73,7 @@ impl<'a> Statements<'a> {
         table: Option<&'a Table>,
     ) -> Result<Self, Failure> {
         let [collation] = session.one(EXACT_COLLATION, &[]).await?;
+        let [version] = session.one("SELECT VERSION()", &[]).await?;
         let mut definition = String::new();
         if table.is_some() {
             session.run("SET sql_quote_show_create = 1").await?;
@@ -79,7 +83,7 @@ impl<'a> Statements<'a> {
                 result => [_, definition] = result?,
             }
         }
-        Ok(Self { name, table, definition, collation })
+        Ok(Self { name, table, definition, collation, can_rename: !version.starts_with("5.") })
     }
 
     pub(super) fn write(&self, alteration: &Alteration) -> String {
@@ -105,6 +109,11 @@ impl<'a> Statements<'a> {
             }
             Alteration::AddUnique(columns) => format!("ADD UNIQUE ({})", names(columns)),
             Alteration::Drop(column) => format!("DROP COLUMN {}", quote(column)),
+            Alteration::Rename(old, new) if !self.can_rename => {
+                let definition =
+                    self.widened(old, None, false).replacen(&quote(old), &quote(new), 1);
+                format!("CHANGE COLUMN {} {definition}", quote(old))
+            }
             Alteration::Rename(old, new) => {
                 format!("RENAME COLUMN {} TO {}", quote(old), quote(new))
             }

@@ -9,7 +9,9 @@ mod table;
 pub(crate) mod value;
 mod write;
 
-use cdc::{EVOLVE_SCHEMA, KEY, MODE, TargetOptions, UNIQUE_CONFLICTS, UNKNOWN_FIELDS};
+use cdc::{
+    EVOLVE_SCHEMA, FOLLOW_COLUMNS, KEY, MODE, TargetOptions, UNIQUE_CONFLICTS, UNKNOWN_FIELDS,
+};
 use connector::{Connector, Guarantee, Parameter, ValueKind};
 use events::rule::Batch;
 
@@ -41,6 +43,7 @@ pub const TARGET: Connector = Connector {
         KEY,
         UNKNOWN_FIELDS,
         EVOLVE_SCHEMA,
+        FOLLOW_COLUMNS,
         UNIQUE_CONFLICTS,
         Parameter::new("body", "The row or the change as JSON, instead of the event's data.")
             .of_kind(ValueKind::LongText),

@@ -7,7 +7,7 @@ use super::catalog::Candidate;
 use super::config::{Config, Session};
 use super::pgoutput::{Attribute, Relation};
 use crate::client::{Error, Result};
-use crate::definition::{Definition, kind_of};
+use crate::definition::{Definition, column_id, kind_of};
 use crate::sql::list;
 use crate::types::{Type, base_of};
 use crate::values::Cell;
@@ -135,7 +135,10 @@ impl Table {
             key.contains(column) || !config.patterns.excludes_column(&name.0, &name.1, column)
         });
         let attributes: Vec<_> = places.iter().map(|at| &relation.columns[*at]).collect();
-        let (columns, types) = columns(session, &attributes, &current).await?;
+        let (mut columns, types) = columns(session, &attributes, &current).await?;
+        if let Some(definition) = &definition {
+            identify(&mut columns, definition, relation.oid);
+        }
         let all = || columns.iter().map(|it| it.name.clone()).collect();
         let identity = if relation.has_full_identity { all() } else { key.clone() };
         let shape = Shape { engine: "postgresql".to_owned(), key, identity, columns };
@@ -192,6 +195,29 @@ fn key(relation: &Relation, current: &Shape) -> Vec<String> {
     }
 }
 
+/// Gives ids to the columns that the stream has described for the table `oid`. The stream has only
+/// their names, and the catalog can have changed since.
+fn identify(columns: &mut [ColumnShape], definition: &Definition, oid: u32) {
+    let current = definition.shape.columns.iter().zip(&definition.columns);
+    let sent = current.filter(|(_, column)| !column.is_generated).map(|(shape, _)| shape);
+    let all = definition.shape.columns.iter();
+    let has_same_names = |current: &Vec<&ColumnShape>| {
+        current.iter().map(|column| &column.name).eq(columns.iter().map(|column| &column.name))
+    };
+
+    let candidates: [Vec<&ColumnShape>; 2] = [all.collect(), sent.collect()];
+    let matching = candidates.iter().position(has_same_names);
+    let current = &candidates[matching.unwrap_or(1)];
+    for ((column, current), attnum) in columns.iter_mut().zip(current).zip(1..) {
+        // Up to the first column that is missing, the place of a column is its number.
+        let is_in_place =
+            current.id == Some(column_id(oid, attnum)) && current.type_name == column.type_name;
+        if matching.is_some() || is_in_place {
+            column.id = current.id;
+        }
+    }
+}
+
 async fn columns(
     session: &mut Session,
     attributes: &[&Attribute],
@@ -221,6 +247,7 @@ async fn columns(
             is_nullable: now.is_none_or(|it| it.is_nullable),
             fills_rows: now.is_none_or(|it| it.fills_rows),
             loose_collation: now.and_then(|it| it.loose_collation.clone()),
+            ..ColumnShape::default()
         });
         types.push(kind);
     }

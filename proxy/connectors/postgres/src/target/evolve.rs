@@ -53,7 +53,8 @@ pub(super) async fn apply(
     let table = Table::find(client, name, &options.key).await?;
     let target = table.as_ref().map_or(&quoted, |it| &it.destination.name);
     let evolution = description.evolve(
-        (Engine::Postgres, &options.key),
+        Engine::Postgres,
+        options,
         table.as_ref().map(Table::as_copy),
         &stored,
         &|alteration| statement(target, table.as_ref(), alteration),

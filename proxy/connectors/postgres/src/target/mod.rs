@@ -10,7 +10,9 @@ mod table;
 mod values;
 mod writer;
 
-use cdc::{EVOLVE_SCHEMA, KEY, MODE, TargetOptions, UNIQUE_CONFLICTS, UNKNOWN_FIELDS};
+use cdc::{
+    EVOLVE_SCHEMA, FOLLOW_COLUMNS, KEY, MODE, TargetOptions, UNIQUE_CONFLICTS, UNKNOWN_FIELDS,
+};
 use connector::{Connector, Guarantee, Parameter};
 use events::rule::Batch;
 
@@ -40,6 +42,7 @@ pub const TARGET: Connector = Connector {
         KEY,
         UNKNOWN_FIELDS,
         EVOLVE_SCHEMA,
+        FOLLOW_COLUMNS,
         UNIQUE_CONFLICTS,
         values::ZERO_DATES,
         values::ZERO_BYTES,
