@@ -172,6 +172,10 @@ impl Table {
         }
     }
 
+    pub(super) fn generated(&self) -> impl Iterator<Item = &Definition> {
+        self.columns.iter().filter(|column| column.is_generated)
+    }
+
     /// The servers ignore the case of column names.
     pub(super) fn column(&self, name: &str) -> Option<&Definition> {
         let exact = self.columns.iter().find(|it| it.name == name);

@@ -19,6 +19,8 @@ const READ_ROWS_MAX: usize = 50;
 const VALUE_OVERHEAD: usize = 16;
 /// These warnings and notes say that the server has altered a value although it is in strict mode.
 const ALTERATIONS: &[&str] = &["1264", "1265", "1292", "1366"];
+/// By default, some servers list only this many warnings of a statement.
+const LISTED_WARNINGS_MAX: usize = 64;
 /// The errors that a value causes and whose SQLSTATE does not say so: a column twice, a row that is too large, a
 /// truncation, text in the wrong character set, a missing value, JSON that is too deep, a wrong SRID, a failed check.
 const DATA_ERRORS: &[u16] =
@@ -62,8 +64,13 @@ impl Writer<'_> {
         // If one row needs the foreign keys turned off, the other rows must still start their cascades.
         let is_single =
             self.is_copy() && action == Action::Delete && table.destination.has_cascades;
-        let rows_max =
+        let mut rows_max =
             if is_single { 1 } else { ROWS_MAX.min(PLACEHOLDERS_MAX / 2 / count.max(1)) };
+        let generated = table.generated().count();
+        if generated > 0 && action != Action::Delete {
+            // An upsert can round each generated value twice, and all those notes must be listed.
+            rows_max = rows_max.min(LISTED_WARNINGS_MAX / 2 / generated).max(1);
+        }
         let all: Vec<usize> = (0..count).collect();
         let mut rows = rows
             .into_iter()
@@ -83,7 +90,7 @@ impl Writer<'_> {
                 Action::Upsert => bound.upsert(count),
                 _ => bound.insert(count),
             };
-            match self.execute(&sql, values).await? {
+            match self.execute(table, &sql, values).await? {
                 // Single rows show whether a key is at fault. Writing a row again does no harm.
                 Err(failure)
                     if failure.code == Some(NULL_ERROR)
@@ -136,7 +143,7 @@ impl Writer<'_> {
     /// attempt that exceeds its time limit is kept. `TRUNCATE` would commit, and so unlock the position before it runs.
     pub(super) async fn truncate(&mut self, table: &Table) -> Result<bool, SinkError> {
         let sql = format!("DELETE FROM {} LIMIT {DELETED_ROWS}", table.name.quoted());
-        let deleted = self.unchecked(&sql, Vec::new()).await?;
+        let deleted = self.unchecked(table, &sql, Vec::new()).await?;
         Ok(deleted.map_err(|it| self.explain(table, it))? < DELETED_ROWS)
     }
 
@@ -202,13 +209,14 @@ impl Writer<'_> {
         for (index, row) in rows.into_iter().enumerate() {
             let mut may_replace = self.options.replaces && statement.action == Action::Upsert;
             loop {
-                let mut outcome =
-                    self.execute(&update, [row.clone(), bound.sought(&key, &row)].concat()).await?;
+                let mut outcome = self
+                    .execute(table, &update, [row.clone(), bound.sought(&key, &row)].concat())
+                    .await?;
                 if matches!(outcome, Ok(0)) {
                     if statement.action == Action::Update {
                         return Err(Destination::missing_row(&table.destination.name));
                     }
-                    outcome = self.execute(&insert, row.clone()).await?;
+                    outcome = self.execute(table, &insert, row.clone()).await?;
                 }
                 if !(std::mem::take(&mut may_replace) && has_failed(&outcome, DUPLICATE_ERRORS)) {
                     outcome.map_err(|it| self.explain(table, it))?;
@@ -230,7 +238,7 @@ impl Writer<'_> {
             let (bound, rows) = self.bind(table, &eviction)?;
             let all: Vec<usize> = (0..bound.columns.len()).collect();
             let outcome =
-                self.unchecked(&bound.delete(&all, 1), bound.sought(&all, &rows[0])).await?;
+                self.unchecked(table, &bound.delete(&all, 1), bound.sought(&all, &rows[0])).await?;
             outcome.map_err(|it| self.explain(table, it))?;
         }
         Ok(())
@@ -249,7 +257,7 @@ impl Writer<'_> {
         }
         for row in &rows {
             let values = [&row[..count], &bound.sought(&old, row)].concat();
-            let outcome = self.execute(&bound.update(count, &old), values).await?;
+            let outcome = self.execute(bound.table, &bound.update(count, &old), values).await?;
             if !has_failed(&outcome, DUPLICATE_ERRORS) {
                 outcome.map_err(|it| self.explain(bound.table, it))?;
             }
@@ -257,24 +265,39 @@ impl Writer<'_> {
         Ok(())
     }
 
-    async fn execute(&mut self, sql: &str, values: Vec<Value>) -> Result<Outcome, SinkError> {
+    async fn execute(
+        &mut self,
+        table: &Table,
+        sql: &str,
+        values: Vec<Value>,
+    ) -> Result<Outcome, SinkError> {
         let repeated = self.is_copy().then(|| values.clone());
-        let outcome = self.attempt(sql, values).await?;
+        let outcome = self.attempt(table, sql, values).await?;
         match repeated.filter(|_| has_failed(&outcome, FOREIGN_KEY_ERRORS)) {
             None => Ok(outcome),
             // A snapshot has tables in the order of their names. Checks stay on otherwise, because cascades need them.
-            Some(values) => self.unchecked(sql, values).await,
+            Some(values) => self.unchecked(table, sql, values).await,
         }
     }
 
-    async fn unchecked(&mut self, sql: &str, values: Vec<Value>) -> Result<Outcome, SinkError> {
+    async fn unchecked(
+        &mut self,
+        table: &Table,
+        sql: &str,
+        values: Vec<Value>,
+    ) -> Result<Outcome, SinkError> {
         self.session.run("SET foreign_key_checks = 0").await?;
-        let outcome = self.attempt(sql, values).await;
+        let outcome = self.attempt(table, sql, values).await;
         self.session.run("SET foreign_key_checks = 1").await?;
         outcome
     }
 
-    async fn attempt(&mut self, sql: &str, values: Vec<Value>) -> Result<Outcome, SinkError> {
+    async fn attempt(
+        &mut self,
+        table: &Table,
+        sql: &str,
+        values: Vec<Value>,
+    ) -> Result<Outcome, SinkError> {
         let bytes = size(&values);
         let limit = self.packet_bytes_max;
         if bytes > limit {
@@ -288,16 +311,35 @@ impl Writer<'_> {
             return Ok(Err(failure));
         }
         let found = self.session.conn.affected_rows();
-        if self.session.conn.get_warnings() > 0 {
-            let warnings = self.session.select::<3>("SHOW WARNINGS", &[]).await?;
-            if let Some([_, _, text]) =
-                warnings.iter().find(|it| ALTERATIONS.contains(&it[1].as_str()))
-            {
+        self.check_warnings(table).await?;
+        Ok(Ok(found))
+    }
+
+    /// Refuses the last statement if the server has altered one of its values. The values of
+    /// generated columns are the server's own, so it may round them.
+    async fn check_warnings(&mut self, table: &Table) -> Result<(), SinkError> {
+        let count = usize::from(self.session.conn.get_warnings());
+        if count == 0 {
+            return Ok(());
+        }
+
+        let warnings = self.session.select::<3>("SHOW WARNINGS", &[]).await?;
+        let alterations =
+            warnings.iter().filter(|[_, code, _]| ALTERATIONS.contains(&code.as_str()));
+        for [_, _, text] in alterations {
+            if !table.generated().any(|column| names_column(text, &column.name)) {
                 let text = self.session.dialer.redact(text);
                 return Err(SinkError::refused(format!("the server would alter a value: {text}")));
             }
+            if warnings.len() < count {
+                return Err(SinkError::refused(format!(
+                    "the server lists only {} of {count} warnings, so an altered value could go \
+                     unnoticed; raise its `max_error_count`",
+                    warnings.len()
+                )));
+            }
         }
-        Ok(Ok(found))
+        Ok(())
     }
 
     fn explain(&self, table: &Table, failure: Failure) -> SinkError {
@@ -309,6 +351,13 @@ impl Writer<'_> {
             _ => classify(failure),
         }
     }
+}
+
+/// Whether a warning is about this column. Its name is the last quoted text, after any value.
+fn names_column(warning: &str, name: &str) -> bool {
+    let quotes = ['\'', '`'];
+    let head = warning.rsplit_once(quotes).and_then(|(head, _)| head.strip_suffix(name));
+    head.is_some_and(|head| head.ends_with(quotes))
 }
 
 fn has_failed(outcome: &Outcome, codes: &[u16]) -> bool {
@@ -330,6 +379,13 @@ fn classify(failure: Failure) -> SinkError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_warning_names_its_column_last() {
+        assert!(names_column("Data truncated for column 'gross' at row 1", "gross"));
+        assert!(names_column("Incorrect value: 'x' for column `d`.`t`.`gross` at row 1", "gross"));
+        assert!(!names_column("Incorrect value: 'gross' for column 'not_gross' at row 1", "gross"));
+    }
 
     #[test]
     fn only_errors_of_the_data_are_refusals() {
