@@ -23,6 +23,11 @@ pub trait Database: Send + Sync {
     /// Whether an event with this subject belongs to a table that the parameter `exclude` names.
     fn is_excluded(&self, subject: &str) -> bool;
 
+    /// Whether the source leaves out one of [`Self::tables`] when it first meets this definition.
+    fn leaves_out(&self, _table: &TableName, _shape: &Shape) -> bool {
+        false
+    }
+
     /// The current end of the server's log.
     fn mark(&self) -> Asked<'_, String>;
 
@@ -80,6 +85,56 @@ pub struct SnapshotStatus {
     pub finished: i64,
     /// The tables whose snapshots the source has taken up, each with the number of rows that it has read.
     pub tables: Vec<(TableName, u64)>,
+    pub omitted: Vec<Omission>,
+}
+
+/// A table that a source does not read, although the user can expect that. Positions store it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Omission {
+    pub table: TableName,
+    pub cause: OmissionCause,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum OmissionCause {
+    /// It has no key, and only a wildcard selects it.
+    Keyless,
+    /// The same for a table that was read while it had a key.
+    KeyDropped,
+    /// It was read under another name, which the source may no longer know.
+    Renamed(Option<TableName>),
+}
+
+impl Omission {
+    pub fn keyless(table: TableName) -> Self {
+        Self { table, cause: OmissionCause::Keyless }
+    }
+
+    /// Whether the table was read earlier, so that its copies are out of date.
+    pub fn is_stale(&self) -> bool {
+        self.cause != OmissionCause::Keyless
+    }
+}
+
+/// The cause and the remedy.
+impl fmt::Display for Omission {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let table = &self.table;
+        match &self.cause {
+            OmissionCause::Keyless | OmissionCause::KeyDropped => write!(
+                out,
+                "{table} has no primary key, so the flow leaves it out; add a primary key, or list \
+                 the table in `exclude`"
+            ),
+            OmissionCause::Renamed(former) => write!(
+                out,
+                "{} was renamed to {table}, so the flow no longer reads it; add {table} to the \
+                 source's `tables` or `exclude`",
+                former.as_ref().map_or_else(|| "a table".to_owned(), TableName::to_string)
+            ),
+        }
+    }
 }
 
 /// The tables, indexes and caches of a flow's targets in the mode `cdc`.

@@ -39,7 +39,8 @@ pub use connector::{
 pub use context::{Context, Services};
 pub use credentials::check_connection;
 pub use database::{
-    Copies, Database, INCREMENTAL, LogUse, Removal, SnapshotRequest, SnapshotStatus, SourceTable,
+    Copies, Database, INCREMENTAL, LogUse, Omission, OmissionCause, Removal, SnapshotRequest,
+    SnapshotStatus, SourceTable,
 };
 pub use dialer::{Dialer, Stream};
 pub use finding::Finding;

@@ -121,6 +121,9 @@ pub struct Figures {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(!default)]
     pub snapshots: Vec<FlowSnapshot>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(!default)]
+    pub omitted: Vec<FlowOmission>,
     /// It is at most a minute old, and absent if the source is not a database or does not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub source_log: Option<FlowSourceLog>,

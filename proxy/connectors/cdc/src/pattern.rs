@@ -73,6 +73,13 @@ impl TablePatterns {
             && !self.excluded.iter().any(is_match)
     }
 
+    /// Whether a pattern of `tables` has the name of this table without a wildcard.
+    pub fn names(&self, namespace: &str, table: &str) -> bool {
+        let is_named =
+            |pattern: &(String, String)| pattern.1 == table && is_match(pattern, namespace, table);
+        self.included.iter().any(is_named)
+    }
+
     /// The patterns whose namespace or table has an uppercase letter, each with the name of its parameter.
     pub fn with_uppercase(&self) -> Vec<(&'static str, String)> {
         let included = self.included.iter().map(|it| (TABLES.name, it));

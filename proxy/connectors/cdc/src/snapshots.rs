@@ -41,7 +41,8 @@ use std::sync::Arc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use connector::{
-    Copies, Reading, Removal, Shape, SnapshotRequest, SnapshotStatus, SourceError, TableName,
+    Copies, Omission, Reading, Removal, Shape, SnapshotRequest, SnapshotStatus, SourceError,
+    TableName,
 };
 use events::event::Event;
 use events::event::message::PARTITION_KEY;
@@ -55,6 +56,9 @@ pub const KEYS_MAX: usize = 2000;
 const BEHIND_TARGETS: &str = "\u{10ffff}";
 /// The number of entries in [`Progress::lost`]. A position has a size limit.
 const LOST_MAX: usize = 200;
+/// Limit (Connectors): Tables that the status of a flow lists as left out. A MySQL source leaves out
+/// no further tables, and waits for their keys instead.
+const OMITTED_MAX: usize = 100;
 
 /// The part of a source's position that belongs to these snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +90,9 @@ pub struct Progress {
     /// before it.
     #[serde(skip_serializing_if = "Option::is_none")]
     swept: Option<TableName>,
+    /// The tables that get neither a snapshot nor changes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    omitted: Vec<Omission>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,7 +150,7 @@ impl Progress {
 
     pub fn status(&self) -> SnapshotStatus {
         let tables = self.jobs.iter().map(|job| (job.table.clone(), job.rows)).collect();
-        SnapshotStatus { finished: self.finished, tables }
+        SnapshotStatus { finished: self.finished, tables, omitted: self.omitted.clone() }
     }
 
     /// Records the columns that a table has lost, and returns whether a new column can have the
@@ -230,6 +237,30 @@ impl Snapshots {
     /// remove them from a copy.
     pub fn note_loss(&mut self, table: &TableName) {
         self.progress.shrunk.extend(self.has_copies.then(|| hash([&table.0, &table.1])));
+    }
+
+    pub fn omitted(&self) -> &[Omission] {
+        &self.progress.omitted
+    }
+
+    /// Records a table that the source leaves out, and returns whether the position has room for it.
+    pub fn omit(&mut self, omission: Omission) -> bool {
+        let omitted = &mut self.progress.omitted;
+        omitted.retain(|known| known.table != omission.table);
+
+        let has_room = omitted.len() < OMITTED_MAX;
+        omitted.extend(has_room.then_some(omission));
+        has_room
+    }
+
+    /// Removes and returns the omissions that have ended.
+    pub fn end_omissions(&mut self, has_ended: impl Fn(&Omission) -> bool) -> Vec<Omission> {
+        self.progress.omitted.extract_if(.., |omission| has_ended(omission)).collect()
+    }
+
+    /// Whether [`Self::describe`] has recorded a definition of this table.
+    pub fn is_described(&self, table: &TableName) -> bool {
+        self.progress.shapes.contains_key(&hash([&table.0, &table.1]))
     }
 
     pub fn copies(&self) -> &dyn Copies {

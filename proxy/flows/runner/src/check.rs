@@ -153,6 +153,7 @@ async fn source_tables(
     for name in database.tables().await.ok()? {
         let shape = session.shape(&name).await.ok()?;
         let probe = database.probe(&name);
+        let shape = shape.filter(|shape| !database.leaves_out(&name, shape));
         tables.extend(shape.map(|shape| SourceTable { name, shape, probe }));
     }
     Some(tables)

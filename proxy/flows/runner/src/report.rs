@@ -1,6 +1,8 @@
 //! The information that a runner gives about flows. The parts that the HTTP API returns are in [`flow::api`].
 
-use flow::api::{Counts, FlowSnapshot, FlowSourceLog, State, StepCounts, TargetCounts, TaskStatus};
+use flow::api::{
+    Counts, FlowOmission, FlowSnapshot, FlowSourceLog, State, StepCounts, TargetCounts, TaskStatus,
+};
 use serde::Serialize;
 
 /// The state of a flow in the whole cluster.
@@ -29,6 +31,7 @@ pub struct Status {
     pub targets: Vec<TargetCounts>,
     pub tasks: Vec<TaskStatus>,
     pub snapshots: Vec<FlowSnapshot>,
+    pub omitted: Vec<FlowOmission>,
     pub source_log: Option<FlowSourceLog>,
 }
 

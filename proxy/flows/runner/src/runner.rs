@@ -380,15 +380,22 @@ impl Runner {
 
     /// The tables of a database that a flow reads and that match the patterns, and the targets that can be verified.
     pub async fn tables(&self, flow: &Flow, patterns: &[String]) -> Result<FlowTableList, Error> {
-        let tables = Box::pin(snapshots::tables(&self.instance(flow), patterns)).await?;
+        let instance = self.instance(flow);
+        let tables = Box::pin(snapshots::tables(&instance, patterns)).await?;
+        let mut tables: Vec<String> = tables.iter().map(ToString::to_string).collect();
+
+        let position = Box::pin(source_log::position(&instance)).await?.unwrap_or_default();
+        let mut omitted = snapshots::omitted(&instance, &position);
+        omitted.retain(|omission| patterns.is_empty() || tables.contains(&omission.table));
+        tables.retain(|table| omitted.iter().all(|omission| omission.table != *table));
+
         let targets = flow
             .plan
             .targets()
             .iter()
             .map(|it| &it.target)
             .filter(|it| crate::copies::is_comparable(it));
-        let tables = tables.iter().map(ToString::to_string).collect();
-        Ok(FlowTableList { tables, targets: targets.map(|it| it.name.clone()).collect() })
+        Ok(FlowTableList { tables, targets: targets.map(|it| it.name.clone()).collect(), omitted })
     }
 
     /// Returns the effects of a request, and the new value of [`Flow::snapshots`].

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use connector::{Removal, SnapshotRequest, SnapshotStatus, TableName};
-use flow::api::{FlowRemoval, FlowSnapshot, FlowSnapshotPlan, FlowSnapshotRequest};
+use connector::{Omission, Removal, SnapshotRequest, SnapshotStatus, TableName};
+use flow::api::{FlowOmission, FlowRemoval, FlowSnapshot, FlowSnapshotPlan, FlowSnapshotRequest};
 use protocol::wildcard;
 use remoting::clock;
 use worker::Error;
@@ -170,7 +170,7 @@ async fn describe_deletes(
 
 /// The snapshots that run or wait at a position.
 pub(crate) fn pending(instance: &Instance, position: &str) -> Vec<FlowSnapshot> {
-    let SnapshotStatus { finished, mut tables } = status(instance, position);
+    let SnapshotStatus { finished, mut tables, .. } = status(instance, position);
     for request in instance.flow.snapshots.iter().filter(|request| request.number > finished) {
         if tables.iter().all(|(table, _)| *table != request.table) {
             tables.push((request.table.clone(), 0));
@@ -181,6 +181,16 @@ pub(crate) fn pending(instance: &Instance, position: &str) -> Vec<FlowSnapshot> 
         .into_iter()
         .map(|(table, rows)| FlowSnapshot { table: table.to_string(), rows })
         .collect()
+}
+
+/// The tables that the source leaves out at a position.
+pub(crate) fn omitted(instance: &Instance, position: &str) -> Vec<FlowOmission> {
+    let describe = |omission: &Omission| FlowOmission {
+        table: omission.table.to_string(),
+        reason: omission.to_string(),
+        stale: omission.is_stale(),
+    };
+    status(instance, position).omitted.iter().map(describe).collect()
 }
 
 fn status(instance: &Instance, position: &str) -> SnapshotStatus {

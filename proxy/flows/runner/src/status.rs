@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use backend::Failed;
-use flow::api::{Counts, FlowSnapshot, PartitionStatus, QueuePosition, State, TaskStatus};
+use flow::api::{
+    Counts, FlowOmission, FlowSnapshot, PartitionStatus, QueuePosition, State, TaskStatus,
+};
 use futures_util::{StreamExt as _, stream};
 use remoting::clock;
 use worker::offsets;
@@ -28,6 +30,7 @@ struct Examined {
     has_started: bool,
     layouts: BTreeMap<String, Layout>,
     snapshots: Vec<FlowSnapshot>,
+    omitted: Vec<FlowOmission>,
     /// The reason of each table that waits. The task's own status has room for only one.
     table_reasons: Vec<String>,
 }
@@ -87,6 +90,7 @@ pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
         steps,
         targets,
         snapshots: tasks.iter().flat_map(|task| task.snapshots.clone()).collect(),
+        omitted: tasks.iter().flat_map(|task| task.omitted.clone()).collect(),
         source_log: instance.meter.source_log.lock().clone(),
         tasks: tasks.into_iter().map(|task| task.status).collect(),
     }
@@ -132,6 +136,7 @@ async fn examine(task: Task) -> Examined {
         has_started: false,
         layouts: BTreeMap::new(),
         snapshots: Vec::new(),
+        omitted: Vec::new(),
         table_reasons: Vec::new(),
     };
     let failure = Box::pin(fill(&task, &mut examined)).await.err();
@@ -190,6 +195,7 @@ fn measure_partition(task: &Task, partition: &str, bookmark: Bookmark, examined:
     let Bookmark { position, is_at_end, stored_ms, backlog } = bookmark;
     let outside = task.instance.outside.iter().flatten().next().filter(|_| !position.is_empty());
     examined.snapshots = snapshots::pending(&task.instance, &position);
+    examined.omitted = snapshots::omitted(&task.instance, &position);
     let backlog = backlog.or_else(|| is_at_end.then_some(0));
     let lag_ms = stored_ms.map_or(0, |stored_ms| clock::now_ms().saturating_sub(stored_ms).max(0));
     examined.lag_messages = backlog.map_or(0, |count| count.min(u32::MAX.into()).cast_signed());

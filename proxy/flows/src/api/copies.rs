@@ -12,6 +12,18 @@ pub struct FlowSnapshot {
     pub rows: u64,
 }
 
+/// A table that a flow does not read, although its source selects the table or its former name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(!default)]
+pub struct FlowOmission {
+    pub table: String,
+    /// The cause and the remedy.
+    pub reason: String,
+    /// Whether the flow has read the table earlier, so that its copies are out of date.
+    pub stale: bool,
+}
+
 /// The part of a database's log that a flow still needs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
@@ -35,6 +47,8 @@ pub struct FlowTableList {
     pub tables: Vec<String>,
     /// The names of the targets in the mode `cdc`.
     pub targets: Vec<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub omitted: Vec<FlowOmission>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]

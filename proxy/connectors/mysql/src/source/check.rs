@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use connector::Finding;
+use connector::{Database as _, Finding, Omission, Shape};
 
 use super::capture::Capture;
 use super::facts::Facts;
@@ -172,6 +172,9 @@ impl Check<'_> {
         let layout = Layout::begin(self.capture, self.facts, &mut self.session, table).await;
         let finding = match layout.map(|it| it.is_none_or(|it| !it.shape.key.is_empty())) {
             Ok(true) => return self.session.run("COMMIT").await,
+            Ok(false) if self.capture.leaves_out(&table.into(), &Shape::default()) => {
+                Finding::warning(Omission::keyless(table.into()))
+            }
             Ok(false) => {
                 let finding = match self.capture.takes_snapshot && self.capture.start.is_none() {
                     true => Finding::error(format!("{table}: {KEYLESS}")),

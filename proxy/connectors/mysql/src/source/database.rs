@@ -1,7 +1,7 @@
 //! Answers the questions that a flow asks about the database of its source.
 
 use cdc::{Header, Op};
-use connector::{Asked, Database, LogUse, SnapshotStatus, TableName, Tables};
+use connector::{Asked, Database, LogUse, Shape, SnapshotStatus, TableName, Tables};
 use events::event::Event;
 use remoting::clock;
 
@@ -39,6 +39,10 @@ impl Database for Capture {
             || subject
                 .split_once('.')
                 .is_some_and(|(database, table)| self.is_work_table(database, table))
+    }
+
+    fn leaves_out(&self, table: &TableName, shape: &Shape) -> bool {
+        self.has_copies && shape.key.is_empty() && !self.patterns.names(&table.0, &table.1)
     }
 
     /// The end of the binlog in each form that a position can have.

@@ -136,6 +136,11 @@ impl<'a> Incremental<'a> {
         }
         // Changes must not wait for this step, and the keys of a copy must include those of all earlier events.
         output.commit_events().await.map_err(Failure::new)?;
+        if known.flatten().is_some_and(|shape| output.leaves_out(name, shape)) {
+            self.table = None;
+            output.snapshots.remove(&name.into());
+            return Ok(());
+        }
         let step = match known.flatten() {
             Some(shape) => output.snapshots.next(&shape.key).await.map_err(Failure::new)?,
             None => None,

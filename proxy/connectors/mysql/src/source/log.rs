@@ -315,8 +315,9 @@ impl<'a> Log<'a> {
                         fold(other);
                     }
                     fold(&mut name);
-                    // Any table can be the parent of a copied one.
-                    if capture.has_copies || captured(name.clone()).is_some() {
+                    // Any table can be the parent of a copied one, or have had a selected name.
+                    let is_gone = matches!(effect, Effect::Drop | Effect::RenameTo(_));
+                    if capture.has_copies || is_gone || captured(name.clone()).is_some() {
                         self.change(event, Content::Ddl(name, effect));
                     }
                 }

@@ -13,6 +13,7 @@ mod incremental;
 mod layout;
 mod link;
 mod log;
+mod omissions;
 mod output;
 mod position;
 mod renames;
@@ -111,6 +112,7 @@ async fn read<'a>(
     facts: &'a Facts,
     output: &mut Output<'a>,
 ) -> Result<Infallible, SourceError> {
+    omissions::review(capture, &mut output.snapshots);
     let mut log = Stream::new(capture, facts, output).open().await?;
     let (tables, _) = capture.list_tables(&mut capture.session().await?).await?;
     output.tracks_shapes =

@@ -13,6 +13,7 @@ use remoting::clock;
 
 use super::capture::Capture;
 use super::convert::{Converter, Record};
+use super::omissions;
 use super::position::Position;
 use crate::column::TableName;
 use crate::schema::Table;
@@ -77,7 +78,16 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn set_waiting(&self, reason: Option<String>) {
-        self.outlet.set_waiting(reason);
+        let renamed = || {
+            let omitted = self.snapshots.omitted().iter().find(|omission| omission.is_stale());
+            omitted.filter(|_| self.capture.has_copies).map(ToString::to_string)
+        };
+        self.outlet.set_waiting(reason.or_else(renamed));
+    }
+
+    /// See [`omissions::leaves_out`].
+    pub(super) fn leaves_out(&mut self, name: &TableName, shape: &Shape) -> bool {
+        omissions::leaves_out(self.capture, &mut self.snapshots, name, shape)
     }
 
     pub(super) fn is_requested(&self, name: &TableName) -> bool {
@@ -116,7 +126,11 @@ impl<'a> Output<'a> {
         table: &Table,
     ) -> Option<SchemaChange> {
         let table = table.clone().without_excluded(name, &self.capture.patterns).ok()?;
-        self.describe(name, &table.shape(self.is_mariadb), None)
+        let shape = table.shape(self.is_mariadb);
+        if self.leaves_out(name, &shape) {
+            return None;
+        }
+        self.describe(name, &shape, None)
     }
 
     /// Notes the columns of rows from the binlog, unless the last definition has them. The first snapshot is ahead of
@@ -145,6 +159,10 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn truncate(&mut self, name: &TableName, header: Header<'_>) {
+        if omissions::is_left_out(&self.snapshots, name) {
+            return;
+        }
+
         let changed_ms = header.changed_ms;
         let event =
             Converter::named(self.capture, self.is_mariadb, name).writer.event(header, None, None);

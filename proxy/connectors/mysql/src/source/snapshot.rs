@@ -133,6 +133,9 @@ impl Snapshot<'_> {
             else {
                 return Ok(());
             };
+            if output.leaves_out(table, &layout.shape) {
+                return Ok(());
+            }
             if layout.shape.key.is_empty() && !rows.is_empty() {
                 return Err(SourceError::new(KEYLESS));
             }

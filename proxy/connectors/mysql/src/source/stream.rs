@@ -16,6 +16,7 @@ use super::definitions::CACHED_TABLES_MAX;
 use super::facts::{Facts, Gap};
 use super::incremental::Incremental;
 use super::log::{Item, Log, Outcome};
+use super::omissions;
 use super::output::Output;
 use super::position::{Boundary, Prepared};
 use super::transaction::{BUFFER_BYTES_MAX, Captured, Change, Content, Step, Transaction};
@@ -294,17 +295,18 @@ impl<'a, 'o> Stream<'a, 'o> {
             Content::Truncate(name) => {
                 return Box::pin(self.statement(emission, change, name, None)).await;
             }
-            Content::Ddl(name, _) if !name.table.is_empty() && !self.capture.captures(name) => {
-                return Ok(());
-            }
             Content::Ddl(name, effect) => {
+                omissions::follow(self.capture, &mut self.output.snapshots, name, effect);
+                if !name.table.is_empty() && !self.capture.captures(name) {
+                    return Ok(());
+                }
                 return Box::pin(self.statement(emission, change, name, Some(effect))).await;
             }
             Content::Outdated(name) => return self.outdated(emission, name),
             Content::Unreadable(reason) => return self.unreadable(emission, reason),
         };
         self.catalog.cascades.follow(table, rows, self.output);
-        if !table.is_selected {
+        if !table.is_selected || self.output.leaves_out(&table.table, &table.shape) {
             return Ok(());
         }
         if !table.is_announced.swap(true, Ordering::Relaxed) {

@@ -28,6 +28,8 @@ pub(super) struct Candidate {
     /// The columns of a deferrable primary key, which several rows can share during a transaction.
     pub(super) deferrable: Vec<String>,
     pub(super) has_full_identity: bool,
+    /// Whether it is left out for lack of a key, unless the flow has read it before.
+    pub(super) is_optional: bool,
     /// The name with its schema, quoted for SQL.
     pub(super) qualified: String,
     pub(super) is_published: bool,
@@ -115,8 +117,10 @@ pub(super) fn divide(
     tables: Vec<Candidate>,
     is_known: impl Fn(&Candidate) -> bool,
 ) -> (Vec<Candidate>, Vec<Candidate>) {
-    let is_readable =
-        |it: &Candidate| it.defects.is_empty() && (it.prerequisites.is_empty() || is_known(it));
+    let is_readable = |table: &Candidate| {
+        let can_begin = table.prerequisites.is_empty() && !table.is_optional;
+        table.defects.is_empty() && (can_begin || is_known(table))
+    };
     let (mut readable, refused): (Vec<_>, Vec<_>) = tables.into_iter().partition(is_readable);
     readable.retain(|child| !refused.iter().any(|it| it.oid == child.root));
     (readable, refused)
@@ -139,6 +143,11 @@ impl Candidate {
 
     pub(super) fn is_child(&self) -> bool {
         self.root != self.oid
+    }
+
+    /// Whether it is left out, as far as that can be told without the position.
+    pub(super) fn seems_left_out(&self, config: &Config) -> bool {
+        self.is_optional && !(self.is_published && config.owns_publication)
     }
 
     /// The OIDs of the table and its parts.
@@ -246,16 +255,29 @@ fn candidate(
     let [a, b, c, d] = name_hash(&name, &root_name).to_be_bytes();
     let [e, f, ..] = half(19);
     let [g, h, ..] = half(21);
+
+    let oid = record.parsed(0)?;
+    let deferrable = names(24);
+    let has_full_identity = record.flag(18);
+    // With a full identity, the changes can be read, but a copy cannot apply them.
+    let needs_key = config.setup.has_copies || !has_full_identity;
+    let is_optional = needs_key
+        && key.is_empty()
+        && deferrable.is_empty()
+        && oid == root
+        && !config.patterns.names(&name.0, &name.1);
+
     Ok(Candidate {
-        oid: record.parsed(0)?,
+        oid,
         name,
         root,
         root_name,
         parts,
         mark: Mark([a, b, c, d, e, f, g, h, record.parsed(22)?, record.parsed(23)?]),
         key,
-        deferrable: names(24),
-        has_full_identity: record.flag(18),
+        deferrable,
+        has_full_identity,
+        is_optional,
         qualified: record.text(3),
         is_published: record.flag(6),
         can_be_unlogged: record.flag(25),

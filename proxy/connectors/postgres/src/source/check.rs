@@ -1,6 +1,6 @@
 //! Reports the settings and rights that a source lacks.
 
-use connector::Finding;
+use connector::{Finding, Omission};
 
 use super::catalog::{self, Candidate};
 use super::config::{Config, Session};
@@ -89,7 +89,27 @@ pub(super) fn tables(config: &Config, tables: &[Candidate]) -> Vec<Finding> {
             "no table matches `{pattern}`; a pattern has the form SCHEMA.TABLE, and does not match views or partitions"
         ))
     });
-    unmatched.chain(tables.iter().flat_map(Candidate::findings).cloned()).collect()
+    let mut findings: Vec<Finding> = unmatched.collect();
+
+    let left_out: Vec<&Candidate> =
+        tables.iter().filter(|table| table.seems_left_out(config)).collect();
+    let others = tables.iter().filter(|table| left_out.iter().all(|root| root.oid != table.root));
+    findings.extend(others.flat_map(Candidate::findings).cloned());
+
+    for table in left_out {
+        let warning = Finding::warning(Omission::keyless(table.name.clone()));
+        if config.setup.has_copies {
+            findings.push(warning);
+            continue;
+        }
+
+        findings.push(
+            warning.fixed_by(format!("ALTER TABLE {} REPLICA IDENTITY FULL;", table.qualified)),
+        );
+        let needed = table.prerequisites.iter().cloned();
+        findings.extend(needed.map(|finding| Finding { is_warning: true, ..finding }));
+    }
+    findings
 }
 
 pub(super) async fn server(session: &mut Session, config: &Config) -> Result<Vec<Finding>> {

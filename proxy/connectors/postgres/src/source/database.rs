@@ -15,7 +15,7 @@ impl Database for Config {
     fn tables(&self) -> Asked<'_, Vec<TableName>> {
         Box::pin(async {
             let tables = catalog::candidates(&mut Self::connect(self).await?, self).await?;
-            let (readable, _) = catalog::divide(tables, |_| true);
+            let (readable, _) = catalog::divide(tables, |table| !table.seems_left_out(self));
             Ok(readable.into_iter().filter(|it| !it.is_child()).map(|it| it.name).collect())
         })
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use connector::Finding;
+use connector::{Finding, Omission, OmissionCause, TableName};
 
 use super::catalog::{self, Candidate};
 use super::config::{Config, Session};
@@ -41,6 +41,7 @@ pub(super) async fn select(
             output.problems.push(error.message);
         }
     }
+    output.snapshots.end_omissions(|_| true);
     report(config, output, &refused);
     // A new table is published only after its first rows may have been written, so it always needs a snapshot.
     let patterns = if config.takes_snapshots { String::new() } else { config.patterns_digest() };
@@ -54,6 +55,7 @@ pub(super) async fn select(
     } else {
         renamed(config, &mut output.position, &tables, needs_snapshot)
     };
+    report_renamed(session, config, output, &tables).await?;
     let position = &mut output.position;
     let oids = Vec::from_iter(tables.iter().map(|it| it.oid));
     position.select(&oids, config.takes_snapshots || are_tables_new);
@@ -101,7 +103,21 @@ fn renew_all(config: &Config, output: &mut Output, tables: &[Candidate], dues: V
 }
 
 fn report(config: &Config, output: &mut Output, refused: &[Candidate]) {
-    for table in refused {
+    let Position { tables, former, .. } = &output.position;
+    let mut left_out = Vec::new();
+    for table in refused.iter().filter(|table| table.is_optional) {
+        let was_read =
+            tables.contains_key(&table.oid) || former.iter().any(|(_, oid)| *oid == table.oid);
+        let cause = if was_read { OmissionCause::KeyDropped } else { OmissionCause::Keyless };
+        let omission = Omission { table: table.name.clone(), cause };
+        if config.setup.has_copies {
+            output.problems.extend(was_read.then(|| omission.to_string()));
+            left_out.push(table.oid);
+        }
+        output.snapshots.omit(omission);
+    }
+
+    for table in refused.iter().filter(|table| !left_out.contains(&table.root)) {
         let reasons: Vec<_> = table.findings().map(Finding::to_string).collect();
         let reason = format!("the flow does not read {}: {}", table.qualified, reasons.join(" "));
         if config.setup.has_copies {
@@ -112,6 +128,45 @@ fn report(config: &Config, output: &mut Output, refused: &[Candidate]) {
         }
     }
     output.position.refused = refused.iter().map(|it| it.oid).collect();
+}
+
+/// Reports the tables that were read, and now have a name that the source's patterns do not mention.
+async fn report_renamed(
+    session: &mut Session,
+    config: &Config,
+    output: &mut Output,
+    tables: &[Candidate],
+) -> Result<()> {
+    let former = &output.position.former;
+    let unread = former.iter().filter(|(_, oid)| tables.iter().all(|table| table.oid != *oid));
+    let oids = list(unread.map(|(_, oid)| oid.to_string()));
+    if oids.is_empty() {
+        return Ok(());
+    }
+
+    let query = format!(
+        "SELECT c.oid, nspname, relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+         WHERE c.oid = ANY ('{{{oids}}}') AND NOT relispartition ORDER BY 2, 3"
+    );
+    for record in session.client.query(&query).await? {
+        let oid: u32 = record.parsed(0)?;
+        let table = TableName(record.text(1), record.text(2));
+
+        // A table also leaves when `tables` changes, or when it no longer inherits from its parent.
+        let mut roots = [&table].into_iter().chain(tables.iter().map(|root| &root.name));
+        let patterns = &config.patterns;
+        if patterns.matches(&table.0, &table.1)
+            || patterns.excludes(&table.to_string())
+            || roots.any(|root| former.contains(&(catalog::name_hash(&table, root), oid)))
+        {
+            continue;
+        }
+
+        let omission = Omission { table, cause: OmissionCause::Renamed(None) };
+        output.problems.extend(config.setup.has_copies.then(|| omission.to_string()));
+        output.snapshots.omit(omission);
+    }
+    Ok(())
 }
 
 /// The snapshots of the tables that are new, or have a new name.
@@ -145,6 +200,10 @@ fn renamed(
             Some(oid) if *oid != table.oid => Some(Due::Replaced),
             Some(_) => (is_needed || has_copies).then_some(Due::Stale),
             None if has_forgotten && has_copies => Some(Due::Stale),
+            // The user can have renamed the copy too, which lacks the deletes since then.
+            None if !is_known && has_copies && former.values().any(|oid| *oid == table.oid) => {
+                Some(Due::Stale)
+            }
             None => (is_needed || is_known && has_copies).then_some(Due::New),
         };
         dues.extend(due.map(|due| (table.oid, due)));

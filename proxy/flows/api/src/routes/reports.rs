@@ -75,6 +75,7 @@ pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> Fl
                 targets: status.targets,
                 dead_letters,
                 snapshots: status.snapshots,
+                omitted: status.omitted,
                 source_log: status.source_log,
             };
             (status.state, status.waiting, Some(figures), status.tasks)

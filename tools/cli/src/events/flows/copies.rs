@@ -158,7 +158,7 @@ fn await_snapshots(server: &Server, name: &str, tables: &[String]) -> Result<()>
 
 pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
     let name = &args.name;
-    let (tables, targets) = tables_and_targets(server, args)?;
+    let FlowTableList { tables, targets, omitted } = tables_and_targets(server, args)?;
     let mut results = Vec::new();
     let mut listed = Vec::new();
     let mut lines = Vec::new();
@@ -205,7 +205,8 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
         listed.extend(differences.into_iter().map(row));
     }
     drop(progress);
-    server.out.tell(&json!({ "tables": results }), || {
+    lines.extend(omitted.iter().map(|omission| format!("not compared: {}", omission.reason)));
+    server.out.tell(&json!({"tables": results, "omitted": omitted}), || {
         let is_csv = server.out.format() == Format::Csv;
         if is_csv || !listed.is_empty() {
             print::table(
@@ -216,6 +217,9 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
         }
         lines.iter().filter(|_| !is_csv).try_for_each(|line| say(line))
     })?;
+    if let Some(omission) = omitted.iter().find(|omission| omission.stale) {
+        bail!("the flow no longer reads {}, so its copies are out of date", omission.table);
+    }
     if results.is_empty() {
         bail!("nothing was compared, because no target of the flow `{name}` gets these tables");
     }
@@ -230,16 +234,19 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
     Ok(())
 }
 
-fn tables_and_targets(server: &Server, args: &VerifyArgs) -> Result<(Vec<String>, Vec<String>)> {
+fn tables_and_targets(server: &Server, args: &VerifyArgs) -> Result<FlowTableList> {
     let queries: Vec<String> =
         args.tables.iter().map(|it| format!("?table={}", encoded(it))).collect();
     let mut tables = Vec::new();
     let mut targets = Vec::new();
+    let mut omitted = Vec::new();
     for query in if queries.is_empty() { vec![String::new()] } else { queries } {
         let path = format!("{}/tables{query}", flow_path(&args.name));
         let mut list: FlowTableList = exact::send(server, "GET", &path, "")?.read()?;
         list.tables.retain(|it| !tables.contains(it));
         tables.append(&mut list.tables);
+        list.omitted.retain(|omission| !omitted.contains(omission));
+        omitted.append(&mut list.omitted);
         targets = list.targets;
     }
     targets.retain(|it| args.target.as_ref().is_none_or(|name| name == it));
@@ -249,7 +256,7 @@ fn tables_and_targets(server: &Server, args: &VerifyArgs) -> Result<(Vec<String>
             args.name
         );
     }
-    Ok((tables, targets))
+    Ok(FlowTableList { tables, targets, omitted })
 }
 
 /// Returns `None` if the target does not get the table.

@@ -92,6 +92,9 @@ fn print_figures(it: &Figures) -> Result<()> {
     for FlowSnapshot { table, rows } in &it.snapshots {
         say(&format!("snapshot:   {table}, {rows} rows read"))?;
     }
+    for omission in &it.omitted {
+        say(&format!("left out:   {}", omission.reason))?;
+    }
     if let Some(log) = &it.source_log {
         let plain = || format!("needs {} bytes of the database's log", log.bytes);
         say(&format!("source log: the flow {}", log.warning.clone().unwrap_or_else(plain)))?;
