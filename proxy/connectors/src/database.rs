@@ -28,6 +28,9 @@ pub trait Database: Send + Sync {
         false
     }
 
+    /// Whether tables in several namespaces can have the same name, and must not share a copy.
+    fn separates_namesakes(&self) -> bool;
+
     /// The current end of the server's log.
     fn mark(&self) -> Asked<'_, String>;
 

@@ -27,8 +27,8 @@ pub use findings::{by_copy, trigger_warning};
 pub use key::{changes_no_row, is_source_key, key_of_row, key_values};
 pub use origin::Origin;
 pub use parameters::{
-    COLUMNS_EXCLUDED, ENVELOPE, EVOLVE_SCHEMA, FOLLOW_COLUMNS, KEY, KEYS, MODE, Mode,
-    SCHEMA_CHANGES, SNAPSHOT, TABLES, TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TargetOptions,
+    COLUMNS_EXCLUDED, ENVELOPE, EVOLVE_SCHEMA, FOLLOW_COLUMNS, KEY, KEYS, MERGE_SCHEMAS, MODE,
+    Mode, SCHEMA_CHANGES, SNAPSHOT, TABLES, TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TargetOptions,
     UNIQUE_CONFLICTS, UNKNOWN_FIELDS, UnknownFields,
 };
 pub use pattern::TablePatterns;

@@ -70,6 +70,14 @@ pub const SCHEMA_CHANGES: Parameter = Parameter::setting(
      parameter, that is so if a target of the flow has `evolveSchema`.",
 );
 
+pub const MERGE_SCHEMAS: Parameter = Parameter::setting(
+    "mergeSchemas",
+    ValueKind::Boolean,
+    "Whether tables of the same name in several schemas or databases may share a copy whose name \
+     is computed, as shards do. Rows with equal keys then overwrite each other.",
+)
+.with_default("false");
+
 pub const MODE: Parameter = Parameter::setting(
     "mode",
     ValueKind::Choice(&["insert", "upsert", "cdc"]),

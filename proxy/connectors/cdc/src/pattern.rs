@@ -3,7 +3,7 @@
 use connector::Settings;
 use events::rule::Invalid;
 
-use crate::parameters::{COLUMNS_EXCLUDED, TABLES, TABLES_EXCLUDED};
+use crate::parameters::{COLUMNS_EXCLUDED, MERGE_SCHEMAS, TABLES, TABLES_EXCLUDED};
 
 /// The tables that a source reads. Names are compared exactly, and `*` stands for any text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +12,7 @@ pub struct TablePatterns {
     excluded: Vec<(String, String)>,
     /// A pattern of tables, and one of their columns.
     columns: Vec<((String, String), String)>,
+    merges_schemas: bool,
 }
 
 impl TablePatterns {
@@ -43,7 +44,16 @@ impl TablePatterns {
                 Invalid::new("config.excludeColumns", reason)
             })
         });
-        Ok(Self { included, excluded, columns: columns.collect::<Result<_, _>>()? })
+        let columns = columns.collect::<Result<_, _>>()?;
+        Ok(Self { included, excluded, columns, merges_schemas: settings.flag(MERGE_SCHEMAS.name) })
+    }
+
+    /// See [`connector::Database::separates_namesakes`].
+    pub fn separates_namesakes(&self) -> bool {
+        let mut namespaces = self.included.iter().map(|(namespace, _)| namespace);
+        let has_several =
+            namespaces.any(|namespace| namespace.contains('*') || *namespace != self.included[0].0);
+        has_several && !self.merges_schemas
     }
 
     /// Whether `exclude` names the table of an event with this subject.

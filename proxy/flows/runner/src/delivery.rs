@@ -20,6 +20,7 @@ use crate::draft::Draft;
 use crate::host::Skip;
 use crate::log::BrokerLog;
 use crate::meter::{PAUSE_MAX, TaskMeter};
+use crate::namesakes::{Namesakes, Route};
 use crate::parcel::Parcel;
 use crate::send::send_all;
 use crate::shared::{Instance, is_built_in};
@@ -48,6 +49,7 @@ pub(crate) struct Deliverer {
     /// The task that reads the outbox, if there is one.
     pub(crate) spec: Option<Spec>,
     opened: Mutex<Option<Arc<Opened>>>,
+    namesakes: Namesakes,
     /// The earliest time of the next attempt under the target's rate limit.
     next_attempt: Mutex<Instant>,
 }
@@ -92,6 +94,7 @@ impl Deliverer {
             dropped_tables: BTreeSet::new(),
             spec: None,
             opened: Mutex::default(),
+            namesakes: Namesakes::default(),
             next_attempt: Mutex::new(clock::instant()),
         }
     }
@@ -385,6 +388,7 @@ impl Deliverer {
             })
             .collect();
         let writing = outside::caught(async {
+            Box::pin(self.check_namesakes(target, batch)).await?;
             for parcel in batch {
                 if parcel.is_truncation() {
                     Box::pin(self.check_truncation(target, parcel)).await?;
@@ -424,6 +428,25 @@ impl Deliverer {
             is_ahead,
             accepted_table: self.accepted.and_then(|accepted| accepted.table),
         })
+    }
+
+    async fn check_namesakes(
+        &self,
+        target: &CompiledTarget,
+        batch: &[&Parcel],
+    ) -> Result<(), SinkError> {
+        let outside = self.instance.outside.iter().flatten().next();
+        let Some(database) = outside.and_then(|outside| outside.source.database()) else {
+            return Ok(());
+        };
+
+        let route = Route { database, plan: &self.instance.flow.plan, index: self.index, target };
+        if route.needs_check() {
+            for parcel in batch {
+                self.namesakes.check(route, &parcel.event).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Refuses a truncation that would also remove the rows of another table. SQL targets notice

@@ -36,6 +36,7 @@ mod lookup;
 mod lookup_keys;
 mod meter;
 mod names;
+mod namesakes;
 mod outbox;
 mod outside;
 mod parcel;

@@ -7,6 +7,9 @@ use crate::names;
 use crate::outside::Outside;
 use crate::shared::Instance;
 
+/// The parameters that can name a copy. The first one that a target has applies.
+pub(crate) const PLACES: [&str; 3] = ["table", "index", "key"];
+
 /// A server's cursor can be used only once and can expire, so a position has only a name for it.
 #[derive(Debug)]
 pub(crate) struct Listing {
@@ -58,8 +61,12 @@ impl Listing {
 
 /// The table, the index or the prefix to which an event goes, if that can be computed.
 pub(crate) fn place(target: &CompiledTarget, event: &Event) -> Option<String> {
-    let name =
-        ["table", "index", "key"].into_iter().find(|it| target.target.config.contains_key(*it))?;
+    let name = PLACES.into_iter().find(|key| target.target.config.contains_key(*key))?;
+    parameter(target, name, event)
+}
+
+/// The value of a parameter for an event, after the target's edits.
+pub(crate) fn parameter(target: &CompiledTarget, name: &str, event: &Event) -> Option<String> {
     let edited = target.outgoing(&Delivery::new(event, "")).ok();
     target.identifier(name, edited.as_deref().unwrap_or(event)).ok()?.filter(|it| !it.is_empty())
 }

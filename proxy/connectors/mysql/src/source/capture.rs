@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cdc::{
-    COLUMNS_EXCLUDED, ENVELOPE, Format, KEYS, SCHEMA_CHANGES, SNAPSHOT, TABLES, TABLES_EXCLUDED,
-    TOMBSTONES, TRUNCATE, TablePatterns,
+    COLUMNS_EXCLUDED, ENVELOPE, Format, KEYS, MERGE_SCHEMAS, SCHEMA_CHANGES, SNAPSHOT, TABLES,
+    TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TablePatterns,
 };
 use connector::{Context, Parameter, Settings, SourceSetup, ValueKind};
 use events::rule::Invalid;
@@ -49,6 +49,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     ENVELOPE,
     KEYS,
     TOMBSTONES,
+    MERGE_SCHEMAS,
     TRUNCATE,
     SCHEMA_CHANGES,
 ];

@@ -45,6 +45,10 @@ impl Database for Capture {
         self.has_copies && shape.key.is_empty() && !self.patterns.names(&table.0, &table.1)
     }
 
+    fn separates_namesakes(&self) -> bool {
+        self.patterns.separates_namesakes()
+    }
+
     /// The end of the binlog in each form that a position can have.
     fn mark(&self) -> Asked<'_, String> {
         Box::pin(async {

@@ -38,6 +38,10 @@ impl Database for Config {
         self.patterns.excludes(subject)
     }
 
+    fn separates_namesakes(&self) -> bool {
+        self.patterns.separates_namesakes()
+    }
+
     fn mark(&self) -> Asked<'_, String> {
         Box::pin(async { Ok(slot::mark(&mut Self::connect(self).await?).await?.to_string()) })
     }

@@ -23,8 +23,8 @@ mod visibility;
 use std::convert::Infallible;
 
 use cdc::{
-    COLUMNS_EXCLUDED, ENVELOPE, KEYS, SCHEMA_CHANGES, SNAPSHOT, Snapshots, TABLES, TABLES_EXCLUDED,
-    TOMBSTONES, TRUNCATE, TablePatterns,
+    COLUMNS_EXCLUDED, ENVELOPE, KEYS, MERGE_SCHEMAS, SCHEMA_CHANGES, SNAPSHOT, Snapshots, TABLES,
+    TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TablePatterns,
 };
 use connector::{
     Database, Finding, Outlet, Reading, Settings, Source, SourceConnector, SourceError,
@@ -54,6 +54,7 @@ pub const SOURCE: SourceConnector = SourceConnector {
         ENVELOPE,
         KEYS,
         TOMBSTONES,
+        MERGE_SCHEMAS,
         TRUNCATE,
         SCHEMA_CHANGES,
         PUBLICATION,
