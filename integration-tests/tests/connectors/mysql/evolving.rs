@@ -161,6 +161,138 @@ fn a_flow_waits_while_the_case_of_a_name_keeps_a_column_from_being_excluded() {
     });
 }
 
+#[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
+fn a_copy_follows_the_migrations_of_an_application() {
+    let cluster = &cluster();
+    for (name, server) in &both_servers() {
+        let copy = &format!("{name}_copy");
+        server.create(name);
+        server.create(copy);
+        server.sql(
+            name,
+            "CREATE TABLE history (n int); INSERT INTO history VALUES (1), (1);
+             CREATE TABLE t (id int PRIMARY KEY, a int, b int); INSERT INTO t VALUES (1, 2, 3)",
+        );
+        server.sql(copy, "CREATE TABLE t (id int PRIMARY KEY, a int NOT NULL, b int)");
+        let expect = |query: &str, rows: &str| {
+            let columns = format!(
+                "SELECT count(*) FROM information_schema.columns WHERE table_schema = '{}' AND column_name = 'c'",
+                server.either("public", copy)
+            );
+            cluster.wait(name, rows, || {
+                server.sql(copy, &columns) == "1" && server.sql(copy, query) == rows
+            });
+        };
+
+        // The table without a key is left out, and stays writable.
+        let mut flow = flow(name, server, server, true);
+        flow["flows"][0]["targets"][0]["config"]["followColumns"] = true.into();
+        cluster.apply(&flow.to_string());
+        cluster.wait(name, "the row", || server.sql(copy, "SELECT * FROM t") == "1|2|3");
+        server.sql(name, "UPDATE history SET n = 2; DELETE FROM history; TRUNCATE history");
+        for command in ["check", "show", "verify"] {
+            let output = cluster.run(&format!("flow {command} {name}"), "");
+            let text = printed(&output);
+            assert!(
+                output.status.success() && text.contains("history has no primary key"),
+                "{text}"
+            );
+        }
+
+        server.sql(
+            name,
+            "ALTER TABLE t DROP COLUMN a; ALTER TABLE t RENAME COLUMN b TO c; INSERT INTO t VALUES (4, 5)",
+        );
+        expect("SELECT * FROM t ORDER BY id", "1|2|3\n4||5");
+
+        server.sql(name, "INSERT INTO history VALUES (7); ALTER TABLE history ADD PRIMARY KEY (n)");
+        cluster.wait(name, "the table that has gained a key", || {
+            printed(&cluster.run(&format!("flow verify {name}"), ""))
+                .contains("1 row compared, 0 differ")
+        });
+
+        flow["flows"][0]["source"]["config"]["tables"] = "t".into();
+        cluster.apply(&flow.to_string());
+        server.sql(name, "DELETE FROM t WHERE id = 4");
+        expect("SELECT id FROM t", "1");
+        server.sql(name, "ALTER TABLE t RENAME TO u");
+        cluster.wait_for_reason(name, "was renamed to");
+        assert!(!cluster.run(&format!("flow verify {name}"), "").status.success());
+
+        server.sql(name, "ALTER TABLE u RENAME TO t");
+        cluster.wait(name, "no reason", || cluster.status(name)["state"] == "running");
+        cluster.ok(&format!("flow delete {name} --yes"), "");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
+fn a_table_of_the_same_name_in_another_schema_overwrites_no_rows() {
+    let cluster = &cluster();
+    for (name, server) in &both_servers() {
+        let copy = &format!("{name}_copy");
+        let table = |name: &str| format!("CREATE TABLE {name} (id int PRIMARY KEY, n int);");
+        server.create(name);
+        server.create(copy);
+        server.sql(name, &(table("t") + "INSERT INTO t VALUES (1, 1)"));
+        server.sql(copy, &table("t"));
+        let expect =
+            |rows: &str| cluster.wait(name, rows, || server.sql(copy, "SELECT * FROM t") == rows);
+
+        let mut flow = flow(name, server, server, false);
+        flow["flows"][0]["source"]["config"]["tables"] = json!(["*", "archive.*"]);
+        server.sql(name, &format!("CREATE SCHEMA archive; {}", table("archive.other")));
+        server.sql(copy, &table("other"));
+        cluster.apply(&flow.to_string());
+        expect("1|1");
+
+        server.sql(name, &(table("archive.t") + "INSERT INTO archive.t VALUES (1, 2)"));
+        cluster.wait_for_reason(name, "have the same copy");
+        expect("1|1");
+        let findings = printed(&cluster.run(&format!("flow check {name}"), ""));
+        assert!(findings.contains("have the same copy"), "{findings}");
+
+        flow["flows"][0]["source"]["config"]["mergeSchemas"] = true.into();
+        cluster.apply(&flow.to_string());
+        expect("1|2");
+        cluster.ok(&format!("flow delete {name} --yes"), "");
+    }
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn a_copy_may_round_its_generated_columns_but_no_others() {
+    let server = &Server::MySql(Database::start(Flavor::MariaDb));
+    let cluster = &cluster();
+    for (database, scale) in [("shop", 3), ("shop_copy", 2)] {
+        server.create(database);
+        server.sql(
+            database,
+            &format!(
+                "CREATE TABLE t (id int PRIMARY KEY, net decimal(9, {scale}), gross decimal(9, 2) AS (net * 1.19) STORED)"
+            ),
+        );
+    }
+    server.sql("shop", "INSERT INTO t (id, net) SELECT seq, 9.99 FROM seq_1_to_200");
+    cluster.apply(&flow("shop", server, server, false).to_string());
+    let sum = || server.sql("shop_copy", "SELECT sum(gross) FROM t");
+    cluster.wait("shop", "all rows", || sum() == "2378.00");
+
+    // The notes about the other rows must not hide the one about the last row.
+    server.sql("shop", "UPDATE t SET net = IF(id = 200, 1.001, 1.01)");
+    cluster.wait_for_reason("shop", "'net'");
+    assert_eq!(server.sql("shop_copy", "SELECT net FROM t WHERE id = 200"), "9.99");
+}
+
+/// Each server with the name of its source database.
+fn both_servers() -> [(&'static str, Server); 2] {
+    [
+        ("shop", Server::Postgres(Postgres::start(&[], &[]))),
+        ("store", Server::MySql(Database::start(Flavor::MariaDb))),
+    ]
+}
+
 /// A flow from the database `name` to the database `NAME_copy`.
 pub(super) fn flow(name: &str, from: &Server, to: &Server, evolves: bool) -> Value {
     let config = json!({"table": "$.data.source.table", "mode": "cdc", "evolveSchema": evolves});
