@@ -36,6 +36,10 @@ mod manual {
     #[doc = include_str!("../../docs/develop/timers.md")]
     struct Timers;
 
+    // Its example needs the crate `rskafka`, so `examples/run.py` builds and runs it instead.
+    #[doc = include_str!("../../docs/start/kafka-clients.md")]
+    struct KafkaClients;
+
     #[doc = include_str!("../../docs/start/tutorial.md")]
     struct Tutorial;
 }

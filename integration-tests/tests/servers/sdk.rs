@@ -19,6 +19,7 @@ mod examples;
 mod ground;
 mod lite;
 mod streams;
+mod tutorial;
 
 /// How long a message may take on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(45);
