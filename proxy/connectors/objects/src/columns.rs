@@ -6,12 +6,11 @@ use std::collections::HashMap;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use connector::Settings;
 use events::rule::Invalid;
-use jiff::civil::Date;
 use json::Json;
 use json::decimal::Decimal;
 use parquet_writer::{Column, Kind, Value, parse_decimal};
 
-use crate::layout::{TIME_FORMS, TimeReader};
+use crate::times::{TIME_FORMS, TimeReader, days};
 
 const SIMPLE_KINDS: [Kind; 8] = [
     Kind::Boolean,
@@ -179,7 +178,7 @@ impl Columns {
             Kind::Timestamp => self
                 .times
                 .parse(text)
-                .map(|time| Value::Timestamp(time.as_microsecond()))
+                .map(Value::Timestamp)
                 .ok_or_else(|| format!("must be {TIME_FORMS}")),
             Kind::Date => days(text).map(Value::Date).ok_or_else(|| {
                 "must be a date such as 2026-01-31, or a number of days since 1970".to_owned()
@@ -203,17 +202,6 @@ fn is_rounded(kind: Kind, value: &json::Value<'_>) -> bool {
         }),
         _ => false,
     }
-}
-
-/// The days since 1970 of a date without a time, or of a number of such days.
-fn days(text: &str) -> Option<i32> {
-    const EPOCH: Date = Date::constant(1970, 1, 1);
-    let date = match text.parse::<i32>() {
-        Ok(days) => EPOCH.checked_add(jiff::Span::new().try_days(days).ok()?).ok()?,
-        Err(_) if text.contains([':', 'T', 't', ' ']) => return None,
-        Err(_) => text.parse().ok()?,
-    };
-    Some((date - EPOCH).get_days())
 }
 
 /// Parses `NAME TYPE`. The name may contain spaces.

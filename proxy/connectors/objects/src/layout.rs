@@ -7,13 +7,13 @@ use events::event::Event;
 use events::rule::Invalid;
 use events::transform::Segment;
 use jiff::Timestamp;
-use jiff::tz::TimeZone;
+
+use crate::times::{TIME_FORMS, TimeReader};
 
 /// The limit of common file systems, and of MinIO.
 const FOLDER_BYTES_MAX: usize = 255;
 /// The limit of the URL's folders and of the prefix. Both, the partition and the file name fit into S3's 1,024 bytes.
 const FOLDERS_BYTES_MAX: usize = 360;
-pub(crate) const TIME_FORMS: &str = "a time such as 2026-01-31T08:15:00Z, or a number since 1970 in `timeUnit`, which is milliseconds by default";
 
 #[derive(Debug)]
 pub(crate) struct Layout {
@@ -55,9 +55,12 @@ impl Layout {
             Some(text) => self.times.parse_for_folder(&text).ok_or_else(|| {
                 SinkError::refused(format!("`time` of this event must be {TIME_FORMS}"))
             })?,
-            None => event.time.as_deref().and_then(|it| it.parse().ok()).unwrap_or(stored),
+            None => {
+                let own = event.time.as_deref().and_then(|time| time.parse().ok());
+                self.times.zone.to_datetime(own.unwrap_or(stored))
+            }
         };
-        folder += &self.times.zone.to_datetime(time).strftime(partition).to_string();
+        folder += &time.strftime(partition).to_string();
         Ok(folder)
     }
 }
@@ -127,47 +130,4 @@ pub(crate) fn check_folders(text: &str) -> Result<(), String> {
 
 pub(crate) fn with_slash(folders: &str) -> String {
     folders.split_terminator('/').flat_map(|name| [name, "/"]).collect()
-}
-
-pub(crate) fn time_zone(name: &str) -> Result<TimeZone, String> {
-    TimeZone::get(name)
-        .map_err(|_| "must be the name of a time zone, such as `Asia/Shanghai`".to_owned())
-}
-
-/// Reads the times in events.
-#[derive(Debug)]
-pub(crate) struct TimeReader {
-    zone: TimeZone,
-    /// The number of digits that a time in the parameter `timeUnit` lacks to be microseconds, if it is set.
-    scale: Option<u8>,
-}
-
-impl TimeReader {
-    pub(crate) fn new(settings: &Settings) -> Result<Self, Invalid> {
-        let zone = time_zone(settings.required("timeZone")?);
-        let scale = settings.text("timeUnit").map(|unit| match unit {
-            "seconds" => 6,
-            "milliseconds" => 3,
-            _ => 0,
-        });
-        Ok(Self { zone: zone.map_err(|why| Invalid::new("config.timeZone", why))?, scale })
-    }
-
-    /// Reads one of [`TIME_FORMS`]. A date or a time without an offset is in the target's zone.
-    pub(crate) fn parse(&self, text: &str) -> Option<Timestamp> {
-        self.parse_scaled(text, self.scale.unwrap_or(3))
-    }
-
-    /// Reads the time of a folder. Ten digits are seconds, because as milliseconds they would be early in 1970.
-    fn parse_for_folder(&self, text: &str) -> Option<Timestamp> {
-        let is_seconds = text.parse().is_ok_and(|it: f64| (1e9..1e10).contains(&it));
-        self.parse_scaled(text, self.scale.unwrap_or(if is_seconds { 6 } else { 3 }))
-    }
-
-    fn parse_scaled(&self, text: &str, scale: u8) -> Option<Timestamp> {
-        if let Ok(microseconds) = parquet_writer::parse_decimal(text, 18, scale) {
-            return Timestamp::from_microsecond(microseconds.try_into().ok()?).ok();
-        }
-        text.parse().ok().or_else(|| self.zone.to_timestamp(text.parse().ok()?).ok())
-    }
 }

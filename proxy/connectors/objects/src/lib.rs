@@ -12,6 +12,7 @@ mod sink;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod times;
 mod transport;
 
 use connector::{Connector, Guarantee, Need, Parameter, Settings, ValueKind};
@@ -131,7 +132,7 @@ const PARAMETERS: &[Parameter] = &[
         ValueKind::Text,
         "The time zone of the folders' dates and hours, and of times that have no offset.",
     )
-    .checked(|name| layout::time_zone(name).map(drop))
+    .checked(|name| times::time_zone(name).map(drop))
     .with_default("UTC")
     .with_example("Asia/Shanghai"),
 ];
