@@ -302,7 +302,10 @@ impl Stage {
     ) -> Result<Option<usize>, Failure> {
         let is_unmatched = run.is_unmatched_deletion(event);
         let budget = &mut run.budget;
+        let is_only_for_copies = self.plan.is_only_for_copies(event);
         let targets = self.plan.targets().iter().enumerate();
+        let targets =
+            targets.filter(|(_, target)| !is_only_for_copies || crate::is_copy(&target.target));
         let view = View::new(event);
         let mut matched = 0_u32;
         for (index, target) in targets.clone() {

@@ -67,6 +67,17 @@ impl crate::Plan {
         }
     }
 
+    /// Whether an event is the definition of a table that the source has written only because a
+    /// target has `evolveSchema`. Other targets expect changes alone.
+    pub(crate) fn is_only_for_copies(&self, event: &events::event::Event) -> bool {
+        let Some(kind) = event.kind.strip_suffix(".schema") else { return false };
+        self.source().outside.as_ref().is_some_and(|source| {
+            matches!(kind, "postgres" | "mysql")
+                && source.kind == kind
+                && !source.config.contains_key("schemaChanges")
+        })
+    }
+
     /// Whether the target at `index` gets the source's events unchanged.
     pub fn passes_unchanged(&self, index: usize) -> bool {
         let target = &self.targets()[index];

@@ -66,8 +66,9 @@ pub const TOMBSTONES: Parameter = Parameter::setting(
 pub const SCHEMA_CHANGES: Parameter = Parameter::setting(
     "schemaChanges",
     ValueKind::Boolean,
-    "Whether the definition of a table is an event before its first row and after each change. Without this \
-     parameter, that is so if a target of the flow has `evolveSchema`.",
+    "Whether the definition of a table is an event before its first row and after each change. \
+     Without this parameter, only the targets in the mode `cdc` get such events, and only if one \
+     has `evolveSchema`.",
 );
 
 pub const MERGE_SCHEMAS: Parameter = Parameter::setting(

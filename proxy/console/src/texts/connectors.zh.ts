@@ -23,7 +23,7 @@ const changes = {
   keys: "`partitionkey` 的形式：表名加键值，或 Debezium 所用的由键列组成的对象。",
   tombstones: "是否在每次删除之后写入一个没有数据的事件，以便压缩时移除该键。",
   mergeSchemas: "多个模式或数据库中的同名表是否可以像分片一样共用一个名称由计算得出的副本。键相同的行会互相覆盖。",
-  schemaChanges: "是否在表的第一行之前及每次变更之后将表定义写为事件。未设置时，如果有目标启用 `evolveSchema` 则写入。",
+  schemaChanges: "是否在表的第一行之前及每次变更之后将表定义写为事件。未设置时，仅在有目标启用 `evolveSchema` 时写入，且只写给 `cdc` 模式的目标。",
 };
 
 const rows = {

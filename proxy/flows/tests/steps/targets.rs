@@ -56,3 +56,25 @@ fn paths_and_templates_become_computed_parameters() {
         assert_eq!(transform.apply(&input).unwrap().text, expected, "{value}");
     }
 }
+
+#[test]
+fn only_copies_get_definitions_of_tables_unless_the_source_asks_for_them() {
+    for (parameter, counts) in [("", [1, 2]), (", schemaChanges: true", [2, 2])] {
+        let plan = compile(&format!(
+            "flows:
+- name: f
+  source: {{type: postgres, config: {{url: 'postgres://db/shop', tables: t{parameter}}}}}
+  targets:
+  - {{name: topic, type: rocketmq, config: {{topic: out}}}}
+  - {{name: copy, type: postgres, config: {{table: t, mode: cdc, evolveSchema: true}}}}"
+        ));
+        let inputs = ["postgres.schema", "postgres.insert"].map(|kind| {
+            let mut input = event("{}");
+            input.kind = kind.to_owned();
+            input
+        });
+
+        let result = run(&plan.unwrap(), inputs);
+        assert_eq!(Vec::from_iter(result.targets.iter().map(Vec::len)), counts, "{parameter}");
+    }
+}
