@@ -132,12 +132,7 @@ impl Select {
         let literal = |(index, field): (&usize, &cdc::Field<'_>)| {
             let definition = &self.definitions[*index];
             let column = &self.columns[*index];
-            let mut bytes = match bind(definition, field).ok()? {
-                Value::NULL => return None,
-                Value::Bytes(bytes) => bytes,
-                Value::Double(number) => format!("{number:e}").into_bytes(),
-                number => number.as_sql(true).into_bytes(),
-            };
+            let mut bytes = bytes_of(bind(definition, field).ok()?)?;
             let has_fraction = matches!(
                 column.kind,
                 Kind::Decimal | Kind::Time | Kind::DateTime | Kind::Timestamp
@@ -163,6 +158,38 @@ impl Select {
             }
         };
         self.key.iter().zip(&fields).map(literal).collect()
+    }
+
+    /// Appends a value of a copy in the form that the events of the column at `index` have. If the
+    /// column cannot hold exactly this value, nothing is appended.
+    pub(crate) fn write_as_own(
+        &self,
+        index: usize,
+        field: &cdc::Field<'_>,
+        row: &mut cdc::Row,
+    ) -> Option<()> {
+        let definition = &self.definitions[index];
+        let kind = self.columns[index].kind;
+        let field = cdc::Field { envelope: Some(cdc::Envelope::Debezium), ..field.clone() };
+        let mut bytes = bytes_of(bind(definition, &field).ok()?)?;
+
+        match kind {
+            Kind::Text(_) | Kind::Uuid | Kind::Inet => {
+                let text = field.value.text()?;
+                row.text(if definition.data_type == "char" {
+                    text.trim_end_matches(' ')
+                } else {
+                    text
+                });
+                return Some(());
+            }
+            Kind::Decimal | Kind::Time | Kind::DateTime | Kind::Timestamp => {
+                bytes = with_scale(only(&bytes, "-:. ")?, definition.scale)?.into_bytes();
+            }
+            Kind::Flag if !matches!(bytes[..], [b'0' | b'1']) => return None,
+            _ => {}
+        }
+        kind.write(&bytes, row)
     }
 
     fn name(&self, index: usize) -> String {
@@ -202,6 +229,23 @@ impl Select {
     }
 }
 
+fn bytes_of(value: Value) -> Option<Vec<u8>> {
+    Some(match value {
+        Value::NULL => return None,
+        Value::Bytes(bytes) => bytes,
+        Value::Double(number) => format!("{number:e}").into_bytes(),
+        number => number.as_sql(true).into_bytes(),
+    })
+}
+
+/// A decimal or a time with this number of fractional digits, unless that would round it.
+fn with_scale(text: &str, scale: usize) -> Option<String> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let fraction = fraction.trim_end_matches('0');
+    let point = if scale == 0 { "" } else { "." };
+    (fraction.len() <= scale).then(|| format!("{whole}{point}{fraction:0<scale$}"))
+}
+
 /// The text, if it has nothing but digits and these signs.
 fn only<'b>(bytes: &'b [u8], signs: &str) -> Option<&'b str> {
     let text = std::str::from_utf8(bytes).ok().filter(|it| !it.is_empty())?;
@@ -228,6 +272,34 @@ fn expression(column: &Column) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_of_a_copy_gets_the_form_of_the_sources_events() {
+        for (data_type, scale, of_copy, own) in [
+            ("bigint", 0, r#""990""#, Some("990")),
+            ("tinyint", 0, "true", Some("1")),
+            ("decimal", 2, "9.9", Some(r#""9.90""#)),
+            ("decimal", 2, r#""9.999""#, None),
+            ("char", 0, r#""ab  ""#, Some(r#""ab""#)),
+            ("varchar", 0, "7", Some(r#""7""#)),
+            ("datetime", 3, r#""2026-01-31T08:15:00.5""#, Some(r#""2026-01-31T08:15:00.500""#)),
+            ("timestamp", 0, r#""2026-01-31T08:15:00""#, Some(r#""2026-01-31T08:15:00Z""#)),
+        ] {
+            let definition = Definition {
+                data_type: data_type.into(),
+                charset: "utf8mb4".into(),
+                scale,
+                ..Definition::default()
+            };
+            let table = TableName { database: "d".into(), table: "t".into() };
+            let select = Select::new(&table, vec![definition], &[]).unwrap();
+            let key = format!(r#"{{"k":{of_copy}}}"#);
+
+            let mut row = cdc::Row::new(cdc::Envelope::Debezium);
+            select.write_as_own(0, &cdc::parse_row(key.as_bytes()).unwrap()[0], &mut row);
+            assert_eq!(row.get(0), own, "{data_type}");
+        }
+    }
 
     #[test]
     fn a_page_continues_behind_a_key_which_cannot_contain_sql() {

@@ -173,8 +173,20 @@ impl Definition {
         let values =
             list(keys.iter().map(|it| format!("({})", list(it.iter().zip(key).map(cast)))));
         let wanted = list((1..=key.len()).map(|number| format!("k.column{number}")));
+
+        // A copy can have another scale or length, but an event must have that of the column.
+        let as_own = |(number, at): (usize, &usize)| {
+            let value = format!("k.column{number}");
+            let own = &self.shape.columns[*at].type_name;
+            if own.starts_with("numeric(") || own.starts_with("character(") {
+                format!("CASE {value} WHEN {value}::{own} THEN {value}::{own} ELSE {value} END")
+            } else {
+                value
+            }
+        };
+        let returned = list((1..).zip(key).map(as_own));
         format!(
-            "{}; SELECT t.tableoid IS NOT NULL, {wanted}{}{} FROM (VALUES {values}) k
+            "{}; SELECT t.tableoid IS NOT NULL, {returned}{}{} FROM (VALUES {values}) k
              LEFT JOIN {} t ON ({}) = ({wanted}) AND {}",
             self.set_search_path,
             if columns.is_empty() { "" } else { ", " },

@@ -6,6 +6,7 @@ use events::event::Event;
 
 use super::capture::Capture;
 use crate::column::{Column, Kind, TableName, fill};
+use crate::select::Select;
 use crate::session::RawRow;
 
 /// An event, and the reason why it is a dead letter, if it is one.
@@ -68,18 +69,23 @@ impl Converter {
         (self.writer.incremental(header, &self.after), fault)
     }
 
-    /// The delete of a row that only a copy has. `key` is a JSON object with the values of the columns `places`.
-    pub(super) fn stale(&mut self, header: Header<'_>, places: &[usize], key: &str) -> Vec<Record> {
+    /// The delete of a row that only a copy has. `key` is a JSON object with the copy's values.
+    pub(super) fn stale(&mut self, header: Header<'_>, select: &Select, key: &str) -> Vec<Record> {
         let fields = cdc::parse_row(key.as_bytes()).unwrap_or_default();
         let row = &mut self.before;
         row.clear();
         for (index, column) in self.columns.iter().enumerate() {
             let Some(field) =
-                places.iter().position(|it| *it == index).and_then(|at| fields.get(at))
+                select.key.iter().position(|place| *place == index).and_then(|at| fields.get(at))
             else {
                 row.absent();
                 continue;
             };
+            if select.write_as_own(index, field, row).is_some() {
+                continue;
+            }
+
+            // The column cannot hold this value, so only the copy has ever had it.
             match (field.bytes(), field.value.text()) {
                 (Ok(bytes), _) if column.kind == Kind::Binary => row.bytes(&bytes),
                 (_, Some(text)) if row.envelope() == Envelope::Canal => row.text(text),

@@ -254,7 +254,7 @@ async fn look_up(
         for (key, _) in keys.iter().zip(&literals).filter(|(_, it)| is_missing(it)) {
             let header = layout
                 .header(Op::Delete, event_id(name, &layout, &format!("delete-{}", records.len())));
-            records.extend(layout.converter.stale(header, &layout.select.key, key));
+            records.extend(layout.converter.stale(header, &layout.select, key));
         }
         records.extend(rows.iter().map(|row| record(name, &mut layout, row)));
     }
