@@ -59,6 +59,8 @@ const LOST_MAX: usize = 200;
 /// Limit (Connectors): Tables that the status of a flow lists as left out. A MySQL source leaves out
 /// no further tables, and waits for their keys instead.
 const OMITTED_MAX: usize = 100;
+/// [`Snapshots::try_sweep`] adds no job behind this many, because a position has a size limit.
+const SWEEPS_MAX: usize = 100;
 
 /// The part of a source's position that belongs to these snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -215,6 +217,22 @@ impl Snapshots {
     pub fn sweep(&mut self, table: &TableName) {
         let target = Some(String::new());
         self.progress.jobs.push_back(Job { target, ..Job::new(table.clone(), 0, true) });
+    }
+
+    /// Like [`Self::sweep`], for a table whose remaining rows are unchanged. If that is not
+    /// possible, it returns false, and the table needs a whole snapshot.
+    pub fn try_sweep(&mut self, table: &TableName) -> bool {
+        let has_key = self.shapes.get(table).is_some_and(|shape| !shape.key.is_empty());
+        if !has_key || self.progress.jobs.len() >= SWEEPS_MAX {
+            return false;
+        }
+
+        // The first job can already have passed the keys that are gone.
+        let mut waiting = self.progress.jobs.iter().skip(1);
+        if !waiting.any(|job| job.table == *table && job.sweeps) {
+            self.sweep(table);
+        }
+        true
     }
 
     /// Like [`Self::sweep`], for all tables. The position has no room for all their names, so

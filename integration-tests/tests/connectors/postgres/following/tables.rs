@@ -130,6 +130,34 @@ fn a_copy_follows_partitions_and_a_new_empty_one_causes_no_snapshot() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_removed_partition_causes_deletes_in_the_sources_types_and_no_rows() {
+    let rows = "DROP TABLE t; CREATE TABLE t (id numeric(5, 2) PRIMARY KEY, n int) PARTITION BY LIST (id);
+        CREATE TABLE t1 PARTITION OF t FOR VALUES IN (1); CREATE TABLE t2 PARTITION OF t FOR VALUES IN (2);
+        CREATE TABLE t3 PARTITION OF t FOR VALUES IN (3); CREATE TABLE t4 PARTITION OF t FOR VALUES IN (4);
+        INSERT INTO t SELECT generate_series(1, 4)";
+    let (server, cluster) =
+        super::capture::start("CREATE TABLE t (id numeric(7, 4) PRIMARY KEY, n int)");
+    server.sql("shop", rows);
+    cluster.ok("topic create changes --queues 1", "");
+    let topic = json!({"name": "topic", "type": "rocketmq", "config": {"topic": "changes"}});
+    let targets = [topic, server.copying_target(super::TABLE_PATH)];
+    super::save_flow(&cluster, "copy", &server.end("shop", json!({"tables": "t"})), &targets);
+    super::wait_until_streaming(&cluster, "copy");
+
+    let count = "SELECT count(*) FROM t";
+    server.wait_for_copy(&cluster, "copy", count);
+    server.sql("shop", "DROP TABLE t1; TRUNCATE t2; ALTER TABLE t DETACH PARTITION t4");
+    server.wait_for_copy(&cluster, "copy", count);
+
+    let messages = cluster.ok("sub changes --since start --limit 7", "");
+    assert_eq!(messages.matches(r#""op":"r""#).count(), 4, "{messages}");
+    for id in ["1.00", "2.00", "4.00"] {
+        assert!(messages.contains(&format!(r#"{{"before":{{"id":"{id}"}}"#)), "{messages}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn children_are_read_under_the_name_and_with_the_columns_of_their_parent() {
     let rows =
         "CREATE TABLE first (extra text, n int, id int PRIMARY KEY); ALTER TABLE first INHERIT t;

@@ -180,3 +180,14 @@ fn only_the_users_request_for_the_whole_table_settles_a_loss() {
     let deleted = lose("{}", &[request(1, Removal::Deletes)]).unwrap();
     assert!(lose(&deleted, &[]).is_some(), "the confirmation holds for later losses");
 }
+
+#[test]
+fn a_table_that_has_only_lost_rows_is_not_read_again() {
+    let mut snapshots = open("{}", &[], true);
+    assert!(!snapshots.try_sweep(&table()), "its key is unknown");
+
+    snapshots.describe(&table(), &shape("id:int"));
+    assert!((0..3).all(|_| snapshots.try_sweep(&table())));
+    let targets = snapshots.progress.jobs.iter().map(|job| job.target.as_deref());
+    assert_eq!(Vec::from_iter(targets), [Some(""); 2]);
+}

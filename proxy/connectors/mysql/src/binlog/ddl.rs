@@ -26,6 +26,8 @@ pub(crate) enum Effect {
 pub(crate) struct Alteration {
     pub columns: Columns,
     pub rows: Rows,
+    /// Whether the statement drops or empties partitions. It cannot have other clauses then.
+    pub only_removes: bool,
     /// The names of the dropped columns and the old names of the renamed ones, in lowercase.
     pub dropped: Vec<String>,
     /// The new name of each of `dropped` that is renamed, by its old name, in lowercase.
@@ -128,6 +130,7 @@ impl Alteration {
             "EXCHANGE" | "IMPORT" => (Columns::Kept, Rows::Received),
             "CONVERT" if is(&["TABLE"]) => (Columns::Kept, Rows::Received),
             "DROP" | "TRUNCATE" | "DISCARD" | "CONVERT" if is(&["PARTITION"]) => {
+                self.only_removes = true;
                 (Columns::Kept, Rows::Removed)
             }
             "ADD" if is(NO_COLUMN) && has(&["PRIMARY"]) => (Columns::Changed, Rows::Converted),

@@ -83,6 +83,9 @@ pub(super) fn apply(
         Rows::Kept => false,
         // If the definition has changed, the comparison of the two has decided.
         Rows::Converted => capture.has_copies && change != Some(SchemaChange::Alter),
+        Rows::Removed if matches!(effect, Effect::Alter(alteration) if alteration.only_removes) => {
+            capture.has_copies && !output.snapshots.try_sweep(&name.into())
+        }
         Rows::Changed | Rows::Removed => capture.has_copies,
         Rows::Received => capture.has_copies || capture.takes_snapshot,
     };

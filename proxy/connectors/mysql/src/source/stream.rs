@@ -366,7 +366,10 @@ impl<'a, 'o> Stream<'a, 'o> {
             None if self.capture.reports_truncation => self.output.truncate(name, header),
             None => {
                 self.output.snapshots.note_loss(&name.into());
-                self.output.snapshots.add(&name.into(), true);
+                self.output.snapshots.discard();
+                if !self.output.snapshots.try_sweep(&name.into()) {
+                    self.output.snapshots.add(&name.into(), true);
+                }
             }
             Some(effect) => {
                 let mut table = None;

@@ -1,6 +1,6 @@
 //! Collects events into chunks, and tracks which place in the log the flow has committed.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use cdc::{Header, Op, SchemaChange, Snapshots};
@@ -26,6 +26,10 @@ pub(super) struct Output {
     pub(super) is_unsettled: bool,
     /// The reasons why tables are not read, as of the last search of the catalog.
     pub(super) problems: Vec<String>,
+    /// The values whose hashes are in [`Position::parts`] and [`Position::entries`], if the catalog
+    /// was searched since the start. Only they show that nothing but partitions was removed.
+    pub(super) parts: HashMap<u32, BTreeMap<u32, u32>>,
+    pub(super) entries: HashMap<u32, BTreeMap<u32, String>>,
     reports_truncations: bool,
     reports_schemas: bool,
     /// The tables whose definitions were reported since the start.
@@ -60,6 +64,8 @@ impl Output {
             snapshots,
             is_unsettled: true,
             problems: Vec::new(),
+            parts: HashMap::new(),
+            entries: HashMap::new(),
             reports_truncations: config.reports_truncations,
             reports_schemas: config.reports_schemas,
             announced: HashSet::new(),
@@ -147,6 +153,14 @@ impl Output {
                 *known = if self.reports_truncations { due } else { Due::Stale };
             }
             self.is_unsettled = true;
+        }
+    }
+
+    /// Notes that the copies of a table have rows that it has lost, and need nothing else.
+    pub(super) fn shrink(&mut self, oid: u32, name: &TableName) {
+        self.is_unsettled = true;
+        if self.position.due.contains_key(&oid) || !self.snapshots.try_sweep(name) {
+            self.renew(oid, Due::Stale);
         }
     }
 

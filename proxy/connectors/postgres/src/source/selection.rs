@@ -12,6 +12,16 @@ use super::{slot, surroundings};
 use crate::client::Result;
 use crate::sql::list;
 
+/// What has happened to the partitions and children of a table without events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Parts {
+    Kept,
+    /// Some were removed or emptied.
+    Shrunk,
+    /// Some were rewritten, or attached with rows.
+    Changed,
+}
+
 /// Whether the publication no longer has a table that is read.
 pub(super) fn is_lost(table: &Candidate, position: &Position) -> bool {
     !table.is_published && table.defects.is_empty() && position.tables.contains_key(&table.oid)
@@ -75,11 +85,14 @@ pub(super) async fn select(
                 || table.can_be_unlogged && table.mark.has_other_file(*old)
         });
         let is_known = marks.contains_key(&table.oid);
-        let has_other_parts = note_parts(session, table, is_known, &tables, output).await?;
-        if config.setup.has_copies && (is_rewritten || has_other_parts) {
+        let parts = note_parts(session, table, is_known, &tables, output).await?;
+        if config.setup.has_copies && (is_rewritten || parts == Parts::Changed) {
             output.renew(table.root, Due::Stale);
+        } else if config.setup.has_copies && parts == Parts::Shrunk {
+            output.shrink(table.root, &table.root_name);
         }
     }
+    output.parts.retain(|oid, _| output.position.parts.contains_key(oid));
     if config.setup.has_copies {
         let known: Vec<_> = tables.iter().filter(|it| marks.contains_key(&it.oid)).collect();
         surroundings::follow_publication(session, config, &known, output).await?;
@@ -212,14 +225,14 @@ fn renamed(
     dues
 }
 
-/// Whether a partition or a child was removed, truncated or rewritten, or a partition with rows was attached.
+/// Records the partitions and children of a table, and compares them with the last ones.
 async fn note_parts(
     session: &mut Session,
     table: &Candidate,
     is_known: bool,
     tables: &[Candidate],
     output: &mut Output,
-) -> Result<bool> {
+) -> Result<Parts> {
     let position = &mut output.position;
     let hash = |last: u32| {
         catalog::hash(&list(table.parts.range(..=last).map(|(oid, file)| format!("{oid}:{file}"))))
@@ -228,16 +241,30 @@ async fn note_parts(
         Some((last, _)) => position.parts.insert(table.oid, (*last, hash(*last))),
         None => position.parts.remove(&table.oid),
     };
+    let last = old.map_or(0, |(last, _)| last);
+    let files = output.parts.insert(table.oid, table.parts.clone());
+
+    let mut parts = Parts::Kept;
     if old.is_some_and(|(last, known)| hash(last) != known) {
         output.snapshots.note_loss(&table.name);
-        return Ok(true);
+        let Some(files) = files else { return Ok(Parts::Changed) };
+
+        let replaced =
+            table.parts.range(..=last).filter(|(oid, file)| files.get(*oid) != Some(*file));
+        let replaced = list(replaced.map(|(oid, _)| oid.to_string()));
+        let query =
+            format!("SELECT FROM unnest('{{{replaced}}}'::oid[]) o WHERE pg_relation_size(o) > 0");
+        if may_have_rows(session, &query).await? {
+            return Ok(Parts::Changed);
+        }
+        parts = Parts::Shrunk;
     }
+
     // A new child gets a snapshot of its own.
-    let last = old.map_or(0, |it| it.0);
     let is_new = |oid: &&u32| is_known && **oid > last && !tables.iter().any(|it| it.oid == **oid);
     let added = list(table.parts.keys().filter(is_new).map(u32::to_string));
     if added.is_empty() {
-        return Ok(false);
+        return Ok(parts);
     }
     // `ATTACH PARTITION` updates the catalog rows of all columns. `PARTITION OF` writes them with those of the system
     // columns, and the stream has every row of such a partition.
@@ -247,8 +274,13 @@ async fn note_parts(
                           AND NOT a.attisdropped AND a.xmin = s.xmin AND a.cmin = s.cmin) THEN false
            ELSE pg_relation_size(attrelid) > 0 END"
     );
-    match session.client.query(&query).await {
+    Ok(if may_have_rows(session, &query).await? { Parts::Changed } else { parts })
+}
+
+/// The server refuses to tell the size of a table that is locked.
+async fn may_have_rows(session: &mut Session, query: &str) -> Result<bool> {
+    match session.client.query(query).await {
         Err(error) if error.code.is_empty() => Err(error),
-        attached => Ok(!attached.is_ok_and(|it| it.is_empty())),
+        result => Ok(!result.is_ok_and(|rows| rows.is_empty())),
     }
 }

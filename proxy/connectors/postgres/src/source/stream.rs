@@ -288,7 +288,7 @@ impl Stream<'_> {
                 }
             } else if self.config.setup.has_copies {
                 self.output.snapshots.note_loss(&table.name);
-                self.output.renew(table.root, Due::Stale);
+                self.output.shrink(table.root, &table.name);
             } else {
                 self.output.snapshots.discard();
             }
@@ -373,8 +373,10 @@ impl Stream<'_> {
         };
         if self.config.setup.has_copies && is_unknown(&self.selected) {
             self.search().await?;
-            if is_unknown(&self.selected) {
-                self.output.renew(root, Due::Stale);
+            if is_unknown(&self.selected)
+                && let Some(table) = self.selected.iter().find(|table| table.oid == root)
+            {
+                self.output.shrink(table.root, &table.root_name);
             }
         }
         Ok(())

@@ -50,6 +50,17 @@ pub(super) async fn follow_entries(
 ) -> Result<()> {
     let records = session.client.query(&entries_query(tables)).await?;
     let mut before = std::mem::take(&mut output.position.entries);
+    let earlier = std::mem::take(&mut output.entries);
+    // The comparison of the table's parts has taken care of those that are gone.
+    let has_only_lost_parts = |owner: u32, kept: &BTreeMap<u32, String>| {
+        let is_gone = |id: &u32| !tables.iter().any(|table| table.parts.contains_key(id));
+        earlier.get(&owner).is_some_and(|earlier| {
+            let last = earlier.last_key_value().map_or(0, |(id, _)| *id);
+            let left = earlier.iter().filter(|(id, text)| text.is_empty() || !is_gone(id));
+            left.eq(kept.range(..=last))
+        })
+    };
+
     let mut changed = BTreeSet::<u32>::new();
     for record in records {
         let owner = record.parsed::<u32>(0)?;
@@ -59,13 +70,17 @@ pub(super) async fn follow_entries(
         let hash = |last: u32| {
             catalog::hash(&list(entries.range(..=last).map(|(id, text)| format!("{id}:{text}"))))
         };
-        if before.remove(&owner).is_some_and(|(last, known)| hash(last) != known) {
+        if before.remove(&owner).is_some_and(|(last, known)| hash(last) != known)
+            && !(users.is_empty() && has_only_lost_parts(owner, &entries))
+        {
             changed.extend(serde_json::from_str(&users).unwrap_or_else(|_| vec![owner]));
         }
         let last = entries.last_key_value().map_or(0, |it| *it.0);
         output.position.entries.insert(owner, (last, hash(last)));
+        output.entries.insert(owner, entries);
     }
-    changed.extend(before.into_keys());
+    changed
+        .extend(before.into_keys().filter(|owner| !has_only_lost_parts(*owner, &BTreeMap::new())));
     for table in tables.iter().filter(|it| it.members().any(|oid| changed.contains(&oid))) {
         output.renew(table.root, Due::Stale);
     }
