@@ -125,6 +125,10 @@ pub(crate) fn run(args: Args) -> Result<()> {
             if !comparison.differences.is_empty() {
                 bail!("the queues differ between FerroMQ and the RocketMQ broker");
             }
+            ensure!(
+                comparison.queues > 0,
+                "nothing was compared, because the store has no consume queues of a RocketMQ broker"
+            );
         }
         Command::Restore(args) => changed(restore(&args, output)?)?,
         Command::Unpack { file, out, arguments } => {

@@ -128,11 +128,17 @@ impl Source for KafkaSource {
 
     fn check(&self) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(async move {
-            // The check of the cluster reports a failure to reach it.
-            let matching = self.topics.matching(&self.cluster).await.unwrap_or_default();
+            let (matching, failure) = match self.topics.matching(&self.cluster).await {
+                Ok(matching) => (matching, None),
+                Err(error) => (Default::default(), Some(error)),
+            };
             let mut topics = self.topics.names.clone();
             topics.extend(matching.into_iter().take(CHECKED_TOPICS_MAX).map(|(name, _)| name));
             let mut findings = self.cluster.check(&topics, Operation::Read).await;
+            // The check of the cluster reports a failure to reach it.
+            if let Some(error) = failure.filter(|_| findings.is_empty()) {
+                findings.push(Finding::error(format!("the topics cannot be listed: {error}")));
+            }
             if findings.is_empty() && topics.is_empty() {
                 findings.push(Finding::warning(self.no_match()));
             }

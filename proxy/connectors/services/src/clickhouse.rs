@@ -268,6 +268,10 @@ impl ClickHouse {
         });
         // Older servers do not have this statement.
         let grant = self.select(&format!("CHECK GRANT INSERT ON {table}")).await;
+        if let Err(why) = &grant {
+            let problem = format!("the right to insert into {table} was not checked: {why}");
+            findings.push(Finding::warning(problem));
+        }
         if grant.is_ok_and(|row| row["result"] == 0) {
             let user = quoted(row["user"].as_str().unwrap_or_default(), '`');
             let finding = Finding::error(format!("the user may not insert into {table}"));

@@ -23,7 +23,13 @@ use crate::{namesakes, schemas, source_warnings};
 const RATE_PERIOD_MS: i64 = 3_600_000;
 const RATE_PERIOD_MS_MIN: i64 = 1000;
 /// The time for describing the tables of a database, before the targets are checked.
-const TABLES_TIMEOUT: Duration = Duration::from_secs(4);
+const TABLES_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time for both. A client waits 30 seconds for the answer.
+const TARGETS_TIMEOUT: Duration = Duration::from_secs(28);
+const NOT_CONTACTED: &str = "the settings are valid; the receiver was not contacted";
+
+/// The tables that a flow copies, or the reason why they are unknown.
+type SourceTables = worker::Result<Vec<SourceTable>>;
 
 /// Tests the brokers, the source, the lookup topics and the targets of a plan. A draft has no identity.
 pub(crate) async fn check(
@@ -83,14 +89,14 @@ pub(crate) async fn check(
             ..warning("state", detail)
         });
     }
-    let tables = async {
-        let reading = limited(TABLES_TIMEOUT, source_tables(shared, context, plan, identity));
-        reading.await.ok().flatten().unwrap_or_default()
-    };
     let targets = async {
-        let tables = tables.await;
-        let indexes = 0..plan.targets().len();
-        join_all(indexes.map(|index| check_target(shared, context, plan, index, &tables))).await
+        let started = clock::instant();
+        let reading = limited(TABLES_TIMEOUT, source_tables(shared, context, plan, identity));
+        let tables = reading.await.and_then(|tables| tables);
+
+        let limit = INSPECTION_TIMEOUT.min(TARGETS_TIMEOUT.saturating_sub(started.elapsed()));
+        let check = |index| check_target(shared, context, plan, index, &tables, limit);
+        join_all((0..plan.targets().len()).map(check)).await
     };
     let (source, targets) = tokio::join!(check_outside(shared, context, plan, identity), targets);
     let conflicts = Box::pin(namesakes::conflicts(shared, context, plan, identity)).await;
@@ -141,25 +147,42 @@ async fn check_outside(
     of_findings(format!("source `{}`", outside.kind), findings)
 }
 
-/// The tables that a flow copies. The check of the source reports why they cannot be read.
 async fn source_tables(
     shared: &Shared,
     context: &Arc<Context>,
     plan: &Plan,
     identity: Option<&Identity>,
-) -> Option<Vec<SourceTable>> {
-    plan.targets().iter().find(|it| flow::is_copy(&it.target))?;
-    let outside = Outside::open(&*shared.host, context, plan, identity)?.ok()?;
-    let database = outside.source.database()?;
-    let mut session = database.connect().await.ok()?;
+) -> SourceTables {
     let mut tables = Vec::new();
-    for name in database.tables().await.ok()? {
-        let shape = session.shape(&name).await.ok()?;
+    if !plan.targets().iter().any(|target| flow::is_copy(&target.target)) {
+        return Ok(tables);
+    }
+    let outside = Outside::open(&*shared.host, context, plan, identity).transpose()?;
+    let Some(database) = outside.as_ref().and_then(|outside| outside.source.database()) else {
+        return Ok(tables);
+    };
+
+    let mut session = database.connect().await.map_err(|error| error.0)?;
+    for name in database.tables().await.map_err(|error| error.0)? {
+        let shape = session.shape(&name).await.map_err(|error| format!("{name}: {error}"))?;
         let probe = database.probe(&name);
         let shape = shape.filter(|shape| !database.leaves_out(&name, shape));
         tables.extend(shape.map(|shape| SourceTable { name, shape, probe }));
     }
-    Some(tables)
+    Ok(tables)
+}
+
+/// The finding for a copy whose tables cannot be compared with those of the source.
+fn not_compared(plan: &Plan, index: usize, tables: &SourceTables) -> Option<Finding> {
+    let problem = "its tables were not compared with those of the source";
+    match tables {
+        _ if !flow::is_copy(&plan.targets()[index].target) => None,
+        Err(reason) => Some(Finding::error(format!("{problem}, which cannot be listed: {reason}"))),
+        Ok(tables) if tables.is_empty() || plan.passes_unchanged(index) => None,
+        Ok(_) => Some(Finding::warning(format!(
+            "{problem}, because steps, edits or `body` can change the rows"
+        ))),
+    }
 }
 
 async fn check_brokers(shared: &Shared, plan: &Plan) -> worker::Result<String> {
@@ -241,13 +264,15 @@ async fn check_target(
     context: &Arc<Context>,
     plan: &Plan,
     index: usize,
-    tables: &[SourceTable],
+    tables: &SourceTables,
+    limit: Duration,
 ) -> Vec<Check> {
     let target = &plan.targets()[index].target;
+    let omission = not_compared(plan, index, tables);
     let is_copied = |it: &&SourceTable| {
         flow::is_copy(target) && plan.passes_unchanged(index) && plan.may_select(index, &it.probe)
     };
-    let tables: Vec<SourceTable> = tables.iter().filter(is_copied).cloned().collect();
+    let tables: Vec<SourceTable> = tables.iter().flatten().filter(is_copied).cloned().collect();
     let subject = format!("target `{}`", target.name);
     let asking = async {
         let compiled = Arc::new(shared.host.compile_target(plan.name(), target)?);
@@ -261,9 +286,10 @@ async fn check_target(
                 more.retain(|it| !findings.contains(it));
                 findings.append(&mut more);
             }
+            findings.extend(omission);
             Some(findings)
         };
-        let findings = limited(INSPECTION_TIMEOUT, checking).await?;
+        let findings = limited(limit, checking).await?;
         worker::Result::<_>::Ok((compiled, findings))
     };
     let outcome = match asking.await {
@@ -271,7 +297,8 @@ async fn check_target(
         Ok((compiled, None)) => Box::pin(check_address(shared, context, &compiled)).await,
         Err(reason) => Err(reason),
     };
-    vec![of_outcome(subject, outcome)]
+    let check = of_outcome(subject, outcome);
+    vec![Check { warning: check.detail == NOT_CONTACTED, ..check }]
 }
 
 /// Tests the receiver of a target whose type has no test of its own.
@@ -300,7 +327,7 @@ async fn check_address(
         None => is_inside(target).then(|| context.backend.clone()),
     };
     let (Some(backend), Some(topic)) = (backend, target.topic()) else {
-        return Ok("the settings are valid; the receiver was not contacted".to_owned());
+        return Ok(NOT_CONTACTED.to_owned());
     };
     let stored = topics::resolve(&backend, &topic).await.map_err(|failed| failed.to_string())?;
     match backend.route(&stored).await.map_err(|failed| failed.to_string())? {

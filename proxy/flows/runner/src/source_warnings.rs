@@ -49,7 +49,9 @@ pub(crate) async fn find(
             }
         }
     };
-    drop(limited(TIMEOUT, searching).await);
+    if let Err(reason) = limited(TIMEOUT, searching).await {
+        warnings.push(format!("the stored messages of the source were not all checked: {reason}"));
+    }
 
     warnings.extend(plan.review().missing_attributes(&sample));
     warnings

@@ -221,7 +221,11 @@ async fn test_topics(source: &Site, names: &[&String]) -> worker::Result<String>
 fn summary(definition: &Definition, names: &[&String]) -> String {
     let summary = match names.len() {
         1 => "1 topic matches, and the mirror may read it".to_owned(),
-        count => format!("{count} topics match, and the mirror may read them"),
+        count @ ..=TOPICS_MAX => format!("{count} topics match, and the mirror may read them"),
+        count => format!(
+            "{count} topics match, and the mirror may read the first {TOPICS_MAX}; the others were \
+             not tried"
+        ),
     };
     let names = names.iter().map(|name| name.as_str()).collect();
     match pattern::unmatched(
@@ -235,7 +239,7 @@ fn summary(definition: &Definition, names: &[&String]) -> String {
     }
 }
 
-/// Returns the reason if the user may not read a retry or dead-letter topic.
+/// Returns the reason if a retry or dead-letter topic cannot be read.
 async fn refusal(source: &Site, name: &str) -> Option<String> {
     let topic = source.full_name(name);
     let reading = async {
@@ -245,7 +249,10 @@ async fn refusal(source: &Site, name: &str) -> Option<String> {
             None => Ok(()),
         }
     };
-    let failed = reading.await.err().filter(|it| it.has_code(ReplyCode::NoPermission))?;
+    let failed = reading.await.err().filter(|failed| !failed.has_code(ReplyCode::TopicNotExist))?;
+    if !failed.has_code(ReplyCode::NoPermission) {
+        return Some(format!("the permission to read `{topic}` was not checked: {failed}"));
+    }
     Some(format!(
         "cannot read `{topic}` ({failed}); allow Sub and Get for the group and its dead-letter topic, or add the \
          group to `excludeGroups`"

@@ -196,7 +196,14 @@ impl Check<'_> {
     }
 
     async fn cascades(&mut self, table: &TableName) {
-        let rules = crate::schema::cascades(&mut self.session, table).await.unwrap_or_default();
+        let rules = match crate::schema::cascades(&mut self.session, table).await {
+            Ok(rules) => rules,
+            Err(failure) => {
+                let problem =
+                    format!("the foreign keys of {table} were not checked: {}", failure.message);
+                return self.findings.push(Finding::warning(problem));
+            }
+        };
         for parent in BTreeSet::from_iter(rules.iter().map(|it| TableName::from(&it.parent))) {
             let sql = format!("SHOW CREATE TABLE {}", parent.quoted());
             if self.session.one::<2>(&sql, &[]).await.is_err_and(|it| it.is_denial()) {

@@ -82,7 +82,13 @@ pub(crate) async fn preview(context: &Context, limit: Duration) -> Vec<String> {
     let surveying = async {
         match tokio::time::timeout(limit, Box::pin(Survey::default().pass(context, false))).await {
             Ok(leftovers) => [leftovers.warnings, leftovers.failures].concat(),
-            Err(_) => load(context).await.unwrap_or_default().warnings,
+            Err(_) => {
+                let mut warnings = load(context).await.unwrap_or_default().warnings;
+                warnings.push(format!(
+                    "The retries and dead letters at the source were not checked within {limit:?}."
+                ));
+                warnings
+            }
         }
     };
     let (surveyed, further) = tokio::join!(surveying, Box::pin(further(context, false)));

@@ -205,6 +205,11 @@ pub(super) fn verify(server: &Server, args: &VerifyArgs) -> Result<()> {
         listed.extend(differences.into_iter().map(row));
     }
     drop(progress);
+
+    let is_compared = |table: &String| results.iter().any(|result| result["table"] == *table);
+    lines.extend(tables.iter().filter(|table| !is_compared(table)).map(|table| {
+        format!("not compared: {table}, because no target's `when` selects the whole table")
+    }));
     lines.extend(omitted.iter().map(|omission| format!("not compared: {}", omission.reason)));
     server.out.tell(&json!({"tables": results, "omitted": omitted}), || {
         let is_csv = server.out.format() == Format::Csv;
