@@ -155,6 +155,9 @@ impl Step {
                     _ => Outcome::Keep,
                 }
             }
+            Action::Parse(parse) if data::is_deletion(event) => {
+                parse.with_plain_key(event)?.map_or(Outcome::Keep, Outcome::Replace)
+            }
             // The other steps work on the data, and would give a deletion a value or lose it.
             _ if data::is_deletion(event) => Outcome::Keep,
             Action::Map(expression) => {

@@ -116,6 +116,11 @@ pub(crate) fn compile_all(
             let reason = "the flow would read its own output; write to another topic or bus";
             return Err(item.required("config")?.required(key)?.error(reason));
         }
+        if is_copy(&target.target) && encodes_values(source) {
+            let reason = "a copy cannot read Debezium's encodings without their schema; remove \
+                          `values` from the source, or keep the copy with another flow";
+            return Err(item.required("config")?.error(reason));
+        }
         targets.push(target);
     }
     let has_condition = targets.iter().any(|target| matches!(target.when, When::Matches(_)));
@@ -197,6 +202,14 @@ fn settings(field: &Field<'_>) -> Checked<rule::Target> {
         rule::Target::deserialize(&json).map_err(|error| value.error(error))?;
     }
     rule::Target::deserialize(&json).map_err(|error| field.error(error))
+}
+
+/// Whether the source reads a database, and writes its dates and times as numbers.
+fn encodes_values(source: &Source) -> bool {
+    let database =
+        source.outside.as_ref().filter(|source| matches!(&*source.kind, "postgres" | "mysql"));
+    let values = database.and_then(|database| database.config.get("values")?.constant());
+    values.is_some_and(|values| values != "text")
 }
 
 /// The parameter by which the target writes to the source, if it visibly does.

@@ -29,7 +29,7 @@ pub use origin::Origin;
 pub use parameters::{
     COLUMNS_EXCLUDED, ENVELOPE, EVOLVE_SCHEMA, FOLLOW_COLUMNS, KEY, KEYS, MERGE_SCHEMAS, MODE,
     Mode, SCHEMA_CHANGES, SNAPSHOT, TABLES, TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TargetOptions,
-    UNIQUE_CONFLICTS, UNKNOWN_FIELDS, UnknownFields,
+    UNIQUE_CONFLICTS, UNKNOWN_FIELDS, UnknownFields, VALUES,
 };
 pub use pattern::TablePatterns;
 pub use plan::{Action, Destination, Plan, Statement};
@@ -41,7 +41,7 @@ pub use snapshots::{KEYS_MAX, Progress, Snapshots, Step};
 pub use steps::Work;
 pub use types::{Engine, SqlType};
 pub use value::{Envelope, Field, Op, Value, field, parse_row, row_to_json};
-pub use writer::{Column, Format, Header, Table, Writer, sql_type};
+pub use writer::{Column, Format, Header, Table, Values, Writer, sql_type};
 pub use zones::with_zones;
 
 #[cfg(test)]

@@ -1,148 +1,153 @@
-//! Converts Debezium's encoded decimals, bits, dates and times to text, if a message includes its schema.
+//! Converts between text and Debezium's encodings of decimals, dates and times.
 
-use std::collections::HashMap;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use formats::connect::Schema;
+use jiff::civil::{Date, DateTime};
+use json::scan;
+use num_bigint::BigInt;
 
-use json::Json;
-use remoting::clock;
+use crate::value::{Field, Value};
 
-use crate::value::{Field, Value, field, parse_row};
+const EPOCH: Date = Date::constant(1970, 1, 1);
 
-/// The size limit of an encoded decimal. The time to convert one grows with the square of its size.
-const DECIMAL_BYTES_MAX: usize = 1024;
-/// The bits of a wider column are not filled with zeros.
-const BITS_MAX: usize = 65_536;
-const SCALE_MAX: u32 = 16_383;
-/// The size limit of the decoded values of a row. A scale or a length can make a short value very long.
-const DECODED_BYTES_MAX: usize = 16 << 20;
-/// The seconds from 1970 to the years 1 and 10000.
-const SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_207_200;
+/// The form in which Debezium writes the values of a column, where that is not their text.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Encoding {
+    /// The unscaled number in Base64.
+    Decimal,
+    /// The same in an object that also has the scale.
+    VariableDecimal,
+    Date,
+    /// With the number of fractional digits of the column, if its type tells it.
+    Time(Option<usize>),
+    Timestamp(Option<usize>),
+    /// It stays text, but gets this number of fractional digits.
+    ZonedTimestamp(usize),
+}
 
-/// Replaces the encoded values in `row`. `schema` describes the whole envelope.
-pub(crate) fn decode(schema: &Json<'_>, row: &mut [Field<'_>]) -> Result<(), String> {
-    let after = children(schema).iter().find(|it| text(it, "field") == Some("after"));
-    let mut columns = HashMap::new();
-    for column in after.map(children).unwrap_or_default() {
-        if let (Some(name), Some(kind)) = (text(column, "field"), text(column, "name")) {
-            columns.insert(name, (kind, column));
-        }
-    }
-    let mut bytes = 0;
-    for field in row.iter_mut().filter(|it| it.value != Value::Null) {
-        let Some((name, (kind, column))) = columns.remove_entry(&*field.name) else { continue };
-        let kind = kind
-            .strip_prefix("io.debezium.")
-            .or_else(|| kind.strip_prefix("org.apache.kafka.connect."));
-        let number = || field.value.text()?.parse::<i64>().ok();
-        let decoded = match (kind.unwrap_or_default(), &field.value) {
-            ("data.Decimal", Value::Text(_)) => {
-                let scale = member(column, "parameters").and_then(|it| text(it, "scale"));
-                scale.and_then(|scale| decimal(&field.bytes().ok()?, scale))
-            }
-            ("data.VariableScaleDecimal", Value::Json(object)) => variable_decimal(object),
-            ("data.Bits", Value::Text(_)) => {
-                let length = member(column, "parameters").and_then(|it| text(it, "length"));
-                length.and_then(|length| bits(&field.bytes().ok()?, length.parse().ok()?))
-            }
-            ("time.Date" | "data.Date", _) => number().and_then(date),
-            ("time.Timestamp" | "data.Timestamp", _) => number().and_then(|it| timestamp(it, 3)),
-            ("time.MicroTimestamp", _) => number().and_then(|it| timestamp(it, 6)),
-            ("time.NanoTimestamp", _) => number().and_then(|it| timestamp(it, 9)),
-            ("time.Time" | "data.Time", _) => number().map(|it| time(it, 3)),
-            ("time.MicroTime" | "time.MicroDuration", _) => number().map(|it| time(it, 6)),
-            ("time.NanoTime", _) => number().map(|it| time(it, 9)),
-            _ => continue,
-        };
-        let invalid = || format!("the field `{name}` is out of range or does not match its schema");
-        let decoded = decoded.ok_or_else(invalid)?;
-        bytes += decoded.len();
-        if bytes > DECODED_BYTES_MAX {
-            return Err(format!(
-                "with the field `{name}`, the decoded values of the row exceed {DECODED_BYTES_MAX} bytes"
-            ));
-        }
-        field.value = Value::Text(decoded.into());
+/// Replaces the encoded values in `row` by their text. `schema` describes the whole envelope.
+pub(crate) fn decode(schema: &Schema, row: &mut [Field<'_>]) -> Result<(), String> {
+    let Some(columns) = schema.field("after") else { return Ok(()) };
+
+    // One buffer has all values, so that its size limit applies to the whole row.
+    let mut decoded = String::new();
+    for field in row.iter_mut().filter(|field| field.value != Value::Null) {
+        let Some(column) = columns.field(&field.name) else { continue };
+        let mut encoded = String::new();
+        field.value.write(&mut encoded);
+
+        let start = decoded.len();
+        column.decode(&field.name, &encoded, &mut decoded)?;
+        let json = &decoded[start..];
+        field.value = Value::Text(scan::string(json).as_deref().unwrap_or(json).to_owned().into());
     }
     Ok(())
 }
 
-fn member<'j, 'a>(object: &'j Json<'a>, name: &str) -> Option<&'j Json<'a>> {
-    let json::Value::Object(members) = &object.value else { return None };
-    members.iter().find(|member| member.key == name).map(|member| &member.value)
-}
+impl Encoding {
+    /// `type_name` is the name of a type, or of an array of it, as the server writes it.
+    pub(crate) fn of(type_name: &str, is_postgres: bool) -> Option<Self> {
+        let size = type_name.split(['(', ')']).nth(1);
+        let digits = size.and_then(|size| size.parse().ok()).or(is_postgres.then_some(6));
+        let has_zone = type_name.contains("with time zone");
 
-fn text<'j>(object: &'j Json<'_>, name: &str) -> Option<&'j str> {
-    let json::Value::Text(text) = &member(object, name)?.value else { return None };
-    Some(text)
-}
-
-fn children<'j, 'a>(schema: &'j Json<'a>) -> &'j [Json<'a>] {
-    match member(schema, "fields").map(|it| &it.value) {
-        Some(json::Value::Array(items)) => items,
-        _ => &[],
+        Some(match type_name.split(['(', ' ', '[']).next()? {
+            "numeric" if size.is_none() => Self::VariableDecimal,
+            // The text of a value does not show a negative scale.
+            "numeric" if type_name.contains('-') => return None,
+            "numeric" | "decimal" | "money" => Self::Decimal,
+            "date" => Self::Date,
+            "time" if !has_zone => Self::Time(digits),
+            "timestamp" if has_zone => Self::ZonedTimestamp(digits.filter(|digits| *digits > 0)?),
+            // MySQL's `timestamp` has a zone, and all its digits.
+            "timestamp" if !is_postgres => return None,
+            "timestamp" | "datetime" => Self::Timestamp(digits),
+            _ => return None,
+        })
     }
-}
 
-fn variable_decimal(object: &str) -> Option<String> {
-    let parts = parse_row(object.as_bytes()).ok()?;
-    decimal(&field(&parts, "value")?.bytes().ok()?, field(&parts, "scale")?.value.text()?)
-}
+    pub(crate) fn is_decimal(self) -> bool {
+        matches!(self, Self::Decimal | Self::VariableDecimal)
+    }
 
-/// `bytes` is the unscaled value in two's complement, most significant byte first.
-fn decimal(bytes: &[u8], scale: &str) -> Option<String> {
-    let scale = scale.parse::<i32>().ok().filter(|it| it.unsigned_abs() <= SCALE_MAX)?;
-    let is_negative = *bytes.first().filter(|_| bytes.len() <= DECIMAL_BYTES_MAX)? >= 0x80;
-    // The least significant digit is first.
-    let mut digits: Vec<u8> = Vec::new();
-    let mut multiply_and_add = |factor: u32, mut carry: u32| {
-        for digit in &mut digits {
-            carry += u32::from(*digit) * factor;
-            (*digit, carry) = ((carry % 10) as u8, carry / 10);
+    /// Appends the JSON `value` in this encoding. A value that has none, such as `NaN`, stays text.
+    pub(crate) fn write(self, value: &str, out: &mut String) {
+        if value.starts_with('[') {
+            out.push('[');
+            for element in scan::elements(value) {
+                scan::separate(out);
+                self.write(element, out);
+            }
+            out.push(']');
+        } else {
+            let encoded = scan::string(value).and_then(|text| self.encode(&text));
+            out.push_str(encoded.as_deref().unwrap_or(value));
         }
-        while carry > 0 {
-            digits.push((carry % 10) as u8);
-            carry /= 10;
-        }
-    };
-    for byte in bytes {
-        multiply_and_add(256, u32::from(if is_negative { !byte } else { *byte }));
     }
-    multiply_and_add(1, u32::from(is_negative));
-    let places = scale.max(0) as usize;
-    digits.resize(digits.len().max(places + 1), 0);
-    let mut text: String = digits.iter().rev().map(|digit| char::from(b'0' + digit)).collect();
-    match places {
-        0 => text.push_str(&"0".repeat(scale.unsigned_abs() as usize)),
-        _ => text.insert(text.len() - places, '.'),
+
+    fn encode(self, text: &str) -> Option<String> {
+        let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+        let unscaled = || {
+            let number: BigInt = [whole, fraction].concat().parse().ok()?;
+            Some(BASE64_STANDARD.encode(number.to_signed_bytes_be()))
+        };
+        let in_unit = |microseconds: i128, digits: usize| {
+            (microseconds / if digits <= 3 { 1000 } else { 1 }).to_string()
+        };
+
+        Some(match self {
+            Self::Decimal => format!("\"{}\"", unscaled()?),
+            Self::VariableDecimal => {
+                format!(r#"{{"scale":{},"value":"{}"}}"#, fraction.len(), unscaled()?)
+            }
+            Self::Date => (text.parse::<Date>().ok()? - EPOCH).get_days().to_string(),
+            Self::Time(digits) => in_unit(microseconds(whole, fraction)?, digits.unwrap_or(6)),
+            Self::Timestamp(_) if text == "infinity" => i64::MAX.to_string(),
+            Self::Timestamp(_) if text == "-infinity" => i64::MIN.to_string(),
+            Self::ZonedTimestamp(digits) => {
+                let text = text.strip_suffix('Z')?;
+                let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+                format!("\"{whole}.{fraction:0<digits$}Z\"")
+            }
+            // MySQL's values always have all digits of their column.
+            Self::Timestamp(digits) => {
+                let since_epoch = text.parse::<DateTime>().ok()?.duration_since(EPOCH.into());
+                in_unit(since_epoch.as_micros(), digits.unwrap_or(fraction.len()))
+            }
+        })
     }
-    Some(if is_negative { format!("-{text}") } else { text })
 }
 
-/// `bytes` has the least significant byte first. A column without a limit has the length 2^31 - 1.
-fn bits(bytes: &[u8], length: usize) -> Option<String> {
-    let length = if length > BITS_MAX { 8 * bytes.len() } else { length };
-    let is_set = |at: usize| bytes.get(at / 8).is_some_and(|byte| byte >> (at % 8) & 1 == 1);
-    let digits = (0..length).rev().map(|at| if is_set(at) { '1' } else { '0' });
-    (!(length..8 * bytes.len()).any(is_set)).then(|| digits.collect())
+/// `whole` is a time of day, or one of MySQL's durations such as `-838:59:59`.
+fn microseconds(whole: &str, fraction: &str) -> Option<i128> {
+    let sign = if whole.starts_with('-') { -1 } else { 1 };
+    let mut parts = whole.trim_start_matches('-').split(':');
+    let seconds =
+        parts.try_fold(0, |sum: i128, part| Some(60 * sum + part.parse::<i128>().ok()?))?;
+    Some(sign * (seconds * 1_000_000 + format!("{fraction:0<6}").parse::<i128>().ok()?))
 }
 
-fn date(days: i64) -> Option<String> {
-    Some(timestamp(days.checked_mul(86_400_000)?, 3)?.get(..10)?.to_owned())
-}
-
-/// `ticks` counts units of ten to the power of `-places` seconds.
-fn timestamp(ticks: i64, places: usize) -> Option<String> {
-    let unit = 10_i64.pow(places as u32);
-    let seconds = Some(ticks.div_euclid(unit)).filter(|it| SECONDS.contains(it))?;
-    let whole = clock::rfc3339(seconds * 1000);
-    Some(format!("{}.{:0places$}", whole.get(..19)?, ticks.rem_euclid(unit)))
-}
-
-fn time(ticks: i64, places: usize) -> String {
-    let sign = if ticks < 0 { "-" } else { "" };
-    let unit = 10_u64.pow(places as u32);
-    let seconds = ticks.unsigned_abs() / unit;
-    let fraction = ticks.unsigned_abs() % unit;
-    let hours = seconds / 3600;
-    let minutes = seconds / 60 % 60;
-    format!("{sign}{hours:02}:{minutes:02}:{:02}.{fraction:0places$}", seconds % 60)
+#[test]
+fn values_get_debeziums_encoding() {
+    for (type_name, is_postgres, value, encoded) in [
+        ("numeric(12,2)", true, r#""-1.28""#, r#""gA==""#),
+        ("numeric", true, r#""128""#, r#"{"scale":0,"value":"AIA="}"#),
+        ("numeric", true, r#""NaN""#, r#""NaN""#),
+        ("date[]", true, r#"["9999-12-31",null]"#, "[2932896,null]"),
+        ("time(0) without time zone", true, r#""08:15:01""#, "29701000"),
+        ("timestamp without time zone", true, r#""1970-01-01T00:00:01""#, "1000000"),
+        (
+            "timestamp(2) with time zone",
+            true,
+            r#""2026-02-03T08:15:00Z""#,
+            r#""2026-02-03T08:15:00.00Z""#,
+        ),
+        ("time", false, r#""-25:00:00.5""#, "-90000500000"),
+        ("datetime", false, r#""1969-12-31T23:59:59.500""#, "-500"),
+        ("datetime", false, r#""1970-01-01T00:00:00.0001""#, "100"),
+    ] {
+        let mut out = String::new();
+        Encoding::of(type_name, is_postgres).unwrap().write(value, &mut out);
+        assert_eq!(out, encoded, "{type_name}");
+    }
 }

@@ -56,6 +56,14 @@ pub const KEYS: Parameter = Parameter::setting(
 )
 .with_default("table");
 
+pub const VALUES: Parameter = Parameter::setting(
+    "values",
+    ValueKind::Choice(&["text", "debezium", "debeziumTimes"]),
+    "The form of decimals, dates and times: their text, Debezium's Base64 and numbers, or only its \
+     numbers. With the last two, an object of key columns has the order of the key, as in Debezium.",
+)
+.with_default("text");
+
 pub const TOMBSTONES: Parameter = Parameter::setting(
     "tombstones",
     ValueKind::Boolean,

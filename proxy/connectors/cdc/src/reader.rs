@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use formats::connect::Schema;
 use json::{Json, Member};
 
 use crate::logical;
@@ -54,7 +55,7 @@ impl<'a> Change<'a> {
             if payload.value == json::Value::Null {
                 return Ok(Vec::new());
             }
-            schema = members.take("schema");
+            schema = members.take("schema").as_ref().and_then(Schema::of);
             members = Members::of(payload).ok_or(NO_CHANGE)?;
         }
         let mut changes = if members.has("op") {

@@ -10,7 +10,6 @@ fn writer(envelope: Envelope) -> Writer {
         name: name.into(),
         type_name: type_name.into(),
         sql_type,
-        is_key: name == "id",
     };
     let table = Table {
         kind: "postgres",
@@ -20,6 +19,7 @@ fn writer(envelope: Envelope) -> Writer {
         database: "shop".into(),
         schema: Some("public".into()),
         name: "t".into(),
+        key: vec![0],
         columns: vec![
             column("id", "bigint", sql_type::BIGINT),
             column("b", "bytea", sql_type::BLOB),
@@ -34,7 +34,7 @@ fn only_debeziums_key_becomes_the_key_of_the_message() {
     for (has_object_keys, key, tombstone_key) in
         [(true, Some(r#"{"id":7}"#), r#"{"id":7}"#), (false, None, "public.t:7")]
     {
-        let format = Format { envelope: Envelope::Debezium, has_object_keys, has_tombstones: true };
+        let format = Format { has_object_keys, has_tombstones: true, ..Envelope::Debezium.into() };
         let mut writer = Writer::new(writer(Envelope::Debezium).table().clone(), format);
         let header = |op| Header { id: "1".into(), op, changed_ms: 5, now_ms: 6, log: "" };
         let mut row = Row::new(Envelope::Debezium);

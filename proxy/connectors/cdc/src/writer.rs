@@ -4,10 +4,12 @@ use connector::tombstone;
 use connector::{INCREMENTAL, Settings, Shape};
 use events::event::message::PARTITION_KEY;
 use events::event::{Event, SourceRecord};
+use events::rule::Invalid;
 use json::write_text;
 use remoting::clock;
 
-use crate::parameters::{KEYS, TOMBSTONES};
+use crate::logical::Encoding;
+use crate::parameters::{KEYS, TOMBSTONES, VALUES};
 use crate::row::Row;
 use crate::schema::{self, ALL_ROWS, SchemaChange};
 use crate::value::{Envelope, Op};
@@ -54,6 +56,8 @@ pub struct Table {
     pub schema: Option<String>,
     pub name: String,
     pub columns: Vec<Column>,
+    /// The indexes of the key's columns, in the order of the key.
+    pub key: Vec<usize>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,7 +67,6 @@ pub struct Column {
     pub type_name: String,
     /// One of [`sql_type`].
     pub sql_type: i32,
-    pub is_key: bool,
 }
 
 /// The parts of a change event that do not depend on the row.
@@ -85,21 +88,42 @@ pub struct Format {
     pub envelope: Envelope,
     pub has_object_keys: bool,
     pub has_tombstones: bool,
+    pub values: Values,
+}
+
+/// The form of decimals, dates and times.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Values {
+    Text,
+    Debezium,
+    /// Decimals stay text.
+    DebeziumTimes,
 }
 
 impl Format {
-    pub fn of(settings: &Settings) -> Self {
-        Self {
-            envelope: Envelope::of(settings),
+    pub fn of(settings: &Settings) -> Result<Self, Invalid> {
+        let envelope = Envelope::of(settings);
+        let values = match settings.text(VALUES.name) {
+            Some("debezium") => Values::Debezium,
+            Some("debeziumTimes") => Values::DebeziumTimes,
+            _ => Values::Text,
+        };
+        if envelope == Envelope::Canal && values != Values::Text {
+            return Err(Invalid::new("config.values", "must be `text` in Canal's envelope"));
+        }
+
+        Ok(Self {
+            envelope,
             has_object_keys: settings.text(KEYS.name) == Some("debezium"),
             has_tombstones: settings.flag(TOMBSTONES.name),
-        }
+            values,
+        })
     }
 }
 
 impl From<Envelope> for Format {
     fn from(envelope: Envelope) -> Self {
-        Self { envelope, has_object_keys: false, has_tombstones: false }
+        Self { envelope, has_object_keys: false, has_tombstones: false, values: Values::Text }
     }
 }
 
@@ -113,6 +137,8 @@ pub struct Writer {
     subject: String,
     /// `"name":` for each column.
     labels: Vec<String>,
+    /// One for each column, or none if all values are text.
+    encodings: Vec<Option<Encoding>>,
     /// The members of the envelope that are the same in all events.
     constant: String,
     /// The last time that was formatted.
@@ -120,8 +146,19 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn new(table: Table, format: impl Into<Format>) -> Self {
+    pub fn new(mut table: Table, format: impl Into<Format>) -> Self {
         let format: Format = format.into();
+        let mut encodings = Vec::new();
+        if format.values == Values::Text {
+            // The keys in existing topics have the order of the columns.
+            table.key.sort_unstable();
+        } else {
+            encodings.extend(table.columns.iter().map(|column| {
+                Encoding::of(&column.type_name, table.kind == "postgres")
+                    .filter(|encoding| format.values == Values::Debezium || !encoding.is_decimal())
+            }));
+        }
+
         let namespace = table.schema.as_deref().unwrap_or(&table.database);
         let subject = format!("{namespace}.{}", table.name).replace(char::is_control, "\u{fffd}");
         let labels: Vec<String> = table.columns.iter().map(|it| quoted(&it.name) + ":").collect();
@@ -130,7 +167,7 @@ impl Writer {
             Envelope::Canal => canal_table(&table, &labels),
         };
         let time = (0, clock::rfc3339(0));
-        Self { table, format, snapshot: "true", subject, labels, constant, time }
+        Self { table, format, snapshot: "true", subject, labels, encodings, constant, time }
     }
 
     pub fn table(&self) -> &Table {
@@ -160,7 +197,7 @@ impl Writer {
         }
         if let Some(moved) = moved {
             out.push_str(",\"newKey\":");
-            self.object(moved, |at| self.table.columns[at].is_key, &mut out);
+            self.object(moved, self.key_columns(), &mut out);
         }
         if let Some(after) = after.or(moved) {
             self.unchanged(after, &mut out);
@@ -236,14 +273,14 @@ impl Writer {
     }
 
     fn key_columns(&self) -> impl Iterator<Item = usize> {
-        self.table.columns.iter().enumerate().filter(|(_, column)| column.is_key).map(|(at, _)| at)
+        self.table.key.iter().copied()
     }
 
     /// The table and the key's values as JSON, such as `shop.orders:7,"a"`.
     fn partition_key(&self, row: Option<&Row>) -> String {
         let mut key = String::with_capacity(self.subject.len() + 24);
         if let Some(row) = row.filter(|_| self.format.has_object_keys) {
-            self.object(row, |at| self.table.columns[at].is_key, &mut key);
+            self.object(row, self.key_columns(), &mut key);
             if key != "{}" && key.len() <= OBJECT_KEY_BYTES_MAX && !key.contains(char::is_control) {
                 return key;
             }
@@ -278,7 +315,7 @@ impl Writer {
         for (label, row) in [("{\"before\":", before), (",\"after\":", after)] {
             out.push_str(label);
             match row {
-                Some(row) => self.object(row, |_| true, out),
+                Some(row) => self.object(row, 0..self.labels.len(), out),
                 None => out.push_str("null"),
             }
         }
@@ -310,7 +347,7 @@ impl Writer {
         match after.or(before) {
             Some(row) => {
                 out.push_str("{\"data\":[");
-                self.object(row, |_| true, out);
+                self.object(row, 0..self.labels.len(), out);
                 out.push(']');
             }
             None => out.push_str("{\"data\":null"),
@@ -318,7 +355,8 @@ impl Writer {
         match (header.op, before, after) {
             (Op::Update, Some(before), Some(after)) => {
                 out.push_str(",\"old\":[");
-                self.object(before, |at| before.get(at) != after.get(at), out);
+                let changed = (0..self.labels.len()).filter(|at| before.get(*at) != after.get(*at));
+                self.object(before, changed, out);
                 out.push(']');
             }
             // Consumers expect one element for each row, even if the old values are unknown.
@@ -337,16 +375,19 @@ impl Writer {
         out.push_str(itoa::Buffer::new().format(header.now_ms));
     }
 
-    fn object(&self, row: &Row, is_wanted: impl Fn(usize) -> bool, out: &mut String) {
+    fn object(&self, row: &Row, columns: impl Iterator<Item = usize>, out: &mut String) {
         out.push('{');
         let start = out.len();
-        for (at, label) in self.labels.iter().enumerate() {
-            let Some(value) = row.get(at).filter(|_| is_wanted(at)) else { continue };
+        for at in columns {
+            let Some(value) = row.get(at) else { continue };
             if out.len() > start {
                 out.push(',');
             }
-            out.push_str(label);
-            out.push_str(value);
+            out.push_str(&self.labels[at]);
+            match self.encodings.get(at) {
+                Some(Some(encoding)) => encoding.write(value, out),
+                _ => out.push_str(value),
+            }
         }
         out.push('}');
     }
@@ -392,8 +433,7 @@ fn canal_table(table: &Table, labels: &[String]) -> String {
             labels.iter().zip(&table.columns).map(|(label, it)| format!("{label}{}", value(it)));
         members.collect::<Vec<_>>().join(",")
     };
-    let key: Vec<_> =
-        table.columns.iter().filter(|it| it.is_key).map(|it| quoted(&it.name)).collect();
+    let key: Vec<_> = table.key.iter().map(|at| quoted(&table.columns[*at].name)).collect();
     format!(
         ",\"database\":{}{},\"table\":{},\"pkNames\":{},\"mysqlType\":{{{}}},\"sqlType\":{{{}}},\"id\":0,\"sql\":\"\"",
         quoted(&table.database),

@@ -2,6 +2,7 @@
 
 mod avro;
 mod codec;
+pub mod connect;
 mod format;
 mod input;
 mod json_schema;

@@ -178,6 +178,16 @@ fn shaped_like(example: &str, key: &str) -> Result<String, String> {
         return Ok(typed_like(example, &quoted(key)));
     }
 
+    // Kafka Connect writes the same schema before each key.
+    if let [schema, payload] = &Vec::from_iter(scan::members(example))[..]
+        && schema.has_key("schema")
+        && payload.has_key("payload")
+        && !scan::members(key).any(|member| member.has_key("payload"))
+    {
+        let payload = shaped_like(payload.value, key)?;
+        return Ok(format!(r#"{{"schema":{},"payload":{payload}}}"#, schema.value));
+    }
+
     let mismatch = || {
         format!(
             "the topic's keys have fields, as in {example:.200}; write `key` as a mapping with the names of these \
@@ -219,6 +229,11 @@ mod tests {
         for (example, key, shaped) in [
             (r#"{"a":1,"b":"x"}"#, r#"{"b":8,"a":"7"}"#, r#"{"a":7,"b":"8"}"#),
             ("1", "7", "7"),
+            (
+                r#"{"schema":{},"payload":{"a":1}}"#,
+                r#"{"a":7}"#,
+                r#"{"schema":{},"payload":{"a":7}}"#,
+            ),
             (r#""x""#, "7", r#""7""#),
         ] {
             assert_eq!(shaped_like(example, key).as_deref(), Ok(shaped));

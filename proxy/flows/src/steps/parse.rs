@@ -6,6 +6,8 @@ use std::collections::HashSet;
 use csv::{ReaderBuilder, StringRecord};
 use encoding_rs::{Encoding, UTF_8};
 use events::event::Event;
+use events::event::message::PARTITION_KEY;
+use formats::connect;
 use json::scan;
 use regex::Regex;
 
@@ -35,6 +37,8 @@ pub(crate) struct Parse {
 #[derive(Debug)]
 enum Format {
     Json,
+    /// JSON whose key and value can have the schema of Kafka Connect around them.
+    Debezium,
     Csv(Csv),
     Regex(Regex),
     /// Only the charset is converted.
@@ -51,7 +55,7 @@ struct Csv {
 impl Parse {
     pub(super) fn compile(field: &Field<'_>) -> Checked<Self> {
         let is_short = field.node.as_str().is_some();
-        let names = ["json", "csv", "regex", "text"].map(|name| (name, name));
+        let names = ["json", "debezium", "csv", "regex", "text"].map(|name| (name, name));
         let name = match field.get("format") {
             _ if is_short => field.choice(&names)?,
             Some(format) => format.choice(&names)?,
@@ -60,6 +64,7 @@ impl Parse {
         };
         let (format, own_fields): (_, &[&str]) = match name {
             "json" => (Format::Json, &[]),
+            "debezium" => (Format::Debezium, &[]),
             "csv" => (Format::Csv(Csv::compile(field)?), &["columns", "header", "delimiter"]),
             "regex" => (Format::Regex(named_groups(&field.required("regex")?)?), &["regex"]),
             _ => (Format::Text, &[]),
@@ -86,11 +91,16 @@ impl Parse {
 
     /// Returns one event, except for CSV, where it returns one for each record.
     pub(super) fn apply(&self, event: &Event, budget: &mut Budget) -> Result<Vec<Event>, Failure> {
+        let rekeyed = self.with_plain_key(event)?;
+        let event = rekeyed.as_ref().unwrap_or(event);
+
         let view = View::new(event);
         let found = self.path.as_ref().map(|path| path.require(&view)).transpose()?;
         let text = match &found {
             Some(found) => found.text(),
-            None if matches!(self.format, Format::Json) && self.charset == UTF_8 => {
+            None if matches!(self.format, Format::Json | Format::Debezium)
+                && self.charset == UTF_8 =>
+            {
                 self.decode(event.readable_data().map_err(Failure::new)?)?
             }
             None => self.decode(event.data.as_deref().unwrap_or_default())?,
@@ -100,11 +110,14 @@ impl Parse {
             None => Ok(data::replaced(event, value)),
         };
         let value = match &self.format {
-            Format::Json => {
-                json::parse(text.as_bytes())
-                    .map_err(|why| Failure::new(format!("the text is {why}")))?;
-                Found::Json(text.trim_ascii().into())
-            }
+            Format::Json => checked_json(&text)?,
+            Format::Debezium => match connect::payload(&text).map_err(Failure::new)? {
+                Some(payload) => {
+                    check_length(&payload)?;
+                    Found::Json(payload.into())
+                }
+                None => checked_json(&text)?,
+            },
             Format::Regex(regex) => Found::Json(captures(regex, &text)?.into()),
             Format::Text => Found::Text(&text),
             Format::Csv(csv) => {
@@ -120,6 +133,23 @@ impl Parse {
             }
         };
         Ok(vec![store(value)?])
+    }
+
+    /// The event without the schema in its key, if this step removes one. A deletion needs that too,
+    /// or it would no longer have the key of the rows that it deletes.
+    pub(super) fn with_plain_key(&self, event: &Event) -> Result<Option<Event>, Failure> {
+        let is_wanted = matches!(self.format, Format::Debezium) && self.path.is_none();
+        let Some(key) = event.key().filter(|_| is_wanted) else { return Ok(None) };
+        let key = String::from_utf8_lossy(&key);
+        let Some(plain) = connect::payload(&key).map_err(Failure::new)? else { return Ok(None) };
+
+        let mut result = event.clone();
+        result.set_key(&plain);
+        // The group of a record is its key, or a substitute for a long one.
+        if event.attribute(PARTITION_KEY).is_some() {
+            result.set(PARTITION_KEY, &plain).map_err(Failure::new)?;
+        }
+        Ok(Some(result))
     }
 
     /// A byte order mark takes precedence over the charset.
@@ -251,6 +281,11 @@ impl Csv {
             (given, _) => Ok((text, given.or(found).unwrap_or(b','))),
         }
     }
+}
+
+fn checked_json(text: &str) -> Result<Found<'_>, Failure> {
+    json::parse(text.as_bytes()).map_err(|why| Failure::new(format!("the text is {why}")))?;
+    Ok(Found::Json(text.trim_ascii().into()))
 }
 
 /// A field without the blanks around it. After a blank, the library takes quotes for ordinary characters.

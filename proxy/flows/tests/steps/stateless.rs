@@ -368,3 +368,35 @@ fn a_stage_yields_its_thread_while_it_works_through_a_large_input() {
     assert_eq!(yields(1), 0);
     assert!(yields(100) >= 20);
 }
+
+#[test]
+fn parse_reads_debeziums_default_json_in_keys_and_values() {
+    let wrapped = |fields: &str, payload: &str| {
+        format!(r#"{{"schema":{{"type":"struct","fields":[{fields}]}},"payload":{payload}}}"#)
+    };
+    let day = r#"{"field":"day","name":"io.debezium.time.Date"}"#;
+    let row = format!(
+        r#"{{"field":"after","fields":[{day},
+          {{"field":"total","name":"org.apache.kafka.connect.data.Decimal","parameters":{{"scale":"2"}}}},
+          {{"field":"rate","name":"io.debezium.data.VariableScaleDecimal"}},
+          {{"field":"times","items":{{"name":"io.debezium.time.MicroTimestamp"}}}}]}}"#
+    );
+    let after = r#"{"after":{"day":2932896,"total":"A94=","rate":{"scale":5,"value":"gA=="},
+        "times":[253402300799999999,null,-9223372036854775808],"note":"A94="}}"#;
+
+    let mut change = event(wrapped(&row, after));
+    change.set("keys", &wrapped(day, r#"{"day":2932896}"#)).unwrap();
+    let tombstone = events::event::Event { data: None, ..change.clone() };
+    let result = run(&plan("parse: debezium"), [change, tombstone, event(r#"{"payload":1}"#)]);
+
+    let [change, tombstone, other] = &result.targets[0][..] else { panic!("{:?}", result.dead) };
+    assert_eq!(
+        crate::support::text(change),
+        r#"{"after":{"day":"9999-12-31","total":9.90,"rate":-0.00128,"times":["9999-12-31T23:59:59.999999",null,"-infinity"],"note":"A94="}}"#
+    );
+    for record in [change, tombstone] {
+        assert_eq!(record.attribute("keys"), Some(r#"{"day":"9999-12-31"}"#));
+    }
+    assert!(tombstone.is_deletion());
+    assert_eq!(crate::support::text(other), r#"{"payload":1}"#);
+}

@@ -78,3 +78,14 @@ fn only_copies_get_definitions_of_tables_unless_the_source_asks_for_them() {
         assert_eq!(Vec::from_iter(result.targets.iter().map(Vec::len)), counts, "{parameter}");
     }
 }
+
+#[test]
+fn a_copy_cannot_have_a_source_that_encodes_its_values() {
+    let error = compile(
+        "flows:
+- name: f
+  source: {type: postgres, config: {url: 'postgres://db/shop', tables: t, values: debezium}}
+  targets: [{name: copy, type: postgres, config: {table: t, mode: cdc}}]",
+    );
+    assert!(error.unwrap_err().to_string().contains("remove `values`"));
+}

@@ -149,7 +149,7 @@ fn a_removed_partition_causes_deletes_in_the_sources_types_and_no_rows() {
     server.sql("shop", "DROP TABLE t1; TRUNCATE t2; ALTER TABLE t DETACH PARTITION t4");
     server.wait_for_copy(&cluster, "copy", count);
 
-    let messages = cluster.ok("sub changes --since start --limit 7", "");
+    let messages = cluster.ok("sub changes --since start --limit 7 -o body", "");
     assert_eq!(messages.matches(r#""op":"r""#).count(), 4, "{messages}");
     for id in ["1.00", "2.00", "4.00"] {
         assert!(messages.contains(&format!(r#"{{"before":{{"id":"{id}"}}"#)), "{messages}");

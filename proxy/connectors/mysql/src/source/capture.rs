@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use cdc::{
     COLUMNS_EXCLUDED, ENVELOPE, Format, KEYS, MERGE_SCHEMAS, SCHEMA_CHANGES, SNAPSHOT, TABLES,
-    TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TablePatterns,
+    TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TablePatterns, VALUES,
 };
 use connector::{Context, Parameter, Settings, SourceSetup, ValueKind};
 use events::rule::Invalid;
@@ -48,6 +48,7 @@ pub(super) const PARAMETERS: &[Parameter] = &[
     START,
     ENVELOPE,
     KEYS,
+    VALUES,
     TOMBSTONES,
     MERGE_SCHEMAS,
     TRUNCATE,
@@ -113,7 +114,7 @@ impl Capture {
             flow: setup.flow,
             selection: Selection { tables, exclude },
             patterns: patterns(settings)?,
-            format: Format::of(settings),
+            format: Format::of(settings)?,
             start: start.map_err(|reason| Invalid::new("config.start", reason))?,
             has_copies: setup.has_copies,
             was_reset: setup.resets > 0,

@@ -33,11 +33,10 @@ impl Converter {
         columns: Vec<Column>,
         key: &[usize],
     ) -> Self {
-        let describe = |(index, column): (usize, &Column)| cdc::Column {
+        let describe = |column: &Column| cdc::Column {
             name: column.name.clone(),
             type_name: column.type_name.clone(),
             sql_type: column.sql_type(),
-            is_key: key.contains(&index),
         };
         let table = cdc::Table {
             kind: "mysql",
@@ -47,7 +46,8 @@ impl Converter {
             database: name.database.clone(),
             schema: None,
             name: name.table.clone(),
-            columns: columns.iter().enumerate().map(describe).collect(),
+            columns: columns.iter().map(describe).collect(),
+            key: key.to_vec(),
         };
         let row = Row::new(capture.format.envelope);
         Self {

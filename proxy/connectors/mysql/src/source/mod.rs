@@ -50,7 +50,7 @@ pub const SOURCE: SourceConnector = SourceConnector {
     // The position identifies its server, so the URL may change after a failover.
     identifying: &[],
     credentials: CREDENTIALS,
-    check: |settings| capture::patterns(settings).map(drop),
+    check: |settings| cdc::Format::of(settings).and_then(|_| capture::patterns(settings)).map(drop),
     open: |setup, context| Ok(Box::new(Capture::new(setup, context)?)),
 };
 

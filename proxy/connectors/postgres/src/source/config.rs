@@ -82,7 +82,7 @@ impl Config {
         Ok(Self {
             endpoint: endpoint.map_err(|why| Invalid::new("config.url", why))?,
             patterns: TablePatterns::new(settings, Some("public"))?,
-            format: Format::of(settings),
+            format: Format::of(settings)?,
             reports_schemas: settings.flag(SCHEMA_CHANGES.name),
             takes_snapshots: settings.flag(SNAPSHOT.name),
             reports_truncations: settings.flag(TRUNCATE.name),

@@ -23,8 +23,8 @@ mod visibility;
 use std::convert::Infallible;
 
 use cdc::{
-    COLUMNS_EXCLUDED, ENVELOPE, KEYS, MERGE_SCHEMAS, SCHEMA_CHANGES, SNAPSHOT, Snapshots, TABLES,
-    TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TablePatterns,
+    COLUMNS_EXCLUDED, ENVELOPE, Format, KEYS, MERGE_SCHEMAS, SCHEMA_CHANGES, SNAPSHOT, Snapshots,
+    TABLES, TABLES_EXCLUDED, TOMBSTONES, TRUNCATE, TablePatterns, VALUES,
 };
 use connector::{
     Database, Finding, Outlet, Reading, Settings, Source, SourceConnector, SourceError,
@@ -53,6 +53,7 @@ pub const SOURCE: SourceConnector = SourceConnector {
         SNAPSHOT,
         ENVELOPE,
         KEYS,
+        VALUES,
         TOMBSTONES,
         MERGE_SCHEMAS,
         TRUNCATE,
@@ -115,6 +116,7 @@ fn check_settings(settings: &Settings) -> Result<(), Invalid> {
                       are older than its publication";
         return Err(Invalid::new("config.publication", reason));
     }
+    Format::of(settings)?;
     TablePatterns::new(settings, Some("public")).map(drop)
 }
 

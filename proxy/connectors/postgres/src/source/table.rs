@@ -65,8 +65,8 @@ impl Table {
             name: it.name.clone(),
             type_name: it.type_name.clone(),
             sql_type: kind.sql_type,
-            is_key: shape.key.contains(&it.name),
         };
+        let place = |name: &String| shape.columns.iter().position(|column| column.name == *name);
         let table = cdc::Table {
             kind: "postgres",
             connector: "postgresql",
@@ -76,6 +76,7 @@ impl Table {
             schema: Some(name.0.clone()),
             name: name.1.clone(),
             columns: shape.columns.iter().zip(&types).map(column).collect(),
+            key: shape.key.iter().filter_map(place).collect(),
         };
         Self {
             oid,
