@@ -52,6 +52,12 @@ fn connect_writes_each_change_once_after_kills() {
 }
 
 #[test]
+#[ignore = "needs Debezium and PostgreSQL"]
+fn connect_and_the_flows_of_the_manual_write_and_read_the_same_topics() {
+    run("debezium.py", "");
+}
+
+#[test]
 #[ignore = "needs Kafka's libraries"]
 fn streams_loses_only_its_expired_windows_with_the_log_files() {
     run("streams.py", "windows");
@@ -82,13 +88,21 @@ fn run(script: &str, case: &str) {
     command.arg(site.shell.proxy.to_string()).arg(folder.path()).arg(case);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     for action in BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap) {
-        for number in 0..site.brokers.len() {
-            if action == "restart the brokers" {
-                site.brokers[number].kill();
-                site.brokers[number] = site.start_broker(number);
-            } else {
+        match action.as_str() {
+            "apply flows.yaml" => {
+                site.shell.ok(&format!("apply -f {}/flows.yaml", folder.path().display()), "");
+            }
+            "restart the brokers" => {
+                for number in 0..site.brokers.len() {
+                    site.brokers[number].kill();
+                    site.brokers[number] = site.start_broker(number);
+                }
+            }
+            _ => {
                 assert_eq!(action, "delete the log files");
-                delete_log_files(&site, number);
+                for number in 0..site.brokers.len() {
+                    delete_log_files(&site, number);
+                }
             }
         }
         writeln!(child.stdin.as_mut().unwrap()).unwrap();
