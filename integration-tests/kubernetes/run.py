@@ -172,7 +172,7 @@ class Scenario:
         values = [
             "--set=backup.claim=backups,backup.restore=newest",
             "--set=secrets.settings=ferromq,secrets.files=ferromq-files",
-            "--set=broker.resources.limits.memory=256Mi,podSecurityContext.runAsUser=null",
+            "--set=broker.resources.limits.memory=160Mi,podSecurityContext.runAsUser=null",
         ]
         SECOND.helm(
             "install", SECOND.name, CHART, "-f", CHART / "values-small.yaml", *values, "--wait"
@@ -188,9 +188,9 @@ class Scenario:
 
     def fill_the_page_cache_up_to_the_memory_limit(self) -> None:
         line = "x" * 100_000 + "\n"
-        for _ in range(8):
+        for _ in range(3):
             SECOND.ferromq("pub", "large", stdin=line * 1000)
-        assert SECOND.ferromq("sub", "large", "--since=start", "--no-follow") == line * 8000
+        assert SECOND.ferromq("sub", "large", "--since=start", "--no-follow") == line * 3000
 
         for pod in SECOND.pods("broker"):
             assert pod["status"]["containerStatuses"][0]["restartCount"] == 0, "a broker died"
