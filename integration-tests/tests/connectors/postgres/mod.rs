@@ -1,5 +1,6 @@
 //! PostgreSQL as a source and as a target.
 
+mod application;
 mod capture;
 mod figures;
 mod following;
