@@ -30,11 +30,23 @@ mod manual {
     #[doc = include_str!("../../docs/develop/compacted-topics.md")]
     struct CompactedTopics;
 
+    #[doc = include_str!("../../docs/develop/consuming.md")]
+    struct Consuming;
+
     #[doc = include_str!("../../docs/develop/group-append.md")]
     struct GroupAppend;
 
+    #[doc = include_str!("../../docs/develop/ordering.md")]
+    struct Ordering;
+
+    #[doc = include_str!("../../docs/develop/sending.md")]
+    struct Sending;
+
     #[doc = include_str!("../../docs/develop/timers.md")]
     struct Timers;
+
+    #[doc = include_str!("../../docs/develop/transactions.md")]
+    struct Transactions;
 
     // Its example needs the crate `rskafka`, so `examples/run.py` builds and runs it instead.
     #[doc = include_str!("../../docs/start/kafka-clients.md")]

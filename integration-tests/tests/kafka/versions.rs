@@ -27,7 +27,7 @@ fn every_version_of_kafka_3_9_is_served_or_is_an_exception_in_the_manual() {
             .insert(pair[0].to_owned(), BTreeSet::<i16>::from_iter(0..=pair[1].parse().unwrap()));
     }
 
-    let manual = include_str!("../../../docs/develop/kafka.md");
+    let manual = include_str!("../../../docs/migrate/kafka-differences.md");
     let section = manual.split("\n## ").find(|part| part.starts_with("Protocol versions")).unwrap();
     for row in section.lines().filter(|line| line.starts_with('|')).skip(2) {
         let cells = Vec::from_iter(row.split('|').map(str::trim));

@@ -38,7 +38,7 @@ pub(super) struct Reader {
 #[derive(Debug)]
 enum Seen {
     Record(Record),
-    /// RocketMQ's form, which `docs/develop/kafka.md` describes.
+    /// RocketMQ's form, which `docs/reference/kafka.md` describes.
     Message {
         keys: String,
         body: Bytes,
