@@ -54,7 +54,7 @@ fn a_group_shrinks_to_one_replica_and_grows_again() {
     shell.fails(&remove, "", &["still running", &first, &second]);
     let plan = shell.ok(&format!("{remove} --dry-run"), "");
     assert!(plan.contains(&format!("make {third} the master")), "{plan}");
-    assert_eq!(group.state().unwrap().master_address, Some(first.clone()));
+    assert_eq!(group.state().unwrap().master_address, Some(first));
 
     shell.ok(&format!("{remove} --prepare"), "");
     assert_eq!(group.until_in_sync(3).master_address, Some(third.clone()));
