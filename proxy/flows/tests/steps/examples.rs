@@ -1,5 +1,7 @@
 //! The templates, the examples of the manual, and event time.
 
+use std::path::Path;
+
 use flow::{Cause, Plan, TEMPLATES, read_file, run_tests};
 
 use crate::support::{STORED_MS, compile, event, file, run, texts};
@@ -26,24 +28,61 @@ fn the_example_flows_pass_their_tests() {
     check_tests_pass(include_str!("examples.yaml"));
 }
 
-pub(crate) fn check_manual(manual: &str) {
-    for block in manual.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next()) {
-        if block.starts_with("flows:") {
-            check_tests_pass(block);
+/// The pages in a folder of the manual whose names begin with `prefix`.
+pub(crate) fn pages(folder: &str, prefix: &str) -> Vec<String> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(folder);
+    let mut pages = Vec::new();
+    for entry in folder.read_dir().unwrap().map(Result::unwrap) {
+        let name = entry.file_name().into_string().unwrap();
+        if name.starts_with(prefix) && entry.path().extension() == Some("md".as_ref()) {
+            pages.push(std::fs::read_to_string(entry.path()).unwrap());
+        }
+    }
+    pages
+}
+
+/// The guides and the reference pages about flows.
+pub(crate) fn flow_pages() -> Vec<String> {
+    [pages("process", "flow"), pages("reference", "flow")].concat()
+}
+
+pub(crate) fn yaml_blocks(page: &str) -> impl Iterator<Item = &str> {
+    page.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next())
+}
+
+#[test]
+fn the_examples_of_the_manual_are_valid_and_pass_their_tests() {
+    let pages = flow_pages();
+    let blocks: Vec<&str> = pages.iter().flat_map(|page| yaml_blocks(page)).collect();
+    assert!(blocks.len() > 25);
+
+    for block in blocks {
+        // A command of its page checks the file with a connection. The rules are for Prometheus.
+        if block.starts_with("connections:") || block.starts_with("externalRules:") {
+            continue;
+        }
+
+        let text = if block.starts_with("flows:") {
+            block.to_owned()
         } else {
-            let lines: Vec<&str> = block.lines().collect();
-            compile(&file(&lines)).unwrap_or_else(|error| panic!("{error}\n{block}"));
+            let topics = "topic: [orders, payments, ratings, films]";
+            file(&Vec::from_iter(block.lines())).replacen("topic: in", topics, 1)
+        };
+        if block.contains("tests:") {
+            check_tests_pass(&text);
+        } else {
+            compile(&text).unwrap_or_else(|error| panic!("{error}\n{block}"));
         }
     }
 }
 
 #[test]
-fn the_examples_of_the_manual_are_valid() {
-    let manual = include_str!("../../../../docs/process/flow-steps.md");
-    check_manual(manual);
-    assert!(
-        TEMPLATES.iter().all(|it| manual.contains(&format!("| `{}` | {} |", it.name, it.summary)))
-    );
+fn the_manual_lists_every_template() {
+    let manual = include_str!("../../../../docs/reference/flows.md");
+    for template in TEMPLATES {
+        let row = format!("| `{}` | {} |", template.name, template.summary);
+        assert!(manual.contains(&row), "{row}");
+    }
 }
 
 const COUNT: &str = "window: {size: 1s, fields: {n: count}}";

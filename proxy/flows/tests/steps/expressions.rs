@@ -2,7 +2,6 @@
 
 use serde_json::json;
 
-use crate::examples::check_manual;
 use crate::support::{compile, event, file, plan, run, text, texts};
 
 const DATA: &str = r#"{"n":7,"price":"9.50","id":1790000000000000001,"s":"a\"b","none":null,"yes":true,"list":[1,2],
@@ -65,12 +64,6 @@ fn expressions_give_exact_and_typed_values() {
     ] {
         assert_eq!(value_in(sql, DATA).as_deref(), Ok(expected), "{sql}");
     }
-}
-
-#[test]
-fn the_flows_of_the_manual_pass_their_tests() {
-    let manual = include_str!("../../../../docs/process/flow-expressions.md");
-    check_manual(manual);
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn is_same(outcome: &Outcome, expected: &str) -> bool {
 
 /// The text under a heading of the manual.
 fn section(heading: &str) -> String {
-    let manual = std::fs::read_to_string("../../docs/process/flow-expressions.md").unwrap();
+    let manual = std::fs::read_to_string("../../docs/reference/expressions.md").unwrap();
     let (_, rest) = manual.split_once(&format!("\n## {heading}\n")).unwrap();
     rest.split("\n## ").next().unwrap().to_owned()
 }

@@ -1,10 +1,9 @@
 //! The warnings about conditions and values, in each place of a flow.
 
-use std::path::Path;
-
 use events::review::Sample;
 use flow::{Plan, TEMPLATES};
 
+use crate::examples::{flow_pages, pages, yaml_blocks};
 use crate::support::{compile, file, plan};
 
 fn warnings(plan: &Plan) -> Vec<String> {
@@ -76,18 +75,12 @@ fn an_attribute_is_known_from_an_earlier_step_or_from_a_test() {
 
 /// The templates, and the YAML of the README and of the pages about flows and connectors.
 fn taught_examples() -> Vec<String> {
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
-    let in_folder = |folder: &Path| folder.read_dir().unwrap().map(|entry| entry.unwrap().path());
-    let pages = in_folder(&docs.join("process"))
-        .filter(|page| page.file_name().unwrap().to_string_lossy().starts_with("flow"))
-        .chain(in_folder(&docs.join("connectors")))
-        .chain([docs.join("../README.md")]);
+    let readme = include_str!("../../../../README.md").to_owned();
+    let taught = [flow_pages(), pages("connectors", ""), vec![readme]].concat();
 
     let mut examples: Vec<_> = TEMPLATES.iter().map(|template| template.text.to_owned()).collect();
-    for page in pages {
-        let text = std::fs::read_to_string(page).unwrap();
-        let blocks = text.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next());
-        examples.extend(blocks.map(str::to_owned));
+    for page in &taught {
+        examples.extend(yaml_blocks(page).map(str::to_owned));
     }
     examples
 }

@@ -1,7 +1,7 @@
 //! `window`, `dedupe` and `state` in a plan: their definitions, and their stages with several queues and restarts.
 
 use events::event::Event;
-use flow::{Cause, Dead, Input, Output, Outputs, Plan, Stage, read_file, run_tests};
+use flow::{Cause, Dead, Input, Output, Outputs, Plan, Stage};
 
 use crate::support::{Mock, STORED_MS, compile, event, file, plan, ready, run, text, texts};
 
@@ -55,25 +55,6 @@ fn a_wrong_step_is_refused_with_its_field() {
         let error = compile(&file(&[&format!("steps: [{step}]")])).unwrap_err();
         assert_eq!(error.field, format!("steps[0].{field}"), "{error}");
         assert!(error.reason.contains(reason) && error.line == Some(4), "{error}");
-    }
-}
-
-#[test]
-fn the_examples_of_the_manual_are_valid() {
-    let manual = concat!(
-        include_str!("../../../../docs/process/flow-windows.md"),
-        include_str!("../../../../docs/process/flow-joins.md"),
-        include_str!("../../../../docs/process/flow-time.md"),
-    );
-    for block in manual.split("```yaml\n").skip(1).filter_map(|rest| rest.split("```").next()) {
-        if block.starts_with("flows:") {
-            let results = run_tests(&Plan::compile(&read_file(block).unwrap()[0]).unwrap());
-            assert_eq!(results[0].failures, [""; 0]);
-        } else {
-            let topics = "topic: [orders, payments, customers, ratings, films]";
-            compile(&file(&Vec::from_iter(block.lines())).replacen("topic: in", topics, 1))
-                .unwrap_or_else(|error| panic!("{error}"));
-        }
     }
 }
 
