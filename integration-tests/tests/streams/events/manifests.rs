@@ -264,7 +264,7 @@ fn apply_divides_a_file_that_is_too_large_for_one_request() {
     let schemas = Vec::from_iter((0..20).map(entry)).join(",");
     let file = format!(r#"{{"buses": [{{"name": "shop"}}], "schemas": [{schemas}]}}"#);
 
-    assert_eq!(shell.apply(&file), "applied: 1 bus, 20 schemas\n");
+    assert_eq!(shell.apply(&file), "applied: 1 buses, 20 schemas\n");
     assert!(ok(&shell, "schema list --bus shop", "").contains("t19"));
 }
 

@@ -181,7 +181,7 @@ fn a_user_begins_with_one_command() {
     let wanted = json!({"buses": [{"name": "other"}], "schemas": [
         {"bus": "other", "type": "a/b c", "enforce": "reject", "schema": {"type": "string"}}]});
     let (done, said) = run(&["apply", "--file", &file(data.path(), "all.json", &wanted)]);
-    assert!(done && said.contains("1 schema"), "{said}");
+    assert!(done && said.contains("1 schemas"), "{said}");
     // A type may have characters that neither keys nor paths have.
     let (done, said) = run(&["event", "put", "--bus", "other", "--type", "a/b c", "5"]);
     assert!(!done && said.contains("is not of type \"string\""), "{said}");

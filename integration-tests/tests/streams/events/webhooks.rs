@@ -88,7 +88,7 @@ fn the_commands_create_rotate_export_and_import_a_source() {
         ["old-sesame", "new-sesame"]
             .map(|token| post(proxy, "", &format!("/v1/hooks/b/w?token={token}"), "", "{}"))
     };
-    assert!(run("apply -f all.yaml").contains("1 webhook source"));
+    assert!(run("apply -f all.yaml").contains("1 webhook sources"));
     assert_eq!(statuses(), [200, 401]);
     assert_eq!(try_ask(proxy, "DELETE", "/v1/buses/b", &Value::Null).unwrap().0, 409);
     run("webhook rotate w --bus b --secret-file new");

@@ -5,6 +5,7 @@ pub(super) mod files;
 mod singly;
 
 use std::collections::HashMap;
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use admin::Admin;
@@ -150,7 +151,7 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
             .map(|(kind, name)| json!({"kind": kind, "name": name, "change": "delete"}));
         applied["changes"] = saved.chain(deleted).collect();
     }
-    let line = summary(&applied);
+    let line = summary(&applied, std::io::stdout().is_terminal());
     server.out.tell(&applied, || if is_summarized { say(&line) } else { Ok(()) })
 }
 
@@ -356,17 +357,19 @@ fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
     Ok(())
 }
 
-/// Scripts can match this line, so its order stays.
-fn summary(applied: &Value) -> String {
-    const LISTS: &str = "buses connections rules schemas webhooks archives mirrors flows \
-                         declarations topics groups users subjects roles";
-    let part = |list: &str| match (list, applied[list].as_u64()?) {
+/// Released scripts can match this line, so its order stays, and only a terminal gets nouns in the singular.
+fn summary(applied: &Value, is_terminal: bool) -> String {
+    const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects roles";
+    let part = |key: &str| match (key, applied[key].as_u64()?) {
         ("webhooks", 0) => None,
-        ("webhooks", count) => Some(counted(count, "webhook source")),
-        ("buses", count) => Some(counted(count, "bus")),
-        (_, count) => Some(counted(count, list.trim_end_matches('s'))),
+        ("webhooks", 1) if is_terminal => Some("1 webhook source".to_owned()),
+        ("buses", 1) if is_terminal => Some("1 bus".to_owned()),
+        (_, 1) if is_terminal => Some(counted(1, key.trim_end_matches('s'))),
+        ("webhooks", count) => Some(format!("{count} webhook sources")),
+        ("archives", count) => Some(counted(count, "archive")),
+        (_, count) => Some(format!("{count} {key}")),
     };
-    format!("applied: {}", Vec::from_iter(LISTS.split(' ').filter_map(part)).join(", "))
+    format!("applied: {}", Vec::from_iter(COUNTS.split(' ').filter_map(part)).join(", "))
 }
 
 /// A line for each resource that a response creates or updates, followed by the fields that differ.
@@ -482,8 +485,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_summary_has_the_singular_for_one_resource() {
+    fn only_a_terminal_gets_the_singular_in_the_summary() {
         let applied = json!({"buses": 1, "rules": 2, "users": 1});
-        assert_eq!(summary(&applied), "applied: 1 bus, 2 rules, 1 user");
+        assert_eq!(summary(&applied, true), "applied: 1 bus, 2 rules, 1 user");
+        assert_eq!(summary(&applied, false), "applied: 1 buses, 2 rules, 1 users");
     }
 }
