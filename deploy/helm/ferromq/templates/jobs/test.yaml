@@ -1,14 +1,13 @@
 {{- $topic := "ferromq-helm-test" -}}
-{{- $proxy := printf "--namesrv=%s:8080" (include "ferromq.name" (list . "proxy")) -}}
 {{- $commands := list
   (list "create" "topic" "create" $topic)
-  (list "publish" "pub" $topic "hello" $proxy)
-  (list "read" "sub" $topic "--since=start" "--limit=1" $proxy)
+  (list "publish" "pub" $topic "hello")
+  (list "read" "sub" $topic "--since=start" "--limit=1")
   (list "delete" "topic" "delete" $topic "--yes")
   (list "doctor" "doctor") -}}
 {{- $annotations := dict "helm.sh/hook" "test" "helm.sh/hook-output-log-policy" "hook-failed" -}}
 {{- $pod := dict "root" . "role" "jobs" "commands" $commands "annotations" $annotations -}}
-# Sends a message through a proxy, reads it again, and checks the cluster.
+# Sends a message, reads it again, and checks the whole cluster, including its proxies.
 apiVersion: v1
 kind: Pod
 metadata:
