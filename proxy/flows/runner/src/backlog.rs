@@ -91,7 +91,8 @@ async fn unread(task: &Task, table: &str) -> worker::Result<Range<i64>> {
 
     let own = by_table(task, &work)
         .map(|split| split.group_of(table).map_or(&split.head, |group| &group.position));
-    let offset = own.or(work.positions.first()).map_or(0, |position| position.offset.max(0));
+    let position = own.or_else(|| work.positions.first());
+    let offset = position.map_or(0, |position| position.offset.max(0));
 
     let end = offsets::max(&*cluster.backend()?, queue).await?;
     let first =
