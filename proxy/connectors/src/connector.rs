@@ -60,7 +60,7 @@ impl Connector {
         name: "",
         title: "",
         help: "",
-        page: "process/events.md",
+        page: "reference/targets.md",
         guarantee: Guarantee::AtLeastOnce,
         batch: None,
         has_large_batches: false,

@@ -11,7 +11,7 @@ use crate::parameter::ValueKind;
 use crate::settings::{duration_text, expectation};
 use crate::source::SourceConnector;
 
-/// The Markdown tables of target types and their parameters in `docs/process/events.md`.
+/// The Markdown tables of target types and their parameters in `docs/reference/targets.md`.
 pub fn markdown(table: &[Connector]) -> String {
     let mut types = "| `type` | meaning | types of connection |\n| --- | --- | --- |\n".to_owned();
     let mut parameters = "| `type` | key in `config` | meaning |\n| --- | --- | --- |\n".to_owned();
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_the_connectors_of_the_table() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/process/events.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/targets.md");
         let page = std::fs::read_to_string(path).unwrap();
         let before = page.split_once(BEGIN).unwrap().0;
         let after = page.split_once(END).unwrap().1;
@@ -186,7 +186,7 @@ mod tests {
         }
         assert!(
             page == expected,
-            "docs/process/events.md is out of date; run this test with UPDATE_DOCS=1"
+            "docs/reference/targets.md is out of date; run this test with UPDATE_DOCS=1"
         );
     }
 }

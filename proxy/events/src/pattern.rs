@@ -1,4 +1,4 @@
-//! Event patterns, which select the events of a rule. `docs/process/event-patterns.md` describes the grammar.
+//! Event patterns, which select the events of a rule. `docs/reference/event-patterns.md` describes the grammar.
 
 mod exact;
 mod explain;

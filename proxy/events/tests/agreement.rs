@@ -7,7 +7,7 @@ use events::pattern::{Dialect, Pattern};
 use serde_json::{Value, json};
 
 mod naive {
-    //! The grammar of `docs/process/event-patterns.md`, word for word.
+    //! The grammar of `docs/reference/event-patterns.md`, word for word.
 
     use serde_json::Value;
 

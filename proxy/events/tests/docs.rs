@@ -1,4 +1,4 @@
-//! What `docs/process/event-patterns.md` says holds.
+//! What `docs/reference/event-patterns.md` says holds.
 
 use events::event::Event;
 use events::filter::{Filter, Language};
@@ -6,7 +6,7 @@ use events::pattern::{Dialect, Pattern};
 use events::rule::Parameter;
 use events::transform::edit::{Edit, Edits};
 
-const PAGE: &str = include_str!("../../../docs/process/event-patterns.md");
+const PAGE: &str = include_str!("../../../docs/reference/event-patterns.md");
 
 /// The rows of the tables whose first column has this name.
 fn rows(column: &str) -> Vec<Vec<&'static str>> {

@@ -30,7 +30,7 @@ fn is_current(page: &str, name: &str, expected: &str) -> bool {
 fn the_manual_describes_every_connector() {
     let catalog = Catalog::new(TARGETS, SOURCES);
     let mut pages: BTreeSet<&str> = catalog.rows().map(|(_, info)| info.page).collect();
-    pages.remove("process/events.md");
+    pages.remove("reference/targets.md");
     pages.retain(|page| !is_current(page, "parameters", &reference::page(&catalog, page)));
     if !is_current("connectors/overview.md", "connectors", &reference::overview(&catalog)) {
         pages.insert("connectors/overview.md");

@@ -66,7 +66,7 @@ fn the_first_changes_of_a_cluster_may_come_at_the_same_time() {
 #[test]
 fn the_yaml_of_the_manual_is_applied_and_a_wrong_entry_is_named() {
     let ((_server, data), proxy, _) = start(TAKES);
-    let manual = std::fs::read_to_string(workspace().join("docs/process/events.md")).unwrap();
+    let manual = std::fs::read_to_string(workspace().join("docs/process/rules.md")).unwrap();
     let yaml = manual.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     let file = data.path().join("all.yaml");
     let apply = |text: &str| {
