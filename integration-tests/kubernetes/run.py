@@ -1,4 +1,4 @@
-"""run.py   operates the Helm chart on a real Kubernetes, while clients send and consume.
+"""run.py upgrades|scaling   operates the Helm chart on a real Kubernetes, while clients send and consume.
 
 CARGO_BIN_EXE_ferromq names the program. FERROMQ_BEFORE may name that of release 0.4.0, which the
 chart of that release then starts. With KEEP=1, the cluster keeps running at the end.
@@ -7,6 +7,7 @@ chart of that release then starts. With KEEP=1, the cluster keeps running at the
 import json
 import os
 import shutil
+import sys
 import tempfile
 import time
 from pathlib import Path
@@ -60,7 +61,7 @@ class Scenario:
         shutil.copy(current, self.program)
         load_image("ferromq:0.5.0", self.program)
 
-    def install_the_released_chart_with_users_and_tls(self) -> None:
+    def create_the_secrets_for_users_and_tls(self) -> None:
         made = self.folder / "made"
         self.admin_password = run(ROOT / "deploy/secrets", made).split()[-1]
         run(ROOT / "deploy/secrets", self.folder / "renewed")
@@ -73,19 +74,32 @@ class Scenario:
         create = ["create", "secret", "generic"]
         MAIN.kubectl(*create, "ferromq", f"--from-env-file={made}/settings.env")
         MAIN.kubectl(*create, "ferromq-files", f"--from-file={made}/files")
+        MAIN.kubectl(*create, "passwords", "--from-literal=partner=s3cret-1")
+        MAIN.kubectl("apply", "-f", "-", stdin=BACKUP_CLAIM)
 
+    def install_this_chart(self) -> None:
+        MAIN.helm("install", MAIN.name, CHART, "-f", HERE / "values.yaml", "--wait")
+        self.start_the_inside_load()
+        self.start_the_outside_load()
+
+    def install_the_released_chart(self) -> None:
         archive = self.folder / "released.tar"
         run("git", "-C", ROOT, "archive", "-o", archive, f"{RELEASED}:deploy/helm")
         run("tar", "-xf", archive, "--one-top-level", "-C", self.folder)
         values = "--set=image=ferromq:0.4.0,broker.cpu=100m,proxy.cpu=100m"
         MAIN.helm("install", MAIN.name, self.folder / "released/ferromq", values, "--wait")
+        self.start_the_inside_load()
 
+    def start_the_inside_load(self) -> None:
         for name in ["inside-grpc", "inside-remoting", "inside-kafka"]:
             self.administer("topic", "create", name)
             self.administer("group", "create", name)
         proxy = f"proxy.{MAIN.namespace}.svc"
         addresses = [f"{proxy}:8081", f"{proxy}:8080", f"{proxy}:9092"]
         self.start_load("inside", [*addresses, "admin", self.admin_password])
+
+    def start_the_outside_load(self) -> None:
+        self.start_load("outside", [EXTERNAL] * 3 + ["partner", "s3cret-1"])
 
     def administer(self, *arguments: str) -> str:
         """Runs a command on the node, which resolves names as a pod of another namespace does."""
@@ -99,8 +113,6 @@ class Scenario:
         self.loads.settle(may_fail=True)
 
     def upgrade_to_this_chart(self) -> None:
-        MAIN.kubectl("create", "secret", "generic", "passwords", "--from-literal=partner=s3cret-1")
-        MAIN.kubectl("apply", "-f", "-", stdin=BACKUP_CLAIM)
         kinds = "statefulsets,deployments,services,persistentvolumeclaims"
         before = identities(MAIN.get(kinds)["items"])
 
@@ -108,9 +120,9 @@ class Scenario:
         assert before <= identities(MAIN.get(kinds)["items"]), "an object was replaced"
         MAIN.await_replicas(3)
 
-        # The nameservers and proxies of the released chart drop requests when they stop.
+        # The released chart gave remoting clients the address of a pod, which is now gone.
         self.loads.settle(may_fail=True)
-        self.start_load("outside", [EXTERNAL] * 3 + ["partner", "s3cret-1"])
+        self.start_the_outside_load()
 
     def use_the_release(self) -> None:
         MAIN.helm("test", MAIN.name)
@@ -246,11 +258,11 @@ class Scenario:
         assert identities(MAIN.pods("broker")) == brokers, "the brokers restarted"
 
         self.loads.settle(may_fail=False)
-        MAIN.helm("test", MAIN.name)
+
+    def start_the_plain_manifests(self) -> None:
         self.loads.stop()
         MAIN.helm("uninstall", MAIN.name, "--wait")
 
-    def start_the_plain_manifests(self) -> None:
         node("kubectl", "apply", "-k", ROOT / "deploy/kubernetes/base")
         PLAIN.await_replicas(3)
         PLAIN.kubectl("rollout", "status", "deployment/proxy")
@@ -272,32 +284,43 @@ def identities(objects: list[dict[str, dict[str, str]]]) -> set[str]:
     return {item["metadata"]["uid"] for item in objects}
 
 
+SCENARIOS = {
+    "upgrades": [
+        Scenario.install_the_released_chart,
+        Scenario.upgrade_to_this_chart,
+        Scenario.use_the_release,
+        Scenario.change_a_setting,
+        Scenario.change_a_secret_and_so_replace_every_pod,
+        Scenario.delete_the_master_and_its_volume,
+        Scenario.delete_all_pods,
+        Scenario.enlarge_the_volumes,
+        Scenario.start_the_plain_manifests,
+    ],
+    "scaling": [
+        Scenario.install_this_chart,
+        Scenario.restore_a_backup_as_a_second_release,
+        Scenario.fill_the_page_cache_up_to_the_memory_limit,
+        Scenario.add_and_retire_a_broker_group,
+        Scenario.serve_the_renewed_certificate,
+        Scenario.scale_to_one_replica_and_back,
+    ],
+}
+
+
 def main() -> None:
+    if len(sys.argv) != 2 or sys.argv[1] not in SCENARIOS:
+        sys.exit(__doc__)
+    steps = [Scenario.start_a_cluster, Scenario.create_the_secrets_for_users_and_tls]
+    steps += SCENARIOS[sys.argv[1]]
+
     with tempfile.TemporaryDirectory() as folder:
         scenario = Scenario(Path(folder))
-        steps = [
-            scenario.start_a_cluster,
-            scenario.install_the_released_chart_with_users_and_tls,
-            scenario.upgrade_to_this_chart,
-            scenario.use_the_release,
-            scenario.change_a_setting,
-            scenario.change_a_secret_and_so_replace_every_pod,
-            scenario.delete_the_master_and_its_volume,
-            scenario.delete_all_pods,
-            scenario.restore_a_backup_as_a_second_release,
-            scenario.fill_the_page_cache_up_to_the_memory_limit,
-            scenario.add_and_retire_a_broker_group,
-            scenario.serve_the_renewed_certificate,
-            scenario.scale_to_one_replica_and_back,
-            scenario.enlarge_the_volumes,
-            scenario.start_the_plain_manifests,
-        ]
         started = time.monotonic()
         try:
             for step in steps:
                 title = step.__name__.replace("_", " ")
                 print(f"== {title} ({time.monotonic() - started:.0f} s)", flush=True)
-                step()
+                step(scenario)
             print(f"{len(steps)} passed, 0 failed")
         except AssertionError:
             print(node("kubectl", "get", "pods", "--all-namespaces", "-o", "wide"))

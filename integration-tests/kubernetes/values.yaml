@@ -1,4 +1,4 @@
-# The values of the release under load, after its upgrade from chart 0.4.0.
+# The values of the release under load.
 image: ferromq:0.5.0
 external:
   address: 198.51.100.1:30081
