@@ -48,7 +48,7 @@ impl Encoding {
     /// `type_name` is the name of a type, or of an array of it, as the server writes it.
     pub(crate) fn of(type_name: &str, is_postgres: bool) -> Option<Self> {
         let size = type_name.split(['(', ')']).nth(1);
-        let digits = size.and_then(|size| size.parse().ok()).or(is_postgres.then_some(6));
+        let digits = size.and_then(|size| size.parse().ok()).or_else(|| is_postgres.then_some(6));
         let has_zone = type_name.contains("with time zone");
 
         Some(match type_name.split(['(', ' ', '[']).next()? {
