@@ -286,9 +286,10 @@ fn instructions(
     let has_lost_column = alterations.iter().any(is_drop);
 
     for Rename { from, to } in renames {
-        let dropped = alterations.iter().position(
-            |alteration| matches!(alteration, Alteration::Drop(own) if own.eq_ignore_ascii_case(from)),
-        );
+        let dropped = alterations.iter().position(|alteration| match alteration {
+            Alteration::Drop(own) => own.eq_ignore_ascii_case(from),
+            _ => false,
+        });
         let added = alterations
             .iter()
             .position(|alteration| matches!(alteration, Alteration::Add(new) if new.name == *to));

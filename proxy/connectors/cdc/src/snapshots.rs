@@ -56,8 +56,8 @@ pub const KEYS_MAX: usize = 2000;
 const BEHIND_TARGETS: &str = "\u{10ffff}";
 /// The number of entries in [`Progress::lost`]. A position has a size limit.
 const LOST_MAX: usize = 200;
-/// Limit (Connectors): Tables that the status of a flow lists as left out. A MySQL source leaves out
-/// no further tables, and waits for their keys instead.
+/// Limit (Connectors): Tables that the status of a flow lists as left out. A MySQL source leaves
+/// out no further tables, and waits for their keys instead.
 const OMITTED_MAX: usize = 100;
 /// [`Snapshots::try_sweep`] adds no job behind this many, because a position has a size limit.
 const SWEEPS_MAX: usize = 100;
@@ -261,7 +261,7 @@ impl Snapshots {
         &self.progress.omitted
     }
 
-    /// Records a table that the source leaves out, and returns whether the position has room for it.
+    /// Records a table that is left out, and returns whether the position has room for it.
     pub fn omit(&mut self, omission: Omission) -> bool {
         let omitted = &mut self.progress.omitted;
         omitted.retain(|known| known.table != omission.table);

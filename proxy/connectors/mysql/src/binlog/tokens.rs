@@ -63,7 +63,7 @@ pub(super) fn table_name<'t>(
     Some((TableName { database: database.to_owned(), table: table.to_owned() }, rest))
 }
 
-pub(super) fn tokens(mut sql: &str) -> Vec<Token> {
+pub(crate) fn tokens(mut sql: &str) -> Vec<Token> {
     let is_letter = |it: char| it.is_ascii_alphanumeric() || "_$".contains(it) || !it.is_ascii();
     let mut tokens = Vec::new();
     while let Some(first) = sql.chars().next() {

@@ -1,5 +1,5 @@
-//! Decides which tables the source leaves out: those without a key, and those that were renamed to a
-//! name that it does not select.
+//! Decides which tables the source leaves out: those without a key, and those that were renamed to
+//! a name that it does not select.
 
 use cdc::Snapshots;
 use connector::{Database as _, Omission, OmissionCause, Shape};

@@ -22,7 +22,7 @@ pub(super) struct Renames(Vec<Renamed>);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Renamed {
     table: TableName,
-    /// The present name by the name in the last definition, in lowercase. A dropped column has none.
+    /// The present name by the name in the last definition, in lowercase, or `None` after a drop.
     columns: BTreeMap<String, Option<String>>,
 }
 

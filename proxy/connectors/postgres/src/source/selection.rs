@@ -143,7 +143,7 @@ fn report(config: &Config, output: &mut Output, refused: &[Candidate]) {
     output.position.refused = refused.iter().map(|it| it.oid).collect();
 }
 
-/// Reports the tables that were read, and now have a name that the source's patterns do not mention.
+/// Reports the tables that were read, and now have a name that no pattern mentions.
 async fn report_renamed(
     session: &mut Session,
     config: &Config,
@@ -166,7 +166,7 @@ async fn report_renamed(
         let table = TableName(record.text(1), record.text(2));
 
         // A table also leaves when `tables` changes, or when it no longer inherits from its parent.
-        let mut roots = [&table].into_iter().chain(tables.iter().map(|root| &root.name));
+        let mut roots = std::iter::once(&table).chain(tables.iter().map(|root| &root.name));
         let patterns = &config.patterns;
         if patterns.matches(&table.0, &table.1)
             || patterns.excludes(&table.to_string())
