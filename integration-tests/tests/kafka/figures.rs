@@ -1,6 +1,6 @@
 //! Measures Kafka, a standalone server and a broker with a separate proxy, with one Java client.
 //!
-//! `docs/performance.md` describes its environment variables.
+//! `docs/reference/measurements.md` describes its environment variables.
 
 use std::any::Any;
 

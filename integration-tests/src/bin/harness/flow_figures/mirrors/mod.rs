@@ -1,4 +1,5 @@
-//! Measures mirrors: `clients/run mirror-figures`. The method is in docs/performance.md.
+//! Measures mirrors: `clients/run mirror-figures`.
+//! The method is in docs/reference/cluster-measurements.md.
 
 mod site;
 
