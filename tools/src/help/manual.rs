@@ -43,7 +43,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// The name and text of each file that teaches commands. The notes on upgrading name earlier forms on purpose.
+/// The name and text of each file that teaches commands. The upgrade notes, with the folder of
+/// earlier releases, name earlier forms on purpose.
 fn teaching_texts() -> Vec<(String, String)> {
     let mut texts = Vec::new();
     for file in files(repository()) {
@@ -51,6 +52,7 @@ fn teaching_texts() -> Vec<(String, String)> {
         let teaches = name.ends_with("README.md") || TEACHING.iter().any(|it| name.starts_with(it));
         if teaches
             && !name.ends_with("upgrading.md")
+            && !name.starts_with("docs/operate/upgrading")
             && let Ok(text) = fs::read_to_string(&file)
         {
             texts.push((name.display().to_string(), text));
