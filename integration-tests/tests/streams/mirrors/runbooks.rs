@@ -1,4 +1,4 @@
-//! The runbooks of docs/operate/mirror-runbooks.md, with the commands of that page.
+//! The runbooks of docs/operate/mirror-runbooks.md and docs/migrate/mirror.md, with their commands.
 
 use protocol::name::TIMER_TOPIC;
 use remoting::clock;
@@ -8,14 +8,17 @@ use crate::mirrors::clients::stored_numbers;
 use crate::mirrors::harness::{Outgoing, Site, printed};
 use integration_tests::load::{Entry, assert_in_order, numbers};
 
-const PAGE: &str = include_str!("../../../../docs/operate/mirror-runbooks.md");
+const PAGES: &str = concat!(
+    include_str!("../../../../docs/operate/mirror-runbooks.md"),
+    include_str!("../../../../docs/migrate/mirror.md"),
+);
 const KEYS: u64 = 8;
 
-/// Runs a command of the page at `site`. The page's remote nameserver is that of `other`.
+/// Runs a command of the pages at `site`. Their remote nameserver is that of `other`.
 #[track_caller]
 fn step(site: &Site, other: &Site, line: &str) -> String {
-    let page = PAGE.replace(" \\\n  ", " ");
-    assert!(page.contains(&format!("\nferromq {line}\n")), "the page has no command `{line}`");
+    let pages = PAGES.replace(" \\\n  ", " ");
+    assert!(pages.contains(&format!("\nferromq {line}\n")), "no page has the command `{line}`");
     site.ok(&with_address_of(other, line).replace('\'', ""), "")
 }
 
