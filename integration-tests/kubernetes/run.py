@@ -1,4 +1,4 @@
-"""run.py upgrades|scaling   operates the Helm chart on a real Kubernetes, while clients send and consume.
+"""run.py upgrades|scaling   operates the Helm chart on a real Kubernetes, under load.
 
 CARGO_BIN_EXE_ferromq names the program. FERROMQ_BEFORE may name that of release 0.4.0, which the
 chart of that release then starts. With KEEP=1, the cluster keeps running at the end.
@@ -50,7 +50,7 @@ class Scenario:
         self.admin_password = ""
 
     def start_a_cluster(self) -> None:
-        pom = ["-f", HERE / "pom.xml", f"-DoutputDirectory={CLASSES}/lib"]
+        pom = [f"--file={HERE}/pom.xml", f"-DoutputDirectory={CLASSES}/lib"]
         run("mvn", "-q", "-B", "dependency:copy-dependencies", *pom)
         run("javac", "-proc:none", "-cp", f"{CLASSES}/lib/*", "-d", CLASSES, HERE / "Load.java")
         run(HERE / "cluster", "up")
