@@ -12,7 +12,7 @@
 //! | --- | --- | --- |
 //! | in step | the head | one of its changes fails, or goes to a copy that a group has claimed |
 //! | waiting | its group, after a pause | the first change is written or skipped |
-//! | catching up | its group, in turns with the head | the group meets the head, or a change fails |
+//! | catching up | its group, in turns with the head | it meets the head, or a change fails |
 //!
 //! **Invariant.** Every event before the head is finished, unless it belongs to a group and lies at
 //! or behind that group's position. The task's position is the lowest of all, so the brokers keep
