@@ -18,7 +18,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * Gives the same work to several servers in turn, and prints the medians with their ratios to the first server.
  *
  * <p>Arguments: the number of records, the number of rounds, and NAME,ADDRESS,PID… for each server.
- * docs/reference/measurements.md describes the variables FERROMQ_KAFKA_ROWS and FERROMQ_PROFILES.
+ * docs/internals/measurements.md describes the variables FERROMQ_KAFKA_ROWS and FERROMQ_PROFILES.
  */
 public class Figures {
     static final int PARTITIONS = 4;

@@ -1,6 +1,6 @@
 //! Measures Kafka, a standalone server and a broker with a separate proxy, with one Java client.
 //!
-//! `docs/reference/measurements.md` describes its environment variables.
+//! `docs/internals/measurements.md` describes its environment variables.
 
 use std::any::Any;
 

@@ -1,6 +1,6 @@
 //! Measures the server's CPU time for reading a cached backlog, in FerroMQ and in Kafka.
 //! `clients/run read-figures` builds the peer and runs this program.
-//! The method is in docs/reference/measurements.md.
+//! The method is in docs/internals/measurements.md.
 
 use std::process::Command;
 
