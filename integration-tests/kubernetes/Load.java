@@ -38,6 +38,8 @@ import org.apache.rocketmq.common.message.Message;
  */
 public final class Load {
     private static final long SEND_INTERVAL_MS = 100;
+    /** The first request for a route also loads the JVM's classes for TLS. */
+    private static final int ROUTE_TIMEOUT_MS = 30_000;
 
     private interface Sender {
         void send(String body) throws Exception;
@@ -99,6 +101,11 @@ public final class Load {
     }
 
     public static void main(String[] arguments) throws Exception {
+        Thread.currentThread().setUncaughtExceptionHandler((thread, error) -> {
+            error.printStackTrace();
+            Runtime.getRuntime().halt(1);
+        });
+
         String name = arguments[0];
         String user = arguments[4];
         String password = arguments[5];
@@ -142,6 +149,7 @@ public final class Load {
         var consumer = new DefaultMQPushConsumer(ledger.topic, signer);
         consumer.setNamesrvAddr(address);
         consumer.setUseTLS(true);
+        consumer.setMqClientApiTimeout(ROUTE_TIMEOUT_MS);
         consumer.setConsumeFromWhere(ConsumeFromWhere.CONSUME_FROM_FIRST_OFFSET);
         consumer.subscribe(ledger.topic, "*");
         consumer.registerMessageListener((MessageListenerConcurrently) (messages, context) -> {
@@ -153,6 +161,7 @@ public final class Load {
         var producer = new DefaultMQProducer(ledger.topic, signer);
         producer.setNamesrvAddr(address);
         producer.setUseTLS(true);
+        producer.setMqClientApiTimeout(ROUTE_TIMEOUT_MS);
         producer.start();
         ledger.produce(body -> {
             var status = producer.send(new Message(ledger.topic, body.getBytes(StandardCharsets.UTF_8))).getSendStatus();

@@ -128,7 +128,8 @@ class Load:
     def report(self) -> dict[str, Report]:
         assert self.process.stdin and self.process.stdout
         print(file=self.process.stdin, flush=True)
-        line = next(line for line in self.process.stdout if line.startswith("{"))
+        line = next((line for line in self.process.stdout if line.startswith("{")), None)
+        assert line, "the clients have stopped"
         return {topic: Report(**fields) for topic, fields in json.loads(line).items()}
 
     def stop(self) -> None:
