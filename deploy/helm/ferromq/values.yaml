@@ -94,6 +94,7 @@ backup:
 #   nodeSelector, tolerations, affinity, topologySpreadConstraints
 # By default, the pods of a role are spread over zones and nodes where possible.
 # `settings` takes any key of the role's configuration, such as `fileReservedTime: 48`.
+# Write a key with a dot as one key: `kafka.advertise: …`, or `kafka\.advertise=…` after --set.
 
 nameserver:
   replicas: 2

@@ -98,7 +98,7 @@ spec:
           args: ["server","broker","-c","/etc/ferromq/ferromq.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}
-            - secretRef: {name: ferromq, optional: true}
+            - secretRef: {name: "ferromq", optional: true}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
@@ -106,6 +106,8 @@ spec:
             - {name: FERROMQ_BROKER__BROKER_IP1, value: "$(POD_NAME)-internal.$(POD_NAMESPACE).svc.cluster.local"}
             - {name: FERROMQ_BROKER__BROKER_NAME, value: "broker-a"}
             - {name: FERROMQ_BROKER__CONTROLLER_ADDR, value: "controller-0-internal.$(POD_NAMESPACE).svc.cluster.local:9878;controller-1-internal.$(POD_NAMESPACE).svc.cluster.local:9878;controller-2-internal.$(POD_NAMESPACE).svc.cluster.local:9878"}
+            - {name: FERROMQ_BROKER__NAMESRV_ADDR, value: "nameserver-all.$(POD_NAMESPACE).svc.cluster.local:9876"}
+            - {name: FERROMQ_BROKER__NAMESRV_FALLBACK_ADDR, value: "nameserver-any.$(POD_NAMESPACE).svc.cluster.local:9876"}
           resources: {"limits":{"memory":"4Gi"},"requests":{"cpu":"250m","memory":"1Gi"}}
           securityContext: {"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true}
           volumeMounts:
@@ -123,7 +125,7 @@ spec:
         - name: secrets
           projected:
             sources:
-              - secret: {name: ferromq-files, optional: true}
+              - secret: {name: "ferromq-files", optional: true}
         - {name: config, configMap: {name: ferromq}}
   volumeClaimTemplates:
     - metadata: {name: store}

@@ -94,7 +94,7 @@ spec:
           args: ["server","controller","-d","/var/lib/ferromq","-c","/etc/ferromq/controller.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}
-            - secretRef: {name: ferromq, optional: true}
+            - secretRef: {name: "ferromq", optional: true}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
@@ -116,7 +116,7 @@ spec:
         - name: secrets
           projected:
             sources:
-              - secret: {name: ferromq-files, optional: true}
+              - secret: {name: "ferromq-files", optional: true}
         - {name: config, configMap: {name: ferromq}}
   volumeClaimTemplates:
     - metadata: {name: data}

@@ -14,7 +14,7 @@ metadata:
   name: nameserver
   labels: {"app.kubernetes.io/name":"ferromq"}
 spec:
-  # For clients and proxies. A new nameserver gets none of them before it knows a broker.
+  # For clients and proxies. A new nameserver gets none of them before it knows a master.
   selector: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
   ports: [{name: remoting, port: 9876}]
 ---
@@ -79,7 +79,7 @@ spec:
           args: ["server","nameserver","-d","/var/lib/ferromq","-c","/etc/ferromq/ferromq.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}
-            - secretRef: {name: ferromq, optional: true}
+            - secretRef: {name: "ferromq", optional: true}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
@@ -100,7 +100,7 @@ spec:
         - name: secrets
           projected:
             sources:
-              - secret: {name: ferromq-files, optional: true}
+              - secret: {name: "ferromq-files", optional: true}
         - {name: config, configMap: {name: ferromq}}
         # Brokers register again after a restart, so a nameserver needs no lasting volume.
         - {name: data, emptyDir: {}}

@@ -57,13 +57,14 @@ spec:
           args: ["server","proxy","-c","/etc/ferromq/ferromq.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}
-            - secretRef: {name: ferromq, optional: true}
+            - secretRef: {name: "ferromq", optional: true}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
             - {name: NAMESRV_ADDR, value: "nameserver.$(POD_NAMESPACE).svc.cluster.local:9876"}
             - {name: FERROMQ_PROXY__HTTP_HOSTS, value: "proxy,proxy.$(POD_NAMESPACE),proxy.$(POD_NAMESPACE).svc,proxy.$(POD_NAMESPACE).svc.cluster.local"}
             - {name: FERROMQ_PROXY__KAFKA_ADVERTISE, value: "proxy.$(POD_NAMESPACE).svc:9092"}
+            - {name: FERROMQ_PROXY__NAMESRV_ADDR, value: "nameserver.$(POD_NAMESPACE).svc.cluster.local:9876"}
             - {name: FERROMQ_PROXY__REMOTING_ACCESS_ADDR, value: "proxy.$(POD_NAMESPACE).svc"}
           resources: {"requests":{"cpu":"250m","memory":"256Mi"}}
           securityContext: {"allowPrivilegeEscalation":false,"capabilities":{"drop":["ALL"]},"readOnlyRootFilesystem":true}
@@ -83,5 +84,5 @@ spec:
         - name: secrets
           projected:
             sources:
-              - secret: {name: ferromq-files, optional: true}
+              - secret: {name: "ferromq-files", optional: true}
         - {name: config, configMap: {name: ferromq}}

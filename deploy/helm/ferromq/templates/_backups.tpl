@@ -9,12 +9,12 @@
 {{- $volumes := list -}}
 {{- with $backup.claim -}}
   {{- $mounts = append $mounts "- {name: backups, mountPath: /backups}" -}}
-  {{- $volumes = append $volumes (printf "- {name: backups, persistentVolumeClaim: {claimName: %s}}" .) -}}
+  {{- $volumes = append $volumes (printf "- {name: backups, persistentVolumeClaim: {claimName: %q}}" .) -}}
 {{- end -}}
 {{- with $backup.secret -}}
   {{- $args = append $args "--bucket-config=/run/secrets/bucket/bucket.conf" -}}
   {{- $mounts = append $mounts "- {name: bucket, mountPath: /run/secrets/bucket}" -}}
-  {{- $volumes = append $volumes (printf "- {name: bucket, secret: {secretName: %s}}" .) -}}
+  {{- $volumes = append $volumes (printf "- {name: bucket, secret: {secretName: %q}}" .) -}}
 {{- end -}}
 {{- dict "args" $args "mounts" (join "\n" $mounts) "volumes" (join "\n" $volumes) | toJson -}}
 {{- end -}}

@@ -27,6 +27,11 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
     {{- fail (printf "%s.storage is %s in this release, and a StatefulSet cannot change it. Enlarge the claims, run `kubectl -n %s delete statefulset %s --cascade=orphan`, and upgrade again" $role $storage $.Release.Namespace $name) -}}
   {{- end -}}
 
+  {{- $class := dig "spec" "storageClassName" "" (first .spec.volumeClaimTemplates) -}}
+  {{- if and $stays (ne $class ((get $.Values $role).storageClass | default "")) -}}
+    {{- fail (printf "%s.storageClass is %q in this release, and existing volumes cannot change it" $role $class) -}}
+  {{- end -}}
+
   {{- if eq $role "broker" -}}
     {{- range $pod.spec.initContainers }}{{ $isRestoring = or $isRestoring (eq .name "restore") }}{{ end -}}
     {{- $kept := ternary $replicas 0 $stays -}}
@@ -50,7 +55,7 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
 
 {{- $controllers := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%scontroller-0" $prefix) -}}
 {{- if and .Values.backup.restore $controllers (not $isRestoring) -}}
-  {{- fail (printf "backup.restore needs a new release without volumes, but the claim %s exists. Install under another name or in another namespace" $controllers.metadata.name) -}}
+  {{- fail (printf "backup.restore needs a new release without volumes, but the claim %s exists. Install with another namePrefix or in another namespace" $controllers.metadata.name) -}}
 {{- end -}}
 
 {{- /* A group keeps its disruption budget while its StatefulSet is deleted for larger volumes. */ -}}

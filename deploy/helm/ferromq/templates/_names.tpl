@@ -15,6 +15,10 @@ A release that has once used its own name keeps it, also when only its volumes a
   {{- $volume := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%scontroller-0" $own) -}}
   {{- $isFirst := or (eq $owner .Release.Name) (and (not $first) (not $volume)) -}}
   {{- $_ := set .Values "foundPrefix" (.Values.namePrefix | default (ternary "" $own $isFirst)) -}}
+  {{- /* A Service's name starts with a letter, and a CronJob's has at most 52 characters. */ -}}
+  {{- if not (regexMatch "^([a-z][-a-z0-9]{0,37})?$" .Values.foundPrefix) -}}
+    {{- fail (printf "the names of Services and CronJobs cannot start with %s; set namePrefix" $own) -}}
+  {{- end -}}
 {{- end -}}
 {{- .Values.foundPrefix -}}
 {{- end -}}
@@ -32,7 +36,7 @@ A release that has once used its own name keeps it, also when only its volumes a
 {{/* The name and the labels of an object. Takes the root and the name. */}}
 {{- define "ferromq.metadata" -}}
 name: {{ include "ferromq.name" . }}
-labels: {{ merge (dict "app.kubernetes.io/name" "ferromq") (first .).Values.commonLabels | toJson }}
+labels: {{ merge (dict "app.kubernetes.io/name" "ferromq") ((first .).Values.commonLabels | default dict) | toJson }}
 {{- end -}}
 
 {{/*

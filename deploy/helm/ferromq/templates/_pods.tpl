@@ -15,7 +15,7 @@ The parts that all pods share. Each takes `root` and `role`, which names a secti
   {{- $_ := set $labels "azure.workload.identity/use" "true" -}}
 {{- end -}}
 labels:
-  {{- merge $labels (.labels | default dict) ($own.podLabels | default dict) .root.Values.commonLabels | toYaml | nindent 2 }}
+  {{- merge $labels (.labels | default dict) ($own.podLabels | default dict) (.root.Values.commonLabels | default dict) | toYaml | nindent 2 }}
 {{- with merge $annotations ($own.podAnnotations | default dict) }}
 annotations:
   {{- toYaml . | nindent 2 }}
@@ -74,7 +74,7 @@ affinity:
     {{- if ne .role "jobs" }}
     - configMapRef: {name: {{ include "ferromq.name" (list .root "ferromq-env") }}}
     {{- end }}
-    - secretRef: {name: {{ include "ferromq.settingsSecret" .root }}, optional: {{ not $values.secrets.settings }}}
+    - secretRef: {name: {{ include "ferromq.settingsSecret" .root | quote }}, optional: {{ not $values.secrets.settings }}}
     {{- range $own.envFrom }}
     - {{ toJson . }}
     {{- end }}
@@ -116,9 +116,9 @@ livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureT
 - name: secrets
   projected:
     sources:
-      - secret: {name: {{ include "ferromq.filesSecret" .root }}, optional: {{ not $secrets.files }}}
+      - secret: {name: {{ include "ferromq.filesSecret" .root | quote }}, optional: {{ not $secrets.files }}}
       {{- with $secrets.certificate }}
-      - secret: {name: {{ . }}}
+      - secret: {name: {{ quote . }}}
       {{- end }}
 {{- if ne .role "jobs" }}
 - {name: config, configMap: {name: {{ include "ferromq.name" (list .root "ferromq") }}}}

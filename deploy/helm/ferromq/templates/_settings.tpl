@@ -26,7 +26,7 @@ The file is complete without them, because it is checked alone, and older pods m
   {{- $_ := set $defaults "rocketMQClusterName" $values.clusterName -}}
 {{- end -}}
 {{- range $key, $value := (get $values $role).settings -}}
-  {{- $_ := set $defaults $key $value -}}
+  {{- if not (kindIs "invalid" $value) }}{{ $_ := set $defaults $key $value }}{{ end -}}
 {{- end -}}
 [{{ ternary "nameserver" $role (eq $role "controller") }}]
 {{- range $key, $value := $defaults }}
@@ -53,7 +53,7 @@ Takes the root, the role and the values by key.
 {{- $section := ternary "NAMESERVER" (upper $role) (eq $role "controller") -}}
 {{- $settings := (get (first .).Values $role).settings | default dict -}}
 {{- range $key, $value := last . -}}
-{{- if not (hasKey $settings $key) }}
+{{- if kindIs "invalid" (index $settings $key) }}
 {{- $name := regexReplaceAll "([a-z])([A-Z])" $key "${1}_${2}" | replace "." "_" | upper }}
 - {name: FERROMQ_{{ $section }}__{{ $name }}, value: {{ toRawJson $value }}}
 {{- end -}}

@@ -1,6 +1,14 @@
 {{- $broker := .Values.broker -}}
 {{- $replicas := include "ferromq.brokerReplicas" . | int -}}
 {{- $ports := "[{name: remoting, port: 10911}, {name: replication, port: 10912}]" -}}
+{{- if ($broker.settings | default dict).brokerName -}}
+  {{- fail "broker.settings.brokerName would put all brokers into one group; name the groups in broker.groups" -}}
+{{- end -}}
+{{- range $broker.groups -}}
+  {{- if has . (list "controller" "nameserver" "proxy") -}}
+    {{- fail (printf "a broker group cannot be named %s, because another workload has that name" .) -}}
+  {{- end -}}
+{{- end -}}
 {{- $controllers := list -}}
 {{- range until 3 -}}
   {{- $controllers = append $controllers (printf "%s:9878" (include "ferromq.host" (list $ (printf "controller-%d-internal" .)))) -}}

@@ -66,6 +66,9 @@ spec:
       volumes:
         {{- include "ferromq.volumes" $pod | nindent 8 }}
 {{- if $proxy.replicasMax }}
+{{- if lt (int $proxy.replicasMax) (int $proxy.replicas) }}
+  {{- fail "proxy.replicasMax must be 0, or at least proxy.replicas" }}
+{{- end }}
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler

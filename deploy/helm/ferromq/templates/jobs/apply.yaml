@@ -13,7 +13,7 @@
   {{- $_ := set $pod "volumes" (printf "- {name: resources, configMap: {name: %s}}" (include "ferromq.name" (list . "ferromq-resources"))) -}}
   {{- with $apply.secret -}}
     {{- $_ := set $pod "mounts" (print $pod.mounts "\n- {name: apply, mountPath: /run/secrets/apply}") -}}
-    {{- $_ := set $pod "volumes" (printf "%s\n- {name: apply, secret: {secretName: %s}}" $pod.volumes .) -}}
+    {{- $_ := set $pod "volumes" (printf "%s\n- {name: apply, secret: {secretName: %q}}" $pod.volumes .) -}}
   {{- end }}
 ---
 apiVersion: v1
