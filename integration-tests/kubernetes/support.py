@@ -70,7 +70,7 @@ class Release:
     def upgrade(self, *flags: str | Path, fails: bool = False) -> str:
         """Changes values as an operator would, and waits until the pods are replaced."""
         command = ["upgrade", self.name, str(CHART), "--reset-then-reuse-values", "--wait"]
-        return self.helm(*command, "--timeout=8m", *flags, fails=fails)
+        return self.helm(*command, "--wait-for-jobs", "--timeout=8m", *flags, fails=fails)
 
     def ferromq(self, *arguments: str, stdin: str = "") -> str:
         """Runs a command in a proxy's pod, with no address and no credentials."""

@@ -1,5 +1,8 @@
 # The values of the release under load.
 image: ferromq:0.5.0
+broker:
+  # Two groups must fit on two cores.
+  resources: {requests: {cpu: 100m}}
 external:
   address: 198.51.100.1:30081
 backup:

@@ -8,6 +8,7 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
 {{- $prefix := include "ferromq.prefix" . -}}
 {{- $replicas := include "ferromq.brokerReplicas" . | int -}}
 {{- $removed := list -}}
+{{- $running := list -}}
 {{- $isRestoring := false -}}
 
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
@@ -33,6 +34,7 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
   {{- end -}}
 
   {{- if eq $role "broker" -}}
+    {{- $running = append $running $group -}}
     {{- range $pod.spec.initContainers }}{{ $isRestoring = or $isRestoring (eq .name "restore") }}{{ end -}}
     {{- $kept := ternary $replicas 0 $stays -}}
     {{- range untilStep $kept (int .spec.replicas) 1 -}}
@@ -58,12 +60,12 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
   {{- fail (printf "backup.restore needs a new release without volumes, but the claim %s exists. Install with another namePrefix or in another namespace" $controllers.metadata.name) -}}
 {{- end -}}
 
-{{- /* A group keeps its disruption budget while its StatefulSet is deleted for larger volumes. */ -}}
+{{- /* The list is written after `broker add` has succeeded. A release of chart 0.4.0 has none. */ -}}
+{{- $list := lookup "v1" "ConfigMap" .Release.Namespace (print $prefix "ferromq-groups") -}}
+{{- $known := ternary (dig "data" "groups" "" $list | splitList " ") $running (not (empty $list)) -}}
 {{- $added := list -}}
 {{- range $broker.groups -}}
-  {{- if not (lookup "policy/v1" "PodDisruptionBudget" $.Release.Namespace (print $prefix .)) -}}
-    {{- $added = append $added . -}}
-  {{- end -}}
+  {{- if or $.Release.IsInstall (not (has . $known)) }}{{ $added = append $added . }}{{ end -}}
 {{- end -}}
 {{- dict "added" $added "removed" $removed | toJson -}}
 {{- end -}}

@@ -36,6 +36,7 @@ A release that has once used its own name keeps it, also when only its volumes a
 {{/* The name and the labels of an object. Takes the root and the name. */}}
 {{- define "ferromq.metadata" -}}
 name: {{ include "ferromq.name" . }}
+namespace: {{ (first .).Release.Namespace | quote }}
 labels: {{ merge (dict "app.kubernetes.io/name" "ferromq") ((first .).Values.commonLabels | default dict) | toJson }}
 {{- end -}}
 

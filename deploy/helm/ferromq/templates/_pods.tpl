@@ -74,7 +74,7 @@ affinity:
     {{- if ne .role "jobs" }}
     - configMapRef: {name: {{ include "ferromq.name" (list .root "ferromq-env") }}}
     {{- end }}
-    - secretRef: {name: {{ include "ferromq.settingsSecret" .root | quote }}, optional: {{ not $values.secrets.settings }}}
+    - secretRef: {name: {{ include "ferromq.settingsSecret" .root | quote }}, optional: {{ include "ferromq.mayRunOpen" .root }}}
     {{- range $own.envFrom }}
     - {{ toJson . }}
     {{- end }}

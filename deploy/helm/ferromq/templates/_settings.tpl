@@ -69,6 +69,19 @@ Takes the root, the role and the values by key.
 {{- end -}}
 
 {{/*
+Whether pods may start without the Secret with variables, and so without access control.
+Once it exists, they wait for it.
+*/}}
+{{- define "ferromq.mayRunOpen" -}}
+{{- $name := include "ferromq.settingsSecret" . -}}
+{{- $isExpected := or .Values.secrets.settings (lookup "v1" "Secret" .Release.Namespace $name) -}}
+{{- if and (not $isExpected) (lookup "v1" "Secret" .Release.Namespace "ferromq") -}}
+  {{- fail (printf "this release would run without access control, because it reads the Secret %s instead of ferromq. Create that Secret, or name one in secrets.settings" $name) -}}
+{{- end -}}
+{{- not $isExpected -}}
+{{- end -}}
+
+{{/*
 A checksum of the values and Secrets that shape the pods of a role, so that a change replaces them.
 Servers reload certificates by themselves. Takes the root and the role.
 */}}

@@ -38,3 +38,14 @@ spec:
   template:
     {{- include "ferromq.jobPod" (merge (dict "commands" $commands) $pod) | nindent 4 }}
 {{- end }}
+---
+# The groups that have the topics of the cluster. Helm writes this list only after the Job.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "ferromq.metadata" (list . "ferromq-groups") | nindent 2 }}
+  annotations:
+    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook-weight: "1"
+data:
+  groups: {{ join " " .Values.broker.groups | quote }}

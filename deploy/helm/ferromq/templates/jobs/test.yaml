@@ -12,6 +12,7 @@ apiVersion: v1
 kind: Pod
 metadata:
   name: {{ include "ferromq.name" (list . "ferromq-test") }}
+  namespace: {{ quote .Release.Namespace }}
   {{- include "ferromq.podMetadata" $pod | nindent 2 }}
 spec:
   activeDeadlineSeconds: 120
