@@ -14,7 +14,7 @@ use crate::alterations::{Alteration, Comparison, CopyShape, NewColumn, has, is_s
 use crate::origin::hash;
 use crate::parameters::TargetOptions;
 use crate::renaming::{Rename, Renaming};
-use crate::schema::{ALL_ROWS, read_schema};
+use crate::schema::{ALL_ROWS, keeps_values, read_schema};
 use crate::types::{Engine, SqlType};
 
 /// The table in which a target stores a `history` for each `id`.
@@ -192,6 +192,19 @@ impl History {
         source.columns.iter().filter_map(rename).collect()
     }
 
+    /// The columns whose names can now belong to other columns, with incompatible types. The source
+    /// takes a snapshot after such a change of a type.
+    fn replaced(&self, source: &Shape, key: &[String]) -> Vec<String> {
+        let is_replaced = |(name, type_name): &&(String, String)| {
+            let Some(column) = source.column(name).filter(|_| !has(key, name)) else {
+                return false;
+            };
+            column.id.is_some_and(|id| self.ids.get(name) != Some(&id))
+                && !keeps_values(type_name, &column.type_name)
+        };
+        self.columns.iter().filter(is_replaced).map(|(name, _)| name.clone()).collect()
+    }
+
     /// The alterations with `followColumns`. `kept` gets the dropped columns that the copy has
     /// afterwards.
     fn follow(
@@ -203,7 +216,8 @@ impl History {
     ) -> Vec<Alteration> {
         let source = comparison.source;
         let names: Vec<String> = self.columns.iter().map(|(name, _)| name.clone()).collect();
-        let renaming = Renaming::plan(copy, source, &self.renames(source), &names, &self.kept);
+        let dropped = [self.kept.clone(), self.replaced(source, comparison.key)].concat();
+        let renaming = Renaming::plan(copy, source, &self.renames(source), &names, &dropped);
         let copy = renaming.copy();
 
         let mut last = self.clone();
@@ -465,6 +479,7 @@ mod tests {
              "Rename(b, b_dropped_2); add b date"),
             (&["a#1 int; b#2 int", "b#1 int; a#2 int"], "a int; b int",
              "Rename(b, b_dropped); Rename(a, a_dropped); Rename(a_dropped, b); Rename(b_dropped, a)"),
+            (&["a text; b int", "a#2 int"], "a text; b int", "Rename(a, a_dropped); add a integer"),
             // An earlier attempt has run the statements.
             (&["a#1 int; b#2 int", "b#2 int", "a#2 int"], "a_dropped int; a int", ""),
             (&["a#1 int", "b#1 int; a#2 int"], "b int; a int", ""),

@@ -120,7 +120,7 @@ pub(crate) fn changes_rows(old: &Shape, new: &Shape) -> bool {
 }
 
 /// Whether the second type is the first one, or a longer or larger form of it.
-fn keeps_values(old: &str, new: &str) -> bool {
+pub(crate) fn keeps_values(old: &str, new: &str) -> bool {
     const LADDERS: [&[&str]; 3] = [
         &["tinyint", "smallint", "mediumint", "int", "integer", "bigint"],
         &["varchar", "character varying", "tinytext", "text", "mediumtext", "longtext"],
