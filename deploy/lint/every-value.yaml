@@ -31,7 +31,7 @@ broker:
   storageClass: given-fast-disks
   externalDomain: given-brokers.example.com
   serviceAccountName: given-account
-  settings: {brokerName: given-name, auth.enabled: false, mappedFileSizeCommitLog: 1073741824}
+  settings: {brokerIP1: given-name, auth.enabled: false, mappedFileSizeCommitLog: 1073741824}
   podLabels: {tier: given-tier}
   podAnnotations: {note: given-pod-note}
   affinity:
