@@ -159,11 +159,11 @@ pub(crate) enum Saved {
         /// Encrypt connections with TLS
         #[arg(long)]
         tls: bool,
-        /// PEM file with the trusted certificates
-        #[arg(long, requires = "tls")]
+        /// PEM file with the trusted certificates; implies --tls
+        #[arg(long)]
         trust: Option<PathBuf>,
-        /// PEM file with the client certificate
-        #[arg(long, requires = "tls")]
+        /// PEM file with the client certificate; implies --tls
+        #[arg(long)]
         tls_cert: Option<PathBuf>,
         /// Private key of the client certificate, if it is in a separate file
         #[arg(long, requires = "tls_cert")]
@@ -225,6 +225,7 @@ pub(crate) fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Res
             let trust = whole(trust)?;
             let tls_cert = whole(tls_cert)?;
             let tls_key = whole(tls_key)?;
+            let tls = tls || trust.is_some() || tls_cert.is_some();
             if all.current.is_none() {
                 let text =
                     format!("{name} is now the current context, so commands go to its cluster");
