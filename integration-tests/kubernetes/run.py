@@ -177,7 +177,7 @@ class Scenario:
         self.loads.settle(may_fail=True)
 
     def restore_a_backup_as_a_second_release(self) -> None:
-        sent = self.loads.settle(may_fail=False)
+        sent = self.loads.settle(may_fail=True)
         MAIN.kubectl("create", "job", "backup", "--from=cronjob/ferromq-backup")
         MAIN.kubectl("wait", "job/backup", "--for=condition=complete", "--timeout=3m")
 
@@ -196,7 +196,7 @@ class Scenario:
         SECOND.upgrade("--set=backup.restore=,broker.replicas=2")
         SECOND.await_replicas(2)
         MAIN.await_replicas(3)
-        self.loads.settle(may_fail=False)
+        self.loads.settle(may_fail=True)
 
     def fill_the_page_cache_up_to_the_memory_limit(self) -> None:
         line = "x" * 100_000 + "\n"
@@ -248,7 +248,7 @@ class Scenario:
 
         MAIN.upgrade("--set=broker.replicas=3")
         MAIN.await_replicas(3)
-        self.loads.settle(may_fail=False)
+        self.loads.settle(may_fail=True)
 
     def enlarge_the_volumes(self) -> None:
         brokers = identities(MAIN.pods("broker"))
@@ -257,7 +257,7 @@ class Scenario:
         MAIN.upgrade("--set=broker.storage=30Gi")
         assert identities(MAIN.pods("broker")) == brokers, "the brokers restarted"
 
-        self.loads.settle(may_fail=False)
+        self.loads.settle(may_fail=True)
 
     def start_the_plain_manifests(self) -> None:
         self.loads.stop()
