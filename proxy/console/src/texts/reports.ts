@@ -88,6 +88,9 @@ const zh: Patterns = [
   [/^the time ran out; `(.*)` checks all of them$/, "检查超时；$1 会检查全部消费者组"],
 
   [/^the server was contacted, and no problem was found$/, "已连接服务器，未发现问题"],
+  [/^its tables were not compared .*, which cannot be listed: (.*)$/, "未能与来源的表比较，因为无法列出来源的表：$1"],
+  [/^its tables were not compared .*, because steps, .*$/, "未与来源的表比较，因为步骤、编辑或 body 可能改变行"],
+  [/^the stored messages of the source were not all checked: (.*)$/, "未能检查完来源中已存储的消息：$1"],
   [/^brokers$/, "Broker"],
   [/^source `(.*)`$/, "来源 $1"],
   [/^target$/, "目标"],

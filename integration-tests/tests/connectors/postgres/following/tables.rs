@@ -158,6 +158,18 @@ fn a_removed_partition_causes_deletes_in_the_sources_types_and_no_rows() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_copy_does_not_pass_its_check_while_the_sources_tables_cannot_be_listed() {
+    let (server, cluster) = super::capture::start(&create(&["t"]));
+    let targets = [server.copying_target(super::TABLE_PATH)];
+    super::save_flow(&cluster, "copy", &server.end("missing", json!({"tables": "t"})), &targets);
+
+    let findings = printed(&cluster.run("flow check copy", ""));
+    assert!(findings.contains("its tables were not compared"), "{findings}");
+    assert!(!findings.contains("no problem was found"), "{findings}");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn children_are_read_under_the_name_and_with_the_columns_of_their_parent() {
     let rows =
         "CREATE TABLE first (extra text, n int, id int PRIMARY KEY); ALTER TABLE first INHERIT t;
