@@ -15,8 +15,9 @@ use crate::topology::{Kind, Topology};
 #[derive(Debug)]
 pub(crate) struct Backlog {
     tasks: Vec<Task>,
-    /// By task, the end of its outbox at the first call of [`Self::has_passed_first_ends`].
-    ends: HashMap<String, i64>,
+    /// By task and table, the end of the task's outbox at the first call of
+    /// [`Self::has_passed_first_ends`] for that table.
+    ends: HashMap<(String, String), i64>,
 }
 
 impl Backlog {
@@ -50,8 +51,8 @@ impl Backlog {
         let mut has_passed = true;
         for task in &self.tasks {
             let unread = unread(task, table).await?;
-            has_passed &=
-                unread.start >= *self.ends.entry(task.spec.name.clone()).or_insert(unread.end);
+            let key = (task.spec.name.clone(), table.to_owned());
+            has_passed &= unread.start >= *self.ends.entry(key).or_insert(unread.end);
         }
         Ok(has_passed)
     }
