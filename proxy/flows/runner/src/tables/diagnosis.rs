@@ -38,18 +38,17 @@ pub(super) async fn reason(
 
     let plan = &deliverer.instance.flow.plan;
     let target = deliverer.name();
-    let skip = format!("ferromq flow skip {} {target}", plan.name());
+    let skip = format!("ferromq flow skip {} {target} --subject {table}", plan.name());
     let remedy = match diagnosis {
         Diagnosis::Dropped => {
-            format!("; the source no longer has this table, so run `{skip} --subject {table}`")
+            format!("; the source no longer has this table, so run `{skip}`")
         }
         // The target's error has the statement that it wants the user to run.
         _ if parcel.event.kind.ends_with(".schema") && error.is_retryable => String::new(),
         Diagnosis::Fixable(statements) => format!("; to continue, run at the target: {statements}"),
-        Diagnosis::Unknown if error.is_retryable => {
-            format!("; correct the cause, or run `{skip} --subject {table}`")
+        Diagnosis::Unknown => {
+            format!("; correct the cause, or skip all waiting changes of this table with `{skip}`")
         }
-        Diagnosis::Unknown => format!("; correct the cause, or run `{skip}`"),
     };
 
     let waits = if plan.options().has_independent_tables { "waits" } else { "stops all tables" };
