@@ -118,6 +118,8 @@ async fn read<'a>(
     output.tracks_shapes =
         capture.reports_schemas || capture.has_copies && tables.len() <= TRACKED_TABLES_MAX;
     output.tables.extend(tables.into_iter().map(|name| (name, None)));
+    output.position.has_all_shapes &= output.tracks_shapes;
+
     let position = &output.position;
     if position.snapshot.is_some() || position.copied.as_ref() != Some(&capture.selection) {
         // The binlog was opened only to learn, before a long snapshot, whether it can be read.

@@ -9,12 +9,13 @@ use crate::binlog::ddl::Effect;
 use crate::column::TableName;
 
 /// Whether a table with this definition gets no events. A table that has had events keeps them, and
-/// one that gains a key gets a snapshot.
+/// one that gains a key gets a snapshot. `is_unread` says that it has certainly had none.
 pub(super) fn leaves_out(
     capture: &Capture,
     snapshots: &mut Snapshots,
     name: &TableName,
     shape: &Shape,
+    is_unread: bool,
 ) -> bool {
     if !shape.key.is_empty() && snapshots.omitted().is_empty() {
         return false;
@@ -23,7 +24,7 @@ pub(super) fn leaves_out(
     let table = name.into();
     if capture.leaves_out(&table, shape) {
         return is_left_out(snapshots, name)
-            || !snapshots.is_described(&table) && snapshots.omit(Omission::keyless(table));
+            || is_unread && snapshots.omit(Omission::keyless(table));
     }
 
     if !snapshots.end_omissions(|omission| omission.table == table).is_empty() {

@@ -87,7 +87,11 @@ impl<'a> Output<'a> {
 
     /// See [`omissions::leaves_out`].
     pub(super) fn leaves_out(&mut self, name: &TableName, shape: &Shape) -> bool {
-        omissions::leaves_out(self.capture, &mut self.snapshots, name, shape)
+        // The stream begins after the first snapshot. Later, only the definitions tell which tables
+        // have had events.
+        let is_unread = (self.position.copied.is_none() || self.position.has_all_shapes)
+            && !self.snapshots.is_described(&name.into());
+        omissions::leaves_out(self.capture, &mut self.snapshots, name, shape, is_unread)
     }
 
     pub(super) fn is_requested(&self, name: &TableName) -> bool {

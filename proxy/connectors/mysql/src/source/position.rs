@@ -43,6 +43,9 @@ pub(super) struct Position {
     pub cascaded: Vec<Cascaded>,
     #[serde(default, skip_serializing_if = "Renames::is_empty")]
     pub renames: Renames,
+    /// Whether `snapshots` has a definition of every table that has had events.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_all_shapes: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,6 +190,7 @@ impl Position {
             overlap: None,
             cascaded: Vec::new(),
             renames: Renames::default(),
+            has_all_shapes: false,
         }
     }
 

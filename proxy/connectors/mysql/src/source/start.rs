@@ -29,6 +29,7 @@ pub(super) async fn position(
     if matches!((&capture.start, &position.at), (None | Some(Start::Latest), Boundary::Gtids(_))) {
         position.file = Some(facts.written(session).await?);
     }
+    position.has_all_shapes = true;
     position.copied = capture.start.as_ref().map(|_| capture.selection.clone());
     Ok(position)
 }
