@@ -2,7 +2,8 @@
 //! need no write access to the database.
 //!
 //! A job is the snapshot of one table. Jobs run one after another, and each consists of steps.
-//! [`Snapshots`] decides the steps; the source of each database reads their rows and the stream.
+//! [`Snapshots`] decides the steps; the source of each database reads their rows and the stream. A
+//! job that waits for a copy goes behind the jobs of other tables.
 //!
 //! # States
 //!
@@ -227,9 +228,12 @@ impl Snapshots {
             return false;
         }
 
-        // The first job can already have passed the keys that are gone.
+        // The first job, and one that has begun to sweep, can already have passed the keys that are
+        // gone.
+        let has_yet_to_sweep =
+            |job: &Job| job.sweeps && job.target.as_deref().is_none_or(str::is_empty);
         let mut waiting = self.progress.jobs.iter().skip(1);
-        if !waiting.any(|job| job.table == *table && job.sweeps) {
+        if !waiting.any(|job| job.table == *table && has_yet_to_sweep(job)) {
             self.sweep(table);
         }
         true
@@ -363,19 +367,42 @@ impl Snapshots {
 
     /// The table of the next step, unless nothing is left to do or events are held.
     pub fn table(&mut self) -> Option<TableName> {
+        if self.progress.jobs.is_empty() {
+            self.begin_request();
+        }
+        self.progress.jobs.front().filter(|_| self.held.is_none()).map(|job| job.table.clone())
+    }
+
+    /// Adds the job of the next request. Requests end in order, so only one has a job at a time.
+    fn begin_request(&mut self) {
         let Progress { finished, jobs, .. } = &mut self.progress;
-        if jobs.is_empty() {
-            let request = self.requests.iter().find(|request| request.number > *finished)?;
+        if jobs.iter().all(|job| job.request == 0)
+            && let Some(request) = self.requests.iter().find(|request| request.number > *finished)
+        {
             let sweeps = request.removal == Removal::Deletes;
             jobs.push_back(Job::new(request.table.clone(), request.number, sweeps));
         }
-        jobs.front().filter(|_| self.held.is_none()).map(|job| job.table.clone())
+    }
+
+    /// Moves the jobs of the first table behind the others, and keeps their order.
+    fn postpone(&mut self) {
+        let Some(table) = self.progress.jobs.front().map(|job| job.table.clone()) else { return };
+        self.begin_request();
+        self.progress.jobs.make_contiguous().sort_by_key(|job| job.table == table);
     }
 
     /// The next step for [`Self::table`], which has the columns `key`. `None` means that the
     /// progress has changed without one. After an error, which means that a copy cannot be read,
-    /// the source goes on and asks again later.
+    /// the source goes on and asks again later, beginning with [`Self::table`].
     pub async fn next(&mut self, key: &[String]) -> Result<Option<Step>, SourceError> {
+        let step = self.next_of_first(key).await;
+        if step.is_err() {
+            self.postpone();
+        }
+        step
+    }
+
+    async fn next_of_first(&mut self, key: &[String]) -> Result<Option<Step>, SourceError> {
         let Some(mut job) = self.progress.jobs.front().cloned() else { return Ok(None) };
         let request = self.requests.iter().find(|request| request.number == job.request);
         if let Some(request) = request.filter(|request| !request.keys.is_empty()) {

@@ -191,3 +191,18 @@ fn a_table_that_has_only_lost_rows_is_not_read_again() {
     let targets = snapshots.progress.jobs.iter().map(|job| job.target.as_deref());
     assert_eq!(Vec::from_iter(targets), [Some(""); 2]);
 }
+
+#[test]
+fn a_job_that_waits_goes_behind_those_of_other_tables() {
+    let other = TableName("shop".into(), "other".into());
+    let mut snapshots = open("{}", &[], true);
+    snapshots.note_loss(&table());
+    snapshots.sweep(&table());
+    snapshots.add(&other, true);
+
+    // The user has not confirmed the loss, so the sweep cannot end.
+    snapshots.progress.jobs[0].target = Some(BEHIND_TARGETS.to_owned());
+    assert!(snapshots.next(&[]).now_or_never().unwrap().is_err());
+    assert_eq!(snapshots.table(), Some(other));
+    assert!(snapshots.is_pending(&table()));
+}
