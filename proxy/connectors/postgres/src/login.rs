@@ -59,7 +59,13 @@ pub(crate) async fn connect(
         })
     };
     let connected = within(LOGIN_TIMEOUT, Box::pin(login)).await;
-    connected.map_err(|error| error.during(&format!("connect to {}", endpoint.address)))
+    connected.map_err(|error| {
+        // The dialer's own error names the server.
+        if error.message.starts_with("cannot connect to ") {
+            return error;
+        }
+        error.during(&format!("connect to {}", endpoint.address))
+    })
 }
 
 /// The first way to connect, and the way that follows its failure.
