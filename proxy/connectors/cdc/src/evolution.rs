@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::alterations::{Alteration, Comparison, CopyShape, NewColumn, has, is_same};
 use crate::origin::hash;
 use crate::parameters::TargetOptions;
-use crate::renaming::{Rename, Renaming};
+use crate::renaming::{Rename, Renaming, swapped};
 use crate::schema::{ALL_ROWS, keeps_values, read_schema};
 use crate::types::{Engine, SqlType};
 
@@ -124,6 +124,9 @@ impl Description {
                 next = History { changed_ms: last.changed_ms.max(self.changed_ms), ids, ..last };
             } else {
                 if options.follows_columns {
+                    if engine == Engine::MySql {
+                        self.refuse_swap(&last.renames(source), copy, statement)?;
+                    }
                     alterations = last.follow(comparison, copy, key.is_empty(), &mut next.kept);
                 } else {
                     last.compare(comparison, copy, key.is_empty(), &mut alterations);
@@ -142,6 +145,24 @@ impl Description {
         }
         let history = serde_json::to_string(&next).map_err(SinkError::retryable)?;
         Ok(Evolution { statements: alterations.iter().map(statement).collect(), history })
+    }
+
+    /// MySQL commits a rename before the history is stored. A copy has the same names before and
+    /// after a swap, so a second attempt would undo it.
+    fn refuse_swap(
+        &self,
+        renames: &[Rename],
+        copy: CopyShape<'_>,
+        statement: &dyn Fn(&Alteration) -> String,
+    ) -> Result<(), SinkError> {
+        let Some(Rename { from, to }) = swapped(renames, copy.shape) else { return Ok(()) };
+        Err(SinkError::retryable(format!(
+            "the source has swapped the names of columns, among them `{from}` and `{to}`, which \
+             the table {} cannot follow safely; run: {}; and then `ferromq flow snapshot FLOW {}`",
+            copy.name,
+            statement(&Alteration::Rename(from.clone(), format!("{from}_old"))),
+            self.origin[1]
+        )))
     }
 
     /// In Canal's envelope, a geometry is bytes, which PostgreSQL's text cannot hold.
@@ -477,8 +498,7 @@ mod tests {
             (&["a#1 int; b#2 int", "b#2 int", "a#2 int"], "a int; b int", "Rename(a, a_dropped); Rename(b, a)"),
             (&["a int; b int", "a int", "a int; b date"], "a int; b int; b_dropped int",
              "Rename(b, b_dropped_2); add b date"),
-            (&["a#1 int; b#2 int", "b#1 int; a#2 int"], "a int; b int",
-             "Rename(b, b_dropped); Rename(a, a_dropped); Rename(a_dropped, b); Rename(b_dropped, a)"),
+            (&["a#1 int; b#2 int", "b#1 int; a#2 int"], "a_old int; b int", "Rename(b, a); add b integer"),
             (&["a text; b int", "a#2 int"], "a text; b int", "Rename(a, a_dropped); add a integer"),
             // An earlier attempt has run the statements.
             (&["a#1 int; b#2 int", "b#2 int", "a#2 int"], "a_dropped int; a int", ""),
@@ -492,6 +512,14 @@ mod tests {
             }
             assert_eq!(evolution.statements.join("; "), *expected, "{sources:?}");
         }
+    }
+
+    #[test]
+    fn a_swap_of_names_waits_at_mysql() {
+        let copy = "a int; b int";
+        let first = evolve_with(true, 1, "a#1 int; b#2 int", copy, "").unwrap();
+        let error = evolve_with(true, 2, "b#1 int; a#2 int", copy, &first.history).unwrap_err();
+        assert!(error.message.contains("run: Rename(a, a_old);"), "{error}");
     }
 
     #[test]

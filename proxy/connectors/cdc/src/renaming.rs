@@ -123,6 +123,22 @@ impl<'a> Renaming<'a> {
     }
 }
 
+/// A rename that is part of a swap, or of a longer cycle, of columns that the copy has.
+pub(crate) fn swapped<'r>(renames: &'r [Rename], copy: &Shape) -> Option<&'r Rename> {
+    renames.iter().find(|first| {
+        let mut name = &first.to;
+        for _ in renames {
+            let next = renames.iter().find(|rename| rename.from.eq_ignore_ascii_case(name));
+            match next.filter(|next| place_of(copy, &next.from).is_some()) {
+                Some(next) if next == *first => return true,
+                Some(next) => name = &next.to,
+                None => break,
+            }
+        }
+        false
+    })
+}
+
 /// The index of a column. If no name is equal, the case of ASCII letters is ignored.
 fn place_of(shape: &Shape, name: &str) -> Option<usize> {
     let names = || shape.columns.iter().map(|column| &column.name);
