@@ -156,7 +156,7 @@ async fn keep_registered(broker: Arc<Broker>, address: String) {
         changes.mark_unchanged();
         let mut connection = None;
         let telling = async {
-            connection = broker.pool.peer(&address).await.ok();
+            connection = Some(broker.pool.peer(&address).await?);
             if was_reached == Some(false) && !is_known(&broker) {
                 Box::pin(second_master::check_late(&broker, &address)).await?;
             }

@@ -119,7 +119,7 @@ spec:
             - {name: replication, containerPort: 10912}
             - {name: http, containerPort: 5557}
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 1800}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, initialDelaySeconds: 0, periodSeconds: 2, failureThreshold: 6}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
       volumes:
         - name: secrets

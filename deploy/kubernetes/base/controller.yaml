@@ -109,8 +109,10 @@ spec:
             - {name: config, mountPath: /etc/ferromq}
             - {name: data, mountPath: /var/lib/ferromq}
           ports: [{name: remoting, containerPort: 9878}, {name: http, containerPort: 5560}]
+          # The first broker of an upgrade is told to stop at the same moment, and needs a leader.
+          lifecycle: {preStop: {sleep: {seconds: 3}}}
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 300}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, initialDelaySeconds: 10, periodSeconds: 2, failureThreshold: 6}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
       volumes:
         - name: secrets

@@ -78,7 +78,7 @@ spec:
           # New connections arrive until every node has dropped this pod from the Service.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
           startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: 60}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: http}, initialDelaySeconds: 0, periodSeconds: 2, failureThreshold: 6}
           livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
       volumes:
         - name: secrets

@@ -103,10 +103,10 @@ affinity:
     {{- end }}
 {{- end -}}
 
-{{/* The probes of a server that may take this many seconds to start. */}}
+{{/* The probes of a server that may take `start` seconds to start, and is ready after `delay` at the earliest. */}}
 {{- define "ferromq.probes" -}}
-startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: {{ . }}}
-readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, failureThreshold: 6}
+startupProbe: {httpGet: {path: /startupz, port: http}, periodSeconds: 1, failureThreshold: {{ .start }}}
+readinessProbe: {httpGet: {path: /readyz, port: http}, initialDelaySeconds: {{ .delay | default 0 }}, periodSeconds: 2, failureThreshold: 6}
 livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureThreshold: 6}
 {{- end -}}
 

@@ -74,7 +74,7 @@ spec:
             - {name: remoting, containerPort: 10911}
             - {name: replication, containerPort: 10912}
             - {name: http, containerPort: 5557}
-          {{- include "ferromq.probes" 1800 | nindent 10 }}
+          {{- include "ferromq.probes" (dict "start" 1800) | nindent 10 }}
       volumes:
         {{- include "ferromq.volumes" $pod | nindent 8 }}
         {{- with $backups.volumes }}

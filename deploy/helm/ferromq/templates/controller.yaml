@@ -43,7 +43,10 @@ spec:
         {{- $mounts := "- {name: data, mountPath: /var/lib/ferromq}" }}
         {{- include "ferromq.container" (merge (dict "name" "controller" "args" $args "env" $env "mounts" $mounts) $pod) | nindent 8 }}
           ports: [{name: remoting, containerPort: 9878}, {name: http, containerPort: 5560}]
-          {{- include "ferromq.probes" 300 | nindent 10 }}
+          # The first broker of an upgrade is told to stop at the same moment, and needs a leader.
+          lifecycle: {preStop: {sleep: {seconds: 3}}}
+          {{- /* An upgrade must not take the next controller before the others can reach this one. */}}
+          {{- include "ferromq.probes" (dict "start" 300 "delay" 10) | nindent 10 }}
       volumes:
         {{- include "ferromq.volumes" $pod | nindent 8 }}
   volumeClaimTemplates:

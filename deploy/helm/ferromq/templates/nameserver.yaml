@@ -52,7 +52,7 @@ spec:
           ports: [{name: remoting, containerPort: 9876}, {name: http, containerPort: 5559}]
           # New connections arrive until every node has dropped this pod from the Service.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
-          {{- include "ferromq.probes" 60 | nindent 10 }}
+          {{- include "ferromq.probes" (dict "start" 60) | nindent 10 }}
       volumes:
         {{- include "ferromq.volumes" $pod | nindent 8 }}
         # Brokers register again after a restart, so a nameserver needs no lasting volume.

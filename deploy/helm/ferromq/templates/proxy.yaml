@@ -62,7 +62,7 @@ spec:
             - {name: http, containerPort: 5558}
           # New connections arrive until every node has dropped this pod from the Service.
           lifecycle: {preStop: {sleep: {seconds: 5}}}
-          {{- include "ferromq.probes" 60 | nindent 10 }}
+          {{- include "ferromq.probes" (dict "start" 60) | nindent 10 }}
       volumes:
         {{- include "ferromq.volumes" $pod | nindent 8 }}
 {{- if $proxy.replicasMax }}
