@@ -213,7 +213,7 @@ fn a_small_message_cannot_claim_much_memory_or_time() {
     let rows = vec![json!({}); 5000];
     let long = debezium(names.iter().map(|name| bits(name, "65536")).collect(), wide.clone());
     for (message, reason) in [
-        (long, "decoded values of the row exceed"),
+        (long, "the decoded values exceed"),
         (json!({"type": "INSERT", "pkNames": names, "data": rows}), "send fewer rows"),
         (json!({"type": "UPDATE", "data": [{}], "old": [wide]}), "more than 4096 fields"),
     ] {

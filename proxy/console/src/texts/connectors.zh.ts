@@ -21,10 +21,12 @@ const changes = {
   truncate: "`TRUNCATE` 是否产生事件。Flink 的格式无法读取此事件。",
   excludeColumns: "任何事件都不包含的列，例如 `shop.users.password`。`*` 代表任意文本。键中的列不能排除。",
   keys: "`partitionkey` 的形式：表名加键值，或 Debezium 所用的由键列组成的对象。",
-  values: "小数、日期和时间的形式：文本、Debezium 的 Base64 和数字，或仅日期和时间用数字。后两种形式下，键对象的列按键的顺序排列，与 Debezium 相同。",
+  values:
+    "小数、日期和时间的形式：文本、Debezium 的 Base64 和数字，或仅日期和时间用数字。后两种形式下，键对象的列按键的顺序排列，与 Debezium 相同。",
   tombstones: "是否在每次删除之后写入一个没有数据的事件，以便压缩时移除该键。",
   mergeSchemas: "多个模式或数据库中的同名表是否可以像分片一样共用一个名称由计算得出的副本。键相同的行会互相覆盖。",
-  schemaChanges: "是否在表的第一行之前及每次变更之后将表定义写为事件。未设置时，仅在有目标启用 `evolveSchema` 时写入，且只写给 `cdc` 模式的目标。",
+  schemaChanges:
+    "是否在表的第一行之前及每次变更之后将表定义写为事件。未设置时，仅在有目标启用 `evolveSchema` 时写入，且只写给 `cdc` 模式的目标。",
 };
 
 const rows = {

@@ -1,6 +1,6 @@
 {{- $apply := .Values.apply -}}
 {{- $commands := list -}}
-{{- /* `broker add` fails until its group has a master, so a cluster file reaches every new group. */ -}}
+{{- /* `cluster broker add` fails until its group has a master, so a cluster file reaches every new group. */ -}}
 {{- if and (gt (len .Values.broker.groups) 1) (not .Values.backup.restore) (or .Release.IsUpgrade $apply.resources) -}}
   {{- range (include "ferromq.changes" . | fromJson).added -}}
     {{- $commands = append $commands (list (print "add-" .) "cluster" "broker" "add" . "--skip-ordered") -}}
