@@ -92,7 +92,11 @@ async fn a_producer_continues_as_another_user_after_its_first_user_is_deleted() 
 
     update.send(Credentials::new("new", "guessed")).unwrap();
     let refused = producer.send_in_transaction(&message).await;
-    assert!(matches!(refused, Err(Error::Unauthenticated { .. })), "{refused:?}");
+    // A telemetry stream that opens just now is refused first, with gRPC's PERMISSION_DENIED.
+    let Err(Error::Unauthenticated { reason } | Error::Forbidden { reason }) = refused else {
+        panic!("{refused:?}");
+    };
+    assert!(reason.contains("the secret key is wrong"), "{reason}");
     update.send(Credentials::new("new", "the secret of new")).unwrap();
     roles.run("user delete old --yes", "");
     drop(producer.send_in_transaction(&message).await.unwrap());
