@@ -239,8 +239,10 @@ class Scenario:
             until(f"the certificate of {address}", lambda: renewed in node(*connect))  # noqa: B023
 
     def scale_to_one_replica_and_back(self) -> None:
-        last = next(it["address"] for it in MAIN.replicas() if "broker-a-2" in it["address"])
-        MAIN.ferromq("cluster", "broker", "elect", "broker-a", last, "--yes")
+        # The master is one of the replicas that leave.
+        [last] = [replica for replica in MAIN.replicas() if "broker-a-2" in replica["address"]]
+        if last["role"] != "master":
+            MAIN.ferromq("cluster", "broker", "elect", "broker-a", last["address"], "--yes")
 
         MAIN.upgrade("--set=broker.replicas=1")
         MAIN.await_replicas(1)
