@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::kafka::group_settings::{self, Start};
 use crate::retention::{Retention, Time};
 
 /// One attribute.
@@ -22,6 +23,7 @@ enum Values {
     Range(i64, i64),
     Flag,
     Text,
+    Start,
 }
 
 /// Bytes of a value that is free text.
@@ -136,7 +138,7 @@ pub static TOPIC: [Attribute; 16] = [
 ];
 
 /// Attributes of groups.
-pub static GROUP: [Attribute; 9] = [
+pub static GROUP: [Attribute; 18] = [
     attribute("priority.factor", Values::Range(0, 100)),
     attribute("lite.bind.topic", Values::Text),
     attribute("lite.sub.model", Values::OneOf(&["Shared", "Exclusive"])),
@@ -146,7 +148,22 @@ pub static GROUP: [Attribute; 9] = [
     attribute("lite.sub.client.max.event.cnt", Values::Range(10, i64::MAX)),
     attribute("lite.sub.wildcard", Values::Text),
     attribute(KAFKA_NAME, Values::Text),
+    attribute(group_settings::SHARE_START, Values::Start),
+    attribute(group_settings::SHARE_LOCK_MS, Values::Range(1000, 3_600_000)),
+    attribute(
+        group_settings::SHARE_ISOLATION,
+        Values::OneOf(&["read_committed", "read_uncommitted"]),
+    ),
+    attribute(group_settings::SHARE_RENEWAL, Values::Flag),
+    attribute(group_settings::SHARE_LIMIT_GIVEN, Values::Flag),
+    attribute(group_settings::SHARE_SESSION_MS, SESSION_MS),
+    attribute(group_settings::SHARE_HEARTBEAT_MS, HEARTBEAT_MS),
+    attribute(group_settings::CONSUMER_SESSION_MS, SESSION_MS),
+    attribute(group_settings::CONSUMER_HEARTBEAT_MS, HEARTBEAT_MS),
 ];
+
+const SESSION_MS: Values = Values::Range(6000, 1_800_000);
+const HEARTBEAT_MS: Values = Values::Range(500, 60_000);
 
 /// Changes by their signed names.
 pub type Changes = BTreeMap<String, String>;
@@ -235,6 +252,10 @@ impl Attribute {
             Values::Flag => "must be true or false".to_owned(),
             Values::Text if !value.is_empty() && value.len() <= TEXT_BYTES_MAX => return Ok(()),
             Values::Text => format!("must be 1 to {TEXT_BYTES_MAX} bytes long"),
+            Values::Start if value.len() <= TEXT_BYTES_MAX && Start::parse(value).is_some() => {
+                return Ok(());
+            }
+            Values::Start => format!("must be {}", Start::VALUES),
         };
         Err(format!("the value of {} {wanted}", self.name))
     }

@@ -2,6 +2,7 @@
 //! they must not change.
 
 pub mod field;
+pub mod group_settings;
 pub mod placement;
 pub mod records;
 
