@@ -14,9 +14,10 @@ use kafka_protocol::messages::{
 };
 use kafka_wire::Reader;
 use protocol::body::TopicConfig;
-use protocol::kafka::stored_topic;
+use protocol::kafka::{stored_group, stored_topic};
 
 use crate::context::{Context, DESCRIBE};
+use crate::group_configs::{self, Wanted};
 use crate::settings::applied::Applied;
 use crate::settings::brokers::Brokers;
 use crate::settings::update::Update;
@@ -28,9 +29,11 @@ const RESOURCES_MAX: usize = 10_000;
 /// The types of resources.
 const TOPIC: i8 = 2;
 const NODE: i8 = 4;
+const GROUP: i8 = 32;
 /// The sources of values.
 const FROM_TOPIC: i8 = 1;
 pub(crate) const FROM_DEFAULT: i8 = 5;
+const FROM_GROUP: i8 = 8;
 /// The operations on a setting.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -91,12 +94,17 @@ async fn entries(
         return Ok(of_topic(&Applied::new(groups, &topic.settings, &topic.config)));
     }
 
+    if kind == GROUP {
+        let settings = Box::pin(group_configs::describe(context, name)).await?;
+        return Ok(settings.into_iter().map(of_group).collect());
+    }
+
     let config = &context.server.config;
     context.authorize(Kind::Cluster, &config.cluster, &[Action::Get]).await?;
     if kind != NODE {
         return Err(Refusal::new(
             ResponseError::InvalidRequest,
-            "only topics and brokers have settings",
+            "only topics, groups and brokers have settings",
         ));
     }
 
@@ -129,6 +137,12 @@ pub(crate) fn of_topic(applied: &Applied) -> Vec<Entry> {
     entries.collect()
 }
 
+fn of_group(setting: group_configs::Setting) -> Entry {
+    let source = if setting.is_given { FROM_GROUP } else { FROM_DEFAULT };
+    let entry = entry(setting.key, Values::Text, setting.value, source);
+    entry.with_config_type(setting.type_code)
+}
+
 fn entry(key: &'static str, values: Values, value: String, source: i8) -> Entry {
     let entry = Entry::default().with_name(key.into()).with_value(Some(text(value)));
     entry.with_config_source(source).with_config_type(values.code()).with_documentation(None)
@@ -141,7 +155,7 @@ struct Edit {
     value: Option<String>,
 }
 
-/// A topic or a broker, with the changes of its settings.
+/// A topic, a group or a broker, with the changes of its settings.
 struct Resource {
     kind: i8,
     name: String,
@@ -209,9 +223,12 @@ async fn change(
     is_incremental: bool,
     dry_run: bool,
 ) -> Result<(), Refusal> {
+    if *kind == GROUP {
+        return Box::pin(change_group(context, name, edits, is_incremental, dry_run)).await;
+    }
     if *kind != TOPIC {
-        let message =
-            "Kafka clients can change only topics; use `ferromq cluster broker config` for brokers";
+        let message = "Kafka clients can change only topics and groups; use `ferromq cluster \
+                       broker config` for brokers";
         return Err(Refusal::new(ResponseError::InvalidRequest, message));
     }
 
@@ -235,6 +252,34 @@ async fn change(
             &format!("topic={} keys={keys}", stored_topic(name)),
             &changed,
         );
+    }
+    changed
+}
+
+async fn change_group(
+    context: &Context,
+    name: &str,
+    edits: &[Edit],
+    is_incremental: bool,
+    dry_run: bool,
+) -> Result<(), Refusal> {
+    let mut wanted = if is_incremental { Wanted::new() } else { group_configs::all_defaults() };
+    for Edit { key, operation, value } in edits {
+        let value = match *operation {
+            SET => value.as_deref().map(str::trim),
+            DELETE => None,
+            _ => {
+                return Err(settings::invalid(format!("this operation does not apply to `{key}`")));
+            }
+        };
+        wanted.insert(key, value);
+    }
+
+    let changed = group_configs::change(context, name, &wanted, dry_run).await;
+    if !dry_run {
+        let keys = Vec::from_iter(edits.iter().map(|edit| edit.key.as_str())).join(",");
+        let object = format!("group={} keys={keys}", stored_group(name));
+        context.audit("AlterConfigs", &object, &changed);
     }
     changed
 }

@@ -16,6 +16,7 @@ use crate::nodes::Nodes;
 use crate::producers::{ProducerIds, StoredStates};
 use crate::receipts::Receipts;
 use crate::scram_keys::KeyCache;
+use crate::share_settings::SettingsCache;
 use crate::topics::Topics;
 
 const STORE: ConfigNames = ConfigNames {
@@ -39,6 +40,7 @@ pub struct Server {
     pub(crate) producer_states: Arc<StoredStates>,
     pub(crate) receipts: Receipts,
     pub(crate) scram_keys: KeyCache,
+    pub(crate) group_settings: SettingsCache,
     pub(crate) commit_steps: Semaphore,
 }
 
@@ -61,6 +63,7 @@ impl Server {
             producer_states: states,
             receipts: Receipts::default(),
             scram_keys: KeyCache::new(),
+            group_settings: SettingsCache::default(),
             commit_steps: Semaphore::new(COMMIT_STEPS_MAX),
             topics,
             admin,

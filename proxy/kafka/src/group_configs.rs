@@ -1,0 +1,211 @@
+//! Kafka's settings of a group, as tools read and change them. They are the group's attributes,
+//! except for the delivery limit, which is its number of retries plus one.
+
+use std::collections::BTreeMap;
+
+use admin::update::{additions, put_group};
+use auth::Action;
+use kafka_core::error::Refusal;
+use protocol::attributes;
+use protocol::body::SubscriptionGroupConfig;
+use protocol::kafka::group_settings::{
+    CONSUMER_HEARTBEAT_MS, CONSUMER_SESSION_MS, SHARE_HEARTBEAT_MS, SHARE_ISOLATION,
+    SHARE_LIMIT_GIVEN, SHARE_LOCK_MS, SHARE_RENEWAL, SHARE_SESSION_MS, SHARE_START,
+};
+
+use crate::context::Context;
+use crate::groups::client::permit;
+use crate::server::Server;
+use crate::settings::invalid;
+use crate::share::settings::{Copies, MasterCopy, new_group};
+use crate::share_settings::{DELIVERIES, Settings};
+use crate::topics::loader::require_masters;
+
+const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
+/// Limit (Kafka): The value of a group's `share.delivery.count.limit`.
+const DELIVERIES_MAX: i32 = 10_000;
+
+/// The types of values in DescribeConfigs.
+const BOOLEAN: i8 = 1;
+const STRING: i8 = 2;
+const INT: i8 = 3;
+
+/// All settings of a group, with their types and defaults.
+const KEYS: &[(&str, i8, &str)] = &[
+    (CONSUMER_HEARTBEAT_MS, INT, "5000"),
+    (CONSUMER_SESSION_MS, INT, "45000"),
+    (SHARE_START, STRING, "latest"),
+    (DELIVERY_LIMIT, INT, ""),
+    (SHARE_HEARTBEAT_MS, INT, "5000"),
+    // The records of a transaction enter their partitions only when it commits.
+    (SHARE_ISOLATION, STRING, "read_committed"),
+    (SHARE_LOCK_MS, INT, "30000"),
+    (SHARE_RENEWAL, BOOLEAN, "true"),
+    (SHARE_SESSION_MS, INT, "45000"),
+];
+
+/// The new values by key. `None` selects the default.
+pub(crate) type Wanted<'a> = BTreeMap<&'a str, Option<&'a str>>;
+
+pub(crate) struct Setting {
+    pub(crate) key: &'static str,
+    pub(crate) type_code: i8,
+    pub(crate) value: String,
+    /// The group sets the value itself.
+    pub(crate) is_given: bool,
+}
+
+/// The change that resets every setting.
+pub(crate) fn all_defaults<'a>() -> Wanted<'a> {
+    KEYS.iter().map(|(key, ..)| (*key, None)).collect()
+}
+
+/// A group that does not exist has the defaults, as in Kafka.
+pub(crate) async fn describe(context: &Context, name: &str) -> Result<Vec<Setting>, Refusal> {
+    let stored = permit(context, name, &[Action::Sub, Action::Get, Action::View]).await?;
+    let copies = Copies::read(&context.server, &stored).await?;
+    Ok(settings(copies.config()))
+}
+
+fn settings(config: Option<&SubscriptionGroupConfig>) -> Vec<Setting> {
+    let attribute = |key: &str| config.and_then(|config| config.attributes.get(key));
+    let setting = |&(key, type_code, default): &(&'static str, i8, &str)| {
+        if key == DELIVERY_LIMIT {
+            let value = Settings::new(config).deliveries_max.to_string();
+            let is_given = attribute(SHARE_LIMIT_GIVEN).is_some();
+            return Setting { key, type_code, value, is_given };
+        }
+
+        let given = attribute(key);
+        let value = given.map_or(default, String::as_str).to_owned();
+        Setting { key, type_code, value, is_given: given.is_some() }
+    };
+    KEYS.iter().map(setting).collect()
+}
+
+/// Changes the group on every master. The first setting creates the group.
+pub(crate) async fn change(
+    context: &Context,
+    name: &str,
+    wanted: &Wanted<'_>,
+    dry_run: bool,
+) -> Result<(), Refusal> {
+    let server = &context.server;
+    let stored = permit(context, name, &[Action::Update]).await?;
+    let copies = Copies::read(server, &stored).await?;
+
+    let Some(mut config) = copies.config().cloned().or_else(|| created_by(wanted, name)) else {
+        return Ok(());
+    };
+    for (key, value) in wanted {
+        edit(&mut config, key, *value)?;
+    }
+    check_heartbeats(&config)?;
+
+    // A master that missed the change would apply other settings to its partitions.
+    let groups = server.topics.loader.groups().await?;
+    require_masters(&groups)?;
+    if copies.0.len() < groups.len() {
+        return Err(Refusal::unavailable("a master does not respond; try again"));
+    }
+    if dry_run {
+        return Ok(());
+    }
+
+    let stored_everywhere = store(server, &copies, &config).await;
+    server.group_settings.0.doubt(&stored);
+    stored_everywhere
+}
+
+/// The group that these settings create, if they set any value.
+fn created_by(wanted: &Wanted<'_>, name: &str) -> Option<SubscriptionGroupConfig> {
+    let given = || wanted.iter().filter(|(_, value)| value.is_some());
+    let mut config = new_group(name);
+    if given().any(|(key, _)| key.starts_with("share.")) {
+        config.retry_max_times = DELIVERIES - 1;
+    }
+    given().next().map(|_| config)
+}
+
+fn edit(
+    config: &mut SubscriptionGroupConfig,
+    key: &str,
+    value: Option<&str>,
+) -> Result<(), Refusal> {
+    let is_known = KEYS.iter().any(|(known, ..)| *known == key);
+    match value {
+        None if key == DELIVERY_LIMIT => {
+            // Otherwise the retries were set with RocketMQ's tools.
+            if config.attributes.remove(SHARE_LIMIT_GIVEN).is_some() {
+                config.retry_max_times = DELIVERIES - 1;
+            }
+        }
+        None if is_known => drop(config.attributes.remove(key)),
+        None => {}
+        Some(value) if key == DELIVERY_LIMIT => {
+            let limit = value.parse().ok().filter(|limit| (1..=DELIVERIES_MAX).contains(limit));
+            let wrong = || invalid(format!("`{key}` must be from 1 to {DELIVERIES_MAX}"));
+            let limit: i32 = limit.ok_or_else(wrong)?;
+            config.retry_max_times = limit - 1;
+            config.attributes.insert(SHARE_LIMIT_GIVEN.to_owned(), "true".to_owned());
+        }
+        Some(value) if is_known => {
+            let change = BTreeMap::from([(format!("+{key}"), value.to_owned())]);
+            let altered = attributes::alter(&attributes::GROUP, Some(&config.attributes), &change);
+            config.attributes = altered.map_err(invalid)?;
+        }
+        Some(_) => return Err(unsupported(key)),
+    }
+    Ok(())
+}
+
+fn unsupported(key: &str) -> Refusal {
+    let reason = if key.starts_with("errors.deadletterqueue.") {
+        "every share group has dead letters, which `ferromq dead` shows and redrives".to_owned()
+    } else {
+        let keys = Vec::from_iter(KEYS.iter().map(|(key, ..)| *key));
+        format!("a group has the settings {}", keys.join(", "))
+    };
+    invalid(format!("`{key:.100}` is not supported: {reason}"))
+}
+
+/// A member whose session ends before its next heartbeat would be removed again and again.
+fn check_heartbeats(config: &SubscriptionGroupConfig) -> Result<(), Refusal> {
+    let all = settings(Some(config));
+    let number = |key: &str| {
+        let setting = all.iter().find(|setting| setting.key == key);
+        setting.and_then(|setting| setting.value.parse::<i64>().ok())
+    };
+
+    for (session, heartbeat) in
+        [(CONSUMER_SESSION_MS, CONSUMER_HEARTBEAT_MS), (SHARE_SESSION_MS, SHARE_HEARTBEAT_MS)]
+    {
+        if number(session) <= number(heartbeat) {
+            return Err(invalid(format!("`{session}` must be greater than `{heartbeat}`")));
+        }
+    }
+    Ok(())
+}
+
+async fn store(
+    server: &Server,
+    copies: &Copies,
+    new: &SubscriptionGroupConfig,
+) -> Result<(), Refusal> {
+    for MasterCopy { master, config: old } in &copies.0 {
+        let old_keys = old.iter().flat_map(|old| old.attributes.keys());
+        let removed = old_keys.filter(|key| !new.attributes.contains_key(*key));
+        let mut attributes = additions(&new.attributes);
+        attributes.extend(removed.map(|key| (format!("-{key}"), String::new())));
+
+        let request = SubscriptionGroupConfig { attributes, ..new.clone() };
+        let storing = put_group(server.admin.cluster(), &master.address, &request);
+        let stored = server.outages.ask(&master.name, storing).await;
+        if stored.as_ref().is_err_and(|refusal| refusal.message.contains("unsupported key")) {
+            let broker = &master.name;
+            return Err(invalid(format!("{broker} cannot store this setting; upgrade it first")));
+        }
+        stored?;
+    }
+    Ok(())
+}

@@ -1,0 +1,3 @@
+//! Share groups, whose members divide the records of a topic instead of its partitions.
+
+pub(crate) mod settings;
