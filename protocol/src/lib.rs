@@ -24,6 +24,7 @@ pub mod naming;
 pub mod offsets;
 pub mod paging;
 pub mod perm;
+pub mod pop_queues;
 pub mod proxy_header;
 pub mod read_queues;
 pub mod recall;

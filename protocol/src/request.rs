@@ -297,6 +297,7 @@ requests! {
     300160  ReadQueues:                        Empty                            => Empty,                     Broker;
     300161  GroupOffsets:                      Empty                            => Empty,                     Broker;
     300162  Coordinate:                        Empty                            => Empty,                     Broker;
+    300163  PopQueues:                         Empty                            => Empty,                     Broker;
     300170  ListRoles:                         Empty                            => Empty,                     Broker;
     300171  ReplaceRole:                       Empty                            => Empty,                     Broker;
     300180  CancelPop:                         CancelPop                        => Empty,                     Broker;
