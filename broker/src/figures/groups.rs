@@ -127,6 +127,7 @@ pub(super) fn figures(
         active: group.members.count > 0 || subscriptions.iter().any(|it| it.active),
         subscriptions_differ: group.subscriptions_differ,
         mixes_protocols: group.members.is_kafka && group.members.is_rocketmq,
+        kafka_type: None,
         dead_letters,
         last_dead_letter_ms,
         subscriptions,

@@ -44,13 +44,18 @@ pub struct ConsumerConnection {
 impl ConsumerConnection {
     /// The reason why the group cannot be reset in a topic, if there is one.
     pub fn reset_obstacle(&self, group: &str, topic: &str) -> Option<String> {
-        (self.has_kafka_members() && self.subscription_table.contains_key(topic)).then(|| format!(
+        (self.has_partition_owners() && self.subscription_table.contains_key(topic)).then(|| format!(
             "Kafka consumers of the group `{group}` read `{topic}`, and would overwrite the new offsets; stop them, or pause the group, and reset it then"
         ))
     }
 
     pub fn has_kafka_members(&self) -> bool {
         self.connection_set.iter().any(|it| it.kafka_partitions.is_some())
+    }
+
+    /// Whether Kafka members own partitions and commit offsets. Those of a share group pop instead.
+    pub fn has_partition_owners(&self) -> bool {
+        self.has_kafka_members() && self.consume_type != ConsumeType::Pop
     }
 
     /// Combines several lists of one group's members. Returns `None` if there are no members.

@@ -138,6 +138,9 @@ pub struct GroupFigures {
     pub subscriptions_differ: bool,
     /// Kafka and RocketMQ consumers use the group at the same time.
     pub mixes_protocols: bool,
+    /// `classic`, `consumer` or `share`. Only the coordinator of Kafka groups reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_type: Option<String>,
     /// The messages in the group's dead-letter topic, and the store time of the newest.
     pub dead_letters: i64,
     pub last_dead_letter_ms: Option<i64>,

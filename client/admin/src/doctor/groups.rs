@@ -13,7 +13,7 @@ use serde_json::json;
 use super::finding::{Finding, FindingCode as Code};
 use crate::cluster::{self, Cluster};
 use crate::error::{Error, ErrorKind};
-use crate::figures::{CauseCode, GroupRow, GroupState, LagCause, SubscriptionRow};
+use crate::figures::{CauseCode, GroupRow, GroupState, KafkaGroupType, LagCause, SubscriptionRow};
 use crate::handle::Admin;
 use crate::masters::{MissingBroker, ask_each};
 use crate::query::lag;
@@ -103,7 +103,7 @@ async fn on_stock_brokers(cluster: &Cluster, group: &str) -> Result<Option<Findi
     }
     match cluster.consumer_connection(group, None).await {
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            Ok(Some(without_members(group, behind, None)))
+            Ok(Some(without_members(group, behind, None, None)))
         }
         members => members.map(|_| None),
     }
@@ -111,7 +111,12 @@ async fn on_stock_brokers(cluster: &Cluster, group: &str) -> Result<Option<Findi
 
 /// `topic` is given if the group has consumers of other topics. Nothing shows that a group is obsolete, so the advice is
 /// never to delete it.
-fn without_members(group: &str, lag: i64, topic: Option<&str>) -> Finding {
+fn without_members(
+    group: &str,
+    lag: i64,
+    topic: Option<&str>,
+    kafka_type: Option<KafkaGroupType>,
+) -> Finding {
     let mut values = json!({"group": group, "lag": lag});
     let message = if let Some(topic) = topic {
         values["topic"] = topic.into();
@@ -119,7 +124,13 @@ fn without_members(group: &str, lag: i64, topic: Option<&str>) -> Finding {
     } else {
         format!("the group has {lag} unread messages, and no consumer is connected to a broker")
     };
-    let advice = "start a consumer if the messages are needed; ignore this warning if the consumers use RocketMQ's own proxy, or run at the source of a mirror";
+    let advice = if kafka_type.is_some() {
+        "start a consumer if the messages are needed; ignore this warning if the consumers run at \
+         the source of a mirror"
+    } else {
+        "start a consumer if the messages are needed; ignore this warning if the consumers use \
+         RocketMQ's own proxy, or run at the source of a mirror"
+    };
     Finding::warning(format!("group {group}"), message, advice)
         .coded(Code::GroupWithoutMembers, values)
 }
@@ -135,7 +146,7 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
     if let Some(it) = worst(&|it| it.lag.state == GroupState::NoMembers) {
         let (lag, topic) =
             if group.active { (it.lag, Some(&*it.topic)) } else { (group.lag, None) };
-        findings.push(without_members(name, lag.lag.unwrap_or(0), topic));
+        findings.push(without_members(name, lag.lag.unwrap_or(0), topic, group.kafka_type));
     }
     // A group that only waits for a Kafka transaction has no stuck queue, and the check of transactions reports it.
     if let Some(it) = worst(&|it| it.lag.state == GroupState::Stuck && it.lag.stuck_queues > 0) {
@@ -150,7 +161,11 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
         );
         let mut values = values(it);
         (values["rateIn"], values["rateOut"]) = (rate_in.into(), rate_out.into());
-        let advice = "add consumers, or queues if each consumer already has one, or make the consumers faster";
+        let advice = if group.kafka_type == Some(KafkaGroupType::Share) {
+            "add consumers, or make them faster"
+        } else {
+            "add consumers, or queues if each consumer already has one, or make the consumers faster"
+        };
         findings.push(
             Finding::warning(subject(), message, advice).coded(Code::GroupFallingBehind, values),
         );

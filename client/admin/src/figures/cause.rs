@@ -3,7 +3,7 @@
 use protocol::body::STUCK_MS;
 
 use super::details::{CauseCode, GroupQueue, LagCause};
-use super::rows::{GroupRow, GroupState, SubscriptionRow};
+use super::rows::{GroupRow, GroupState, KafkaGroupType, SubscriptionRow};
 
 /// The queues are uneven if one of them has more than this percentage of the lag.
 const UNEVEN_PERCENT: i64 = 80;
@@ -92,7 +92,10 @@ fn classify<'q>(
             (code, queue)
         }
         GroupState::Retrying if is_shared || repeated.is_some() => (of_repeated, repeated),
-        GroupState::Behind if lag.since_reset_ms.is_some() => (CauseCode::OffsetsReset, None),
+        // Only RocketMQ's consumers need time to notice a reset.
+        GroupState::Behind if lag.since_reset_ms.is_some() && group.kafka_type.is_none() => {
+            (CauseCode::OffsetsReset, None)
+        }
         GroupState::Behind if repeated.is_some() && lag.rate_out > lag.rate_in => {
             (of_repeated, repeated)
         }
@@ -136,7 +139,14 @@ fn text(
     let attempts = head.and_then(|it| it.attempts).unwrap_or(1);
     let [stored, delivered] =
         [subscription.lag.rate_in, subscription.lag.rate_out].map(|it| it.unwrap_or(0.0));
+    let is_share_group = group.kafka_type == Some(KafkaGroupType::Share);
     match code {
+        CauseCode::UnacknowledgedMessage if is_share_group => format!(
+            "{message} was delivered and has not been acknowledged. Check whether the consumer is busy, hangs or fails on it. The message returns when its lock expires."
+        ),
+        CauseCode::NotReceiving if is_share_group => format!(
+            "Consumers are connected, but none receives the waiting messages in {place}. Check whether they hang, or have stopped calling poll."
+        ),
         CauseCode::Paused | CauseCode::Unreadable => format!(
             "The group may not read {topic}. Check the access of the topic, the permission of its brokers, and the topics that are forbidden to the group."
         ),

@@ -160,7 +160,8 @@ pub(super) async fn add_partitions(
     let topics = BTreeMap::from_iter(names.iter().zip(read));
 
     let mut owners = BTreeMap::new();
-    for member in &members.connection_set {
+    let has_owners = members.has_partition_owners();
+    for member in members.connection_set.iter().filter(|_| has_owners) {
         for (topic, partitions) in member.kafka_partitions.iter().flatten() {
             owners.extend(partitions.iter().map(|number| ((topic, *number), &member.client_id)));
         }

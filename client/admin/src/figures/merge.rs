@@ -7,7 +7,9 @@ use protocol::body::{
 };
 use protocol::{internal, name};
 
-use super::rows::{GroupRow, GroupState, Lag, SubscriptionRow, TopicKind, TopicRow};
+use super::rows::{
+    GroupRow, GroupState, KafkaGroupType, Lag, SubscriptionRow, TopicKind, TopicRow,
+};
 use crate::query::{is_internal, known_time};
 use crate::retention::TopicRetention;
 use crate::topics::Access;
@@ -203,6 +205,8 @@ pub(super) fn group(parts: &[(&Source, &GroupFigures)]) -> GroupRow {
     let paused = any(|it| it.paused);
     let ordered = any(|it| it.ordered);
     let mut row = GroupRow { name, system, paused, ordered, ..GroupRow::default() };
+    row.kafka_type =
+        parts.iter().find_map(|part| KafkaGroupType::of(part.1.kafka_type.as_deref()?));
     let broadcasting = any(|it| it.broadcasting).then_some(GroupState::Broadcasting);
     let fixed_state = paused.then_some(GroupState::Paused).or(broadcasting);
     if parts.iter().any(|(source, _)| source.is_bare) {

@@ -197,6 +197,26 @@ pub struct Lag {
     pub since_reset_ms: Option<i64>,
 }
 
+/// The protocol with which Kafka's clients use a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub enum KafkaGroupType {
+    Classic,
+    Consumer,
+    Share,
+}
+
+impl KafkaGroupType {
+    pub(super) fn of(name: &str) -> Option<Self> {
+        match name {
+            "classic" => Some(Self::Classic),
+            "consumer" => Some(Self::Consumer),
+            "share" => Some(Self::Share),
+            _ => None,
+        }
+    }
+}
+
 /// A consumer group with its figures.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -205,6 +225,9 @@ pub struct GroupRow {
     /// The name for Kafka's clients, if it differs from the stored name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka_name: Option<String>,
+    /// Only a group of Kafka's clients has it. It is absent while their coordinator is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kafka_type: Option<KafkaGroupType>,
     /// The group belongs to the brokers, the event bridge or a flow.
     pub system: bool,
     pub paused: bool,
