@@ -1,8 +1,8 @@
 //! Admin requests for users and ACLs (codes 3001 to 3010). Secrets are accepted but never returned.
 
 use auth::{
-    Access, Acl, NAME_BYTES_MAX, PolicyType, Principal, SECRET_BYTES, Secret, User, UserInfo,
-    UserStatus, UserType, is_sealed,
+    Access, Acl, Amendment, NAME_BYTES_MAX, PolicyType, Principal, SECRET_BYTES, Secret, User,
+    UserInfo, UserStatus, UserType, is_sealed,
 };
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome};
@@ -27,6 +27,9 @@ use crate::admin::once::once;
 
 /// Users a broker may have.
 const USERS_MAX: usize = 100_000;
+/// Limit (Kafka): Policy entries of one user, beyond which CreateAcls adds none. The ACLs with the
+/// same resource, host and permission type share one entry.
+const ENTRIES_MAX: usize = 1000;
 
 fn done() -> Command<'static> {
     Command::reply(&Empty {})
@@ -246,7 +249,45 @@ pub fn create_acl(context: &Context<'_>) -> Outcome {
 
 pub fn update_acl(context: &Context<'_>) -> Outcome {
     let named = context.header::<UpdateAcl>()?.subject;
-    merge(context, subject(context, named)?)
+    let amendment: Amendment = context.body()?;
+    if amendment.is_empty() {
+        merge(context, subject(context, named)?)
+    } else {
+        amend(context, named, &amendment)
+    }
+}
+
+/// Adds and removes single actions. Repeating it changes nothing.
+fn amend(context: &Context<'_>, named: Option<String>, amendment: &Amendment) -> Outcome {
+    let Amendment { added, removed } = amendment;
+    // One ACL has one operation, and Kafka's requests have at most ten for each entry.
+    if added.len().max(removed.len()) > ENTRIES_MAX * auth::Operation::EACH.len() {
+        return Err(too_many_entries());
+    }
+    added.iter().try_for_each(auth::Entry::check).map_err(invalid)?;
+
+    // The lock comes first, so that no entry outlives a user that is being deleted.
+    let _deciding = context.broker.deciding.lock();
+    let user = subject(context, named)?;
+    let known = context.broker.state.users.access().acl(&user).cloned();
+    let before = Acl { subject: format!("User:{user}"), ..known.unwrap_or_default() };
+    let mut after = before.clone();
+    amendment.apply(&mut after);
+
+    let count = |acl: &Acl| acl.policies.iter().map(|policy| policy.entries.len()).sum::<usize>();
+    if count(&after) > count(&before).max(ENTRIES_MAX) {
+        return Err(too_many_entries());
+    }
+    if after != before {
+        context.broker.record(&[Event::Acl(after)])?;
+    }
+    Ok(done())
+}
+
+fn too_many_entries() -> Refusal {
+    invalid(format_args!(
+        "a user can have at most {ENTRIES_MAX} policy entries; use prefixes instead of names"
+    ))
 }
 
 /// Code 3008: the entries of a resource, or all.

@@ -159,6 +159,7 @@ impl Denials<'_> {
         deciding(Named { kind: Kind::Topic, name: topic }).filter(|compiled| {
             compiled.entry.decision == Decision::Deny
                 && (compiled.breadth != Breadth::All
+                    || compiled.is_of_kafka()
                     || deciding(self.holder).is_some_and(has_no_kind))
         })
     }

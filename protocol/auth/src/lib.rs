@@ -4,6 +4,7 @@ mod access;
 pub mod copies;
 mod copy_check;
 mod credentials;
+mod kafka;
 pub mod nameserver;
 mod need;
 pub mod network;
@@ -26,7 +27,8 @@ mod whitelist;
 pub use access::Access;
 pub use copy_check::CopyCheck;
 pub use credentials::{Credentials, is_sealed};
-pub use need::{Action, Kind, Named, Need};
+pub use kafka::Amendment;
+pub use need::{Action, Kind, Named, Need, Operation};
 pub use permissions::{CompiledEntry, Denied, Permissions};
 pub use policy::{
     Acl, Decision, Entry, Pattern, Policy, PolicyType, WrongPolicy, same_resource, single_resource,

@@ -15,6 +15,38 @@ pub enum Action {
     List,
     /// Like `Get` and `List`, but without the contents of messages. RocketMQ does not have this action.
     View,
+    /// An operation of Kafka's ACLs. RocketMQ does not have these actions.
+    Kafka(Operation),
+}
+
+/// The operations of Kafka's ACLs that govern a request here, with their numbers in its protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum Operation {
+    All = 2,
+    Read = 3,
+    Write = 4,
+    Create = 5,
+    Delete = 6,
+    Alter = 7,
+    Describe = 8,
+    DescribeConfigs = 10,
+    AlterConfigs = 11,
+    IdempotentWrite = 12,
+}
+
+impl Operation {
+    pub const EACH: [Self; 10] = [
+        Self::All,
+        Self::Read,
+        Self::Write,
+        Self::Create,
+        Self::Delete,
+        Self::Alter,
+        Self::Describe,
+        Self::DescribeConfigs,
+        Self::AlterConfigs,
+        Self::IdempotentWrite,
+    ];
 }
 
 impl Action {
@@ -22,7 +54,12 @@ impl Action {
     pub fn named(name: &str) -> Option<Self> {
         use Action::{All, Create, Delete, Get, List, Pub, Sub, Update, View};
         let all = [All, Pub, Sub, Create, Update, Delete, Get, List, View];
-        all.into_iter().find(|action| action.name().eq_ignore_ascii_case(name.trim()))
+        let mut all = all.into_iter().chain(Operation::EACH.map(Self::Kafka));
+        all.find(|action| action.name().eq_ignore_ascii_case(name.trim()))
+    }
+
+    pub fn is_of_kafka(self) -> bool {
+        matches!(self, Self::Kafka(_))
     }
 
     pub fn name(self) -> &'static str {
@@ -36,6 +73,16 @@ impl Action {
             Self::Get => "Get",
             Self::List => "List",
             Self::View => "View",
+            Self::Kafka(Operation::All) => "KafkaAll",
+            Self::Kafka(Operation::Read) => "KafkaRead",
+            Self::Kafka(Operation::Write) => "KafkaWrite",
+            Self::Kafka(Operation::Create) => "KafkaCreate",
+            Self::Kafka(Operation::Delete) => "KafkaDelete",
+            Self::Kafka(Operation::Alter) => "KafkaAlter",
+            Self::Kafka(Operation::Describe) => "KafkaDescribe",
+            Self::Kafka(Operation::DescribeConfigs) => "KafkaDescribeConfigs",
+            Self::Kafka(Operation::AlterConfigs) => "KafkaAlterConfigs",
+            Self::Kafka(Operation::IdempotentWrite) => "KafkaIdempotentWrite",
         }
     }
 
@@ -77,6 +124,8 @@ pub enum Kind {
     Function,
     /// A mirror between two clusters.
     Mirror,
+    /// The `transactional.id` of a Kafka producer.
+    TransactionalId,
 }
 
 /// The permission that a kind of request needs: one of these actions on what it names.
@@ -106,6 +155,7 @@ impl std::fmt::Display for Named<'_> {
             Kind::Flow => "Flow",
             Kind::Function => "Function",
             Kind::Mirror => "Mirror",
+            Kind::TransactionalId => "TransactionalId",
         };
         write!(f, "{kind}:{}", self.name)
     }

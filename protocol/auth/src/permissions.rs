@@ -8,7 +8,8 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use protocol::kafka;
 
-use crate::need::{Action, Kind, Named};
+use crate::kafka::{applies, is_internal, needed as needed_operations};
+use crate::need::{Action, Kind, Named, Operation};
 use crate::network;
 use crate::policy::{Decision, Entry, Pattern, Policy, PolicyType, target};
 use crate::principal::Principal;
@@ -41,6 +42,16 @@ pub(crate) enum Breadth {
     Name,
     Prefix(Reverse<usize>),
     All,
+}
+
+/// The entries of an earlier tier decide, however specific the others are. As in Kafka, any denial
+/// wins over an ACL that allows, and an ACL that denies wins over any permission.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Tier {
+    KafkaDenial,
+    Custom,
+    KafkaPermission,
+    Default,
 }
 
 /// The reason why a request is denied.
@@ -96,7 +107,7 @@ impl Permissions {
         any: &[Action],
         source: IpAddr,
     ) -> Option<&CompiledEntry> {
-        deciding_entry(&self.entries(), named, any, source)
+        deciding_entry(&self.entries(), named, any, needed_operations(named.kind, any), source)
     }
 
     /// The entries that apply to a client's address, in the order in which they decide.
@@ -155,9 +166,20 @@ impl CompiledEntry {
         if self.breadth == Breadth::Name && written.contains('.') { written } else { stored }
     }
 
-    fn precedence(&self) -> (bool, bool, Breadth, bool) {
-        let is_default = self.policy_type == PolicyType::Default;
-        (is_default, self.kind.is_none(), self.breadth, self.entry.decision == Decision::Allow)
+    /// Whether the actions are operations of Kafka's ACLs.
+    pub fn is_of_kafka(&self) -> bool {
+        self.actions.first().is_some_and(|action| action.is_of_kafka())
+    }
+
+    fn precedence(&self) -> (Tier, bool, Breadth, bool) {
+        let allows = self.entry.decision == Decision::Allow;
+        let tier = match self.policy_type {
+            PolicyType::Default => Tier::Default,
+            PolicyType::Custom if !self.is_of_kafka() => Tier::Custom,
+            PolicyType::Custom if allows => Tier::KafkaPermission,
+            PolicyType::Custom => Tier::KafkaDenial,
+        };
+        (tier, self.kind.is_none(), self.breadth, allows)
     }
 
     fn applies_from(&self, source: IpAddr) -> bool {
@@ -223,33 +245,73 @@ fn decide<'e>(
 ) -> Option<&'e CompiledEntry> {
     // Producers and consumers ask for a route alike: a denial of one role must not stop the other.
     let roles = [Action::Pub, Action::Sub];
+    let operations = needed_operations(named.kind, any);
     if roles.iter().all(|role| any.contains(role)) {
-        let mut of_roles =
-            roles.iter().filter_map(|role| deciding_entry(entries, named, &[*role], source));
+        let mut of_roles = roles
+            .iter()
+            .filter_map(|role| deciding_entry(entries, named, &[*role], operations, source));
         let allowing = of_roles.find(|compiled| compiled.entry.decision == Decision::Allow);
         if allowing.is_some() {
             return allowing;
         }
     }
-    deciding_entry(entries, named, any, source)
+    deciding_entry(entries, named, any, operations, source)
 }
 
+/// `operations` are what the request needs from the entries with Kafka's operations.
 fn deciding_entry<'e>(
     entries: &(impl Iterator<Item = &'e CompiledEntry> + Clone),
     Named { kind, name }: Named<'_>,
     any: &[Action],
+    operations: &[Action],
     source: IpAddr,
 ) -> Option<&'e CompiledEntry> {
     // The name of a message's topic has no dot. A name that a route has not yet translated must not pass a denial.
     let stored = if name.contains('.') { stored_name(kind, name) } else { Cow::Borrowed(name) };
 
+    let creator = match (kind, operations) {
+        (Kind::Topic, [Action::Kafka(Operation::Create)]) if !is_internal(kind, &stored) => {
+            creator_of_topics(entries, source)
+        }
+        _ => None,
+    };
+    let has_action = |compiled: &CompiledEntry| {
+        if !compiled.is_of_kafka() {
+            return compiled.actions.iter().any(|action| action.covers(any));
+        }
+        let decision = compiled.entry.decision;
+        creator.is_none()
+            && applies(decision, &compiled.actions, operations)
+            && (decision == Decision::Deny || !is_internal(kind, &stored))
+    };
+
     let matching = entries.clone().filter(|compiled| {
         compiled.kind.is_none_or(|own| own == kind)
             && compiled.spellings.matches(&stored)
-            && compiled.actions.iter().any(|action| action.covers(any))
+            && has_action(compiled)
             && compiled.applies_from(source)
     });
-    matching.min_by_key(|compiled| compiled.precedence())
+    matching.chain(creator).min_by_key(|compiled| compiled.precedence())
+}
+
+/// The ACL that allows `Create` on the cluster. Kafka then does not read the ACLs of a new topic.
+fn creator_of_topics<'e>(
+    entries: &(impl Iterator<Item = &'e CompiledEntry> + Clone),
+    source: IpAddr,
+) -> Option<&'e CompiledEntry> {
+    let matching = entries.clone().filter(|compiled| {
+        compiled.is_of_kafka()
+            && compiled.kind == Some(Kind::Cluster)
+            && compiled.breadth == Breadth::All
+            && applies(
+                compiled.entry.decision,
+                &compiled.actions,
+                &[Action::Kafka(Operation::Create)],
+            )
+            && compiled.applies_from(source)
+    });
+    let deciding = matching.min_by_key(|compiled| compiled.precedence());
+    deciding.filter(|compiled| compiled.entry.decision == Decision::Allow)
 }
 
 #[cfg(test)]

@@ -67,13 +67,18 @@ pub enum WrongPolicy {
     #[error(
         "invalid resource `{0}`; expected Topic:NAME, Group:NAME or Cluster:NAME, or for events Bus:NAME, \
          Rule:BUS/NAME, Connection:NAME or Destination:NAME, or for flows Flow:NAME or Function:NAME, or \
-         Mirror:NAME. A name that ends in * matches a prefix"
+         Mirror:NAME or TransactionalId:NAME. A name that ends in * matches a prefix"
     )]
     Resource(String),
     #[error(
         "unknown action `{0}`; expected All, Pub, Sub, Create, Update, Delete, Get, List or View"
     )]
     Action(String),
+    #[error(
+        "the entry for `{0}` has both Kafka's operations and other actions, which differ in their \
+         precedence; use one entry for each kind"
+    )]
+    Mixed(String),
     #[error("invalid source `{0}`; expected an IP address or a network such as 10.0.0.0/8")]
     Source(String),
     #[error("the policy has no entries; specify a resource and actions")]
@@ -98,6 +103,7 @@ pub(crate) fn target(resource: &str) -> Option<(Option<Kind>, Pattern<'_>)> {
         "flow" => Kind::Flow,
         "function" => Kind::Function,
         "mirror" => Kind::Mirror,
+        "transactionalid" => Kind::TransactionalId,
         _ => return None,
     };
     let pattern = match name.strip_suffix('*') {
@@ -144,6 +150,16 @@ impl Entry {
         }
     }
 
+    /// The kind of the resource, or `None` for all kinds, and its names.
+    pub fn target(&self) -> Option<(Option<Kind>, Pattern<'_>)> {
+        target(&self.resource)
+    }
+
+    /// Whether the actions are operations of Kafka's ACLs.
+    pub fn is_of_kafka(&self) -> bool {
+        self.actions.iter().any(|name| Action::named(name).is_some_and(Action::is_of_kafka))
+    }
+
     pub(crate) fn name(&self) -> &str {
         name_in(&self.resource)
     }
@@ -162,6 +178,10 @@ impl Entry {
         }
         if let Some(action) = self.actions.iter().find(|name| Action::named(name).is_none()) {
             return Err(WrongPolicy::Action(action.clone()));
+        }
+        let mut actions = self.actions.iter().filter_map(|name| Action::named(name));
+        if self.is_of_kafka() && !actions.all(Action::is_of_kafka) {
+            return Err(WrongPolicy::Mixed(self.resource.clone()));
         }
         match self.source_ips.iter().find(|text| network::parse(text).is_none()) {
             Some(source) => Err(WrongPolicy::Source(source.clone())),

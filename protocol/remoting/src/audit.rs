@@ -266,7 +266,10 @@ fn named_in_body(code: Code, body: &[u8]) -> Option<Vec<String>> {
         Code::AuthCreateAcl | Code::AuthUpdateAcl => {
             let acl: auth::Acl = json::read(body).ok()?;
             let entries = acl.policies.iter().flat_map(|policy| &policy.entries);
-            entries.map(granted).collect()
+            let auth::Amendment { added, removed } = json::read(body).ok()?;
+            let added = added.iter().map(|entry| format!("+{}", granted(entry)));
+            let removed = removed.iter().map(|entry| format!("-{}", granted(entry)));
+            entries.map(granted).chain(added).chain(removed).collect()
         }
         Code::ReplaceRole => role_change(json::read(body).ok()?),
         Code::AuthCreateUser | Code::AuthUpdateUser => {

@@ -51,6 +51,7 @@ impl Neighbours {
             Kind::Flow | Kind::Function => "flow",
             Kind::Mirror => "mirror",
             Kind::Cluster | Kind::Topic | Kind::Group | Kind::GroupAndTopic => return Ok(()),
+            Kind::TransactionalId => return Ok(()),
         };
         self.check(kind, name)
     }

@@ -125,5 +125,6 @@ fn resource(kind: Kind, cluster: &str, given: &dyn Fn(&str) -> String) -> String
         Kind::Destination => given("destination"),
         Kind::Flow | Kind::Function => given("flow"),
         Kind::Mirror => given("mirror"),
+        Kind::TransactionalId => given("id"),
     }
 }
