@@ -18,6 +18,7 @@ mod http;
 mod joins;
 mod keys;
 mod limits;
+mod moving;
 mod records;
 mod replaced;
 mod retirement;

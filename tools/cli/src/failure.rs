@@ -13,7 +13,8 @@ pub enum Failure {
     Admin(Error),
     #[error("cannot reach a proxy at {address}: {reason}; use --proxy to give another address")]
     NoProxy { address: String, reason: String },
-    /// One address of a cluster did not lead to the other. The exit status is that of the cause.
+    /// One address of a cluster did not lead to the other, or a server outside the cluster did not
+    /// respond. The exit status is that of the cause.
     #[error("{said}")]
     Undiscovered { said: String, exit: Exit },
     /// An HTTP error response from a proxy.

@@ -64,7 +64,8 @@ impl Endpoint<'_> {
         let method = Method::from_bytes(method.as_bytes())?;
         let url = self.url(path)?;
         let exchange = || {
-            let mut request = self.client(&url)?.request(method, url);
+            let tls = self.tls.as_ref().map(Connector::client_config);
+            let mut request = client(tls, &url)?.request(method, url);
             if let Some((name, secret)) = &self.user {
                 request = request.basic_auth(name, Some(secret));
             }
@@ -89,33 +90,6 @@ impl Endpoint<'_> {
         Url::parse(&url).map_err(|error| self.unreachable(&error))
     }
 
-    fn client(&self, url: &Url) -> Result<Client> {
-        let tls = match &self.tls {
-            Some(connector) => connector.client_config(),
-            // reqwest needs a TLS configuration even for plain HTTP.
-            None => ClientConfig::builder_with_provider(Arc::new(
-                rustls::crypto::ring::default_provider(),
-            ))
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(RootCertStore::empty())
-            .with_no_client_auth(),
-        };
-        let builder = Client::builder()
-            .tls_backend_preconfigured(tls)
-            .redirect(redirect::Policy::none())
-            .connect_timeout(SILENCE_MAX)
-            .timeout(RESPONSE_TIMEOUT)
-            // Keep-alive probes detect a host that has vanished long before the response timeout.
-            .tcp_keepalive(SILENCE_MAX / 2)
-            .tcp_keepalive_interval(SILENCE_MAX / 8)
-            .tcp_keepalive_retries(4);
-        #[cfg(target_os = "linux")]
-        let builder = builder.tcp_user_timeout(SILENCE_MAX);
-        // reqwest reads HTTP_PROXY, HTTPS_PROXY and NO_PROXY, but a forward proxy cannot reach our loopback interface.
-        let is_local = url.host_str().is_some_and(is_loopback);
-        Ok(if is_local { builder.no_proxy() } else { builder }.build()?)
-    }
-
     /// A network or TLS error makes the proxy unreachable. Any other error means that the response was not HTTP.
     fn failure(&self, error: &reqwest::Error) -> anyhow::Error {
         let causes = || std::iter::successors(Some::<&dyn Error>(error), |&cause| cause.source());
@@ -132,6 +106,34 @@ impl Endpoint<'_> {
     fn unreachable(&self, reason: &dyn Error) -> Failure {
         Failure::NoProxy { address: self.address.to_owned(), reason: reason.to_string() }
     }
+}
+
+/// A client for the host of a URL. It follows no redirects.
+pub(super) fn client(tls: Option<ClientConfig>, url: &Url) -> Result<Client> {
+    let tls = match tls {
+        Some(config) => config,
+        // reqwest needs a TLS configuration even for plain HTTP.
+        None => {
+            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+                .with_safe_default_protocol_versions()?
+                .with_root_certificates(RootCertStore::empty())
+                .with_no_client_auth()
+        }
+    };
+    let builder = Client::builder()
+        .tls_backend_preconfigured(tls)
+        .redirect(redirect::Policy::none())
+        .connect_timeout(SILENCE_MAX)
+        .timeout(RESPONSE_TIMEOUT)
+        // Keep-alive probes detect a host that has vanished long before the response timeout.
+        .tcp_keepalive(SILENCE_MAX / 2)
+        .tcp_keepalive_interval(SILENCE_MAX / 8)
+        .tcp_keepalive_retries(4);
+    #[cfg(target_os = "linux")]
+    let builder = builder.tcp_user_timeout(SILENCE_MAX);
+    // reqwest reads HTTP_PROXY, HTTPS_PROXY and NO_PROXY, but a forward proxy cannot reach our loopback interface.
+    let is_local = url.host_str().is_some_and(is_loopback);
+    Ok(if is_local { builder.no_proxy() } else { builder }.build()?)
 }
 
 /// Whether the host of a URL is this machine's loopback interface.

@@ -7,6 +7,7 @@ mod code;
 mod event_type;
 pub(super) mod file;
 mod flags;
+mod import;
 mod infer;
 mod name;
 mod save;
@@ -19,6 +20,7 @@ use clap::{Args, Subcommand};
 use self::flags::CheckFlags;
 use self::name::{Name, NameFlags};
 use super::server::Server;
+use crate::failure::Failure;
 
 #[derive(Debug, Clone, Args)]
 pub struct SchemaArgs {
@@ -84,6 +86,8 @@ enum SchemaCommand {
     Infer(infer::InferArgs),
     /// Generate types, a producer and a consumer for Java, Go, Python, TypeScript or Rust.
     Code(code::CodeArgs),
+    /// Copy a registry that has Confluent's API, with its ids. Repeat it to copy later changes.
+    Import(import::ImportArgs),
     /// Delete a schema, or one of its versions. Messages that have their ids stay readable.
     #[command(visible_alias = "rm")]
     Delete {
@@ -127,6 +131,11 @@ pub(super) fn run(SchemaArgs { bus, server, command }: &SchemaArgs) -> Result<()
         }),
         SchemaCommand::Infer(args) => infer::run(server, bus, args),
         SchemaCommand::Code(args) => code::run(server, bus, args),
+        SchemaCommand::Import(_) if bus.is_some() => {
+            let reason = "`schema import` copies a whole registry, so it takes no --bus";
+            Err(Failure::Wrong(reason.to_owned()).into())
+        }
+        SchemaCommand::Import(args) => import::run(server, args),
         SchemaCommand::Delete { name, version, permanent } => {
             with_name("delete", name, &|name| verbs::delete(server, name, *version, *permanent))
         }
