@@ -105,10 +105,25 @@ pub fn is_compacted(attributes: &BTreeMap<String, String>) -> bool {
     policy.is_some_and(|policy| policy == "COMPACTION")
 }
 
+/// Refuses a new [`KEY_PARTITIONER`] for an existing topic, unless the topic is or becomes compacted.
+/// Only then can one broker see whether the topic has messages.
+pub fn check_partitioner(
+    current: Option<&BTreeMap<String, String>>,
+    new: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    let Some(old) = current else { return Ok(()) };
+    let is_same = old.get(KEY_PARTITIONER) == new.get(KEY_PARTITIONER);
+    if is_same || is_compacted(old) || is_compacted(new) {
+        return Ok(());
+    }
+    Err(format!("attempt to update an unchangeable attribute. key: {KEY_PARTITIONER}"))
+}
+
 /// Attributes of topics.
 pub static TOPIC: [Attribute; 16] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
-    fixed(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
+    // Brokers let this and `KEY_PARTITIONER` change only before the first message of a topic.
+    attribute(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
     attribute(
         MESSAGE_TYPE,
         Values::OneOf(&[
@@ -127,7 +142,7 @@ pub static TOPIC: [Attribute; 16] = [
     attribute(MIRROR_READ_ONLY, Values::Text),
     attribute(KAFKA_ID, Values::Text),
     attribute(KAFKA_NAME, Values::Text),
-    fixed(KEY_PARTITIONER, Values::OneOf(&["murmur2"])),
+    attribute(KEY_PARTITIONER, Values::OneOf(&["murmur2"])),
     attribute(COMPACTION_LAG_MS, Values::Range(0, i64::MAX)),
     attribute(COMPACTION_RETENTION_MS, Values::Range(0, i64::MAX)),
     attribute(RETENTION_UNLIMITED, Values::Flag),

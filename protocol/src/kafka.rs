@@ -18,6 +18,9 @@ use crate::{attributes, flows, hex, properties};
 
 /// The compacted topic with the state of groups. The master that has it is the coordinator.
 pub const COORDINATOR_TOPIC: &str = "KAFKA_COORDINATOR";
+/// With `true` in this field of request 200, a proxy creates a group for a Kafka client, so the
+/// group expires when it is idle. An existing group stays as it is.
+pub const FOR_KAFKA_CLIENT: &str = "forKafkaClient";
 /// The topic for the partition tables and the settings of topics.
 pub const CONFIG_TOPIC: &str = "KAFKA_METADATA";
 /// The key `heir/GROUP` in [`CONFIG_TOPIC`] names the broker group that has the producer states of a retired one.

@@ -75,7 +75,7 @@ pub enum AppendError {
     #[error("this broker is a replica and accepts messages only from its master")]
     IsCopy,
     #[error(
-        "a queue is moving to another broker, so the messages were not stored; send them again"
+        "a queue is moving to another broker or is changing, so the messages were not stored; send them again"
     )]
     Sealed,
     #[error("the disk is full ({used_percent}% used, {available_bytes} bytes left){}", waits_for.as_deref().unwrap_or_default())]

@@ -127,6 +127,8 @@ impl Core {
             tier,
             kept: Kept::new(&config),
             expiries: AtomicU64::new(0),
+            fences: AtomicU64::new(0),
+            was_restored: false,
             _lock: lock,
             config,
         };
@@ -139,6 +141,7 @@ impl Core {
         let request = self.config.root.join(recovery::REBUILD);
         let rebuilds = request.exists();
         self.recover(rebuilds)?;
+        self.was_restored = self.state.get_mut().is_restored;
         if rebuilds {
             let done = self.checkpoint().and_then(|()| std::fs::remove_file(&request));
             done.map_err(OpenError::io("write", &self.config.root))?;

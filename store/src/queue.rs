@@ -15,7 +15,7 @@ mod times;
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use protocol::record::{JavaHash, key_prefix};
@@ -112,6 +112,9 @@ pub(crate) struct Queue {
     pub(crate) dirty: AtomicBool,
     /// Whether appends to the queue are refused. Written only under the log lock.
     pub(crate) is_sealed: AtomicBool,
+    /// Batches that were begun before this value of `Core::fences` are refused. Written only under
+    /// the log lock.
+    pub(crate) fence: AtomicU64,
     pub(crate) state: Mutex<State>,
 }
 
@@ -276,6 +279,7 @@ impl Table {
             max: AtomicI64::new(0),
             dirty: AtomicBool::new(false),
             is_sealed: AtomicBool::new(false),
+            fence: AtomicU64::new(0),
             state: Mutex::default(),
         });
         named.queues.insert(at, (queue_id, number));

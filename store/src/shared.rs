@@ -73,12 +73,21 @@ pub(crate) struct Core {
     pub(crate) has_objects: AtomicBool,
     /// The number of times that messages have expired without the deletion of a log file.
     pub(crate) expiries: AtomicU64,
+    /// The number of calls of [`Store::change_unused`] that have made their change.
+    pub(crate) fences: AtomicU64,
     /// The end of the log when the store was opened. Older data may not be in the page cache.
     pub(crate) opened_at: u64,
+    /// Whether this is the first opening of a store that was restored from a backup.
+    pub(crate) was_restored: bool,
     pub(crate) _lock: stock::Lock,
 }
 
 impl Store {
+    /// Whether this is the first opening of a store that was restored from a backup.
+    pub fn was_restored(&self) -> bool {
+        self.core.was_restored
+    }
+
     /// Returns the queue with this topic and queue id, and creates it if it does not exist.
     pub fn queue(&self, topic: &str, queue_id: i32) -> Result<QueueRef, TooManyQueues> {
         self.core.queues.intern(topic, queue_id)

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use protocol::attributes::is_compacted;
-use protocol::body::SubscriptionGroupConfig;
+use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::internal::{has_dead_letters, is_of_proxies};
 use serde::Serialize;
 
@@ -22,6 +22,7 @@ use crate::query::is_internal;
 use crate::setup::{self, Kind, Setup};
 use crate::static_topics::import as static_topics;
 use crate::topics::review::{self, Review};
+use crate::topics::unused::{UnusedTopic, changes_compaction};
 use crate::topics::waiting::Waiting;
 use crate::validate;
 use retention::RetentionEdits;
@@ -427,13 +428,18 @@ impl ImportPlan {
             };
             return Err(validate::refusal(format!("{first}{more}; nothing was changed")));
         }
+        for new in &topics {
+            let Some(old) = current.topics.get(&new.topic_name) else { continue };
+            let old = TopicConfig { attributes: old.attributes.clone(), ..TopicConfig::default() };
+            if changes_compaction(&old, new) {
+                Box::pin(UnusedTopic::find(&self.cluster, &new.topic_name, "compaction")).await?;
+            }
+        }
         for Master { address, .. } in masters {
             validate::mixed_type(&self.cluster, address, &topics).await?;
             for new in &topics {
-                let is_fixed = current
-                    .topics
-                    .get(&new.topic_name)
-                    .is_some_and(|it| is_compacted(&it.attributes));
+                let known = current.topics.get(&new.topic_name);
+                let is_fixed = known.is_some_and(|topic| is_compacted(&topic.attributes));
                 let old = if is_fixed {
                     self.cluster.topic_config(address, &new.topic_name).await?
                 } else {

@@ -7,6 +7,7 @@ pub mod kafka_settings;
 mod partitions;
 pub mod receivers;
 pub(crate) mod review;
+pub mod unused;
 pub mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,6 +36,7 @@ use crate::{names, validate};
 pub use access::Access;
 pub use partitions::KafkaTopic;
 use review::Review;
+use unused::{UnusedTopic, changes_compaction};
 use waiting::Waiting;
 
 /// The allowed number of queues of a topic on each broker.
@@ -195,7 +197,7 @@ impl Admin {
             config: config.clone(),
             is_copy: false,
         });
-        Ok(TopicPlan { brokers: brokers.collect(), hazards, admin: self.clone() })
+        Ok(TopicPlan { brokers: brokers.collect(), hazards, unused: None, admin: self.clone() })
     }
 
     /// Plans a change of a topic on the masters that have it. See also [`TopicSpec::every_broker`].
@@ -226,9 +228,18 @@ impl Admin {
             let text = "add queues to a static topic with `ferromq tools admin updateStaticTopic`";
             return Err(Error::Invalid(text.to_owned()));
         }
+
+        let mut unused = None;
+        if changes_compaction(&first, &spec.applied_to(Some(first.clone()))) {
+            let found =
+                Box::pin(UnusedTopic::find(&self.cluster, &spec.name, "compaction")).await?;
+            current.retain(|(_, master)| *master == found.home);
+            unused = Some(found);
+        }
+
         let mut open = Vec::new();
         if spec.every_broker {
-            if is_static || first.is_compacted() {
+            if is_static || first.is_compacted() || unused.is_some() {
                 let text = "a static or compacted topic cannot be added to other broker groups";
                 return Err(Error::Invalid(text.to_owned()));
             }
@@ -250,7 +261,7 @@ impl Admin {
             review.queues.clear();
         }
         hazards.extend(Box::pin(review.hazards(self)).await);
-        Ok(TopicPlan { brokers, hazards, admin: self.clone() })
+        Ok(TopicPlan { brokers, hazards, unused, admin: self.clone() })
     }
 
     /// The hazards that any creation or change of this topic has.
@@ -397,6 +408,9 @@ impl TopicSpec {
 pub struct TopicPlan {
     pub brokers: Vec<Placement>,
     pub hazards: Vec<Hazard>,
+    /// Set if the topic gains or loses compaction.
+    #[serde(skip)]
+    unused: Option<UnusedTopic>,
     #[serde(skip)]
     admin: Admin,
 }
@@ -428,6 +442,13 @@ impl TopicPlan {
     /// Sends the change to each master, and stops at the first error.
     pub async fn apply(self) -> Outcome {
         let mut outcome = Outcome::default();
+        if let Some(unused) = &self.unused
+            && let Err(error) = Box::pin(unused.confine(&self.admin.cluster)).await
+        {
+            outcome.errors.push(error);
+            return outcome;
+        }
+
         for Placement { master, config, is_copy } in &self.brokers {
             let request = TopicRequest { config, is_copy: *is_copy, mapping: None };
             let result = request.put(&self.admin.cluster, &master.address).await;

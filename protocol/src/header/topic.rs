@@ -5,6 +5,9 @@ use crate::{header, name};
 /// A field of FerroMQ beside two requests. In [`PurgeTopic`], `true` leaves the committed offsets of groups as they are,
 /// and the broker must lead each queue. In `ImportRecords`, it stores each record at its own queue offset.
 pub const KEEP_OFFSETS: &str = "keepOffsets";
+/// With `true` in this field of [`GetTopicSize`], the body of the reply has the size of each queue,
+/// as a JSON object by queue id. Earlier releases send no body.
+pub const BY_QUEUE: &str = "byQueue";
 
 /// A field of FerroMQ beside the requests that create or change topics. With `true`, the attributes are those of the same
 /// topic on another broker, and are stored as they are: a `reserve.time` that stands alone does not become a limit.

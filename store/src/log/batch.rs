@@ -67,6 +67,9 @@ pub struct Batch {
     /// The size limit of this batch, if it differs from the store's.
     bytes_max: Option<usize>,
     pub(crate) joined: u64,
+    /// See [`Store::begin`]. It outlasts [`Self::clear`], because a writer can append in the middle
+    /// of a request.
+    pub(crate) begun: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -25,6 +25,7 @@ impl Store {
             ..*item
         }));
 
+        group.begun = group.begun.filter(|_| first > 0).into_iter().chain(batch.begun).min();
         group.atomic |= batch.atomic;
         group.has_groups |= batch.has_groups;
         group.joined += 1;
