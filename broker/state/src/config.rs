@@ -82,6 +82,8 @@ pub struct Config {
     pub permission: i32,
     pub auto_create_topic: bool,
     pub auto_create_group: bool,
+    /// The idle time after which a group that only Kafka clients have used is deleted, if any.
+    pub kafka_group_retention: Option<Duration>,
     pub default_topic_queues: i32,
     pub cluster_topic: bool,
     pub broker_topic: bool,
@@ -505,6 +507,11 @@ impl Config {
             permission: read.number("brokerPermission", 0, 7)? as i32,
             auto_create_topic: read.flag("autoCreateTopicEnable")?,
             auto_create_group: read.flag("autoCreateSubscriptionGroup")?,
+            kafka_group_retention: match read.number("kafkaGroupRetentionMs", -1, 1 << 50)? {
+                -1 => None,
+                ms @ 1000.. => Some(Duration::from_millis(ms.cast_unsigned())),
+                _ => return Err(read.bad("kafkaGroupRetentionMs", "expected -1 or at least 1000")),
+            },
             default_topic_queues: read.number("defaultTopicQueueNums", 1, 65_535)? as i32,
             cluster_topic: read.flag("clusterTopicEnable")?,
             broker_topic: read.flag("brokerTopicEnable")?,

@@ -24,6 +24,8 @@ pub enum Event {
     Topic(TopicConfig),
     /// Which queues of a static topic this broker holds; the topic is there already.
     StaticTopic(TopicQueueMappingDetail),
+    /// A static topic becomes an ordinary one.
+    MappingRemoved(String),
     TopicDeleted(String),
     /// The messages of a queue before this offset can no longer be read.
     Purged {
@@ -33,6 +35,15 @@ pub enum Event {
     },
     Group(SubscriptionGroupConfig),
     GroupDeleted(String),
+    /// The group was created for Kafka clients, and expires until it is changed or kept.
+    GroupExpires(String),
+    /// An expiring group has had no members and no commits for this long.
+    GroupIdle {
+        group: String,
+        idle_ms: i64,
+    },
+    /// An operator or a client of another protocol has used an expiring group.
+    GroupKept(String),
     /// Bits of what a group may not do with a topic.
     Forbidden {
         group: String,
@@ -130,7 +141,11 @@ impl Event {
             Self::Purged { topic, queue_id, offset } => {
                 format!("purged {topic} {queue_id} {offset}\n")
             }
+            Self::MappingRemoved(topic) => format!("mapping-removed {topic}\n"),
             Self::GroupDeleted(name) => format!("group-deleted {name}\n"),
+            Self::GroupExpires(group) => format!("group-expires {group}\n"),
+            Self::GroupIdle { group, idle_ms } => format!("group-idle {group} {idle_ms}\n"),
+            Self::GroupKept(group) => format!("group-kept {group}\n"),
             Self::Forbidden { group, topic, bits } => format!("forbidden {group} {topic} {bits}\n"),
             Self::Offset { group, topic, queue_id, offset } => {
                 format!("offset {group} {topic} {queue_id} {offset}\n")
@@ -187,7 +202,11 @@ impl Event {
                 queue_id: word()?.parse().ok()?,
                 offset: word()?.parse().ok()?,
             },
+            "mapping-removed" => Self::MappingRemoved(word()?),
             "group-deleted" => Self::GroupDeleted(word()?),
+            "group-expires" => Self::GroupExpires(word()?),
+            "group-idle" => Self::GroupIdle { group: word()?, idle_ms: word()?.parse().ok()? },
+            "group-kept" => Self::GroupKept(word()?),
             "forbidden" => {
                 Self::Forbidden { group: word()?, topic: word()?, bits: word()?.parse().ok()? }
             }
@@ -269,7 +288,11 @@ mod tests {
             Event::TopicDeleted(topic.clone()),
             Event::Purged { topic: topic.clone(), queue_id: 2, offset: 70 },
             Event::Group(SubscriptionGroupConfig::default()),
+            Event::MappingRemoved(topic.clone()),
             Event::GroupDeleted(group.clone()),
+            Event::GroupExpires(group.clone()),
+            Event::GroupIdle { group: group.clone(), idle_ms: 7 },
+            Event::GroupKept(group.clone()),
             Event::Forbidden { group: group.clone(), topic: topic.clone(), bits: 4 },
             Event::Offset { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
             Event::Subscribed {
@@ -327,8 +350,12 @@ mod tests {
     }
 
     #[test]
-    fn the_lines_of_a_retirement_keep_their_format() {
+    fn the_lines_of_a_retirement_and_of_kafka_clients_keep_their_format() {
         for line in [
+            "mapping-removed t",
+            "group-expires g",
+            "group-idle g 21600000",
+            "group-kept g",
             r#"group-status {"phase":"closed","drainedMs":7,"retirement":{"id":5,"target":"b","moving":{"t":6}},"hasReleasedTimers":true}"#,
             r#"known-groups {"groups":{"a":{"version":1,"cluster":"c"}}}"#,
             r#"imported {"source":"a","retirement":5,"topic":"t","queueId":1,"position":901,"offset":4,"count":3,"storedMs":7}"#,

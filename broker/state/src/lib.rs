@@ -9,6 +9,7 @@ pub mod dead_letters;
 pub mod deliveries;
 pub mod error;
 pub mod events;
+pub mod expiring_groups;
 pub mod figures;
 pub mod files;
 pub mod floors;
@@ -53,6 +54,7 @@ use crate::config::Config;
 use crate::error::unwritten;
 use crate::stats::Stats;
 use events::Event;
+use expiring_groups::ExpiringGroups;
 use files::Found;
 use floors::Floors;
 use follower_tables::FollowerTables;
@@ -74,6 +76,7 @@ pub struct State {
     stats: Arc<Stats>,
     pub topics: Arc<Topics>,
     pub groups: Groups,
+    pub expiring_groups: ExpiringGroups,
     pub offsets: Arc<Offsets>,
     pub subscriptions: Subscriptions,
     pub floors: Floors,
@@ -114,6 +117,7 @@ impl State {
             stats: stats.clone(),
             topics: Arc::default(),
             groups: Groups::default(),
+            expiring_groups: ExpiringGroups::default(),
             offsets: Arc::default(),
             subscriptions: Subscriptions::default(),
             floors: Floors::default(),
@@ -356,6 +360,10 @@ impl State {
                 self.topics.remove(&topic.name, now_ms);
             }
         }
+        if found.is_replaced() {
+            // Any client may have used the groups on the other broker.
+            self.expiring_groups.clear();
+        }
         if found.groups.replaced {
             for group in self.groups.all() {
                 self.groups.remove(&group.group_name, now_ms);
@@ -423,12 +431,23 @@ impl State {
                 self.topics.map(mapping.clone(), &self.stats, now_ms);
                 self.topic_changes.send_replace(());
             }
+            Event::MappingRemoved(topic) => {
+                self.topics.unmap(topic, &self.stats, now_ms);
+                self.topic_changes.send_replace(());
+            }
             Event::TopicDeleted(topic) => self.delete_topic(topic, now_ms),
             Event::Purged { topic, queue_id, offset } => {
                 purges::set(&self.store, topic, *queue_id, *offset);
             }
-            Event::Group(config) => self.groups.insert(config.clone(), now_ms),
+            Event::Group(config) => {
+                self.expiring_groups.remove(&config.group_name);
+                self.groups.insert(config.clone(), now_ms);
+            }
+            Event::GroupExpires(group) => self.expiring_groups.insert(group),
+            Event::GroupIdle { group, idle_ms } => self.expiring_groups.set_idle(group, *idle_ms),
+            Event::GroupKept(group) => self.expiring_groups.remove(group),
             Event::GroupDeleted(group) => {
+                self.expiring_groups.remove(group);
                 self.groups.remove(group, now_ms);
                 self.request_modes.forget_group(group);
             }
@@ -463,7 +482,10 @@ impl State {
                 let user = acl.subject.strip_prefix("User:").unwrap_or(&acl.subject);
                 self.users.put_acl(user, acl.clone());
             }
-            Event::RequestMode(mode) => self.request_modes.set(mode.clone()),
+            Event::RequestMode(mode) => {
+                self.expiring_groups.remove(&mode.consumer_group);
+                self.request_modes.set(mode.clone());
+            }
             Event::Delayed { level, offset } => {
                 self.delay_offsets.lock().insert(*level, *offset);
             }
@@ -573,6 +595,7 @@ impl State {
         let first = modes.chain(self.users.events()).chain(self.locks.events());
         first
             .chain(groups)
+            .chain(self.expiring_groups.events())
             .chain(forbidden)
             .chain(delayed)
             .chain(self.dead_letters.events())

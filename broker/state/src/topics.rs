@@ -419,6 +419,13 @@ impl Topics {
         }
     }
 
+    /// Makes a static topic an ordinary one.
+    pub fn unmap(&self, name: &str, stats: &Stats, now_ms: i64) {
+        if let Some(known) = self.made(name) {
+            self.put(known.config.clone(), None, stats, now_ms);
+        }
+    }
+
     fn put(
         &self,
         config: TopicConfig,
