@@ -27,7 +27,7 @@ use protocol::request::Request as _;
 use remoting::clock;
 
 use crate::configs::{self, limited};
-use crate::context::Context;
+use crate::context::{ALTER, CREATE, Context};
 use crate::settings::Settings;
 use crate::settings::brokers::Brokers;
 use crate::topic_changes::Definition;
@@ -83,7 +83,7 @@ pub(crate) async fn create_topics(
         let name = definition.name.clone();
 
         let creating = async {
-            context.authorize(Kind::Topic, &names::stored(&name)?.0, &[Action::Create]).await?;
+            context.authorize(Kind::Topic, &names::stored(&name)?.0, CREATE).await?;
             let brokers = brokers.as_ref().map_err(Refusal::clone)?;
             topic_changes::create(server, brokers, &definition, request.dry_run).await
         };
@@ -144,7 +144,7 @@ pub(crate) async fn delete_topics(
     let mut response = DeleteTopicsResponse::default();
     for wanted in request.0 {
         let topic = match &wanted {
-            Ok(name) => changeable(context, name, Action::Delete).await,
+            Ok(name) => changeable(context, name, &[Action::Delete]).await,
             Err(id) => deletable_by_id(context, &names, *id).await,
         };
         let deleted = match &topic {
@@ -172,7 +172,7 @@ async fn deletable_by_id(
 ) -> Result<Arc<Topic>, Refusal> {
     let unknown = || Refusal::new(ResponseError::UnknownTopicId, "no topic has this id");
     let name = names.as_ref().map_err(Refusal::clone)?.get(&id).ok_or_else(unknown)?;
-    match changeable(context, name, Action::Delete).await {
+    match changeable(context, name, &[Action::Delete]).await {
         Ok(topic) if topic.id == id => Ok(topic),
         Ok(_) => Err(unknown()),
         Err(refusal) if refusal.code == ResponseError::UnknownTopicOrPartition => Err(unknown()),
@@ -209,7 +209,7 @@ pub(crate) async fn create_partitions(
 ) -> CreatePartitionsResponse {
     let mut response = CreatePartitionsResponse::default();
     for (name, count) in topics {
-        let grown = match changeable(context, &name, Action::Update).await {
+        let grown = match changeable(context, &name, ALTER).await {
             Ok(topic) => topic_changes::grow(&context.server, &topic, count, dry_run).await,
             Err(refusal) => Err(refusal),
         };
@@ -260,7 +260,7 @@ pub(crate) async fn delete_records(
 }
 
 async fn purgeable(context: &Context, name: &str) -> Result<Arc<Topic>, Refusal> {
-    let topic = changeable(context, name, Action::Delete).await?;
+    let topic = changeable(context, name, &[Action::Delete]).await?;
     if topic.config.is_compacted() {
         let message = "the records of a compacted topic are deleted with null values";
         return Err(Refusal::new(ResponseError::PolicyViolation, message));
@@ -299,9 +299,9 @@ async fn purge(
     Ok(first.await?.offset)
 }
 
-async fn changeable(context: &Context, name: &str, action: Action) -> Result<Arc<Topic>, Refusal> {
+async fn changeable(context: &Context, name: &str, any: &[Action]) -> Result<Arc<Topic>, Refusal> {
     names::check_writable(name)?;
-    context.current_topic(name, &[action]).await
+    context.current_topic(name, any).await
 }
 
 fn object(name: &str) -> String {

@@ -14,7 +14,7 @@ use kafka_wire::{Error, Reader, Result};
 
 use crate::context::Context;
 use crate::{
-    administration, configs, groups, list_offsets, metadata, old_versions, sasl, transactions,
+    acls, administration, configs, groups, list_offsets, metadata, old_versions, sasl, transactions,
 };
 
 /// Limit (Kafka): Topics, partitions and other elements in all arrays of a request.
@@ -105,6 +105,9 @@ apis! {
     ListTransactions 0..=1 => transactions::list,
     DescribeTransactions 0..=0 => transactions::describe,
     DescribeProducers 0..=0 => transactions::describe_producers,
+    DescribeAcls 0..=3 => acls::describe | describe_acls,
+    CreateAcls 0..=3 => acls::create | create_acls,
+    DeleteAcls 0..=3 => acls::delete | delete_acls,
     DescribeConfigs 0..=4 => configs::describe | describe_configs,
     AlterConfigs 0..=2 => configs::replace,
     SaslAuthenticate 0..=2 => sasl::authenticate,

@@ -1,6 +1,6 @@
 //! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
 
-use auth::{Action, Kind};
+use auth::Kind;
 use kafka_core::context::{Decode, concurrently};
 use kafka_core::error::{Refusal, message, text};
 use kafka_core::topics::names;
@@ -16,7 +16,7 @@ use kafka_wire::Reader;
 use protocol::body::TopicConfig;
 use protocol::kafka::{stored_group, stored_topic};
 
-use crate::context::{Context, DESCRIBE};
+use crate::context::{ALTER_CONFIGS, Context, DESCRIBE_BROKER_CONFIGS, DESCRIBE_TOPIC_CONFIGS};
 use crate::group_configs::{self, Wanted};
 use crate::settings::applied::Applied;
 use crate::settings::brokers::Brokers;
@@ -84,7 +84,7 @@ async fn entries(
     name: &str,
 ) -> Result<Vec<Entry>, Refusal> {
     if kind == TOPIC {
-        let topic = context.current_topic(name, DESCRIBE).await?;
+        let topic = context.current_topic(name, DESCRIBE_TOPIC_CONFIGS).await?;
         if topic.config.attributes.is_empty() {
             // The attributes are unknown while none of its brokers is available.
             topic.queue(0)?;
@@ -100,7 +100,7 @@ async fn entries(
     }
 
     let config = &context.server.config;
-    context.authorize(Kind::Cluster, &config.cluster, &[Action::Get]).await?;
+    context.authorize(Kind::Cluster, &config.cluster, DESCRIBE_BROKER_CONFIGS).await?;
     if kind != NODE {
         return Err(Refusal::new(
             ResponseError::InvalidRequest,
@@ -241,7 +241,7 @@ async fn change(
         Ok(Update { settings, keys: edits.iter().map(|edit| edit.key.clone()).collect() })
     };
 
-    let changed = match context.current_topic(name, &[Action::Update]).await {
+    let changed = match context.current_topic(name, ALTER_CONFIGS).await {
         Ok(topic) => topic_changes::configure(&context.server, &topic, &edit, dry_run).await,
         Err(refusal) => Err(refusal),
     };

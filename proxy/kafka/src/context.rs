@@ -4,7 +4,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use auth::Action;
+use auth::{Action, Operation};
 use kafka_core::error::Refusal;
 use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
@@ -20,6 +20,15 @@ use crate::server::Server;
 
 /// Any of these permissions shows a topic.
 pub(crate) const DESCRIBE: &[Action] = &[Action::Pub, Action::Sub, Action::Get];
+/// These requests name their operation, because one of RocketMQ's actions stands for several.
+pub(crate) const CREATE: &[Action] = &[Action::Create, Action::Kafka(Operation::Create)];
+pub(crate) const ALTER: &[Action] = &[Action::Update, Action::Kafka(Operation::Alter)];
+pub(crate) const ALTER_CONFIGS: &[Action] =
+    &[Action::Update, Action::Kafka(Operation::AlterConfigs)];
+pub(crate) const DESCRIBE_TOPIC_CONFIGS: &[Action] =
+    &[Action::Pub, Action::Sub, Action::Get, Action::Kafka(Operation::DescribeConfigs)];
+pub(crate) const DESCRIBE_BROKER_CONFIGS: &[Action] =
+    &[Action::Get, Action::Kafka(Operation::DescribeConfigs)];
 
 /// The place where a client has connected.
 #[derive(Debug)]

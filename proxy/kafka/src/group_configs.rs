@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use admin::update::{additions, put_group};
-use auth::Action;
+use auth::{Action, Operation};
 use kafka_core::error::Refusal;
 use protocol::attributes;
 use protocol::body::SubscriptionGroupConfig;
@@ -62,7 +62,8 @@ pub(crate) fn all_defaults<'a>() -> Wanted<'a> {
 
 /// A group that does not exist has the defaults, as in Kafka.
 pub(crate) async fn describe(context: &Context, name: &str) -> Result<Vec<Setting>, Refusal> {
-    let stored = permit(context, name, &[Action::Sub, Action::Get, Action::View]).await?;
+    let any = &[Action::Sub, Action::Get, Action::View, Action::Kafka(Operation::DescribeConfigs)];
+    let stored = permit(context, name, any).await?;
     let copies = Copies::read(&context.server, &stored).await?;
     Ok(settings(copies.config()))
 }

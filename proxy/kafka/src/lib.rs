@@ -3,6 +3,7 @@
 //!
 //! All durable state is stored in brokers, so any proxy answers any request.
 
+mod acls;
 mod administration;
 mod apis;
 mod configs;

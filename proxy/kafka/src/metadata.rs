@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use auth::{Action, Kind};
+use auth::{Action, Kind, Operation};
 use kafka_core::context::{Decode, concurrently};
 use kafka_core::error::{Refusal, message, text};
 use kafka_core::topics::table::{Partition, State};
@@ -21,7 +21,10 @@ use kafka_wire::Reader;
 use protocol::attributes::KAFKA_ID;
 use protocol::kafka::{stored_group, stored_topic};
 
-use crate::context::{Context, DESCRIBE};
+use crate::context::{
+    ALTER, ALTER_CONFIGS, CREATE, Context, DESCRIBE, DESCRIBE_BROKER_CONFIGS,
+    DESCRIBE_TOPIC_CONFIGS,
+};
 use crate::nodes::{self, Node};
 use crate::settings::Settings;
 use crate::settings::brokers::Brokers;
@@ -32,17 +35,17 @@ use crate::topic_changes::Definition;
 const TOPIC_OPERATIONS: &[(i32, &[Action])] = &[
     (3, &[Action::Sub]),
     (4, &[Action::Pub]),
-    (5, &[Action::Create]),
+    (5, CREATE),
     (6, &[Action::Delete]),
-    (7, &[Action::Update]),
+    (7, ALTER),
     (8, DESCRIBE),
-    (10, DESCRIBE),
-    (11, &[Action::Update]),
+    (10, DESCRIBE_TOPIC_CONFIGS),
+    (11, ALTER_CONFIGS),
 ];
 const GROUP_OPERATIONS: &[(i32, &[Action])] =
     &[(3, &[Action::Sub]), (6, &[Action::Delete]), (8, &[Action::Sub, Action::Get, Action::View])];
 const CLUSTER_OPERATIONS: &[(i32, &[Action])] =
-    &[(5, &[Action::Create]), (8, &[Action::Get]), (10, &[Action::Get])];
+    &[(5, CREATE), (7, ALTER), (8, &[Action::Get]), (10, DESCRIBE_BROKER_CONFIGS)];
 /// Kafka's internal topics are not created automatically, because monitoring tools would read them
 /// and report no groups.
 const NEVER_AUTOMATIC: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
@@ -161,7 +164,8 @@ async fn find(context: &Context, name: &str, may_create: bool) -> Found {
 
     // As in RocketMQ, the permission to send is enough for an automatic creation.
     let stored = stored_topic(name);
-    if context.authorize(Kind::Topic, &stored, &[Action::Create, Action::Pub]).await.is_err() {
+    let any = [Action::Create, Action::Pub, Action::Kafka(Operation::Create)];
+    if context.authorize(Kind::Topic, &stored, &any).await.is_err() {
         return found;
     }
     let brokers = Brokers::read(server).await?;

@@ -4,8 +4,9 @@
 use bytes::BufMut as _;
 use kafka_core::context::{Encode as _, Frame};
 use kafka_protocol::messages::{
-    CreateTopicsResponse, DeleteTopicsResponse, DescribeConfigsResponse, ListOffsetsResponse,
-    OffsetCommitResponse, OffsetFetchResponse,
+    CreateAclsResponse, CreateTopicsResponse, DeleteAclsResponse, DeleteTopicsResponse,
+    DescribeAclsResponse, DescribeConfigsResponse, ListOffsetsResponse, OffsetCommitResponse,
+    OffsetFetchResponse,
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Message};
 
@@ -93,6 +94,48 @@ pub(crate) fn describe_configs(
             put_string(out, entry.value.as_deref());
             let is_default = entry.config_source == FROM_DEFAULT;
             out.extend([entry.read_only, is_default, entry.is_sensitive].map(u8::from));
+        });
+    });
+}
+
+pub(crate) fn describe_acls(out: &mut Vec<u8>, response: &DescribeAclsResponse, _version: i16) {
+    out.put_i32(response.throttle_time_ms);
+    out.put_i16(response.error_code);
+    put_string(out, response.error_message.as_deref());
+    put_array(out, &response.resources, |out, resource| {
+        out.put_i8(resource.resource_type);
+        put_string(out, Some(&resource.resource_name));
+        put_array(out, &resource.acls, |out, acl| {
+            put_string(out, Some(&acl.principal));
+            put_string(out, Some(&acl.host));
+            out.put_i8(acl.operation);
+            out.put_i8(acl.permission_type);
+        });
+    });
+}
+
+pub(crate) fn create_acls(out: &mut Vec<u8>, response: &CreateAclsResponse, _version: i16) {
+    out.put_i32(response.throttle_time_ms);
+    put_array(out, &response.results, |out, result| {
+        out.put_i16(result.error_code);
+        put_string(out, result.error_message.as_deref());
+    });
+}
+
+pub(crate) fn delete_acls(out: &mut Vec<u8>, response: &DeleteAclsResponse, _version: i16) {
+    out.put_i32(response.throttle_time_ms);
+    put_array(out, &response.filter_results, |out, result| {
+        out.put_i16(result.error_code);
+        put_string(out, result.error_message.as_deref());
+        put_array(out, &result.matching_acls, |out, acl| {
+            out.put_i16(acl.error_code);
+            put_string(out, acl.error_message.as_deref());
+            out.put_i8(acl.resource_type);
+            put_string(out, Some(&acl.resource_name));
+            put_string(out, Some(&acl.principal));
+            put_string(out, Some(&acl.host));
+            out.put_i8(acl.operation);
+            out.put_i8(acl.permission_type);
         });
     });
 }

@@ -1,6 +1,8 @@
 //! Sends requests about transactions to the coordinator, and translates its errors.
 
-use auth::{Access, Action, Asks, Decision, Kind, Named, Principal};
+use std::net::IpAddr;
+
+use auth::{Access, Action, Asks, Decision, Kind, Named, Permissions, Principal};
 use coordinator::transactions::{
     BYTES_MAX, Call, Error, IDS_MAX, Orphan, Reply, Request, TIMEOUT_MAX_MS, USER_IDS_MAX, User,
 };
@@ -91,23 +93,59 @@ pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a transactional id to a user who could add nothing to a transaction.
-pub(super) async fn permit_id(context: &Context) -> Result<(), Refusal> {
-    let Some((key, user)) = caller(context).filter(|(_, user)| !user.is_super()) else {
-        return Ok(());
-    };
-    let may_add = |access: &Access| {
-        let permissions = access.permissions(user);
-        let entries = permissions.in_order(context.remote.ip());
-        let allowing = entries.iter().filter(|compiled| compiled.entry.decision == Decision::Allow);
+/// The caller's permissions, as they apply to transactional ids.
+pub(super) struct IdPolicy {
+    permissions: Permissions,
+    source: IpAddr,
+}
+
+impl IdPolicy {
+    /// `None` if the caller may use each id.
+    pub(super) async fn of(context: &Context) -> Result<Option<Self>, Refusal> {
+        let Some((key, user)) = caller(context).filter(|(_, user)| !user.is_super()) else {
+            return Ok(None);
+        };
+        let read = context.server.backend.user(key, |access: &Access| access.permissions(user));
+        let permissions = Box::pin(read).await.map_err(groups::unavailable)?;
+        Ok(Some(Self { permissions, source: context.remote.ip() }))
+    }
+
+    /// The decision of the entries for transactional ids. The resource `*` does not count, because
+    /// a denial of it has never refused an id.
+    pub(super) fn decide(&self, id: &str, action: Action) -> Option<Decision> {
+        let named = Named { kind: Kind::TransactionalId, name: id };
+        let entry = &self.permissions.deciding_entry(named, &[action], self.source)?.entry;
+        entry.target().is_some_and(|(kind, _)| kind.is_some()).then_some(entry.decision)
+    }
+
+    /// Whether the caller has `Pub` or `Sub` on anything. Kafka's operations do not count.
+    fn sends_or_receives(&self) -> bool {
+        let entries = self.permissions.in_order(self.source).into_iter();
+        let allowing = entries.filter(|compiled| {
+            let is_of_ids =
+                matches!(compiled.entry.target(), Some((Some(Kind::TransactionalId), _)));
+            compiled.entry.decision == Decision::Allow && !is_of_ids
+        });
         let mut actions = allowing.flat_map(|compiled| compiled.actions());
         actions.any(|action| action.covers(&[Action::Pub, Action::Sub]))
-    };
-    if Box::pin(context.server.backend.user(key, may_add)).await.map_err(groups::unavailable)? {
+    }
+}
+
+/// Refuses an id that no entry allows, unless the user may send or receive by RocketMQ's actions.
+pub(super) async fn permit_id(context: &Context, id: &str) -> Result<(), Refusal> {
+    let Some(policy) = IdPolicy::of(context).await? else { return Ok(()) };
+
+    // Kafka's producers must also describe their id, in order to find its coordinator.
+    let is_hidden = policy.decide(id, Action::Get) == Some(Decision::Deny);
+    let decision = policy.decide(id, Action::Pub);
+    let is_allowed =
+        decision.map_or_else(|| policy.sends_or_receives(), |found| found == Decision::Allow);
+    if is_allowed && !is_hidden {
         return Ok(());
     }
 
-    let message = "a transactional.id needs a policy that allows Pub or Sub";
+    let message = "a transactional.id needs an ACL that allows Write on it, or a policy that allows \
+                   Pub or Sub; it must not be denied";
     Err(Refusal::new(Code::TransactionalIdAuthorizationFailed, message))
 }
 

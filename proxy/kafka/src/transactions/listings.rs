@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use auth::{Action, Kind};
+use auth::{Action, Decision, Kind};
 use coordinator::transactions::{Call, Reply, State, Transaction};
 use kafka_core::context::Decode;
 use kafka_core::error::{Refusal, message, text};
@@ -23,7 +23,7 @@ use kafka_wire::Reader;
 use protocol::kafka::staged_topic;
 use remoting::clock;
 
-use super::client::{ask, unexpected};
+use super::client::{IdPolicy, ask, unexpected};
 use crate::context::{Context, DESCRIBE};
 use crate::server::Server;
 
@@ -93,21 +93,38 @@ pub(super) async fn scan<T>(
     }
 }
 
-/// The caller's name, unless it may also see the ids of other users.
-async fn restricted_user(context: &Context) -> Option<String> {
-    context.authorize(Kind::Cluster, &context.server.config.cluster, &[Action::Get]).await.err()?;
-    context.caller.as_ref().map(|(_, principal)| principal.name().to_owned())
+/// Decides which ids the caller sees.
+struct Viewer {
+    /// The caller's name, unless it may also see the ids of other users.
+    restricted_user: Option<String>,
+    policy: Option<IdPolicy>,
 }
 
-fn is_visible(transaction: &Transaction, user: Option<&String>) -> bool {
-    transaction.owner.as_ref().zip(user).is_none_or(|(owner, user)| owner == user)
+impl Viewer {
+    async fn of(context: &Context) -> Result<Self, Refusal> {
+        let cluster = &context.server.config.cluster;
+        let is_restricted =
+            context.authorize(Kind::Cluster, cluster, &[Action::Get]).await.is_err();
+        let caller = context.caller.as_ref().filter(|_| is_restricted);
+        let restricted_user = caller.map(|(_, principal)| principal.name().to_owned());
+        Ok(Self { restricted_user, policy: IdPolicy::of(context).await? })
+    }
+
+    fn sees(&self, transaction: &Transaction) -> bool {
+        let policy = self.policy.as_ref();
+        if let Some(found) = policy.and_then(|policy| policy.decide(&transaction.id, Action::Get)) {
+            return found == Decision::Allow;
+        }
+        let names = transaction.owner.as_ref().zip(self.restricted_user.as_ref());
+        names.is_none_or(|(owner, user)| owner == user)
+    }
 }
 
 pub(crate) async fn list(
     context: &Context,
     Filters { states, producers, age_ms }: Filters,
 ) -> ListTransactionsResponse {
-    let user = restricted_user(context).await;
+    let viewer = Viewer::of(context).await;
     let only_open = !states.is_empty()
         && states.iter().all(|state| state == "Ongoing" || state.starts_with("Prepare"));
 
@@ -117,7 +134,7 @@ pub(crate) async fn list(
             && (producers.is_empty() || producers.contains(&transaction.producer.0))
             && (age_ms < 0 || clock::now_ms() - transaction.started_ms > age_ms);
         let is_listed = is_wanted
-            && is_visible(&transaction, user.as_ref())
+            && viewer.as_ref().is_ok_and(|viewer| viewer.sees(&transaction))
             && context.coordinates(&transaction.id);
         is_listed.then(|| {
             let listing = Listing::default().with_transactional_id(text(transaction.id).into());
@@ -128,8 +145,8 @@ pub(crate) async fn list(
     });
 
     // Java repeats this request only after that code.
+    let listed = listed.await.and_then(|all| viewer.as_ref().map(|_| all).map_err(Refusal::clone));
     let listed = listed
-        .await
         .map_err(|refusal| Refusal { code: ResponseError::CoordinatorLoadInProgress, ..refusal });
     let unknown = states.iter().filter(|state| !STATES.split(' ').any(|known| known == *state));
     ListTransactionsResponse::default()
@@ -139,10 +156,10 @@ pub(crate) async fn list(
 }
 
 pub(crate) async fn describe(context: &Context, Ids(ids): Ids) -> DescribeTransactionsResponse {
-    let user = restricted_user(context).await;
+    let viewer = Viewer::of(context).await;
     let mut response = DescribeTransactionsResponse::default();
     for id in ids {
-        let found = description(context, &id, user.as_ref()).await;
+        let found = description(context, &id, &viewer).await;
         let code = context.code(&found);
         response.transaction_states.push(
             found.unwrap_or_default().with_error_code(code).with_transactional_id(text(id).into()),
@@ -154,8 +171,9 @@ pub(crate) async fn describe(context: &Context, Ids(ids): Ids) -> DescribeTransa
 async fn description(
     context: &Context,
     id: &str,
-    user: Option<&String>,
+    viewer: &Result<Viewer, Refusal>,
 ) -> Result<Description, Refusal> {
+    let viewer = viewer.as_ref().map_err(Refusal::clone)?;
     let Reply::Listed(mut found) = ask(&context.server, Call::Describe(id.to_owned())).await?
     else {
         return Err(unexpected());
@@ -163,8 +181,9 @@ async fn description(
     let unknown =
         || Refusal::new(ResponseError::TransactionalIdNotFound, "no producer has used this id");
     let transaction = found.pop().ok_or_else(unknown)?;
-    if !is_visible(&transaction, user) {
-        let message = "describing the transactional.id of another user needs Get on the cluster";
+    if !viewer.sees(&transaction) {
+        let message = "describing the transactional.id of another user needs Get on the cluster, \
+                       or an ACL that allows Describe on the id";
         return Err(Refusal::new(ResponseError::TransactionalIdAuthorizationFailed, message));
     }
 

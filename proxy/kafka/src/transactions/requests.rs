@@ -125,6 +125,10 @@ async fn submit(context: &Context, id: &str, request: Request) -> Result<Reply, 
     let server = &context.server;
     let started = clock::instant();
     check_id(id)?;
+    // A transaction that has begun can still end after its permission was revoked.
+    if matches!(request, Request::Init { .. } | Request::Add { .. }) {
+        permit_id(context, id).await?;
+    }
     let user = user(context).await?;
 
     let mut number = None;
@@ -182,7 +186,6 @@ pub(crate) async fn init_producer(
         let new_id = context.server.producer_ids.new_id().await;
         let new_id = new_id.map_err(|error| Refusal::new(RETRY, error))?;
         let Some(id) = id else { return Ok((new_id, 0)) };
-        permit_id(context).await?;
         match submit(context, &id, Request::Init { current, new_id, timeout_ms }).await? {
             Reply::Producer(producer) => Ok(producer),
             _ => Err(unexpected()),
