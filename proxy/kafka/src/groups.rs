@@ -3,7 +3,7 @@
 
 pub(crate) mod client;
 pub(crate) mod commits;
-mod listings;
+pub(crate) mod listings;
 pub(crate) mod members;
 pub(crate) mod offsets;
 pub(crate) mod queues;

@@ -19,7 +19,7 @@ use super::client::{ask, call, permit, unavailable};
 use crate::context::Context;
 use crate::metadata::operations;
 
-pub(super) const READ: &[Action] = &[Action::Sub, Action::Get, Action::View];
+pub(crate) const READ: &[Action] = &[Action::Sub, Action::Get, Action::View];
 
 /// The type of all groups.
 const CLASSIC: &str = "classic";
@@ -101,7 +101,7 @@ pub(crate) async fn list(
     }
 }
 
-pub(super) async fn description(
+pub(crate) async fn description(
     context: &Context,
     group: &str,
     actions: &'static [Action],
