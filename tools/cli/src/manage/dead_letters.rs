@@ -1,9 +1,11 @@
 //! Lists, redrives and purges the dead letters of consumer groups.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use admin::Admin;
 use admin::dead_letters::{LetterFilter, Selection};
+use admin::figures::{GroupRow, KafkaGroupType};
 use admin::groups::GroupSummary;
 use admin::hazard::Hazard;
 use admin::locate::{Located, Position};
@@ -13,6 +15,7 @@ use admin::text_search::{Body, Phrase};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use clap::builder::NonEmptyStringValueParser;
 use clap_complete::engine::ArgValueCompleter;
+use protocol::kafka::COORDINATOR_TOPIC;
 use protocol::properties::name::RETRY_TOPIC;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
@@ -139,21 +142,38 @@ impl Criteria {
 /// The table of `group list`, with the number of pending dead letters of each group.
 pub(super) async fn with_counts(admin: &Admin, common: &Common, groups: &[GroupSummary]) -> Output {
     let counts = admin.dead_letter_counts().await;
+    let kafka_types = Box::pin(kafka_types(admin)).await;
     let mut rows = Vec::new();
     for group in groups {
         let count =
             counts.as_ref().ok().map(|it| it.value.get(&group.name).map_or(0, |it| it.count));
         let mut row = json!(group);
         row["deadLetters"] = json!(count);
+        row["kafkaType"] = json!(kafka_types.get(&group.name));
         rows.push(row);
     }
     let warnings = match counts {
         Ok(counts) => counts.warnings,
         Err(error) => vec![format!("the dead letters are not counted: {error}")],
     };
-    let mut table = Table::of("name lag lastConsumed topics deadLetters", &rows);
+    let columns = if kafka_types.is_empty() {
+        "name lag lastConsumed topics deadLetters"
+    } else {
+        "name lag lastConsumed topics deadLetters kafkaType"
+    };
+    let mut table = Table::of(columns, &rows);
     table.set_kafka_names(common.output, groups.iter().map(|group| &group.kafka_name));
     Output::Table(table, warnings)
+}
+
+/// The types of the groups of Kafka's clients, as far as the user may see them.
+async fn kafka_types(admin: &Admin) -> BTreeMap<String, KafkaGroupType> {
+    if admin.cluster().route(COORDINATOR_TOPIC).await.is_err() {
+        return BTreeMap::new();
+    }
+    let figures = admin.figures().await.unwrap_or_default();
+    let typed = |group: &GroupRow| Some((group.name.clone(), group.kafka_type?));
+    figures.groups.iter().filter_map(typed).collect()
 }
 
 pub(crate) async fn run(

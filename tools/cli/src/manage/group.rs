@@ -1,12 +1,14 @@
 //! The `ferromq group` commands, which manage consumer groups.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use admin::Admin;
-use admin::groups::{GroupPlan, GroupSpec, RETRIES};
+use admin::groups::{GroupPlan, GroupSettings, GroupSpec, RETRIES};
 use admin::offsets::QueueLag;
 use clap_complete::engine::ArgValueCompleter;
 use protocol::kafka::COORDINATOR_TOPIC;
+use protocol::kafka::group_settings::SHARE_LIMIT_GIVEN;
 use protocol::name::retry_group;
 
 use super::common::{Args, Attributes, Common, Output};
@@ -151,25 +153,46 @@ pub async fn run(
 }
 
 async fn show(admin: &Admin, common: &Common, group: &str) -> Result<Output, Failure> {
-    let mut row = serde_json::json!(admin.group(group).await?);
+    let settings = admin.group(group).await?;
+    let kafka_settings = kafka_settings(&settings);
     let mut members = admin.group_members(group).await.unwrap_or_default();
-    members.retain(|it| it.language == "KAFKA");
-    let columns = match members.is_empty() {
-        true => "name enabled ordered retries broadcast | retryQueues timeoutMinutes attributes",
-        false => {
-            "name enabled ordered retries broadcast kafkaMembers | retryQueues timeoutMinutes attributes"
-        }
+    members.retain(|member| member.language == "KAFKA");
+
+    let has_kafka_groups = admin.cluster().route(COORDINATOR_TOPIC).await.is_ok();
+    let mut kafka_type = None;
+    if has_kafka_groups && let Ok(detail) = Box::pin(admin.group_detail(group)).await {
+        kafka_type = detail.row.kafka_type;
+    }
+
+    let columns = if kafka_type.is_none() && kafka_settings.is_empty() && members.is_empty() {
+        "name enabled ordered retries broadcast | retryQueues timeoutMinutes attributes"
+    } else {
+        "name enabled ordered retries broadcast kafkaType kafkaSettings kafkaMembers | retryQueues \
+         timeoutMinutes attributes"
     };
-    row["kafkaMembers"] = members.into_iter().map(|it| it.client).collect();
+    let mut row = serde_json::json!(settings);
+    row["kafkaType"] = serde_json::json!(kafka_type);
+    row["kafkaSettings"] = serde_json::json!(kafka_settings);
+    row["kafkaMembers"] = members.into_iter().map(|member| member.client).collect();
 
     let mut table = Table::of(columns, &[row]);
-    if common.output.is_for_people() && admin.cluster().route(COORDINATOR_TOPIC).await.is_ok() {
+    if common.output.is_for_people() && has_kafka_groups {
         // The settings are shown even if the user may not read the offsets.
         let mut lags = Box::pin(admin.group_lag(group, None)).await.unwrap_or_default();
         lags.retain(|lag| lag.partition.is_some());
         table = table.above(lag_table(common, lags));
     }
     Ok(Output::Table(table, Vec::new()))
+}
+
+/// The settings that Kafka's tools show as the group's own.
+fn kafka_settings(settings: &GroupSettings) -> BTreeMap<String, String> {
+    let mut given = settings.attributes.clone();
+    given.retain(|key, _| key.starts_with("share.") || key.starts_with("consumer."));
+    if given.remove(SHARE_LIMIT_GIVEN).is_some() {
+        given.insert("share.delivery.count.limit".to_owned(), (settings.retries + 1).to_string());
+    }
+    given
 }
 
 fn lag_table(common: &Common, mut lags: Vec<QueueLag>) -> Table {
