@@ -57,6 +57,7 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
     queueLag: queue?.lag ?? 0,
     lag: figures.lag ?? 0,
     blocks: cause.blocks,
+    isShareGroup: group.kafkaType === "share",
     attempts: head?.attempts ?? 0,
     retries: group.settings.retries,
     stuck: queue?.stuckMs == null ? "" : format.duration(queue.stuckMs),

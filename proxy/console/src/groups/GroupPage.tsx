@@ -118,6 +118,7 @@ export function GroupPage(props: { name: string; tab: string }) {
   const badges = group && (
     <>
       <State group={name} of={group} badge />
+      {group.kafkaType && <Badge>{t.kafkaTypes[group.kafkaType]}</Badge>}
       {group.ordered && <Badge>{t.ordered}</Badge>}
       {group.system && <Badge>{t.system}</Badge>}
     </>

@@ -76,6 +76,7 @@ export function groupColumns(options: { topic?: string; trend?: (group: string) 
       cell: (it) => (
         <span class="row">
           <State group={it.name} of={it} />
+          {it.kafkaType && <Badge>{t.kafkaTypes[it.kafkaType]}</Badge>}
           {it.system && !ownerOf(it.name) && <Badge>{t.system}</Badge>}
           {it.subscriptionsDiffer && it.state !== "subscriptionsDiffer" && <Badge tone="warn">{t.differ}</Badge>}
         </span>

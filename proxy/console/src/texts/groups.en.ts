@@ -12,6 +12,7 @@ interface Evidence {
   retries: number;
   /** A consumer is known to fail or hang on the message, which holds up others. */
   blocks: boolean;
+  isShareGroup: boolean;
   /** The time for which the queue has not advanced. It is empty if the queue is not stuck. */
   stuck: string;
   held: string;
@@ -61,9 +62,9 @@ const causes = {
     `No consumer receives the waiting messages of ${queue}`,
     `Consumers are connected, but the queue has not advanced for ${stuck}. Check whether ${client ? `the consumer ${client}` : "a consumer"} is suspended, is throttled or hangs.`,
   ],
-  retries: () => [
+  retries: ({ isShareGroup }) => [
     "Messages are delivered repeatedly without an acknowledgement",
-    "They block no other messages. Look for errors in the consumer's log, and check whether it needs more than the invisible time.",
+    `They block no other messages. Look for errors in the consumer's log, and check whether it needs more than the ${isShareGroup ? "lock duration" : "invisible time"}.`,
   ],
   unevenQueues: ({ queue, queueLag, lag }) => [
     `Most of the lag is in ${queue}`,
@@ -129,6 +130,7 @@ export default {
   differ: "Subscriptions differ",
   ordered: "Ordered",
   system: "System",
+  kafkaTypes: { classic: "Kafka classic", consumer: "Kafka consumer", share: "Kafka share" },
 
   filterGroups: "Filter groups by name",
   allStates: "All states",
@@ -222,7 +224,7 @@ export default {
   stored: "Stored",
   visibleAgain: "Visible again",
   noneInFlight:
-    "No message is listed. Brokers track single messages only for consumers that pop, such as gRPC and HTTP consumers.",
+    "No message is listed. Brokers track single messages only for consumers that pop, such as gRPC, HTTP and Kafka's share consumers.",
 
   delivery: "Delivery",
   enabled: "Enabled",

@@ -39,6 +39,7 @@ export default {
   differ: "订阅关系不一致",
   ordered: "顺序消费",
   system: "系统",
+  kafkaTypes: { classic: "Kafka 经典组", consumer: "Kafka 消费者组", share: "Kafka 共享组" },
 
   filterGroups: "按名称过滤消费者组",
   allStates: "所有状态",
@@ -112,9 +113,9 @@ export default {
       `未结束的事务 ${transaction} 占用了主题 ${topic} 的消费位点`,
       `该事务开始于 ${open}前，新启动的消费者在它结束前读不到消息。如果其生产者已停止，请中止事务或等待其超时。`,
     ],
-    retries: () => [
+    retries: ({ isShareGroup }) => [
       "有消息被反复投递但未被确认",
-      "它们不会阻塞其他消息。请在消费者日志中查找错误，并检查处理时间是否超过不可见时间。",
+      `它们不会阻塞其他消息。请在消费者日志中查找错误，并检查处理时间是否超过${isShareGroup ? "锁定时长" : "不可见时间"}。`,
     ],
     unevenQueues: ({ queue, queueLag, lag }) => [
       `大部分堆积集中在${queue}`,
@@ -185,7 +186,7 @@ export default {
   attempts: "投递次数",
   stored: "存储时间",
   visibleAgain: "再次可见",
-  noneInFlight: "没有可列出的消息。Broker 只为 Pop 消费者（例如 gRPC 和 HTTP 消费者）跟踪单条消息。",
+  noneInFlight: "没有可列出的消息。Broker 只为 Pop 消费者（例如 gRPC、HTTP 消费者和 Kafka 共享消费者）跟踪单条消息。",
 
   delivery: "投递",
   enabled: "已启用",
