@@ -29,6 +29,11 @@ pub fn given(recorded: &Settings, config: &TopicConfig) -> Settings {
         settings.remove(key);
     }
 
+    // Another tool may have started or ended the compaction of the empty topic.
+    if has_policy(&settings, "compact") != config.is_compacted() {
+        settings.remove(POLICY);
+    }
+
     let mut copy = |key: &str, attribute: &str| {
         settings.extend(attributes.get(attribute).map(|value| (key.to_owned(), value.clone())));
     };
@@ -122,6 +127,8 @@ mod tests {
             ("retention.ms=-1", "retention.unlimited=true", "retention.ms=-1", ""),
             ("retention.ms=604799999", "reserve.time=168", "retention.ms=604799999", ""),
             ("retention.ms=5", "reserve.time=168", "", "retention.ms=5"),
+            ("cleanup.policy=compact", "", "", ""),
+            ("cleanup.policy=delete", "cleanup.policy=COMPACTION", "cleanup.policy=compact", ""),
             ("max.message.bytes=9 segment.ms=1", "", "max.message.bytes=9 segment.ms=1", ""),
             (
                 limits,
