@@ -286,8 +286,13 @@ async fn change_group(
 
 fn apply(mut all: Settings, Edit { key, operation, value }: &Edit) -> Result<Settings, Refusal> {
     let old = all.remove(key);
+    // As in Kafka, the key may be unknown: MirrorMaker deletes every setting that has its default
+    // at the source, including those of other versions and vendors.
+    if matches!((*operation, value), (DELETE, _) | (SET, None)) {
+        return Ok(all);
+    }
+
     let new = match (*operation, value, Values::of(key)?) {
-        (DELETE, ..) | (SET, None, _) => return Ok(all),
         (SET, Some(value), _) => value.trim().to_owned(),
         (APPEND | SUBTRACT, Some(value), Values::List) => {
             settings::check(key, value)?;

@@ -102,6 +102,10 @@ pub(crate) fn check(key: &str, value: &str) -> Result<(), Refusal> {
             "a number from 0 to 1".to_owned()
         }
         Values::OneOf(all) if !all.contains(&value) => format!("one of {}", all.join(", ")),
+        _ if key == POLICY && value.is_empty() => {
+            "compact, delete or both; to keep all records, use delete with retention.ms=-1"
+                .to_owned()
+        }
         _ if key == POLICY && !items(value).all(|item| matches!(item, "compact" | "delete")) => {
             "compact, delete or both".to_owned()
         }
