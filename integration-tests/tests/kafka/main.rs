@@ -13,6 +13,7 @@ mod faults;
 mod features;
 mod figures;
 mod gaps;
+mod group_clients;
 mod groups;
 mod http;
 mod joins;

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::client::Client;
 
-const GROUPS: [&str; 2] = ["broker-a", "broker-b"];
+pub(crate) const GROUPS: [&str; 2] = ["broker-a", "broker-b"];
 const TOPICS: [&str; 2] = ["plain", "atomic"];
 
 #[test]
@@ -99,7 +99,7 @@ impl Drop for Pause {
 
 /// Waits until all clients have completed work that began after this call.
 #[allow(clippy::print_stdout, reason = "a share prints what its tests have done")]
-fn progress(clients: &mut Process, after: &str) {
+pub(crate) fn progress(clients: &mut Process, after: &str) {
     let count = |it: &Process| it.said().lines().filter(|it| *it == "progress").count();
     let goal = count(clients) + 2;
     let started = remoting::clock::instant();

@@ -1,4 +1,4 @@
-// Runs the steps of ../README.md with the library that has the topic's name.
+// Runs the steps of ../README.md with the library that has the topic's name, or hosts members.
 package main
 
 import (
@@ -11,6 +11,11 @@ import (
 var outcomes = []string{"aborted", "committed"}
 
 func main() {
+	if os.Args[2] == "members" {
+		hostMembers(os.Args[1])
+		return
+	}
+
 	libraries := map[string]func(server, topic string){"franz": withFranz, "sarama": withSarama}
 	libraries[os.Args[2]](os.Args[1], os.Args[2])
 	fmt.Println("ok")
