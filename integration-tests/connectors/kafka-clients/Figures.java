@@ -3,26 +3,35 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.*;
+import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.KafkaShareConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
  * Gives the same work to several servers in turn, and prints the medians with their ratios to the first server.
  *
- * <p>Arguments: the number of records, the number of rounds, and NAME,ADDRESS,PID… for each server.
+ * <p>Arguments: the numbers of records, of rounds that warm up and of measured rounds, and
+ * NAME,ADDRESS,PID… for each server.
  * docs/internals/measurements.md describes the variables FERROMQ_KAFKA_ROWS and FERROMQ_PROFILES.
  */
 public class Figures {
     static final int PARTITIONS = 4;
     static final Map<String, Map<Server, List<Double>>> SAMPLES = new LinkedHashMap<>();
+    static final String QUEUE = "queue";
+    static final Map<Server, List<ShareGroup>> SHARE_GROUPS = new HashMap<>();
 
     interface Work {
         void run(Server server) throws Exception;
@@ -103,17 +112,80 @@ public class Figures {
         }
     }
 
+    /** Its members stay for all rounds, because Kafka needs seconds to assign their partitions. */
+    static class ShareGroup {
+        final Server server;
+        final List<KafkaShareConsumer<byte[], byte[]>> members = new ArrayList<>();
+
+        ShareGroup(Server server, int size) throws Exception {
+            this.server = server;
+            var name = "share" + size;
+            var group = new ConfigResource(ConfigResource.Type.GROUP, name);
+            var start = new ConfigEntry("share.auto.offset.reset", "earliest");
+            try (var admin = Admin.create(Map.<String, Object>of("bootstrap.servers", server.address))) {
+                var edits = List.of(new AlterConfigOp(start, AlterConfigOp.OpType.SET));
+                admin.incrementalAlterConfigs(Map.of(group, edits)).all().get();
+            }
+
+            Map<String, Object> settings = Map.of("bootstrap.servers", server.address, "group.id", name);
+            var bytes = new ByteArrayDeserializer();
+            while (members.size() < size) {
+                var member = new KafkaShareConsumer<>(settings, bytes, bytes);
+                member.subscribe(List.of(QUEUE));
+                members.add(member);
+            }
+        }
+
+        /** Measures until the server has confirmed the last acknowledgement. */
+        void drain(int count) throws Exception {
+            var received = new AtomicInteger();
+            var tasks = new ArrayList<Callable<Void>>();
+            for (var member : members) tasks.add(() -> accept(member, received, count));
+
+            var threads = Executors.newCachedThreadPool();
+            var meter = new Meter(server);
+            try {
+                for (var task : threads.invokeAll(tasks)) task.get();
+            } finally {
+                threads.shutdown();
+            }
+            meter.records = received.get();
+            meter.peakMib = server.anonymousMib();
+            meter.report("share group of " + members.size());
+            if (meter.records != count) throw new AssertionError(server + " delivered " + meter.records + " records");
+        }
+
+        /** Each poll accepts the records of the previous one. Only first deliveries count. */
+        static Void accept(KafkaShareConsumer<byte[], byte[]> member, AtomicInteger received, int count) {
+            long deadline = System.nanoTime() + Duration.ofMinutes(2).toNanos();
+            while (received.get() < count) {
+                if (System.nanoTime() > deadline) throw new AssertionError("only " + received + " records have arrived");
+                int first = 0;
+                for (var record : member.poll(Duration.ofMillis(10))) {
+                    if (record.deliveryCount().get() == 1) first++;
+                }
+                received.addAndGet(first);
+            }
+
+            for (var failure : member.commitSync().values()) {
+                if (failure.isPresent()) throw failure.get();
+            }
+            return null;
+        }
+    }
+
     public static void main(String[] arguments) throws Exception {
-        int count = Integer.parseInt(arguments[0]), rounds = Integer.parseInt(arguments[1]);
-        var servers = Arrays.stream(arguments).skip(2).map(Server::parse).toList();
+        int count = Integer.parseInt(arguments[0]);
+        int warmUps = Integer.parseInt(arguments[1]), rounds = Integer.parseInt(arguments[2]);
+        var servers = Arrays.stream(arguments).skip(3).map(Server::parse).toList();
         var turns = new ArrayList<>(servers);
-        for (int round = 0; round <= rounds; round++) {
+        for (int round = 0; round < warmUps + rounds; round++) {
             for (var work : works(count).values()) {
                 for (var server : turns) work.run(server);
             }
             Collections.rotate(turns, 1);
-            // The first round warms up the compilers of the client and of Kafka.
-            if (round == 0) SAMPLES.clear();
+            // The first rounds warm up the compilers of the client and of Kafka.
+            if (round < warmUps) SAMPLES.clear();
         }
         SAMPLES.forEach((row, samples) -> {
             System.out.printf("%-42s", row);
@@ -142,6 +214,7 @@ public class Figures {
         all.put("lz4", it -> produce(it, "produce LZ4", "lz4" + run, count / 2, 1024, Map.of("compression.type", "lz4")));
         all.put("atomic", it -> produce(it, "transactions", "atomic" + run, count / 2, 1024, Map.of("transactional.id", "t")));
         all.put("latency", it -> latency(it, "single" + run, count / 100));
+        all.put("share", it -> share(it, count));
         var names = System.getenv("FERROMQ_KAFKA_ROWS");
         if (names == null) return all;
         var wanted = List.of(names.replace("read", "large,read").split(","));
@@ -195,6 +268,22 @@ public class Figures {
             meter.report("read a backlog");
             if (meter.records != count) throw new AssertionError(server + " returned " + meter.records + " records");
         }
+    }
+
+    /** Adds a backlog to one topic, which a group of one member and a group of four then consume. */
+    static void share(Server server, int count) throws Exception {
+        if (!SHARE_GROUPS.containsKey(server)) {
+            server.create(QUEUE);
+            SHARE_GROUPS.put(server, List.of(new ShareGroup(server, 1), new ShareGroup(server, 4)));
+        }
+
+        var values = values(1024);
+        try (var producer = server.producer(Map.of())) {
+            for (int number = 0; number < count; number++) {
+                producer.send(new ProducerRecord<>(QUEUE, number % PARTITIONS, null, values[number % values.length]));
+            }
+        }
+        for (var group : SHARE_GROUPS.get(server)) group.drain(count);
     }
 
     /** With the default `linger.ms` of 5, the client's wait would hide the server. */

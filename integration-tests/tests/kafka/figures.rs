@@ -20,7 +20,8 @@ fn figures() {
     let mut client = java(&libraries, &["-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]);
     client
         .arg(folder.join("kafka-clients/Figures.java"))
-        .args([given("FERROMQ_KAFKA_RECORDS", "300000"), given("FERROMQ_KAFKA_ROUNDS", "5")]);
+        .arg(given("FERROMQ_KAFKA_RECORDS", "300000"))
+        .args([given("FERROMQ_KAFKA_WARM_UPS", "1"), given("FERROMQ_KAFKA_ROUNDS", "5")]);
     let mut running = Vec::<Box<dyn Any>>::new();
     for name in given("FERROMQ_KAFKA_SERVERS", "kafka,standalone,separate").split(',') {
         match name {
