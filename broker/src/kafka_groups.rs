@@ -113,14 +113,14 @@ struct Step {
 
 fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal> {
     let key = kafka::stored_group(name);
-    let creates = matches!(request, Request::Join(_) | Request::Commit { .. });
+    let creates = request.joins() || matches!(request, Request::Commit { .. });
     let config = if creates { Some(broker.group(&key)?) } else { broker.state.groups.get(&key) };
     let plain = |reply| Ok(Step { reply, changes: None, awaited_end: None });
 
     with_table(broker, |table| {
         match (request, config) {
             (Request::Describe, None) => return plain(Err(Error::UnknownGroup)),
-            (Request::Join(_), Some(config)) if !config.consume_enable => {
+            (_, Some(config)) if request.joins() && !config.consume_enable => {
                 return plain(Err(Error::Paused));
             }
             _ => {}
@@ -142,7 +142,9 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             table.rebalances += 1;
         }
 
-        let waits = entry.end > before || matches!(reply, Ok(Reply::Synced { .. }));
+        // The assignment in a reply may stem from an earlier request, whose wait has failed.
+        let has_assignment = matches!(reply, Ok(Reply::Synced { .. } | Reply::Beat(_)));
+        let waits = entry.end > before || has_assignment && entry.end > 0;
         Ok(Step {
             reply,
             changes: Some(entry.version.subscribe()),
@@ -239,6 +241,7 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
                 }
                 _ => entry.group.tick(now_ms),
             }
+            table.rebalances += entry.group.take_rebalances();
             if let Err(error) = stored::save(broker, name, entry) {
                 outcome = Err(error);
             }

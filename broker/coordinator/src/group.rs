@@ -1,168 +1,189 @@
-//! The members, generations and assignments of one group.
+//! A group of any kind: its notes, its stored records, and the choice between the two protocols.
 //!
-//! # States
-//!
-//! | state | the group waits for | next state |
-//! | --- | --- | --- |
-//! | `Empty` | a member | `PreparingRebalance` |
-//! | `PreparingRebalance` | all members to join, or the timeout | `CompletingRebalance` |
-//! | `CompletingRebalance` | the leader's assignment | `Stable` |
-//! | `Stable` | a change of its members or their subscriptions | `PreparingRebalance` |
-//!
-//! A change of the members also restarts a rebalance that is completing. A group that loses its
-//! last member is `Empty`. The generation advances when `CompletingRebalance` begins.
-//!
-//! # Invariant
-//!
-//! A group with members accepts a commit only from a member of its current generation, or
-//! from a transaction that names no member. An assignment is stored before a member receives it.
-//!
-//! # After a crash
-//!
-//! The new coordinator restores the stored group, and gives each member a full session timeout.
-//! The members of a stable group continue. A group that was stored during a rebalance prepares
-//! that rebalance again.
+//! At most one of the two state machines has members. An empty group takes the kind of the next
+//! client that joins, and keeps its notes.
 
-use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
+use std::mem::take;
 
 use serde::{Deserialize, Serialize};
 
-use crate::consumer;
-use crate::messages::{
-    Blob, Description, Error, Join, MemberDescription, Profile, Reply, Request, Sender, State,
-    encode,
-};
+use crate::classic::Classic;
+use crate::messages::{Description, Error, Kind, Note, Reply, Request, Sender};
+use crate::modern::Modern;
 use crate::notes::Notes;
 
-/// The session timeouts that Kafka allows by default.
-const SESSION_MS: RangeInclusive<i32> = 6000..=1_800_000;
-/// An empty group waits this long after each new member, so that members which start together need
-/// one rebalance.
-const FIRST_DELAY_MS: i64 = 1000;
-const MEMBERS_MAX: usize = 10_000;
-const PROTOCOLS_MAX: usize = 32;
-/// The limit for the JSON of all members. The stored group is one message.
-const BYTES_MAX: usize = 4_000_000;
-
-/// A group. Its JSON is the stored form, so the names of the fields must not change.
+/// Its JSON is the stored form, so the names of the fields must not change. The members of a group
+/// that is not classic are stored as [parts](Self::unsaved_parts).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", default)]
+#[serde(default)]
 pub struct Group {
-    name: String,
-    state: State,
-    generation: i32,
-    protocol_type: String,
-    protocol: String,
-    leader: String,
-    members: BTreeMap<String, Member>,
+    #[serde(flatten)]
+    classic: Classic,
+    /// It is `None` while the group is classic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    modern: Option<Modern>,
     #[serde(skip)]
     pub notes: Notes,
-    /// The driver must store the group before it sends a reply, and then clears this flag.
+    /// The driver must store the group and its unsaved parts in one atomic step before it sends a
+    /// reply, and then calls [`Self::mark_saved`].
     #[serde(skip)]
     pub is_unsaved: bool,
-    /// Grows whenever a waiting request may get another reply.
+    /// Grows whenever the description changes, or a waiting request may get another reply.
     #[serde(skip)]
     pub version: u64,
-    /// The ids that new members have been told to join with, and the times at which they expire.
+    /// The keys of the parts that remain stored from an earlier kind of the group.
     #[serde(skip)]
-    offered: BTreeMap<String, i64>,
-    /// The earliest and the latest end of the current phase of a rebalance.
-    #[serde(skip)]
-    not_before_ms: i64,
-    #[serde(skip)]
-    deadline_ms: i64,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Member {
-    profile: Profile,
-    assignment: Blob,
-    /// The digest of [`Request::Withhold`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    withheld: Option<u64>,
-    #[serde(skip)]
-    last_seen_ms: i64,
-    /// It has joined the rebalance that is being prepared.
-    #[serde(skip)]
-    has_joined: bool,
-    /// The stored size without the assignment.
-    #[serde(skip)]
-    bytes: usize,
-}
-
-fn stored_bytes(id: &str, profile: &Profile) -> usize {
-    encode(&(id, profile)).len() + 32
-}
-
-fn base64_bytes(blob: &Blob) -> usize {
-    blob.0.len().div_ceil(3) * 4
-}
-
-fn metadata<'p>(profile: &'p Profile, protocol: &str) -> Option<&'p Blob> {
-    profile.protocols.iter().find(|(name, _)| name == protocol).map(|(_, blob)| blob)
+    dropped_parts: Vec<String>,
 }
 
 impl Group {
     pub fn new(name: String) -> Self {
-        Self { name, is_unsaved: true, ..Self::default() }
+        let mut group = Self { is_unsaved: true, ..Self::default() };
+        group.classic.name = name;
+        group
     }
 
     /// Continues a stored group. Each member gets a full session timeout.
     pub fn restore(stored: &[u8], now_ms: i64) -> serde_json::Result<Self> {
         let mut group: Self = serde_json::from_slice(stored)?;
-        for (id, member) in &mut group.members {
-            member.last_seen_ms = now_ms;
-            member.bytes = stored_bytes(id, &member.profile);
-        }
-
-        if !matches!(group.state, State::Empty | State::Stable) {
-            group.enter(State::PreparingRebalance, now_ms);
-        }
+        group.classic.resume(now_ms);
+        group.collect_changes();
         Ok(group)
     }
 
+    /// Adds all stored parts to a restored group, each with its key.
+    pub fn restore_parts(&mut self, parts: Vec<(String, Vec<u8>)>, now_ms: i64) {
+        match &mut self.modern {
+            Some(modern) => modern.restore(parts, now_ms),
+            // An earlier release has stored the group since.
+            None => self.dropped_parts.extend(parts.into_iter().map(|(key, _)| key)),
+        }
+        self.collect_changes();
+    }
+
+    /// The key and the value of each part that has changed. An empty value removes the part, and an
+    /// empty group has none left.
+    pub fn unsaved_parts(&self) -> Vec<(String, Vec<u8>)> {
+        let dropped = self.dropped_parts.iter().map(|key| (key.clone(), Vec::new()));
+        dropped.chain(self.modern.iter().flat_map(Modern::unsaved_parts)).collect()
+    }
+
+    pub fn mark_saved(&mut self) {
+        self.is_unsaved = false;
+        self.notes.unsaved.clear();
+        self.dropped_parts.clear();
+        if let Some(modern) = &mut self.modern {
+            modern.unsaved.clear();
+        }
+    }
+
+    pub fn kind(&self) -> Kind {
+        self.modern.as_ref().map_or(Kind::Classic, |modern| modern.kind)
+    }
+
     pub fn is_empty(&self) -> bool {
-        self.members.is_empty()
+        self.classic.is_empty() && self.modern.as_ref().is_none_or(Modern::is_empty)
     }
 
     pub fn handle(&mut self, request: &Request, now_ms: i64) -> Result<Reply, Error> {
+        let reply = self.answer(request, now_ms);
+        self.collect_changes();
+        reply
+    }
+
+    /// Checks the sender of a transaction's offsets. A producer need not name a member.
+    pub fn admit_transaction(
+        &mut self,
+        sender: &Sender,
+        notes: &[&Note],
+        now_ms: i64,
+    ) -> Result<(), Error> {
+        let is_anonymous = sender.generation < 0 && sender.member.is_empty();
+        let admitted = match self.active_modern() {
+            Some(modern) if modern.kind == Kind::Share => Err(Error::OtherKind(Kind::Share)),
+            _ if is_anonymous => Ok(()),
+            Some(modern) => modern.admit_commit(sender, notes),
+            None => self.classic.admit_transaction(sender, now_ms),
+        };
+
+        // Producers know only the error of the classic protocol.
+        admitted.map_err(|error| match error {
+            Error::StaleEpoch => Error::IllegalGeneration,
+            error => error,
+        })
+    }
+
+    /// Removes silent members, and continues a rebalance that is due.
+    pub fn tick(&mut self, now_ms: i64) {
+        match &mut self.modern {
+            Some(modern) => modern.tick(now_ms),
+            None => self.classic.tick(now_ms),
+        }
+        self.collect_changes();
+    }
+
+    /// Removes all members.
+    pub fn evict(&mut self, now_ms: i64) {
+        match &mut self.modern {
+            Some(modern) => modern.evict(now_ms),
+            None => self.classic.evict(now_ms),
+        }
+        self.collect_changes();
+    }
+
+    /// The number of rebalances in the consumer protocol that have ended since the last call.
+    pub fn take_rebalances(&mut self) -> i64 {
+        self.modern.as_mut().map_or(0, |modern| take(&mut modern.rebalances))
+    }
+
+    pub fn describe(&self, with_members: bool) -> Description {
+        match &self.modern {
+            Some(modern) => modern.describe(&self.classic.name, with_members),
+            None => self.classic.describe(with_members),
+        }
+    }
+
+    fn answer(&mut self, request: &Request, now_ms: i64) -> Result<Reply, Error> {
         match request {
-            Request::Join(join) => self.join(join, now_ms),
-            Request::Sync { sender, assignments } => self.sync(sender, assignments, now_ms),
-            Request::Heartbeat(sender) => {
-                self.renew_session(sender, State::PreparingRebalance, now_ms)?;
-                match self.member(&sender.member, None)?.withheld {
-                    None => Ok(Reply::Done),
-                    Some(_) => Err(Error::RebalanceInProgress),
+            Request::Join(join) => {
+                self.become_kind(Kind::Classic)?;
+                self.classic.join(join, now_ms)
+            }
+            Request::Sync { sender, assignments } => self.classic.sync(sender, assignments, now_ms),
+            Request::Heartbeat(sender) => self.classic.heartbeat(sender, now_ms),
+            Request::Withhold { sender, digest } => self.classic.withhold(sender, *digest, now_ms),
+            Request::Withheld(sender) => self.classic.withheld(sender, now_ms),
+            Request::Beat(kind, heartbeat) => {
+                if request.joins() {
+                    self.become_kind(*kind)?;
                 }
+                let modern = self.modern.as_mut().filter(|modern| modern.kind == *kind);
+                modern.ok_or(Error::UnknownMember)?.heartbeat(heartbeat, now_ms)
             }
-            Request::Withhold { sender, digest } => {
-                // A rebalance may have begun since the member's sync, which its next heartbeat
-                // reports.
-                self.renew_session(sender, State::Empty, now_ms)?;
-                self.member(&sender.member, None)?.withheld = Some(*digest);
-                self.is_unsaved = true;
-                Ok(Reply::Done)
+            Request::Revoke { sender, partitions } => {
+                let modern = self.active_modern().ok_or(Error::UnknownMember)?;
+                modern.revoke(sender, partitions, now_ms).map(|()| Reply::Done)
             }
-            Request::Withheld(sender) => {
-                self.renew_session(sender, State::PreparingRebalance, now_ms)?;
-                let member = self.member(&sender.member, None)?;
-                let digest = member.withheld.ok_or(Error::RebalanceInProgress)?;
-                Ok(Reply::Withheld { assignment: member.assignment.clone(), digest })
-            }
-            Request::Leave(senders) => Ok(Reply::Left(self.leave(senders, now_ms))),
+            Request::Leave(senders) => Ok(Reply::Left(match self.active_modern() {
+                Some(modern) => modern.leave(senders, now_ms),
+                None => self.classic.leave(senders, now_ms),
+            })),
             Request::Commit { sender, notes } => {
-                // Tools, and consumers that assign partitions themselves, have no generation.
-                if sender.generation >= 0 || !self.is_empty() {
-                    self.renew_session(sender, State::CompletingRebalance, now_ms)?;
+                match self.active_modern() {
+                    Some(modern) => modern.admit_commit(sender, &Vec::from_iter(notes))?,
+                    None => self.classic.admit_commit(sender, now_ms)?,
                 }
                 for note in notes {
                     self.notes.set(note)?;
                 }
                 Ok(Reply::Done)
             }
-            Request::Notes => Ok(Reply::Notes(self.notes.all.values().cloned().collect())),
+            Request::Notes | Request::NotesFor(_) => {
+                if let (Request::NotesFor(sender), Some(modern)) = (request, &self.modern) {
+                    modern.admit_fetch(sender)?;
+                }
+                Ok(Reply::Notes(self.notes.all.values().cloned().collect()))
+            }
             Request::Describe => {
                 // A group can be deleted as soon as its last session has ended.
                 self.tick(now_ms);
@@ -171,334 +192,33 @@ impl Group {
         }
     }
 
-    /// Checks the sender of a transaction's offsets. A producer need not name a member, and cannot
-    /// wait for a rebalance.
-    pub fn admit_transaction(&mut self, sender: &Sender, now_ms: i64) -> Result<(), Error> {
-        if sender.generation < 0 && sender.member.is_empty() {
+    /// The state machine of the consumer protocol and of share groups, if it has members.
+    fn active_modern(&mut self) -> Option<&mut Modern> {
+        self.modern.as_mut().filter(|modern| !modern.is_empty())
+    }
+
+    fn become_kind(&mut self, kind: Kind) -> Result<(), Error> {
+        if self.kind() == kind {
             return Ok(());
         }
-        self.renew_session(sender, State::Empty, now_ms)
-    }
-
-    /// Removes silent members, and ends a phase of a rebalance that is due.
-    pub fn tick(&mut self, now_ms: i64) {
-        self.offered.retain(|_, expiry_ms| now_ms < *expiry_ms);
-
-        let count = self.members.len();
-        let is_late = now_ms >= self.deadline_ms;
-        self.members.retain(|id, member| {
-            let is_awaited = match self.state {
-                // A static member keeps its place until its session ends.
-                State::PreparingRebalance => {
-                    !member.has_joined && member.profile.instance.is_none()
-                }
-                State::CompletingRebalance => *id == self.leader,
-                State::Empty | State::Stable => false,
-            };
-            let is_alive = now_ms - member.last_seen_ms < i64::from(member.profile.session_ms);
-            is_alive && !(is_late && is_awaited)
-        });
-
-        if self.members.len() < count {
-            self.rebalance(now_ms);
-        }
-        self.complete_join(now_ms);
-    }
-
-    /// Removes all members.
-    pub fn evict(&mut self, now_ms: i64) {
-        if !std::mem::take(&mut self.members).is_empty() {
-            self.rebalance(now_ms);
-        }
-    }
-
-    pub fn describe(&self, with_members: bool) -> Description {
-        let member = |(id, Member { profile, assignment, .. }): (&String, &Member)| {
-            let preferred = profile.protocols.first().map(|(_, blob)| blob);
-            MemberDescription {
-                id: id.clone(),
-                instance: profile.instance.clone(),
-                client: profile.client.clone(),
-                host: profile.host.clone(),
-                metadata: metadata(profile, &self.protocol)
-                    .or(preferred)
-                    .cloned()
-                    .unwrap_or_default(),
-                assignment: assignment.clone(),
-            }
-        };
-
-        Description {
-            name: self.name.clone(),
-            state: self.state,
-            generation: self.generation,
-            protocol_type: self.protocol_type.clone(),
-            protocol: self.protocol.clone(),
-            leader: self.leader.clone(),
-            members: self.members.iter().take_while(|_| with_members).map(member).collect(),
-        }
-    }
-
-    fn join(&mut self, join: &Join, now_ms: i64) -> Result<Reply, Error> {
-        let profile = &join.profile;
-        let is_new = join.member.is_empty();
-        let id = if is_new { &join.new_id } else { &join.member };
-        if !is_new && (profile.instance.is_some() || self.offered.remove(id).is_none()) {
-            self.member(id, profile.instance.as_deref())?;
+        if !self.is_empty() {
+            return Err(Error::OtherKind(self.kind()));
         }
 
-        // A static member that has restarted takes the place of its earlier id.
-        let replaced = self.holder(profile.instance.as_deref().filter(|_| is_new)).cloned();
-        let old_id = replaced.as_ref().unwrap_or(id);
-        let bytes = stored_bytes(id, profile);
-        let old = self.members.get(old_id).map(|member| &member.profile);
-        if is_new || old != Some(profile) || join.protocol_type != self.protocol_type {
-            self.admit(join, old_id, bytes)?;
-        }
-
-        if is_new && join.confirms_id && profile.instance.is_none() {
-            self.offered.insert(id.clone(), now_ms + i64::from(profile.session_ms));
-            return Err(Error::MemberIdRequired(id.clone()));
-        }
-
-        let continues = old.is_some_and(|old| self.continues(join, old));
-        if old.is_none() && (self.is_empty() || now_ms < self.not_before_ms) {
-            self.not_before_ms = now_ms + FIRST_DELAY_MS;
-        }
-        let old = self.members.remove(old_id).unwrap_or_default();
-        let member =
-            Member { profile: profile.clone(), withheld: None, last_seen_ms: now_ms, bytes, ..old };
-        self.members.insert(id.clone(), member);
-        self.protocol_type.clone_from(&join.protocol_type);
-
-        if !continues {
-            self.rebalance(now_ms);
-            self.member(id, None)?.has_joined = true;
-            self.complete_join(now_ms);
-        }
-
-        // The reply still names a replaced leader, so that the member computes no assignment that
-        // would be ignored.
-        let reply = match self.state {
-            State::PreparingRebalance => {
-                Reply::Waiting { member: id.clone(), generation: self.generation }
-            }
-            _ => Reply::Joined { member: id.clone(), group: self.describe(self.leader == *id) },
-        };
-
-        if let Some(replaced) = replaced {
-            self.is_unsaved = true;
-            self.version += 1;
-            if self.leader == replaced {
-                self.leader.clone_from(id);
-            }
-        }
-        Ok(reply)
-    }
-
-    /// Checks a join against the limits, and against all members but `old_id`.
-    fn admit(
-        &self,
-        Join { profile, protocol_type, .. }: &Join,
-        old_id: &str,
-        bytes: usize,
-    ) -> Result<(), Error> {
-        if !SESSION_MS.contains(&profile.session_ms) {
-            return Err(Error::InvalidSessionTimeout);
-        }
-
-        let others =
-            || self.members.iter().filter(|(id, _)| *id != old_id).map(|(_, member)| member);
-        let is_shared =
-            |name: &str| others().all(|member| metadata(&member.profile, name).is_some());
-        if protocol_type.is_empty()
-            || !self.is_empty() && *protocol_type != self.protocol_type
-            || profile.protocols.len() > PROTOCOLS_MAX
-            || !profile.protocols.iter().any(|(name, _)| is_shared(name))
-        {
-            return Err(Error::InconsistentProtocol);
-        }
-
-        let assigned = self.members.values().map(|member| base64_bytes(&member.assignment));
-        let total: usize = others().map(|member| member.bytes).chain(assigned).sum();
-        if others().count() + self.offered.len() >= MEMBERS_MAX || total + bytes > BYTES_MAX {
-            return Err(Error::GroupTooLarge);
-        }
+        self.dropped_parts = self.unsaved_parts().into_iter().map(|(key, _)| key).collect();
+        self.modern = (!kind.is_classic()).then(|| Modern::new(kind));
+        self.is_unsaved = true;
+        self.version += 1;
         Ok(())
     }
 
-    /// Whether the join of a known member is answered with the current generation.
-    fn continues(&self, join: &Join, old: &Profile) -> bool {
-        if join.member.is_empty() {
-            // The metadata of a restarted consumer differs anyway, because it no longer lists owned
-            // partitions.
-            let is_consumer = self.protocol_type == consumer::PROTOCOL_TYPE;
-            let topics = |profile| {
-                metadata(profile, &self.protocol)
-                    .map(|blob| consumer::topics(&blob.0).filter(|_| is_consumer))
-            };
-            return self.state == State::Stable && topics(old) == topics(&join.profile);
+    fn collect_changes(&mut self) {
+        self.is_unsaved |= take(&mut self.classic.is_unsaved) || !self.dropped_parts.is_empty();
+        self.version += u64::from(take(&mut self.classic.has_changed));
+
+        if let Some(modern) = &mut self.modern {
+            self.is_unsaved |= !modern.unsaved.is_empty();
+            self.version += u64::from(take(&mut modern.has_changed));
         }
-
-        let has_waited = join.waited_in.is_some_and(|generation| generation < self.generation);
-        old.protocols == join.profile.protocols
-            && match self.state {
-                State::CompletingRebalance => true,
-                // The leader joins again when it sees new partitions.
-                State::Stable => has_waited || join.member != self.leader,
-                State::Empty | State::PreparingRebalance => false,
-            }
-    }
-
-    fn sync(
-        &mut self,
-        sender: &Sender,
-        assignments: &[(String, Blob)],
-        now_ms: i64,
-    ) -> Result<Reply, Error> {
-        self.renew_session(sender, State::PreparingRebalance, now_ms)?;
-        if self.state == State::CompletingRebalance {
-            if sender.member != self.leader {
-                return Ok(Reply::Waiting {
-                    member: sender.member.clone(),
-                    generation: self.generation,
-                });
-            }
-
-            let assigned = assignments.iter().map(|(_, blob)| base64_bytes(blob));
-            let total: usize =
-                self.members.values().map(|member| member.bytes).chain(assigned).sum();
-            if total > BYTES_MAX {
-                return Err(Error::GroupTooLarge);
-            }
-
-            let mut assignments: BTreeMap<_, _> = assignments.iter().cloned().collect();
-            for (id, member) in &mut self.members {
-                member.assignment = assignments.remove(id).unwrap_or_default();
-            }
-            self.enter(State::Stable, now_ms);
-        }
-
-        let assignment = self.member(&sender.member, None)?.assignment.clone();
-        Ok(Reply::Synced { assignment, group: self.describe(false) })
-    }
-
-    fn leave(&mut self, senders: &[Sender], now_ms: i64) -> Vec<Result<(), Error>> {
-        let count = self.members.len();
-        let holder =
-            |(id, member): (&String, &Member)| Some((member.profile.instance.clone()?, id.clone()));
-        let holders: BTreeMap<_, _> = self.members.iter().filter_map(holder).collect();
-        let leave = |Sender { member, instance, .. }: &Sender| {
-            let id = instance
-                .as_ref()
-                .map_or(Some(member), |instance| holders.get(instance))
-                .ok_or(Error::UnknownMember)?;
-            // A tool names only the instance.
-            if id != member && !member.is_empty() {
-                return Err(Error::FencedInstance);
-            }
-            let was_known = self.members.remove(id).is_some() || self.offered.remove(id).is_some();
-            was_known.then_some(()).ok_or(Error::UnknownMember)
-        };
-
-        let results = senders.iter().map(leave).collect();
-        if self.members.len() < count {
-            self.rebalance(now_ms);
-            self.complete_join(now_ms);
-        }
-        results
-    }
-
-    /// Renews the session of a member of the current generation. The request is refused in the
-    /// state `refused_in`.
-    fn renew_session(
-        &mut self,
-        sender: &Sender,
-        refused_in: State,
-        now_ms: i64,
-    ) -> Result<(), Error> {
-        let generation = self.generation;
-        let member = self.member(&sender.member, sender.instance.as_deref())?;
-        if sender.generation != generation {
-            return Err(Error::IllegalGeneration);
-        }
-        member.last_seen_ms = now_ms;
-        if self.state == refused_in { Err(Error::RebalanceInProgress) } else { Ok(()) }
-    }
-
-    fn member(&mut self, id: &str, instance: Option<&str>) -> Result<&mut Member, Error> {
-        let own = self.members.get(id).and_then(|member| member.profile.instance.as_deref());
-        if instance.is_some() && own != instance {
-            return Err(self
-                .holder(instance)
-                .map_or(Error::UnknownMember, |_| Error::FencedInstance));
-        }
-        self.members.get_mut(id).ok_or(Error::UnknownMember)
-    }
-
-    /// The id of the member that has an instance id.
-    fn holder(&self, instance: Option<&str>) -> Option<&String> {
-        let instance = Some(instance?);
-        let mut members = self.members.iter();
-        members.find(|(_, member)| member.profile.instance.as_deref() == instance).map(|(id, _)| id)
-    }
-
-    fn rebalance(&mut self, now_ms: i64) {
-        if self.is_empty() {
-            self.protocol = String::new();
-            self.leader = String::new();
-            self.enter(State::Empty, now_ms);
-        } else if self.state != State::PreparingRebalance {
-            self.enter(State::PreparingRebalance, now_ms);
-        }
-    }
-
-    /// Begins the next generation if no member is awaited any longer.
-    fn complete_join(&mut self, now_ms: i64) {
-        let is_late = now_ms >= self.deadline_ms;
-        let is_ready =
-            |member: &Member| member.has_joined || is_late && member.profile.instance.is_some();
-        if self.state != State::PreparingRebalance
-            || now_ms < self.not_before_ms && !is_late
-            || !self.members.values().all(is_ready)
-        {
-            return;
-        }
-
-        // The leader stays if it has joined.
-        let joined = self.members.iter().filter(|(_, member)| member.has_joined);
-        let Some((id, leader)) = joined.min_by_key(|(id, _)| **id != self.leader) else { return };
-        self.protocol = self.elect_protocol(&leader.profile);
-        self.leader = id.clone();
-
-        self.generation = self.generation.checked_add(1).unwrap_or(1);
-        self.enter(State::CompletingRebalance, now_ms);
-    }
-
-    /// Each member votes for its first protocol among those that all members have. The leader's
-    /// order breaks a tie.
-    fn elect_protocol(&self, leader: &Profile) -> String {
-        let profiles = || self.members.values().map(|member| &member.profile);
-        let mut shared: Vec<&String> = leader.protocols.iter().map(|(name, _)| name).collect();
-        shared.retain(|name| profiles().all(|profile| metadata(profile, name).is_some()));
-
-        let votes: Vec<&String> = profiles()
-            .filter_map(|profile| profile.protocols.iter().find(|(name, _)| shared.contains(&name)))
-            .map(|(name, _)| name)
-            .collect();
-        let count = |name: &&String| votes.iter().filter(|vote| *vote == name).count();
-        shared.into_iter().rev().max_by_key(count).cloned().unwrap_or_default()
-    }
-
-    fn enter(&mut self, state: State, now_ms: i64) {
-        let timeout_ms = self.members.values().map(|member| member.profile.rebalance_ms).max();
-        self.deadline_ms = now_ms + i64::from(timeout_ms.unwrap_or(0));
-        for member in self.members.values_mut() {
-            member.has_joined = false;
-        }
-
-        self.is_unsaved |= matches!(state, State::Empty | State::Stable);
-        self.state = state;
-        self.version += 1;
     }
 }

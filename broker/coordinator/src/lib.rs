@@ -1,8 +1,11 @@
 #![doc = include_str!("../README.md")]
 
+mod classic;
 pub mod consumer;
 mod group;
+pub mod heartbeats;
 mod messages;
+mod modern;
 mod notes;
 #[cfg(test)]
 mod tests;

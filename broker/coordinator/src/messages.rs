@@ -1,12 +1,44 @@
 //! The requests that proxies send to the coordinator, and its responses. They travel as JSON.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::consumer;
+use crate::heartbeats::{Beat, Heartbeat, Lookup, MemberState, Partitions, Subscribed, Topics};
+
 /// The longest time for which the coordinator holds a request. It is well below the shortest
 /// session timeout.
 pub const POLL_MS: u64 = 2000;
+
+/// Limit (Kafka): Members of a group. The error is `GROUP_MAX_SIZE_REACHED`.
+pub const MEMBERS_MAX: usize = 10_000;
+
+/// The protocol of a group's members. An empty group keeps the kind of its last members.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    #[default]
+    Classic,
+    Consumer,
+    Share,
+}
+
+impl Kind {
+    /// The type that Kafka's tools show.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+
+    pub fn is_classic(&self) -> bool {
+        *self == Self::Classic
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
@@ -35,6 +67,16 @@ pub enum Request {
     },
     /// Asks whether a heartbeat was refused only because of [`Self::Withhold`].
     Withheld(Sender),
+    /// The heartbeat of a member of the consumer protocol or of a share group. The reply is
+    /// [`Reply::Beat`] or [`Reply::Lookup`].
+    Beat(Kind, Heartbeat),
+    /// Like [`Self::Notes`], but checks the epoch of a member of the consumer protocol.
+    NotesFor(Sender),
+    /// Takes partitions from a member of the consumer protocol, which cannot commit their offsets.
+    Revoke {
+        sender: Sender,
+        partitions: Partitions,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +84,7 @@ pub struct Sender {
     pub member: String,
     /// The `group.instance.id` of a static member.
     pub instance: Option<String>,
+    /// The member's epoch in the consumer protocol.
     pub generation: i32,
 }
 
@@ -108,17 +151,53 @@ pub enum Reply {
         assignment: Blob,
         digest: u64,
     },
+    Beat(Beat),
+    /// The proxy must look up these topics, and repeat the heartbeat with them.
+    Lookup(Lookup),
 }
 
+/// A proxy or broker of an earlier release knows only the fields of classic groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Description {
     pub name: String,
+    pub kind: Kind,
     pub state: State,
+    /// The generation of a classic group, or else the latest epoch of a member.
     pub generation: i32,
     pub protocol_type: String,
+    /// The name of the assignor.
     pub protocol: String,
     pub leader: String,
     pub members: Vec<MemberDescription>,
+    /// The subscriptions that [`MemberState::subscription`] names, and their topics.
+    pub subscriptions: BTreeMap<u32, Subscribed>,
+    pub topics: Topics,
+}
+
+impl Description {
+    /// The state that Kafka's tools show.
+    pub fn state_name(&self) -> String {
+        match self.state {
+            State::CompletingRebalance if !self.kind.is_classic() => "Reconciling".to_owned(),
+            state => format!("{state:?}"),
+        }
+    }
+
+    /// The Kafka names of the topics that members subscribe to. Returns `None` if the subscription
+    /// of a classic member is not that of a consumer.
+    pub fn subscribed(&self) -> Option<BTreeSet<&str>> {
+        let mut all = BTreeSet::new();
+        for Subscribed { subscription, topics } in self.subscriptions.values() {
+            all.extend(subscription.names.iter().chain(topics).map(String::as_str));
+        }
+
+        let is_consumer = self.protocol_type == consumer::PROTOCOL_TYPE;
+        for member in self.members.iter().filter(|_| self.kind.is_classic()) {
+            all.extend(consumer::topics(&member.metadata.0).filter(|_| is_consumer)?);
+        }
+        Some(all)
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,16 +208,18 @@ pub struct MemberDescription {
     pub host: String,
     pub metadata: Blob,
     pub assignment: Blob,
+    /// It replaces `metadata` and `assignment` unless the group is classic.
+    pub modern: Option<MemberState>,
 }
 
-/// The variants have the names that Kafka's tools show.
+/// The variants have the names that Kafka's tools show for a classic group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum State {
     #[default]
     Empty,
     /// The group waits for its members to join again.
     PreparingRebalance,
-    /// The group waits for the leader's assignment.
+    /// The group waits for the leader's assignment, or for partitions to change their owners.
     CompletingRebalance,
     Stable,
 }
@@ -159,9 +240,27 @@ pub enum Error {
     NotesTooLarge,
     /// An operator has paused the group.
     Paused,
+    /// The group has members of this other kind.
+    OtherKind(Kind),
+    /// The member must give up its partitions, and join again.
+    FencedEpoch,
+    /// The epoch of a commit is older than the member's ownership of a partition.
+    StaleEpoch,
+    /// The member that has the instance id has not left.
+    UnreleasedInstance,
+    /// The group would subscribe to too many topics or partitions.
+    SubscriptionsTooLarge,
 }
 
 impl Request {
+    /// Whether the request asks for a place in the group.
+    pub fn joins(&self) -> bool {
+        match self {
+            Self::Beat(_, heartbeat) => heartbeat.epoch == Heartbeat::JOIN,
+            request => matches!(request, Self::Join(_)),
+        }
+    }
+
     /// Returns whether the request must be sent again after this reply, and prepares it for that.
     pub fn repeats_after(&mut self, reply: &Result<Reply, Error>) -> bool {
         let Ok(Reply::Waiting { member, generation }) = reply else { return false };

@@ -4,7 +4,7 @@
 use broker_core::broker::Broker;
 use broker_core::moved::peers;
 use broker_state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, Report};
-use coordinator::{Description, consumer};
+use coordinator::{Description, Kind, consumer};
 use futures_util::future::join_all;
 use protocol::body::{Connection, ConsumeType, ConsumerConnection, SubscriptionData};
 use protocol::frame::Command;
@@ -65,32 +65,46 @@ async fn send(broker: &Broker, other: String, requests: &[Command<'static>]) {
 
 fn members(broker: &Broker, group: Description) -> ConsumerConnection {
     let stored = |name: &str| {
+        if let Some(topic) = group.topics.get(name) {
+            return topic.stored.clone();
+        }
         let usual = kafka::stored_topic(name);
         let of_bus = name.replace('.', "|");
         let exists = |topic: &str| broker.state.topics.made(topic).is_some();
         if exists(&of_bus) && !exists(&usual) { of_bus } else { usual }
     };
 
-    let is_consumer = group.protocol_type == consumer::PROTOCOL_TYPE;
-    let mut all = ConsumerConnection { consume_type: ConsumeType::Actively, ..Default::default() };
-    for member in group.members {
-        let topics = consumer::topics(&member.metadata.0).filter(|_| is_consumer);
-        for topic in topics.into_iter().flatten().map(stored) {
-            let data = SubscriptionData {
-                topic: topic.clone(),
-                sub_string: "*".to_owned(),
-                ..Default::default()
-            };
-            all.subscription_table.insert(topic, data);
-        }
+    let consume_type = match group.kind {
+        Kind::Share => ConsumeType::Pop,
+        Kind::Classic | Kind::Consumer => ConsumeType::Actively,
+    };
+    let mut all = ConsumerConnection { consume_type, ..Default::default() };
 
-        let assigned = consumer::partitions(&member.assignment.0).filter(|_| is_consumer);
+    let subscribed = match group.kind {
+        Kind::Classic => group.subscribed().into_iter().flatten().map(stored).collect(),
+        _ => Vec::from_iter(group.topics.values().map(|topic| topic.stored.clone())),
+    };
+    for topic in subscribed {
+        let data = SubscriptionData {
+            topic: topic.clone(),
+            sub_string: "*".to_owned(),
+            ..Default::default()
+        };
+        all.subscription_table.insert(topic, data);
+    }
+
+    let is_consumer = group.protocol_type == consumer::PROTOCOL_TYPE;
+    for member in group.members {
+        let classic = consumer::partitions(&member.assignment.0).filter(|_| is_consumer);
+        let classic = classic.into_iter().flatten().map(|(name, ids)| (stored(name), ids));
+        // A share member owns no partition.
+        let modern = member.modern.into_iter().flat_map(|state| state.assigned);
+        let modern = modern.map(|(name, ids)| (stored(&name), Vec::from_iter(ids)));
+
         all.connection_set.push(Connection {
             client_addr: member.host,
             client_id: member.id,
-            kafka_partitions: Some(
-                assigned.into_iter().flatten().map(|(name, ids)| (stored(name), ids)).collect(),
-            ),
+            kafka_partitions: Some(classic.chain(modern).collect()),
             // RocketMQ's tools know no other value for such a client.
             language: "OTHER".to_owned(),
             version: version::OURS,

@@ -1,5 +1,7 @@
-//! The coordinator's topic, with the keys `group/GROUP`, `note/GROUP/TOPIC/PARTITION` and
-//! `transaction/HEX_ID`.
+//! The coordinator's topic, with the keys `group/GROUP`, `part/GROUP/KEY`,
+//! `note/GROUP/TOPIC/PARTITION` and `transaction/HEX_ID`.
+
+use std::collections::BTreeMap;
 
 use broker_core::broker::Broker;
 use broker_core::consume::readable::Readable;
@@ -28,6 +30,7 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
 
     let mut table = Table::default();
     let mut notes = Vec::new();
+    let mut parts = BTreeMap::<String, Vec<_>>::new();
     let mut next = 0;
     loop {
         let read = Readable::new(broker, queue).read(next, LIMITS, Access::Blocking, store::All);
@@ -36,13 +39,16 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
         // elsewhere.
         for (record, _) in read.records().filter_map(|(_, bytes)| Record::decode(bytes).ok()) {
             let mut key =
-                properties::get_str(record.properties, KEYS).unwrap_or_default().split('/');
+                properties::get_str(record.properties, KEYS).unwrap_or_default().splitn(3, '/');
             let kind = key.next();
             let name = key.next().unwrap_or_default().to_owned();
             if kind == Some("group")
                 && let Ok(group) = Group::restore(record.body, now_ms(broker))
             {
                 table.groups.insert(name, Entry::new(group));
+            } else if kind == Some("part") && !record.body.is_empty() {
+                let key = key.next().unwrap_or_default().to_owned();
+                parts.entry(name).or_default().push((key, record.body.to_vec()));
             } else if kind == Some("transaction")
                 && let Ok(stored) = serde_json::from_slice(record.body)
             {
@@ -57,6 +63,17 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
             break;
         }
         next = read.next_offset;
+    }
+
+    for (name, parts) in parts {
+        match table.groups.get_mut(&name) {
+            Some(entry) => entry.group.restore_parts(parts, now_ms(broker)),
+            // An earlier release has deleted the group, and has not known its parts.
+            None => {
+                let keys = parts.into_iter().map(|(key, _)| format!("part/{name}/{key}"));
+                append_values(broker, keys.map(|key| (key, Vec::new())).collect())?;
+            }
+        }
     }
 
     for (name, note) in notes {
@@ -97,9 +114,9 @@ pub(super) fn save(broker: &Broker, name: &str, entry: &mut Entry) -> Result<(),
     if group.is_unsaved || !group.notes.unsaved.is_empty() {
         let note = |key| (key, group.notes.all.get(key).map(encode).unwrap_or_default());
         let notes = group.notes.unsaved.iter().map(note).collect();
-        *end = append(broker, name, group.is_unsaved.then(|| encode(group)), notes)?;
-        group.is_unsaved = false;
-        group.notes.unsaved.clear();
+        let record = group.is_unsaved.then(|| encode(group));
+        *end = append(broker, name, record, group.unsaved_parts(), notes)?;
+        group.mark_saved();
     }
 
     version.send_if_modified(|sent| std::mem::replace(sent, group.version) != group.version);
@@ -108,18 +125,20 @@ pub(super) fn save(broker: &Broker, name: &str, entry: &mut Entry) -> Result<(),
 
 pub(super) fn delete(broker: &Broker, name: &str, group: &Group) -> Result<(), Refusal> {
     let notes = group.notes.all.keys().chain(&group.notes.unsaved).map(|key| (key, Vec::new()));
-    append(broker, name, Some(Vec::new()), notes.collect()).map(drop)
+    append(broker, name, Some(Vec::new()), group.unsaved_parts(), notes.collect()).map(drop)
 }
 
 fn append(
     broker: &Broker,
     name: &str,
     group: Option<Vec<u8>>,
+    parts: Vec<(String, Vec<u8>)>,
     notes: Vec<(&String, Vec<u8>)>,
 ) -> Result<u64, Refusal> {
+    let parts = parts.into_iter().map(|(key, body)| (format!("part/{name}/{key}"), body));
     let notes = notes.into_iter().map(|(key, body)| (format!("note/{name}/{key}"), body));
     let group = group.map(|body| (format!("group/{name}"), body));
-    append_values(broker, group.into_iter().chain(notes).collect())
+    append_values(broker, group.into_iter().chain(parts).chain(notes).collect())
 }
 
 fn append_values(broker: &Broker, values: Vec<(String, Vec<u8>)>) -> Result<u64, Refusal> {
@@ -133,6 +152,9 @@ fn append_values(broker: &Broker, values: Vec<(String, Vec<u8>)>) -> Result<u64,
             .push(&mut batch, queue, &NewMessage { properties: &[&keys], ..plain })
             .map_err(not_pushed)?;
     }
+
+    // A partition must not be stored with its new owner unless its release is stored too.
+    batch.make_group(0);
 
     // Consumers must be able to join while the disk is full.
     Ok(broker.append_own(&mut batch)?.end)

@@ -30,12 +30,13 @@ pub(super) fn step(
             .get(id)
             .filter(|known| Some(known.number) == *number && known.state.is_decided());
         match (&**request, leased) {
-            (Request::Offsets { group, sender, .. }, _) => {
+            (Request::Offsets { group, sender, offsets, .. }, _) => {
                 let key = stored_group(group);
                 let new = || Entry::new(Group::new(group.clone()));
                 broker.group(&key)?;
                 let group = &mut table.groups.entry(key).or_insert_with(new).group;
-                if let Err(error) = group.admit_transaction(sender, now.running_ms) {
+                let notes = Vec::from_iter(offsets.iter().map(|offset| &offset.note));
+                if let Err(error) = group.admit_transaction(sender, &notes, now.running_ms) {
                     return Ok(Err(Error::Group(error)));
                 }
             }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use auth::{Action, Kind};
 use backend::Failed;
+use coordinator::heartbeats::{PARTITIONS_MAX, SUBSCRIPTIONS_BYTES_MAX, TOPICS_MAX};
 use coordinator::{Call, Error, POLL_MS, Reply, Request, transactions};
 use kafka_core::error::Refusal;
 use kafka_protocol::ResponseError;
@@ -163,6 +164,27 @@ pub(crate) fn refusal(error: Error) -> Refusal {
         Error::GroupTooLarge => ResponseError::GroupMaxSizeReached,
         Error::NotesTooLarge => ResponseError::InvalidCommitOffsetSize,
         Error::Paused => ResponseError::CoordinatorLoadInProgress,
+        Error::FencedEpoch => ResponseError::FencedMemberEpoch,
+        Error::StaleEpoch => ResponseError::StaleMemberEpoch,
+        Error::UnreleasedInstance => {
+            let message = "another member has this group.instance.id; close it, or wait 45 \
+                           seconds after it has crashed";
+            return Refusal::new(ResponseError::UnreleasedInstanceId, message);
+        }
+        Error::OtherKind(kind) => {
+            let message = format!(
+                "the group has members of the type `{}`; stop them first, or use another group.id",
+                kind.name()
+            );
+            return Refusal::new(ResponseError::GroupIdNotFound, message);
+        }
+        Error::SubscriptionsTooLarge => {
+            let message = format!(
+                "a group can subscribe to {TOPICS_MAX} topics with {PARTITIONS_MAX} partitions, in \
+                 different subscriptions of {SUBSCRIPTIONS_BYTES_MAX} bytes; use several groups"
+            );
+            return Refusal::new(ResponseError::GroupMaxSizeReached, message);
+        }
     };
     Refusal::new(code, code.to_string())
 }
