@@ -14,13 +14,18 @@ use broker_core::answer::{Context, Outcome, committed, later, until_kept};
 use broker_core::broker::Broker;
 use broker_state::error::{defect, invalid};
 use broker_state::kafka_groups::{Entry, Table};
+use coordinator::heartbeats::Timing;
 use coordinator::transactions::Call as TransactionCall;
-use coordinator::{Call, Error, Group, POLL_MS, Reply, Request};
+use coordinator::{Call, Error, Group, Kind, POLL_MS, Reply, Request};
+use protocol::body::SubscriptionGroupConfig;
 use protocol::frame::Command;
 use protocol::header::Empty;
+use protocol::kafka::group_settings::{
+    CONSUMER_HEARTBEAT_MS, CONSUMER_SESSION_MS, SHARE_HEARTBEAT_MS, SHARE_SESSION_MS,
+};
 use protocol::kafka::{self, COORDINATOR_TOPIC};
-use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
+use protocol::{attributes, perm};
 use remoting::blocking::spawn_blocking;
 use remoting::outbox::Outbox;
 use tokio::sync::watch;
@@ -113,12 +118,12 @@ struct Step {
 
 fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal> {
     let key = kafka::stored_group(name);
-    let creates = request.joins() || matches!(request, Request::Commit { .. });
+    let creates = request.joins() || matches!(request, Request::Commit { .. } | Request::Become(_));
     let config = if creates { Some(broker.group(&key)?) } else { broker.state.groups.get(&key) };
     let plain = |reply| Ok(Step { reply, changes: None, awaited_end: None });
 
     with_table(broker, |table| {
-        match (request, config) {
+        match (request, &config) {
             (Request::Describe, None) => return plain(Err(Error::UnknownGroup)),
             (_, Some(config)) if request.joins() && !config.consume_enable => {
                 return plain(Err(Error::Paused));
@@ -131,6 +136,9 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             return plain(new().group.handle(request, 0));
         }
         let entry = table.groups.entry(key.clone()).or_insert_with(new);
+        if let (Request::Beat(kind, _), Some(config)) = (request, &config) {
+            entry.group.timing = timing(config, *kind);
+        }
         let reply = entry.group.handle(request, now_ms(broker));
 
         let before = entry.end;
@@ -151,6 +159,21 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             awaited_end: waits.then_some(entry.end),
         })
     })
+}
+
+/// The session timeout and the heartbeat interval that the attributes of a group select.
+fn timing(config: &SubscriptionGroupConfig, kind: Kind) -> Timing {
+    let [session_ms, interval_ms] = match kind {
+        Kind::Share => [SHARE_SESSION_MS, SHARE_HEARTBEAT_MS],
+        Kind::Classic | Kind::Consumer => [CONSUMER_SESSION_MS, CONSUMER_HEARTBEAT_MS],
+    }
+    .map(|name| attributes::number(&config.attributes, name));
+
+    let default = Timing::default();
+    let session_ms = session_ms.unwrap_or(default.session_ms);
+    // Attributes are checked one by one, and a session must outlast a heartbeat.
+    let interval_ms = interval_ms.filter(|interval_ms| *interval_ms < session_ms);
+    Timing { session_ms, interval_ms: interval_ms.map_or(default.interval_ms, |ms| ms as i32) }
 }
 
 /// Identifies the current life of the coordinator's topic. A retirement makes it read-only before
@@ -230,7 +253,12 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
         let now_ms = now_ms(broker);
         let mut outcome = Ok(());
         table.groups.retain(|name, entry| {
-            match broker.state.groups.get(name) {
+            let config = broker.state.groups.get(name);
+            if let Some(config) = &config {
+                entry.group.timing = timing(config, entry.group.kind());
+            }
+
+            match config {
                 None if entry.group.is_empty() && entry.reported == entry.group.version => {
                     return stored::delete(broker, name, &entry.group).is_err();
                 }

@@ -8,6 +8,7 @@ use std::mem::take;
 use serde::{Deserialize, Serialize};
 
 use crate::classic::Classic;
+use crate::heartbeats::Timing;
 use crate::messages::{Description, Error, Kind, Note, Reply, Request, Sender};
 use crate::modern::Modern;
 use crate::notes::Notes;
@@ -24,6 +25,9 @@ pub struct Group {
     modern: Option<Modern>,
     #[serde(skip)]
     pub notes: Notes,
+    /// The driver sets it from the group's settings. Classic members choose their own.
+    #[serde(skip)]
+    pub timing: Timing,
     /// The driver must store the group and its unsaved parts in one atomic step before it sends a
     /// reply, and then calls [`Self::mark_saved`].
     #[serde(skip)]
@@ -116,7 +120,10 @@ impl Group {
     /// Removes silent members, and continues a rebalance that is due.
     pub fn tick(&mut self, now_ms: i64) {
         match &mut self.modern {
-            Some(modern) => modern.tick(now_ms),
+            Some(modern) => {
+                modern.timing = self.timing;
+                modern.tick(now_ms);
+            }
             None => self.classic.tick(now_ms),
         }
         self.collect_changes();
@@ -158,8 +165,11 @@ impl Group {
                     self.become_kind(*kind)?;
                 }
                 let modern = self.modern.as_mut().filter(|modern| modern.kind == *kind);
-                modern.ok_or(Error::UnknownMember)?.heartbeat(heartbeat, now_ms)
+                let modern = modern.ok_or(Error::UnknownMember)?;
+                modern.timing = self.timing;
+                modern.heartbeat(heartbeat, now_ms)
             }
+            Request::Become(kind) => self.become_kind(*kind).map(|()| Reply::Done),
             Request::Revoke { sender, partitions } => {
                 let modern = self.active_modern().ok_or(Error::UnknownMember)?;
                 modern.revoke(sender, partitions, now_ms).map(|()| Reply::Done)

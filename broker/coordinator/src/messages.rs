@@ -70,6 +70,8 @@ pub enum Request {
     /// The heartbeat of a member of the consumer protocol or of a share group. The reply is
     /// [`Reply::Beat`] or [`Reply::Lookup`].
     Beat(Kind, Heartbeat),
+    /// Gives an empty group this kind, as the joining of a member would.
+    Become(Kind),
     /// Like [`Self::Notes`], but checks the epoch of a member of the consumer protocol.
     NotesFor(Sender),
     /// Takes partitions from a member of the consumer protocol, which cannot commit their offsets.

@@ -44,16 +44,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::consumer;
-use crate::heartbeats::{Assignor, Beat, Heartbeat, Lookup, Partitions, Subscribed, Topic};
+use crate::heartbeats::{Assignor, Beat, Heartbeat, Lookup, Partitions, Subscribed, Timing, Topic};
 use crate::messages::{Description, Error, Kind, MEMBERS_MAX, Note, Reply, Sender, State, encode};
 use keys::Key;
 use member::Member;
 use subscriptions::Subscriptions;
 
-/// Limit (Kafka): Time without a heartbeat, for a member of a share group or of the consumer
-/// protocol. The member is then removed.
-const SESSION_MS: i64 = 45_000;
-const INTERVAL_MS: i32 = 5000;
 /// The interval of a member that waits for partitions.
 const WAITING_INTERVAL_MS: i32 = 1000;
 /// After an assignment, the next one waits a millisecond for this many members and partitions.
@@ -67,6 +63,8 @@ pub(crate) struct Modern {
     pub(crate) kind: Kind,
     /// The latest epoch that a member has got.
     epoch: i32,
+    #[serde(skip)]
+    pub(crate) timing: Timing,
     #[serde(skip)]
     members: BTreeMap<String, Member>,
     #[serde(skip)]
@@ -193,7 +191,8 @@ impl Modern {
     }
 
     pub(crate) fn tick(&mut self, now_ms: i64) {
-        self.remove_all(|member| member.is_overdue(now_ms, SESSION_MS));
+        let session_ms = self.timing.session_ms;
+        self.remove_all(|member| member.is_overdue(now_ms, session_ms));
         self.assign_if_due(now_ms);
 
         let is_rebalancing = self.state() == State::CompletingRebalance;
@@ -391,7 +390,8 @@ impl Modern {
         });
 
         let waits = !is_share && (self.is_stale || !member.is_settled);
-        let interval_ms = if waits { WAITING_INTERVAL_MS } else { INTERVAL_MS };
+        let usual_ms = self.timing.interval_ms;
+        let interval_ms = if waits { usual_ms.min(WAITING_INTERVAL_MS) } else { usual_ms };
         let beat = Beat { epoch: member.epoch, interval_ms, assignment, offered: step.offered };
         if step.needs_epoch || step.began_revocation {
             self.touch(&request.member);

@@ -10,6 +10,7 @@ use admin::figures::GroupQueue;
 use auth::Action;
 use backend::Failed;
 use bytes::BufMut as _;
+use coordinator::{Kind, Request};
 use kafka_core::context::{Decode, Encode, Frame};
 use kafka_core::error::{Refusal, message, text};
 use kafka_core::topics::Topic;
@@ -29,7 +30,7 @@ use worker::Queue;
 
 use super::settings::ensure_group;
 use crate::context::Context;
-use crate::groups::client::{permit, unavailable};
+use crate::groups::client::{ask, permit, unavailable};
 use crate::groups::listings::{READ, description};
 use crate::groups::offsets::partitions;
 use crate::groups::queues::{self, OffsetOwner, Slot, Topics};
@@ -292,9 +293,10 @@ pub(crate) async fn alter(
 /// As in Kafka, a reset can give a group its offsets before its first member joins.
 async fn prepare_reset(context: &Context, group: &str) -> Result<(), Refusal> {
     match require_empty(context, group, &[Action::Sub]).await {
-        Err(refusal) if refusal.code != ResponseError::GroupIdNotFound => Err(refusal),
-        _ => ensure_group(context, group).await,
+        Err(refusal) if refusal.code != ResponseError::GroupIdNotFound => return Err(refusal),
+        _ => ensure_group(context, group).await?,
     }
+    ask(context, group, Request::Become(Kind::Share)).await.map(drop)
 }
 
 async fn require_empty(
