@@ -55,9 +55,12 @@ pub(super) struct Members {
     joined_ms: i64,
     /// The group has a remoting member that has subscriptions.
     is_remoting: bool,
-    is_kafka: bool,
-    /// The group has a remoting or gRPC member, or it has recently popped.
+    /// Kafka members own its partitions. Those of a share group pop, as gRPC consumers do.
+    has_owners: bool,
+    has_kafka_members: bool,
+    /// The group has a remoting or gRPC member.
     is_rocketmq: bool,
+    has_recently_popped: bool,
     /// The Kafka member that has each partition of a topic.
     owners: BTreeMap<String, BTreeMap<i32, String>>,
 }
@@ -112,6 +115,7 @@ pub(super) fn figures(
         by_topic.into_iter().map(|(topic, it)| group.finish(topic, it)).collect();
     shorten(&mut subscriptions);
     let (dead_letters, last_dead_letter_ms) = dead_letters(broker, name, selection.budget);
+    let kafka_type = kafka_type(broker, name, &group.members);
     let mut memories = broker.figures.progress.lock();
     if group.memory.queues.is_empty() && selection.now_ms - group.memory.paused_ms > STUCK_MS {
         memories.remove(name);
@@ -126,8 +130,9 @@ pub(super) fn figures(
         members: i32::try_from(group.members.count).unwrap_or(i32::MAX),
         active: group.members.count > 0 || subscriptions.iter().any(|it| it.active),
         subscriptions_differ: group.subscriptions_differ,
-        mixes_protocols: group.members.is_kafka && group.members.is_rocketmq,
-        kafka_type: None,
+        mixes_protocols: group.members.has_owners
+            && (group.members.is_rocketmq || group.members.has_recently_popped),
+        kafka_type,
         dead_letters,
         last_dead_letter_ms,
         subscriptions,
@@ -149,7 +154,8 @@ pub(super) fn members(broker: &Broker, group: &str) -> Members {
         all.subscriptions = direct.subscriptions;
     }
     for report in broker.grpc_consumers.of_group(group) {
-        all.is_kafka |= report.has_kafka_members();
+        all.has_owners |= report.has_partition_owners();
+        all.has_kafka_members |= report.has_kafka_members();
         for member in &report.connection_set {
             all.is_rocketmq |= member.kafka_partitions.is_none();
             for (topic, partitions) in member.kafka_partitions.iter().flatten() {
@@ -163,6 +169,15 @@ pub(super) fn members(broker: &Broker, group: &str) -> Members {
         }
     }
     Members { count: ids.len(), ..all }
+}
+
+/// The type of a group that this broker coordinates, unless only RocketMQ's consumers use it now.
+fn kafka_type(broker: &Broker, group: &str, members: &Members) -> Option<String> {
+    if members.is_rocketmq && !members.has_kafka_members {
+        return None;
+    }
+    let table = broker.kafka_groups.lock();
+    Some(table.as_ref()?.groups.get(group)?.group.kind().name().to_owned())
 }
 
 fn dead_letters(broker: &Broker, group: &str, budget: &Budget) -> (i64, Option<i64>) {
@@ -238,13 +253,13 @@ impl Group<'_> {
             || broker.state.groups.forbidden(self.name, &topic.name) & FORBIDDEN_READ != 0;
         self.subscriptions_differ |= now_ms - request.conflict_ms < CONFLICT_MS;
         self.ordered |= request.ordered;
-        self.members.is_rocketmq |= now_ms - request.at_ms < STUCK_MS;
+        self.members.has_recently_popped |= now_ms - request.at_ms < STUCK_MS;
         let has_position = is_retry || !source.offsets.is_empty() || !source.pops.is_empty();
         if self.members.broadcasting || !has_position {
             return;
         }
         // Brokers see only the commits of Kafka members, which may be minutes apart, so no queue counts as stuck.
-        let is_able = is_active && !self.members.is_kafka && !self.paused && !figures.unreadable;
+        let is_able = is_active && !self.members.has_owners && !self.paused && !figures.unreadable;
         let since_ms = self.members.joined_ms.max(self.memory.paused_ms).max(broker.started_ms);
         let consumers = Consumers {
             broker,

@@ -96,9 +96,8 @@ async fn add_partitions(cluster: &Cluster, group: &str, lags: &mut [QueueLag]) {
     }
 
     let mut members = BTreeMap::new();
-    let connection = cluster.consumer_connection(group, None).await.unwrap_or_default();
-    let has_owners = connection.has_partition_owners();
-    for member in connection.connection_set.into_iter().filter(|_| has_owners) {
+    for member in cluster.consumer_connection(group, None).await.unwrap_or_default().connection_set
+    {
         for (topic, partitions) in member.kafka_partitions.into_iter().flatten() {
             for partition in partitions {
                 members.insert((topic.clone(), partition), member.client_id.clone());

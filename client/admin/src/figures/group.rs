@@ -228,6 +228,7 @@ async fn members(
     let mut answers = join_all(requests).await.into_iter();
     let mut members = Vec::new();
     let mut owners = BTreeMap::new();
+    let has_owners = all.has_partition_owners();
     for member in all.connection_set {
         let info = answers.next().flatten();
         let subscriptions = match &info {
@@ -247,7 +248,7 @@ async fn members(
             address: member.client_addr,
             language,
             version,
-            queues: count.or(partitions),
+            queues: count.or(partitions.filter(|_| has_owners)),
             subscriptions,
         });
     }

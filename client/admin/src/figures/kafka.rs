@@ -160,8 +160,7 @@ pub(super) async fn add_partitions(
     let topics = BTreeMap::from_iter(names.iter().zip(read));
 
     let mut owners = BTreeMap::new();
-    let has_owners = members.has_partition_owners();
-    for member in members.connection_set.iter().filter(|_| has_owners) {
+    for member in &members.connection_set {
         for (topic, partitions) in member.kafka_partitions.iter().flatten() {
             owners.extend(partitions.iter().map(|number| ((topic, *number), &member.client_id)));
         }
