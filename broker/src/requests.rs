@@ -15,7 +15,7 @@ use broker_core::consume::{
 };
 use broker_core::discovery::requests as discovery;
 use broker_core::moved::{handover, outbox, sync};
-use broker_core::pop::requests as pop;
+use broker_core::pop::{many, requests as pop};
 use broker_core::produce::{group as append, read_key, reply};
 use broker_core::request::{Request, Run};
 use broker_core::session::Sessions;
@@ -139,6 +139,10 @@ pub const TABLE: &[Request] = &[
         .names(Body(resources::read_queues)),
     cluster(UPDATE, Code::GroupOffsets, Own(group_offsets::serve)).writes_progress().routine(),
     cluster(UPDATE, Code::Coordinate, Own(kafka_groups::serve))
+        .writes_progress()
+        .not_on_fast_port()
+        .routine(),
+    cluster(UPDATE, Code::PopQueues, Own(many::serve))
         .writes_progress()
         .not_on_fast_port()
         .routine(),

@@ -7,6 +7,7 @@ pub(crate) mod batch;
 mod deliver;
 pub mod handle;
 pub mod lite;
+pub mod many;
 mod queues;
 pub mod requests;
 pub mod retries;

@@ -10,6 +10,7 @@ use broker_state::subscriptions::Since;
 use broker_state::topics::Topic;
 use protocol::name;
 use protocol::reply::Refusal;
+use remoting::clock;
 use store::{Access, Boundary, Limits, QueueRef, ReadError, Status, Store};
 use tokio::runtime::Handle;
 
@@ -134,6 +135,24 @@ impl Starter<'_> {
             Start::Within(offset) => offset.min(last),
             Start::New => last,
         }
+    }
+
+    /// The first offset of a Kafka share group. It gets the messages that were stored since it
+    /// began to consume the topic, and those that are at most `age_ms` old. It blocks.
+    pub(crate) fn of_share_group(self, age_ms: i64) -> Result<i64, Refusal> {
+        let oldest_ms = clock::now_ms().saturating_sub(age_ms);
+        if oldest_ms <= 0 {
+            return Ok(0);
+        }
+
+        let end = self.broker.store.max_offset(self.queue);
+        let offset = |start| match start {
+            Start::Recent => 0,
+            Start::First(offset) | Start::Within(offset) => end.min(offset),
+            Start::New => end,
+        };
+        let by_age = if age_ms > 0 { self.start_after(oldest_ms, u64::MAX)? } else { Start::New };
+        Ok(offset(self.by_subscription()?).min(offset(by_age)))
     }
 
     /// Gives a group that pops a moved queue its first offset on this broker. The leader decides it

@@ -55,7 +55,7 @@ pub fn stale(count: u32) -> Refusal {
     Refusal::new(ReplyCode::NoMessage, remark)
 }
 
-fn find(
+pub(super) fn find(
     broker: &Broker,
     group: &str,
     topic: &str,
@@ -232,8 +232,13 @@ pub fn suspend(
     })
 }
 
-/// Moves a message that the broker holds to the dead-letter queue of the group.
-pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead: &Dead) {
+/// Moves a message that the broker holds to the dead-letter queue of the group. A failure is
+/// logged, and the message is then due again after a pause.
+pub(super) fn dead_letter(
+    broker: &Broker,
+    subscription: &PopSubscription,
+    dead: &Dead,
+) -> Result<(), Refusal> {
     let PopSubscription { group, topic, .. } = subscription;
     let Dead { pop_queue, offset, popped_ms, .. } = dead;
     let stored = store_dead(broker, group, dead);
@@ -241,7 +246,7 @@ pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead:
     let mut ledger = pop_queue.ledger.lock();
     if pop_queue.is_gone() {
         // Its offset must not outlive the topic or the group.
-        return;
+        return Ok(());
     }
 
     let one = Run { first: *offset, bits: 1 };
@@ -273,7 +278,8 @@ pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead:
     subscription.wait_queues.wake(pop_queue.kind, queue_id);
     broker.lite.offer(topic, Some(group));
 
-    match stored.and(recorded).and_then(|()| keep(broker)) {
+    let moved = stored.and(recorded).and_then(|()| keep(broker));
+    match &moved {
         Ok(()) => {
             info!(%group, %topic, queue_id, offset, "moved a message to the dead-letter queue")
         }
@@ -284,13 +290,18 @@ pub(super) fn dead_letter(broker: &Broker, subscription: &PopSubscription, dead:
             );
         }
     }
+    moved
 }
 
 fn store_dead(broker: &Broker, group: &str, dead: &Dead) -> Result<(), Refusal> {
     let one = Limits { messages: 1, bytes: usize::MAX, scan: 1 };
     let Dead { pop_queue, offset, times, .. } = dead;
-    let read =
-        Readable::new(broker, pop_queue.queue).read(*offset, one, Access::Blocking, store::All);
+    let mut readable = Readable::new(broker, pop_queue.queue);
+    // A share consumer can reject a message of a compacted topic that was replaced just now.
+    if let Some(topic) = broker.state.topics.made(broker.store.queue_name(pop_queue.queue).0) {
+        readable = readable.with_replaced(&topic);
+    }
+    let read = readable.read(*offset, one, Access::Blocking, store::All);
     let read = whole_batch::split_read(read.map_err(unreadable)?, 1);
 
     // Retention may have deleted the message.
@@ -324,11 +335,8 @@ mod tests {
             if deleted {
                 broker.record(&[StateEvent::TopicDeleted("t".to_owned())]).unwrap();
             }
-            dead_letter(
-                &broker,
-                &subscription,
-                &Dead { pop_queue, offset: 0, times: 1, popped_ms: 0 },
-            );
+            let dead = Dead { pop_queue, offset: 0, times: 1, popped_ms: 0 };
+            let _logged = dead_letter(&broker, &subscription, &dead);
             assert_eq!(broker.state.offsets.committed("g", "t", 0).is_some(), !deleted);
         }
     }

@@ -24,7 +24,7 @@ use crate::consume::{readable, whole_batch};
 use crate::deleted_unread::met_by_pop;
 
 /// The invisible time of a message while the broker moves it to the dead-letter queue.
-const DEAD_LETTER_INVISIBLE_MS: i64 = 60_000;
+pub(super) const DEAD_LETTER_INVISIBLE_MS: i64 = 60_000;
 
 /// Takes the redeliveries that are due, and then new messages. A queue that is not `is_readable`
 /// gives only redeliveries.

@@ -272,7 +272,7 @@ impl Pop {
         let subscription = self.subscription.clone();
         spawn_blocking(move || {
             for message in &dead {
-                super::ack::dead_letter(&broker, &subscription, message);
+                let _logged = super::ack::dead_letter(&broker, &subscription, message);
             }
         });
     }

@@ -59,6 +59,8 @@ pub struct Pop {
     pub(super) retry_max: i32,
     /// The percentage of attempts that visit the queues in the order of their priority.
     pub(super) priority_percent: u32,
+    /// The pop also gets the recently replaced messages of a compacted topic, as a Fetch does.
+    pub(super) wants_replaced: bool,
 }
 
 /// The response to a pop.
@@ -160,11 +162,15 @@ impl Pop {
             attempt: attempt.map_or(0, |attempt| crc32fast::hash(attempt.as_bytes()).max(1)),
             retry_max: group_config.retry_max_times,
             priority_percent,
+            wants_replaced: false,
         })
     }
 
     pub(super) fn readable(&self, kind: Kind, queue: QueueRef) -> Readable<'_> {
         match kind {
+            Kind::Topic if self.topic.is_compacted && self.wants_replaced => {
+                Readable::of(&self.broker, &self.topic, queue).with_replaced(&self.topic)
+            }
             Kind::Topic => Readable::of(&self.broker, &self.topic, queue),
             Kind::Retry => Readable::new(&self.broker, queue),
         }
