@@ -14,7 +14,8 @@ use kafka_wire::{Error, Reader, Result};
 
 use crate::context::Context;
 use crate::{
-    acls, administration, configs, groups, list_offsets, metadata, old_versions, sasl, transactions,
+    acls, administration, configs, groups, list_offsets, metadata, old_versions, sasl, share,
+    transactions,
 };
 
 /// Limit (Kafka): Topics, partitions and other elements in all arrays of a request.
@@ -92,6 +93,8 @@ apis! {
     DescribeGroups 0..=5 => groups::describe,
     ListGroups 0..=5 => groups::list,
     DeleteGroups 0..=2 => groups::delete,
+    ShareFetch 1..=2 => share::fetch,
+    ShareAcknowledge 1..=2 => share::acknowledge,
     SaslHandshake 0..=1 => sasl::handshake,
     ApiVersions 0..=4 => versions,
     CreateTopics 0..=7 => administration::create_topics | create_topics,

@@ -21,7 +21,8 @@ use remoting::process::Shutdown;
 use crate::context::{Context, Endpoint};
 use crate::groups::commits::Commits;
 use crate::server::Server;
-use crate::{apis, sasl, transactions};
+use crate::share_sessions::Sessions;
+use crate::{apis, sasl, share, transactions};
 
 #[derive(Debug)]
 pub struct Peer {
@@ -48,8 +49,15 @@ pub fn serve(
 
     Box::pin(async move {
         server.nodes.ready().await;
-        let handlers = Arc::new(Dispatcher { server, endpoint, commits: Arc::default() });
-        connection::serve(core, handlers, stream, remote, credentials, reserve, shutdown).await;
+        let handlers = Arc::new(Dispatcher {
+            server,
+            endpoint,
+            commits: Arc::default(),
+            share_sessions: Arc::default(),
+        });
+        connection::serve(core, handlers.clone(), stream, remote, credentials, reserve, shutdown)
+            .await;
+        share::close_sessions(&handlers.server, &handlers.share_sessions).await;
     })
 }
 
@@ -58,6 +66,7 @@ struct Dispatcher {
     server: Arc<Server>,
     endpoint: Arc<Endpoint>,
     commits: Arc<Mutex<Commits>>,
+    share_sessions: Arc<Mutex<Sessions>>,
 }
 
 impl Dispatcher {
@@ -67,6 +76,7 @@ impl Dispatcher {
             server: self.server.clone(),
             endpoint: self.endpoint.clone(),
             commits: self.commits.clone(),
+            share_sessions: self.share_sessions.clone(),
         }
     }
 }

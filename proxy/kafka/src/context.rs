@@ -17,6 +17,7 @@ use remoting::audit;
 use crate::groups::commits::Commits;
 use crate::nodes::{self, Node};
 use crate::server::Server;
+use crate::share_sessions::Sessions;
 
 /// Any of these permissions shows a topic.
 pub(crate) const DESCRIBE: &[Action] = &[Action::Pub, Action::Sub, Action::Get];
@@ -43,6 +44,7 @@ pub(crate) struct Context {
     pub(crate) server: Arc<Server>,
     pub(crate) endpoint: Arc<Endpoint>,
     pub(crate) commits: Arc<Mutex<Commits>>,
+    pub(crate) share_sessions: Arc<Mutex<Sessions>>,
 }
 
 impl Deref for Context {

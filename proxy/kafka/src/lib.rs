@@ -23,6 +23,7 @@ mod scram_keys;
 mod server;
 mod settings;
 mod share;
+mod share_sessions;
 mod share_settings;
 mod topic_changes;
 mod topics;

@@ -240,7 +240,7 @@ impl Connection {
         let context = Arc::new(context);
 
         // Other requests change data, so they continue even if the client has left.
-        let is_poll = matches!(key, Fetch | JoinGroup | SyncGroup);
+        let is_poll = matches!(key, Fetch | ApiKey::ShareFetch | JoinGroup | SyncGroup);
         // These must not continue, because the client may have repeated them and sent later ones.
         let needs_client = is_poll
             || matches!(

@@ -1,6 +1,6 @@
 //! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
 
-mod conversion;
+pub(crate) mod conversion;
 mod response;
 mod waiting;
 
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Access, Action, Asks, CopyCheck};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use kafka_wire::Reader;
@@ -27,9 +28,9 @@ use response::{Partition, Response};
 use waiting::{KAFKA_GO_VERSION, Wait, can_grow};
 
 /// Limit (Kafka): Size of a Fetch response. It always has room for one whole record.
-const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+pub(crate) const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 /// More stored bytes than these are converted in the blocking pool.
-const INLINE_BYTES_MAX: usize = 128 << 10;
+pub const INLINE_BYTES_MAX: usize = 128 << 10;
 /// Some clients repeat a failed fetch at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -241,7 +242,7 @@ async fn read(context: &Context, request: &Fetch) -> Round {
         let Ok((topic, _)) = part.clone() else { continue };
         let slice = match slice {
             Ok(slice) if CopyCheck::applies_to(&topic.name) => {
-                check_copies(context, &topic, slice).await
+                check_copies(context, &topic, &slice.records).await.map(|()| slice)
             }
             slice => slice.inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name)),
         };
@@ -255,20 +256,22 @@ async fn read(context: &Context, request: &Fetch) -> Round {
     Round { parts, has_skipped }
 }
 
-/// Refuses a slice with copies from a topic that is denied to the caller, such as its dead letters.
-async fn check_copies(context: &Context, topic: &Topic, slice: Slice) -> Result<Slice, Refusal> {
+/// Refuses records with copies from a topic that is denied to the caller, such as its dead letters.
+pub async fn check_copies(
+    context: &Context,
+    topic: &Topic,
+    records: &[Bytes],
+) -> Result<(), Refusal> {
     let backend = &context.server.backend;
     let source = context.remote.ip();
     let caller = context.caller.as_ref().filter(|_| backend.asks() == Asks::Whether);
-    let Some((key, user)) = caller else { return Ok(slice) };
+    let Some((key, user)) = caller else { return Ok(()) };
 
     let prepare =
         |access: &Access| CopyCheck::new(access, user, &topic.name, &[Action::Sub], source);
     let check = Box::pin(backend.user(key, prepare)).await?;
-    let checked = check.and_then(|check| check.records(&slice.records));
-    checked
-        .map_err(|denial| Refusal::new(ResponseError::TopicAuthorizationFailed, denial.remark))?;
-    Ok(slice)
+    let checked = check.and_then(|check| check.records(records));
+    checked.map_err(|denial| Refusal::new(ResponseError::TopicAuthorizationFailed, denial.remark))
 }
 
 /// Replaces the stored messages of each slice by record batches.

@@ -19,6 +19,7 @@ pub mod profile;
 pub mod reads;
 pub mod server;
 pub mod session;
+pub mod share;
 mod skips;
 pub mod topics;
 

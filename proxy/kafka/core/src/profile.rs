@@ -36,7 +36,7 @@ impl Profile {
         self.version = shortened(version);
     }
 
-    pub(crate) fn add_topic(&mut self, stored: &str) {
+    pub fn add_topic(&mut self, stored: &str) {
         if self.topics.len() < TOPICS_MAX && !self.topics.contains(stored) {
             self.topics.insert(stored.to_owned());
         }

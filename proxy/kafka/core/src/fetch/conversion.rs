@@ -1,10 +1,11 @@
 //! Converts the stored messages of one partition to record batches.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_wire::batch::Builder;
+use kafka_wire::batch::{Builder, RecordOf};
 use kafka_wire::codec::Codec;
 use protocol::kafka::records;
 use protocol::record::{Record as Stored, sys_flag};
@@ -34,34 +35,17 @@ pub(super) fn encode(
     Room { bytes: room, mut needs_one }: Room,
     codec: Codec,
 ) -> Result<Encoded, Refusal> {
-    let has_append_time = topic.has_append_time();
     let is_compacted = topic.config.is_compacted();
-    let begin = |offset, capacity| {
-        let mut builder = Builder::new(offset, capacity);
-        builder.has_append_time = has_append_time;
-        builder
-    };
-
-    let mut builder = begin(from, slice.bytes().min(room));
-    let mut earlier = Vec::<u8>::new();
-    let mut done = 0;
+    let mut writer = BatchWriter::new(topic, from, slice.bytes().min(room), codec);
     let mut is_empty = true;
     let next = take_while(slice, from, &mut |stored| {
-        let mut record = match records::to_record(stored, is_compacted) {
-            Ok(record) if needs_one || done + builder.bytes() + record.bytes() <= room => record,
+        let record = match records::to_record(stored, is_compacted) {
+            Ok(record) if needs_one || writer.bytes() + record.bytes() <= room => record,
             Err(error) if is_empty => return Err(corrupt_at(stored, error)),
             _ => return Ok(false),
         };
-        if has_append_time {
-            record.time_ms = stored.store_timestamp;
-        }
 
-        if !builder.accepts(&record) {
-            done += builder.bytes();
-            let full = std::mem::replace(&mut builder, begin(record.offset, 0));
-            earlier.extend(full.finish(record.offset, codec)?);
-        }
-        builder.push(record.offset, &record);
+        writer.push(record, stored.store_timestamp)?;
         needs_one = false;
         is_empty = false;
         Ok(true)
@@ -71,13 +55,58 @@ pub(super) fn encode(
         return Ok(Encoded { batches: Vec::new(), bytes: 0 });
     }
 
-    // A batch without records takes the consumer over a gap.
-    let bytes = done + builder.bytes();
-    let last = builder.finish(next, codec)?;
-    // An empty batch must not count, or a large record of a later partition would never be the
-    // first of a response.
-    let bytes = if is_empty { 0 } else { bytes };
-    Ok(Encoded { batches: vec![earlier.into(), last.into()], bytes })
+    // A batch without records takes the consumer over a gap. It must not count, or a large record
+    // of a later partition would never be the first of a response.
+    let bytes = if is_empty { 0 } else { writer.bytes() };
+    Ok(Encoded { batches: writer.finish(next)?, bytes })
+}
+
+/// Writes records with ascending offsets, and begins another batch where one cannot hold the next.
+pub(crate) struct BatchWriter {
+    builder: Builder,
+    codec: Codec,
+    /// The finished batches, and their size before compression.
+    earlier: Vec<u8>,
+    earlier_bytes: usize,
+}
+
+impl BatchWriter {
+    pub(crate) fn new(topic: &Topic, from: i64, capacity: usize, codec: Codec) -> Self {
+        let mut builder = Builder::new(from, capacity);
+        builder.has_append_time = topic.has_append_time();
+        Self { builder, codec, earlier: Vec::new(), earlier_bytes: 0 }
+    }
+
+    /// The size before compression.
+    pub(crate) fn bytes(&self) -> usize {
+        self.earlier_bytes + self.builder.bytes()
+    }
+
+    #[inline]
+    pub(crate) fn push(
+        &mut self,
+        mut record: RecordOf<Cow<'_, [u8]>>,
+        stored_ms: i64,
+    ) -> Result<(), Refusal> {
+        if self.builder.has_append_time {
+            record.time_ms = stored_ms;
+        }
+
+        if !self.builder.accepts(&record) {
+            self.earlier_bytes += self.builder.bytes();
+            let full = std::mem::replace(&mut self.builder, Builder::new(record.offset, 0));
+            self.builder.has_append_time = full.has_append_time;
+            self.earlier.extend(full.finish(record.offset, self.codec)?);
+        }
+        self.builder.push(record.offset, &record);
+        Ok(())
+    }
+
+    /// Ends the last batch before the offset `next`.
+    pub(crate) fn finish(self, next: i64) -> Result<Vec<Bytes>, Refusal> {
+        let last = self.builder.finish(next, self.codec)?;
+        Ok(vec![self.earlier.into(), last.into()])
+    }
 }
 
 /// The header of a batch whose rest is missing, as at the size limit of a response from Kafka.
