@@ -22,10 +22,15 @@ pub struct Broker {
 
 impl Broker {
     pub fn start(class_path: &str, data: &Path) -> Result<Self> {
+        Self::start_with(class_path, data, "")
+    }
+
+    /// `settings` are further lines of `server.properties`.
+    pub fn start_with(class_path: &str, data: &Path, settings: &str) -> Result<Self> {
         let path = |name: &str| data.join(name).display().to_string();
         let port = free_port()?;
         let file = path("server.properties");
-        std::fs::write(&file, broker_settings(port, &path("log")))?;
+        std::fs::write(&file, broker_settings(port, &path("log")) + settings)?;
         let format =
             ["kafka.tools.StorageTool", "format", "--standalone", "-t", "figures", "-c", &file];
         let formatted = java(class_path, &format).output().context("cannot run java")?;

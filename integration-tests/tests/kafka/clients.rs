@@ -18,18 +18,18 @@ use crate::access::secured;
 use crate::client::{Client, answer, plain, record, retry, text};
 use crate::setup::Site;
 
-fn path(below: &str) -> PathBuf {
+pub(crate) fn path(below: &str) -> PathBuf {
     workspace().join("integration-tests").join(below)
 }
 
 /// A program that is ended after five minutes.
-fn program(name: impl AsRef<std::ffi::OsStr>) -> Command {
+pub(crate) fn program(name: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new("timeout");
     command.arg("300").arg(name).current_dir(path("connectors/kafka-clients"));
     command
 }
 
-fn java(home: &Path, libraries: &str) -> Command {
+pub(crate) fn java(home: &Path, libraries: &str) -> Command {
     let mut command = program("java");
     command.args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]);
     command.arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
@@ -40,7 +40,7 @@ fn java(home: &Path, libraries: &str) -> Command {
 
 /// Runs a program that must succeed, and returns its standard output.
 #[track_caller]
-fn run(mut command: Command, arguments: &str, input: &str) -> String {
+pub(crate) fn run(mut command: Command, arguments: &str, input: &str) -> String {
     command.args(arguments.split_whitespace());
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();

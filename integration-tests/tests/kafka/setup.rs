@@ -55,20 +55,25 @@ impl Site {
 
     /// Returns these broker groups to the last backup. The others, and the proxies, keep running.
     pub(crate) fn restore(&mut self, groups: &[usize]) {
-        let folder = self.data.path().display();
         for &number in groups {
-            self.brokers[number].kill();
-            let data = format!("{folder}/broker-{number}");
-            std::fs::remove_dir_all(&data).unwrap();
-            let settings = format!(
-                "brokerName=broker-{number}\nstorePathRootDir={data}\nmappedFileSizeCommitLog=67108864\n"
-            );
-            std::fs::write(format!("{folder}/conf"), settings).unwrap();
-            self.shell.ok(&format!("backup restore {folder}/backups --config {folder}/conf"), "");
+            self.restore_store(number);
         }
         for &number in groups {
             self.brokers[number] = self.start_broker(number);
         }
+    }
+
+    /// Kills a broker, and replaces its store with the last backup.
+    pub(crate) fn restore_store(&mut self, number: usize) {
+        let folder = self.data.path().display();
+        self.brokers[number].kill();
+        let data = format!("{folder}/broker-{number}");
+        std::fs::remove_dir_all(&data).unwrap();
+        let settings = format!(
+            "brokerName=broker-{number}\nstorePathRootDir={data}\nmappedFileSizeCommitLog=67108864\n"
+        );
+        std::fs::write(format!("{folder}/conf"), settings).unwrap();
+        self.shell.ok(&format!("backup restore {folder}/backups --config {folder}/conf"), "");
     }
 
     /// Waits until a command prints a text, whatever its exit status.

@@ -50,7 +50,7 @@ fn every_version_of_kafka_3_9_is_served_or_is_an_exception_in_the_manual() {
 
 /// Sends a body, and compares the body of the response. Both are hexadecimal, because `kafka-protocol` lacks them.
 #[track_caller]
-fn check(client: &mut Client, key: ApiKey, version: u8, request: &str, response: &str) {
+pub(crate) fn check(client: &mut Client, key: ApiKey, version: u8, request: &str, response: &str) {
     let bytes = |hex: &str| protocol::hex::read(&hex.replace(' ', "")).unwrap();
     let header = [0, key as u8, 0, version, 0, 0, 0, 7, 0, 0];
     client.write_frame(&[&header[..], &bytes(request)].concat()).unwrap();
