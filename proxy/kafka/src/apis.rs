@@ -117,6 +117,7 @@ apis! {
     CreatePartitions 0..=3 => administration::create_partitions,
     IncrementalAlterConfigs 0..=1 => configs::alter,
     DescribeCluster 0..=1 => metadata::describe_cluster,
+    ListConfigResources 0..=1 => crate::config_resources::list,
     DescribeShareGroupOffsets 0..=1 => crate::share::offsets::describe,
     AlterShareGroupOffsets 0..=0 => crate::share::offsets::alter,
     DeleteShareGroupOffsets 0..=0 => crate::share::offsets::delete,

@@ -27,9 +27,9 @@ use crate::topic_changes;
 /// Limit (Kafka): Topics in an administrative request.
 const RESOURCES_MAX: usize = 10_000;
 /// The types of resources.
-const TOPIC: i8 = 2;
-const NODE: i8 = 4;
-const GROUP: i8 = 32;
+pub(crate) const TOPIC: i8 = 2;
+pub(crate) const NODE: i8 = 4;
+pub(crate) const GROUP: i8 = 32;
 /// The sources of values.
 const FROM_TOPIC: i8 = 1;
 pub(crate) const FROM_DEFAULT: i8 = 5;

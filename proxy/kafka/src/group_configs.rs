@@ -1,12 +1,12 @@
 //! Kafka's settings of a group, as tools read and change them. They are the group's attributes,
 //! except for the delivery limit, which is its number of retries plus one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin::update::{additions, put_group};
 use auth::{Action, Operation};
 use kafka_core::error::Refusal;
-use protocol::attributes;
+use protocol::attributes::{self, KAFKA_NAME};
 use protocol::body::SubscriptionGroupConfig;
 use protocol::kafka::group_settings::{
     CONSUMER_HEARTBEAT_MS, CONSUMER_SESSION_MS, SHARE_HEARTBEAT_MS, SHARE_ISOLATION,
@@ -24,6 +24,9 @@ use crate::topics::loader::require_masters;
 const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
 /// Limit (Kafka): The value of a group's `share.delivery.count.limit`.
 const DELIVERIES_MAX: i32 = 10_000;
+
+const DESCRIBE: &[Action] =
+    &[Action::Sub, Action::Get, Action::View, Action::Kafka(Operation::DescribeConfigs)];
 
 /// The types of values in DescribeConfigs.
 const BOOLEAN: i8 = 1;
@@ -62,10 +65,36 @@ pub(crate) fn all_defaults<'a>() -> Wanted<'a> {
 
 /// A group that does not exist has the defaults, as in Kafka.
 pub(crate) async fn describe(context: &Context, name: &str) -> Result<Vec<Setting>, Refusal> {
-    let any = &[Action::Sub, Action::Get, Action::View, Action::Kafka(Operation::DescribeConfigs)];
-    let stored = permit(context, name, any).await?;
+    let stored = permit(context, name, DESCRIBE).await?;
     let copies = Copies::read(&context.server, &stored).await?;
     Ok(settings(copies.config()))
+}
+
+/// The Kafka names of the groups that have settings, as far as the caller may read them.
+pub(crate) async fn list(context: &Context) -> Result<BTreeSet<String>, Refusal> {
+    let server = &context.server;
+    let cluster = server.admin.cluster();
+    let mut names = BTreeSet::new();
+    for master in cluster.masters().await? {
+        let table = server.outages.ask(&master.name, cluster.group_configs(&master.address)).await;
+        // Every master has the settings, so one that is down can be left out.
+        if table.is_err() && server.outages.check(&master.name).is_err() {
+            continue;
+        }
+        for (stored, config) in table?.subscription_group_table {
+            if settings(Some(&config)).iter().any(|setting| setting.is_given) {
+                names.insert(config.attributes.get(KAFKA_NAME).cloned().unwrap_or(stored));
+            }
+        }
+    }
+
+    let mut permitted = BTreeSet::new();
+    for name in names {
+        if permit(context, &name, DESCRIBE).await.is_ok() {
+            permitted.insert(name);
+        }
+    }
+    Ok(permitted)
 }
 
 fn settings(config: Option<&SubscriptionGroupConfig>) -> Vec<Setting> {

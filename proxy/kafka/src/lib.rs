@@ -6,6 +6,7 @@
 mod acls;
 mod administration;
 mod apis;
+mod config_resources;
 mod configs;
 mod connection;
 mod context;

@@ -186,7 +186,7 @@ async fn find(context: &Context, name: &str, may_create: bool) -> Found {
     context.topic(name, DESCRIBE).await
 }
 
-async fn list(context: &Context) -> Result<Vec<(Result<String, u128>, Found)>, Refusal> {
+pub(crate) async fn list(context: &Context) -> Result<Vec<(Result<String, u128>, Found)>, Refusal> {
     let topics = &context.server.topics;
     let mut all = concurrently(topics.list().await?, |(name, config)| async move {
         let found = match config {
