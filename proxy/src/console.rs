@@ -27,7 +27,10 @@ struct File {
 /// The routes of the console. Its files hold no data of the cluster, so they need no authentication.
 pub(crate) fn routes() -> Router {
     // The address is relative, so that it also works behind a path prefix.
-    let redirect = |_| ready(Reply::empty(StatusCode::FOUND).with_header(LOCATION, "console/"));
+    let redirect = |request| {
+        let reply = Reply::empty(StatusCode::FOUND).with_header(LOCATION, "console/");
+        ready(registry_refusal(&request).unwrap_or(reply))
+    };
     Router::new()
         .get("/", redirect)
         .get("/console", redirect)
@@ -38,10 +41,22 @@ pub(crate) fn routes() -> Router {
 /// The routes of a proxy whose console is switched off.
 pub(crate) fn disabled() -> Router {
     let message = "the console is disabled, because this proxy has enableConsole=false";
-    let refuse = move |_| ready(Reply::error(StatusCode::NOT_FOUND, message));
+    let refuse = move |request| {
+        let reply = Reply::error(StatusCode::NOT_FOUND, message);
+        ready(registry_refusal(&request).unwrap_or(reply))
+    };
     ["/", "/console", "/console/"]
         .into_iter()
         .fold(Router::new(), |all, path| all.get(path, refuse))
+}
+
+/// The schema registry also serves its paths without its prefix, but `/` belongs to the console.
+fn registry_refusal(request: &Request) -> Option<Reply> {
+    let message =
+        "this is the path of the console; add `/v1/schema-registry` to the registry's URL";
+    let error = serde_json::json!({"error_code": 404, "message": message});
+    let is_for_registry = request.header("accept")?.contains("vnd.schemaregistry");
+    is_for_registry.then(|| Reply::json(StatusCode::NOT_FOUND, &error))
 }
 
 fn file(name: &str, request: &Request) -> Reply {

@@ -59,8 +59,10 @@ def send(producer: Producer, value: bytes) -> int | None:
 
 
 def main() -> None:
+    # The two runs of a format must find the same schema at both URLs.
+    path = "/v1/schema-registry" if "enforced" in sys.argv else ""
     registry = SchemaRegistryClient(
-        {"url": f"http://{PROXY}/v1/schema-registry", "basic.auth.user.info": "shop:secret"}
+        {"url": f"http://{PROXY}{path}", "basic.auth.user.info": "shop:secret"}
     )
     serialize, deserialize, order = codec(registry)
     context, producer = SerializationContext(TOPIC, MessageField.VALUE), Producer(SERVER)

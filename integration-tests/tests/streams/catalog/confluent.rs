@@ -267,10 +267,45 @@ fn a_subject_has_the_permissions_of_its_topic() {
         ask(&bob, "PUT /v1/buses/default/schemas/orders-value", &json!({"enforce": "reject"})),
         409
     );
+    assert_eq!(ada.get(&format!("/schemas/ids/{hidden}"))["error_code"], 40301);
     for shell in [anonymous, Shell { user: Some(("ada", "a-wrong-secret")), ..anonymous }] {
+        assert_eq!(Api::new(shell).get("/subjects")["error_code"], 401);
         let refusal = Api::new(shell).get("/v1/schema-registry/subjects");
         assert_eq!((&refusal["error_code"], &refusal["message"]), (&json!(401), &refusal["error"]));
     }
+}
+
+#[test]
+fn a_url_without_the_path_leads_to_the_same_registry() {
+    let (_server, api) = start();
+    let (status, registered) = api.call("POST", "/subjects/a%2Fb/versions", &state(&["A"]));
+    assert_eq!(status, 200, "{registered}");
+    assert_eq!(api.get("/subjects"), json!(["a/b"]));
+
+    let by_id = format!("/schemas/ids/{}", registered["id"]);
+    for path in [
+        by_id.as_str(),
+        "/associations/resources/-/orders",
+        "/compatibility/subjects",
+        "/config",
+        "/config/a%2Fb",
+        "/contexts",
+        "/mode",
+        "/mode/a%2Fb",
+        "/schemas",
+        "/subjects/a%2Fb/versions/latest",
+        "/subjects/missing/versions",
+    ] {
+        let get = |root: &str| api.call("GET", &format!("{root}{path}"), &Value::Null);
+        assert_eq!(get(""), get("/v1/schema-registry"), "{path}");
+    }
+
+    let mut curl = std::process::Command::new("curl");
+    curl.args(["-s", "--noproxy", "*", "-H", "accept: application/vnd.schemaregistry.v1+json"]);
+    let output = curl.arg(format!("http://{}/", api.shell.proxy)).output().unwrap();
+    let refusal: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(refusal["error_code"], 404);
+    assert!(refusal["message"].as_str().unwrap().contains("/v1/schema-registry"));
 }
 
 #[test]

@@ -19,6 +19,23 @@ use session::{Refusal, Session, refuse};
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
+/// A client whose URL has no path sends its requests here. No other route of the proxy begins with
+/// one of these segments.
+const ROOT_PATHS: [&str; 12] = [
+    "/associations",
+    "/associations/{*path}",
+    "/compatibility/{*path}",
+    "/config",
+    "/config/{*path}",
+    "/contexts",
+    "/mode",
+    "/mode/{*path}",
+    "/schemas",
+    "/schemas/{*path}",
+    "/subjects",
+    "/subjects/{*path}",
+];
+
 pub(super) fn routes(rows: &mut Rows) {
     let summary = "Confluent's schema registry";
     // The handler checks the permission, because the owner of a subject is stored with it.
@@ -28,7 +45,9 @@ pub(super) fn routes(rows: &mut Rows) {
             .undocumented()
             .amend_refusals(add_error_code);
     }
-    for path in ["/v1/schema-registry/{*path}", "/v1/registry/{bus}/{*path}"] {
+
+    let paths = ["/v1/schema-registry/{*path}", "/v1/registry/{bus}/{*path}"];
+    for path in paths.into_iter().chain(ROOT_PATHS) {
         for method in [Method::GET, Method::PUT, Method::DELETE] {
             rows.add_with_caller(method, path, summary, permission(), serve)
                 .undocumented()
@@ -52,7 +71,11 @@ fn add_error_code(error: &mut Error) {
 
 /// The path is split before it is decoded, because a subject may contain encoded slashes.
 fn segments(request: &Request) -> Vec<String> {
-    let skipped = if request.param("bus").is_empty() { 2 } else { 3 };
+    let skipped = match request.param("bus") {
+        _ if !request.path.starts_with("/v1/") => 0,
+        "" => 2,
+        _ => 3,
+    };
     request.path.split('/').filter(|it| !it.is_empty()).skip(skipped).map(decode_part).collect()
 }
 
