@@ -32,6 +32,9 @@ pub struct Definition {
     pub has_literal_keys: bool,
     /// The default of `independentTables`. It is false for a flow that an earlier release created.
     pub has_independent_tables: bool,
+    /// The default of `mergeSchemas` in a source that reads topics. It is true for a flow that an
+    /// earlier release created.
+    pub merges_schemas: bool,
     root: Node,
 }
 
@@ -62,6 +65,7 @@ impl Definition {
             bus_topics: Vec::new(),
             has_literal_keys: false,
             has_independent_tables: true,
+            merges_schemas: false,
             root,
         })
     }

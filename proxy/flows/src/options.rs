@@ -2,7 +2,7 @@
 
 use events::standby::Copies;
 
-use crate::definition::STATEFUL_KINDS;
+use crate::definition::{Definition, STATEFUL_KINDS};
 use crate::field::{Checked, Field};
 use crate::time::EventTime;
 
@@ -16,6 +16,8 @@ pub struct Options {
     pub on_gap: OnGap,
     /// Whether the other tables of a copy continue while one table waits.
     pub has_independent_tables: bool,
+    /// Whether the source reads topics, and tables of the same name must not share a copy.
+    pub claims_copies: bool,
     pub copies: Copies,
     /// The limit on the state of this flow in one proxy.
     pub state_bytes_max: u64,
@@ -48,8 +50,8 @@ pub enum OnGap {
 }
 
 impl Options {
-    /// `has_independent_tables` is the default of that option.
-    pub(crate) fn compile(flow: &Field<'_>, has_independent_tables: bool) -> Checked<Self> {
+    /// `definition` has the defaults that depend on the release that created the flow.
+    pub(crate) fn compile(flow: &Field<'_>, definition: &Definition) -> Checked<Self> {
         let time = flow.get("time");
         // Only a stateful step reads the time, so a flow without one works with any format.
         let is_stateful =
@@ -73,7 +75,8 @@ impl Options {
             on_gap: flow.optional("onGap", |it| it.choice(&on_gap))?.unwrap_or_default(),
             has_independent_tables: flow
                 .optional("independentTables", Field::boolean)?
-                .unwrap_or(has_independent_tables),
+                .unwrap_or(definition.has_independent_tables),
+            claims_copies: claims_copies(&flow.required("source")?, definition)?,
             copies: flow.optional("copies", |it| it.choice(&copies))?.unwrap_or_default(),
             state_bytes_max: state_bytes_max.unwrap_or(256 << 20),
             backlog_bytes_max: backlog_bytes_max.unwrap_or(1 << 30),
@@ -82,4 +85,15 @@ impl Options {
             has_time_path: time.as_ref().is_some_and(|time| time.get("path").is_some()),
         })
     }
+}
+
+/// The source of a database lists its tables instead, and reads `mergeSchemas` itself.
+fn claims_copies(source: &Field<'_>, definition: &Definition) -> Checked<bool> {
+    if !matches!(source.required("type")?.text()?, "rocketmq" | "bus" | "kafka") {
+        return Ok(false);
+    }
+
+    let setting = source.get("config").and_then(|config| config.get("mergeSchemas"));
+    let merges_schemas = setting.map(|setting| setting.boolean()).transpose()?;
+    Ok(!merges_schemas.unwrap_or(definition.merges_schemas))
 }

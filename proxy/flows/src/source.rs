@@ -89,10 +89,19 @@ impl Source {
             return Err(expr.error("write the condition as the first step: `- filter: {expr: …}`"));
         }
         let (names, spellings) = if kind == SourceKind::Bus {
-            config.only(&["bus", "tags", "sql", "group", "start"])?;
+            config.only(&["bus", "tags", "sql", "group", "start", "mergeSchemas"])?;
             names(&config.required("bus")?, bus_name)?
         } else {
-            config.only(&["topic", "tags", "sql", "group", "start", "nameserver", "namespace"])?;
+            config.only(&[
+                "topic",
+                "tags",
+                "sql",
+                "group",
+                "start",
+                "nameserver",
+                "namespace",
+                "mergeSchemas",
+            ])?;
             names(&config.required("topic")?, |item| topic(item).map(Name::into_stored))?
         };
         if let (Some(_), Some(sql)) = (config.get("tags"), config.get("sql")) {

@@ -19,6 +19,7 @@ const SCENARIOS: &[Scenario] = &[
     ("absent", an_update_with_absent_columns_creates_no_row),
     ("conflicts", a_stale_row_is_replaced_only_on_request),
     ("truncation", a_truncation_ends_and_spares_other_shards),
+    ("namesakes", tables_of_the_same_name_share_a_copy_only_on_request),
     ("rowless", schema_events_and_tombstones_are_skipped),
     ("evolution", tables_grow_by_themselves_and_shrink_by_hand),
     ("zeros", values_that_postgres_cannot_store_are_replaced_unless_refused),
@@ -130,12 +131,15 @@ impl Target<'_> {
     }
 
     fn save(&self, more: Value) {
+        self.save_with_source(more, json!({"topic": self.name, "start": "earliest"}));
+    }
+
+    fn save_with_source(&self, more: Value, source: Value) {
         let mut config = json!({"table": "$.data.source.table", "mode": "cdc"});
         config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         let mut target = self.server.end(&self.name, config);
         target["name"] = "copy".into();
-        let source =
-            json!({"type": "rocketmq", "config": {"topic": self.name, "start": "earliest"}});
+        let source = json!({"type": "rocketmq", "config": source});
         let flow =
             json!({"name": self.name, "source": source, "onError": "stop", "targets": [target]});
         self.cluster.apply(&json!({"flows": [flow]}).to_string());
@@ -288,6 +292,33 @@ fn a_truncation_ends_and_spares_other_shards(target: &Target<'_>) {
     target.expect("SELECT * FROM t ORDER BY id LIMIT 5", "1 2");
     target.sql("DELETE FROM t");
     target.expect("SELECT * FROM t", "3");
+}
+
+fn tables_of_the_same_name_share_a_copy_only_on_request(target: &Target<'_>) {
+    let Target { name, cluster, .. } = target;
+    let row = |database: &str, id: i32, n: i32| {
+        let mut event = change("c", "t", json!({"id": id, "n": n}));
+        event["source"]["db"] = database.into();
+        event
+    };
+    let rows = "SELECT * FROM t ORDER BY id";
+    target.sql("CREATE TABLE t (id int PRIMARY KEY, n int)");
+    target.save(json!({}));
+    target.publish(&[row("shop", 1, 1), row("archive", 1, 2), row("shop", 2, 3)]);
+    target.expect_wait("archive.t and shop.t have the same copy");
+    target.expect(rows, "1|1");
+
+    // A changed definition starts the task again, and the refused table then comes first.
+    target.save(json!({"unknownFields": "ignore"}));
+    target.expect_wait(&format!("`ferromq flow skip {name} copy`"));
+    cluster.ok(&format!("flow skip {name} copy --yes"), "");
+    target.expect(rows, "1|1 2|3");
+
+    target.publish(&[row("archive", 2, 4)]);
+    target.expect_wait("have the same copy");
+    let source = json!({"topic": name, "start": "earliest", "mergeSchemas": true});
+    target.save_with_source(json!({}), source);
+    target.expect(rows, "1|1 2|4");
 }
 
 fn schema_events_and_tombstones_are_skipped(target: &Target<'_>) {

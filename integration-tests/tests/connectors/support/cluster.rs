@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use integration_tests::cluster::{self, Process};
+use integration_tests::scrape;
 use integration_tests::shell::{self, Shell};
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -67,7 +68,7 @@ impl Cluster {
     pub(crate) fn start_proxy(&self) -> u32 {
         let [key, files] = [self.data.path().join("events.key"), self.file_directory()];
         let [key, files] = [key.to_str().unwrap(), files.to_str().unwrap()];
-        let settings = [("httpPort", "off"), ("eventKeyFile", key), ("eventFileDirectory", files)];
+        let settings = [("httpPort", "0"), ("eventKeyFile", key), ("eventFileDirectory", files)];
         let (proxy, _) = cluster::proxy(self.nameserver, &settings).unwrap();
         let id = proxy.id();
         locked(&self.proxies).push(proxy);
@@ -103,6 +104,12 @@ impl Cluster {
         let proxies = locked(&self.proxies);
         let server = locked(&self.server);
         [&*server].into_iter().chain(&*killed).chain(&*proxies).map(Process::said).collect()
+    }
+
+    /// The value of a metric in the newest proxy.
+    pub(crate) fn metric(&self, name: &str) -> Option<f64> {
+        let port = scrape::port(locked(&self.proxies).last()?).unwrap();
+        scrape::value(&scrape::get(port, "/metrics").unwrap(), &[name])
     }
 
     /// Sends a request to the HTTP API, and returns the status and the body.

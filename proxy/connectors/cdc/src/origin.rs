@@ -38,8 +38,9 @@ impl Origin {
     /// The error of a truncation if the table has rows and other origins.
     pub fn refusal(table: &str) -> SinkError {
         SinkError::refused(format!(
-            "the source has truncated a table, but {table} also has rows from another table or flow; delete the rows \
-             of the truncated table yourself and run `ferromq flow skip`, or empty {table} to let the truncation pass"
+            "the source has truncated a table, but {table} also has rows from another table or \
+             flow; delete the rows of the truncated table yourself and skip the truncation, or \
+             empty {table} to let it pass"
         ))
     }
 }

@@ -75,8 +75,8 @@ struct NetChange<'a> {
 impl Destination {
     pub fn missing_row(table: &str) -> SinkError {
         SinkError::refused(format!(
-            "an update lacks its unchanged columns, and {table} does not have the row; skip the event with \
-             `ferromq flow skip`, and then copy the table again with `ferromq flow snapshot`"
+            "an update lacks its unchanged columns, and {table} does not have the row; skip the \
+             update, and then take a new snapshot of the table"
         ))
     }
 

@@ -63,6 +63,14 @@ pub const SOURCE: SourceConnector = SourceConnector {
         registry::CONNECTION,
         Parameter::setting("decodeKeys", ValueKind::Boolean, "Whether `registry` decodes keys as well as values.")
             .with_default("false"),
+        // The flow reads this parameter, as it does for its own topics.
+        Parameter::setting(
+            "mergeSchemas",
+            ValueKind::Boolean,
+            "Whether the changes of tables with the same name in several schemas or databases may \
+             share a copy whose name is computed, as shards do.",
+        )
+        .with_default("false"),
     ],
     // A position contains the id of its topic, so another cluster is detected as a gap.
     identifying: &[],

@@ -137,6 +137,7 @@ impl Catalog {
                 && known.record.bus_topics == record.bus_topics
                 && known.record.plain_keys == record.plain_keys
                 && known.record.independent_tables == record.independent_tables
+                && known.record.separate_schemas == record.separate_schemas
         });
         let plan = match same_definition.and_then(|known| known.compiled.as_ref().ok()) {
             Some(flow) => Ok(flow.plan.clone()),

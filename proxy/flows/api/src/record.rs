@@ -39,6 +39,9 @@ pub(crate) struct Record {
     /// See [`Definition::has_independent_tables`]. It is set when the flow is created.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) independent_tables: bool,
+    /// The opposite of [`Definition::merges_schemas`]. It is set when the flow is created.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) separate_schemas: bool,
     pub(crate) paused: bool,
     /// The reason, if a proxy paused the flow and not a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,6 +93,7 @@ impl Record {
         definition.bus_topics.clone_from(&self.bus_topics);
         definition.has_literal_keys = !self.plain_keys;
         definition.has_independent_tables = self.independent_tables;
+        definition.merges_schemas = !self.separate_schemas;
         Ok(definition)
     }
 
@@ -163,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tables_of_an_earlier_release_wait_together() {
+    fn the_tables_of_an_earlier_release_wait_together_and_share_copies() {
         let identity = json!({"id": "00000000000000aa", "startedMs": 1, "homes": ["a"],
             "positionResets": 0, "stateResets": 0, "stateHomes": ["a"]});
         let stored = json!({"identity": identity, "revision": 3, "definition": r#"{"name":"f"}"#,
@@ -171,5 +175,6 @@ mod tests {
             "modifiedMs": 1});
         let changed = Record::deserialize(&stored).unwrap().next();
         assert!(!changed.parse().unwrap().has_independent_tables);
+        assert!(changed.parse().unwrap().merges_schemas);
     }
 }

@@ -1,6 +1,6 @@
 //! The events that wait in the outboxes of a flow for its copies of tables.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -55,6 +55,15 @@ impl Backlog {
             has_passed &= unread.start >= *self.ends.entry(key).or_insert(unread.end);
         }
         Ok(has_passed)
+    }
+
+    /// The stored [`Work::claims`] of each task.
+    pub(crate) async fn claims(&self) -> worker::Result<Vec<BTreeMap<String, u64>>> {
+        let mut claims = Vec::new();
+        for task in &self.tasks {
+            claims.extend(task.stored().await?.map(|checkpoint| checkpoint.work.claims));
+        }
+        Ok(claims)
     }
 
     /// The reason why the events of a table wait, if they do.

@@ -117,6 +117,9 @@ pub(crate) struct Work {
     /// oldest unfinished event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) split: Option<Split>,
+    /// By the full name of each table whose changes come from a topic, a hash of its copy.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) claims: BTreeMap<String, u64>,
 }
 
 /// The positions of a copy whose tables are out of step.

@@ -44,8 +44,10 @@ pub(crate) struct Deliverer {
     /// [`TablePlace::is_ahead`], if the reader tracks tables. The error of one table then ends a
     /// write, because the reader decides what waits.
     pub(crate) is_ahead: Option<bool>,
-    /// The tables that the source no longer has. Their events from before a reset are skipped.
+    /// The tables that the source no longer reads. Their events from before a reset are skipped.
     pub(crate) dropped_tables: BTreeSet<String>,
+    /// By [`Parcel::changed_table`], the reason why a table may not write to its copy.
+    pub(crate) refused_tables: BTreeMap<String, String>,
     /// The task that reads the outbox, if there is one.
     pub(crate) spec: Option<Spec>,
     opened: Mutex<Option<Arc<Opened>>>,
@@ -92,6 +94,7 @@ impl Deliverer {
             accepted: None,
             is_ahead: None,
             dropped_tables: BTreeSet::new(),
+            refused_tables: BTreeMap::new(),
             spec: None,
             opened: Mutex::default(),
             namesakes: Namesakes::default(),
@@ -253,13 +256,15 @@ impl Deliverer {
             if is_skipped || skips.any(|skip| skip.subject.is_none()) {
                 Ok(self.instance.accepted_dead_letter(&parcel.event, failure, origin))
             } else {
-                self.instance.dead_letter(&parcel.event, failure, origin)
+                // Only the events of an outbox can be skipped.
+                let can_skip = parcel.stored.is_some();
+                self.instance.dead_letter_or_stop(&parcel.event, failure, origin, can_skip)
             }
         };
 
         let skipped = skipped.into_iter().map(|parcel| {
             let reason = if self.is_obsolete(parcel) {
-                "skipped by `flow reset`, because the source no longer has the table"
+                "skipped by `flow reset`, because the source no longer reads the table"
             } else {
                 "skipped by `flow skip`"
             };
@@ -435,6 +440,13 @@ impl Deliverer {
         target: &CompiledTarget,
         batch: &[&Parcel],
     ) -> Result<(), SinkError> {
+        if !self.refused_tables.is_empty()
+            && let Some(reason) =
+                batch.iter().find_map(|parcel| self.refused_tables.get(&parcel.changed_table()?))
+        {
+            return Err(SinkError::refused(reason));
+        }
+
         let outside = self.instance.outside.iter().flatten().next();
         let Some(database) = outside.and_then(|outside| outside.source.database()) else {
             return Ok(());
@@ -465,7 +477,7 @@ impl Deliverer {
         let Some(other) = other.map_err(SinkError::retryable)? else { return Ok(()) };
         Err(SinkError::refused(format!(
             "the source has truncated a table, but its copy also has the rows of {other}; delete \
-             the rows of the truncated table yourself, and run `ferromq flow skip`"
+             the rows of the truncated table yourself, and then skip the truncation"
         )))
     }
 

@@ -10,6 +10,7 @@ mod brokers;
 mod census;
 mod check;
 mod checkpoint;
+mod claims;
 mod clocks;
 mod compacted;
 mod copies;

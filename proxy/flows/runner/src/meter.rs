@@ -59,6 +59,8 @@ pub(crate) struct TaskMeter {
     catching_up: AtomicU64,
     /// The store time of the last input, and the time at which the task began to wait for more.
     input: Mutex<(Option<i64>, Option<i64>)>,
+    /// The store time of the oldest event that the task has passed, because its table is behind.
+    passed_ms: Mutex<Option<i64>>,
 }
 
 /// The pauses between attempts at one operation. The task shows the reason until the operation succeeds or this value is
@@ -126,6 +128,7 @@ impl TaskMeter {
             state_bytes: AtomicU64::new(0),
             catching_up: AtomicU64::new(0),
             input: Mutex::default(),
+            passed_ms: Mutex::default(),
         })
     }
 
@@ -168,6 +171,10 @@ impl TaskMeter {
         self.input.lock().1.get_or_insert(now_ms);
     }
 
+    pub(crate) fn set_oldest_passed(&self, stored_ms: Option<i64>) {
+        *self.passed_ms.lock() = stored_ms;
+    }
+
     fn lag_ms(&self, now_ms: i64) -> i64 {
         let input = *self.input.lock();
         let lag_ms = match input {
@@ -178,7 +185,8 @@ impl TaskMeter {
             }
             (Some(_), Some(_)) => 0,
         };
-        lag_ms.max(0)
+        let of_tables_ms = self.passed_ms.lock().map_or(0, |stored_ms| now_ms - stored_ms);
+        lag_ms.max(of_tables_ms).max(0)
     }
 }
 

@@ -2,12 +2,14 @@
 //!
 //! A target such as `table: $.data.source.table` means one copy for each table. No target stores
 //! which table came first, so the source's tables decide, and either table can be refused.
+//! Changes from a topic are checked in `claims.rs`.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use connector::{CompiledTarget, Context, Database, SinkError, TableName};
 use events::event::Event;
+use events::rule::Target;
 use flow::Plan;
 use parking_lot::Mutex;
 
@@ -33,9 +35,9 @@ pub(crate) struct Route<'a> {
 
 /// The schema, if the target has that parameter, and the table, index or prefix of a copy.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
-    schema: Option<String>,
-    name: String,
+pub(crate) struct Place {
+    pub(crate) schema: Option<String>,
+    pub(crate) name: String,
 }
 
 /// The problem of each copy that would get the rows of namesakes. Other checks report a source or a
@@ -88,7 +90,7 @@ impl Namesakes {
             .map_err(|error| SinkError::retryable(format!("{UNLISTED}: {error}")))?;
 
         // The event's own table can have been dropped since.
-        let place = route.place(event);
+        let place = place(route.target, event);
         let mut alone = vec![subject.clone()];
         for ((name, other_place), sharers) in route.sharers(&tables) {
             let is_namesake = |table: &&TableName| table.to_string() != *subject;
@@ -109,13 +111,8 @@ impl Namesakes {
 }
 
 impl Route<'_> {
-    /// A constant name says that all tables are meant to share the copy.
     pub(crate) fn needs_check(&self) -> bool {
-        let target = &self.target.target;
-        let name = listing::PLACES.iter().find_map(|key| target.config.get(*key));
-        self.database.separates_namesakes()
-            && flow::is_copy(target)
-            && name.is_some_and(|name| name.constant().is_none())
+        self.database.separates_namesakes() && has_computed_copies(&self.target.target)
     }
 
     /// The tables that the target gets, by their name without the namespace and by their copy.
@@ -127,22 +124,28 @@ impl Route<'_> {
         for table in tables {
             let probe = self.database.probe(table);
             if self.plan.may_select(self.index, &probe)
-                && let Some(place) = self.place(&probe)
+                && let Some(place) = place(self.target, &probe)
             {
                 sharers.entry((table.1.as_str(), place)).or_default().push(table);
             }
         }
         sharers
     }
+}
 
-    fn place(&self, event: &Event) -> Option<Place> {
-        let schema = if self.target.target.config.contains_key("schema") {
-            Some(listing::parameter(self.target, "schema", event)?)
-        } else {
-            None
-        };
-        Some(Place { schema, name: listing::place(self.target, event)? })
-    }
+/// A constant name says that all tables are meant to share the copy.
+pub(crate) fn has_computed_copies(target: &Target) -> bool {
+    let name = listing::PLACES.iter().find_map(|key| target.config.get(*key));
+    flow::is_copy(target) && name.is_some_and(|name| name.constant().is_none())
+}
+
+pub(crate) fn place(target: &CompiledTarget, event: &Event) -> Option<Place> {
+    let schema = if target.target.config.contains_key("schema") {
+        Some(listing::parameter(target, "schema", event)?)
+    } else {
+        None
+    };
+    Some(Place { schema, name: listing::place(target, event)? })
 }
 
 fn conflict(table: &str, other: &TableName) -> String {

@@ -11,6 +11,7 @@ use remoting::clock;
 
 use crate::batch::{Cursor, Job, Outcome};
 use crate::checkpoint::{Position, Work};
+use crate::claims::Claims;
 use crate::delivery::Deliverer;
 use crate::draft::{self, Choice, Destination, Draft, Envelope};
 use crate::parcel::Parcel;
@@ -35,7 +36,10 @@ pub(crate) struct TargetReader {
     cursor: Cursor,
     tag: String,
     deliverer: Deliverer,
+    claims: Claims,
     batch: Option<rule::Batch>,
+    /// The position before the held events.
+    finished: Position,
     /// The events that wait for their batch to fill, their size, and the time at which the first of
     /// them was read.
     held: Vec<Parcel>,
@@ -66,11 +70,12 @@ impl TargetReader {
         deliverer: Deliverer,
         batch: Option<rule::Batch>,
     ) -> Self {
-        let cursor = Cursor::new(work);
         Self {
-            cursor,
+            finished: work.positions[0].clone(),
+            cursor: Cursor::new(work),
             tag,
             deliverer,
+            claims: Claims::default(),
             batch,
             held: Vec::new(),
             held_bytes: 0,
@@ -84,8 +89,8 @@ impl TargetReader {
         self.cursor.backlog.extend(job.pulls);
         if self.held.is_empty() {
             self.held_since_ms = clock::now_ms();
-            let offset = self.cursor.work.positions[0].offset;
-            large::forget_before(&mut self.cursor.work, offset);
+            self.finished.clone_from(&self.cursor.work.positions[0]);
+            large::forget_before(&mut self.cursor.work, self.finished.offset);
         }
 
         let events_max = self.batch.map_or(self.round_events, |batch| batch.count);
@@ -113,6 +118,11 @@ impl TargetReader {
             return Ok(Outcome { wake_ms: Some(due_ms), ..Outcome::default() });
         }
 
+        if self.claims.settle(&mut self.deliverer, &mut self.cursor.work, &self.held).await? {
+            self.cursor.is_dirty = true;
+            return Ok(self.commit(Vec::new()));
+        }
+
         // If a truncation is refused, the user deletes the rows. No attempt may write them again
         // after that.
         let length = 1 + self.held[1..].iter().take_while(|parcel| !parcel.is_truncation()).count();
@@ -130,18 +140,20 @@ impl TargetReader {
 
         count(&mut self.cursor.work, self.deliverer.name(), parcels.len(), dead.len());
         self.cursor.is_dirty = true;
-        let mut outcome = self.cursor.finish(dead, true);
+        self.finished.offset = parcels[length - 1].offset() + 1;
+        self.finished.last = parcels[length - 1].stored;
+        Ok(self.commit(dead))
+    }
 
-        // The committed position must not pass the events that are still held.
-        let last = parcels[length - 1].stored.filter(|_| !self.held.is_empty());
-        if let (Some(batch), Some((offset, _))) = (&mut outcome.batch, last) {
-            let position = &mut batch.work.positions[0];
-            position.offset = offset + 1;
-            position.last = last;
+    /// Commits a position that does not pass the events that are still held.
+    fn commit(&mut self, dead: Vec<Draft>) -> Outcome {
+        let mut outcome = self.cursor.finish(dead, true);
+        if let Some(batch) = outcome.batch.as_mut().filter(|_| !self.held.is_empty()) {
+            batch.work.positions[0].clone_from(&self.finished);
             outcome.has_more = true;
             outcome.is_barrier = true;
         }
-        Ok(outcome)
+        outcome
     }
 }
 

@@ -2,8 +2,9 @@
 
 use backend::Entry;
 use connector::Delivery;
-use events::event::{Event, TRACEPARENT};
+use events::event::{DataForm, Event, TRACEPARENT};
 use flow_state::{Stamp, payload};
+use json::scan;
 use protocol::properties;
 
 use crate::draft::{self, Envelope};
@@ -37,6 +38,20 @@ impl Parcel {
         self.event.subject.as_deref().unwrap_or_default()
     }
 
+    /// `DATABASE.SCHEMA.TABLE`, as far as the envelope of Debezium or Canal has these names. Unlike
+    /// the subject, it is also known for the changes that other tools write.
+    pub(crate) fn changed_table(&self) -> Option<String> {
+        let DataForm::Json(data) = self.event.data_form() else { return None };
+        let data = data.trim_ascii();
+        let envelope = object(data, "payload").unwrap_or(data);
+        let source = object(envelope, "source").unwrap_or(envelope);
+
+        let text = |key: &str| scan::string(member(source, key)?);
+        let table = text("table")?;
+        let names = [text("db").or_else(|| text("database")), text("schema"), Some(table)];
+        Some(Vec::from_iter(names.into_iter().flatten()).join("."))
+    }
+
     /// The offset of the outbox message.
     pub(crate) fn offset(&self) -> i64 {
         self.stored.map_or(0, |(offset, _)| offset)
@@ -67,6 +82,14 @@ impl Parcel {
     }
 }
 
+fn member<'j>(json: &'j str, key: &str) -> Option<&'j str> {
+    scan::members(json).find(|member| member.has_key(key)).map(|member| member.value)
+}
+
+fn object<'j>(json: &'j str, key: &str) -> Option<&'j str> {
+    member(json, key).filter(|value| value.starts_with('{'))
+}
+
 /// Encodes an event for the outbox. The binary form is faster, but releases without connectors cannot read it.
 pub(crate) fn encode(event: &Event, may_pack: bool, body_bytes_max: usize) -> Entry {
     let packed =
@@ -80,6 +103,22 @@ pub(crate) fn encode(event: &Event, may_pack: bool, body_bytes_max: usize) -> En
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_envelope_names_its_table() {
+        for (data, expected) in [
+            (r#"{"source":{"db":"shop","schema":"public","table":"t"}}"#, Some("shop.public.t")),
+            (r#" {"schema":{},"payload":{"source":{"db":"shop","table":"t"}}}"#, Some("shop.t")),
+            (r#"{"type":"INSERT","database":"shop","schema":null,"table":"t"}"#, Some("shop.t")),
+            (r#"{"source":{"db":"shop","table":null}}"#, None),
+            ("null", None),
+            ("[1]", None),
+        ] {
+            let event = Event { data: Some(data.into()), ..Event::new("1", "/s", "t") };
+            let parcel = Parcel { event, envelope: Envelope::default(), stored: None };
+            assert_eq!(parcel.changed_table().as_deref(), expected, "{data}");
+        }
+    }
 
     #[test]
     fn a_header_cannot_pose_as_the_source_record() {

@@ -148,8 +148,19 @@ impl Instance {
     pub(crate) fn dead_letter(
         &self,
         event: &Event,
+        failure: Failure,
+        origin: Option<Origin>,
+    ) -> worker::Result<Draft> {
+        self.dead_letter_or_stop(event, failure, origin, false)
+    }
+
+    /// Like [`Self::dead_letter`]. `can_skip` says whether `flow skip` applies to the event.
+    pub(crate) fn dead_letter_or_stop(
+        &self,
+        event: &Event,
         mut failure: Failure,
         origin: Option<Origin>,
+        can_skip: bool,
     ) -> worker::Result<Draft> {
         // A source reports a gap as a dead letter only with `onGap: skip`.
         let is_gap = failure.kind == "source" && event.kind.ends_with(".gap");
@@ -158,7 +169,7 @@ impl Instance {
             && self.flow.plan.stops_for(failure.target.as_deref())
         {
             failure.position = self.position(origin).or(failure.position);
-            return Err(Error::Invalid(stop_reason(&self.flow.plan, event, &failure)));
+            return Err(Error::Invalid(stop_reason(&self.flow.plan, event, &failure, can_skip)));
         }
         Ok(self.accepted_dead_letter(event, failure, origin))
     }
@@ -204,7 +215,7 @@ pub(crate) fn is_built_in(target: &Target) -> bool {
 }
 
 /// The reason that a task shows when it must not store a dead letter.
-fn stop_reason(plan: &flow::Plan, event: &Event, failure: &Failure) -> String {
+fn stop_reason(plan: &flow::Plan, event: &Event, failure: &Failure, can_skip: bool) -> String {
     let subject = match (failure.step, &failure.target, &failure.topic) {
         (Some(step), ..) => format!("step {step} ({})", failure.kind),
         (None, Some(target), _) => format!("the target `{target}`"),
@@ -215,19 +226,20 @@ fn stop_reason(plan: &flow::Plan, event: &Event, failure: &Failure) -> String {
     let position = failure.position.as_ref().map(|it| format!(" for the message `{it}`"));
     let position = position.unwrap_or_default();
     let reason = &failure.reason;
+    let skipped_at = failure.target.as_ref().filter(|_| can_skip);
+    let skip = skipped_at.map(|target| format!("run `ferromq flow skip {} {target}`", plan.name()));
     if plan.options().on_error == flow::OnError::Stop {
+        let skip = skip.map(|skip| format!(", or {skip}")).unwrap_or_default();
         return format!(
-            "{subject} fails{line}{position}: {reason}; change the flow, or remove `onError: stop` to store a dead letter"
+            "{subject} fails{line}{position}: {reason}; change the flow, or remove `onError: stop` \
+             to store a dead letter{skip}"
         );
     }
+
     let row = event.attribute("partitionkey").or(event.subject.as_deref());
     let row =
         row.map_or(position, |it| format!(" for `{}`", it.chars().take(200).collect::<String>()));
-    let outside = plan.targets().iter().map(|it| &it.target).filter(|it| !crate::is_inside(it));
-    let way_out = match outside.into_iter().find(|it| Some(&it.name) == failure.target.as_ref()) {
-        Some(target) => format!("run `ferromq flow skip {} {}`", plan.name(), target.name),
-        None => "exclude the table, or set `onError: deadLetter`".to_owned(),
-    };
+    let way_out = skip.as_deref().unwrap_or("exclude the table, or set `onError: deadLetter`");
     format!(
         "{subject} fails{line}{row}: {reason}; the flow waits, because the copy would be wrong without this change; \
          correct the cause, or {way_out}"

@@ -10,6 +10,7 @@ use remoting::clock;
 
 use crate::batch::{Cursor, Job, Outcome};
 use crate::checkpoint::{Accepted, Position, Work};
+use crate::claims::Claims;
 use crate::delivery::Deliverer;
 use crate::draft::Draft;
 use crate::journal::StateWrite;
@@ -21,6 +22,7 @@ pub(crate) struct StreamReader {
     cursor: Cursor,
     tag: String,
     deliverer: Deliverer,
+    claims: Claims,
     limits: rule::Batch,
     stores_ranges: bool,
     /// The number of the last event of the committed range. It is the task's state, which older releases leave as it is.
@@ -49,6 +51,7 @@ impl StreamReader {
             cursor: Cursor::new(work),
             tag,
             deliverer,
+            claims: Claims::default(),
             limits,
             stores_ranges,
             range_end: state.try_into().ok().map(i64::from_be_bytes).filter(|_| stores_ranges),
@@ -80,6 +83,12 @@ impl StreamReader {
             let state = Bytes::copy_from_slice(&end.unwrap_or_default().to_be_bytes());
             return Ok(self.commit(StateWrite::Snapshot(state), Vec::new(), true));
         }
+
+        let parcels = &self.held[..length];
+        if self.claims.settle(&mut self.deliverer, &mut self.cursor.work, parcels).await? {
+            return Ok(self.commit(StateWrite::Changes(Bytes::new()), Vec::new(), true));
+        }
+
         self.planned.pop();
         self.deliverer.accepted = self.deliverer.to_keep(self.cursor.work.accepted, &self.held[0]);
         let Some(dead) = Box::pin(self.deliverer.write_once(&self.held[..length])).await? else {

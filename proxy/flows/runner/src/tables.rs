@@ -132,6 +132,8 @@ impl TableReader {
                 return Ok(self.outcome(Vec::new(), job.is_last));
             }
         };
+
+        task.meter.set_oldest_passed(self.groups.iter().filter_map(|group| group.oldest_ms).min());
         Ok(self.outcome(dead, true))
     }
 
@@ -244,6 +246,9 @@ impl TableReader {
 
         // The group is removed meanwhile. After an error, the task starts again anyway.
         let mut group = self.groups.remove(index);
+        let first = page.parcels.first().map_or(page.next.last, |parcel| parcel.stored);
+        group.oldest_ms = first.map(|(_, stored_ms)| stored_ms);
+
         let is_ahead = self.groups.iter().any(|other| other.offset() < page.next.offset);
         let parcels = page.parcels.iter().collect();
         let written = self.writer.write(&mut self.cursor.work, parcels, is_ahead).await;

@@ -63,6 +63,8 @@ fn a_table_waits_with_its_foreign_keys_and_catches_up_exactly_once() {
     assert!(case.reason_of("t").contains("`note`"));
     assert_eq!(["t", "child", "other"].map(|table| case.count_in_copy(table)), ["0"; 3]);
     case.cluster.ok("flow verify copy free", "");
+    let lag = || case.cluster.metric("ferromq_flow_lag_seconds").unwrap_or_default();
+    case.cluster.wait("copy", "the lag of the waiting tables", || lag() > 10.0);
 
     case.follow_advice("t");
     write(3);
@@ -75,9 +77,47 @@ fn a_table_waits_with_its_foreign_keys_and_catches_up_exactly_once() {
     case.follow_advice("other");
     case.wait_until_equal(&["other"]);
     case.wait_until_running();
+    case.cluster.wait("copy", "no lag", || lag() == 0.0);
     assert_eq!(case.count_in_copy("applied WHERE name = 'free'"), "7500");
     assert_eq!(case.count_in_copy("applied WHERE name = 't'"), "7505");
     assert_eq!(case.cluster.status("copy")["dead"], 0);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn each_reason_names_the_skip_that_resolves_it() {
+    let case = Case::start(SCHEMA, "", json!({"tables": "public.*"}));
+    case.sql(
+        "ALTER TABLE free ADD n int, ADD long text; ALTER TABLE free ALTER long SET STORAGE EXTERNAL",
+    );
+    case.server.sql("copy", "ALTER TABLE free ADD n int, ADD long text; DROP TABLE other");
+    case.sql("INSERT INTO other VALUES (1); INSERT INTO free VALUES (1, 1, repeat('x', 9000))");
+    case.wait_until_equal(&["free"]);
+
+    case.server.sql("copy", "DELETE FROM free");
+    case.sql("UPDATE free SET n = 2");
+    let reason = case.reason_of("free");
+    assert!(reason.contains("lacks its unchanged columns"), "{reason}");
+    let commands =
+        Vec::from_iter(reason.split('`').filter_map(|part| part.strip_prefix("ferromq ")));
+    let [skip, snapshot] = commands[..] else { panic!("{reason}") };
+    case.cluster.ok(&format!("{skip} --yes"), "");
+    case.cluster.ok(snapshot, "");
+    case.wait_until_equal(&["free"]);
+    assert_eq!(case.cluster.status("copy")["dead"], 1);
+
+    case.save(json!({"tables": ["public.t", "public.free"]}));
+    case.cluster.wait_for_reason("copy", "the flow no longer reads this table");
+    case.cluster.ok("flow skip copy out0 --subject public.other --yes", "");
+    case.wait_until_running();
+
+    // The loss of commits concerns all tables.
+    case.server.sql("copy", "DELETE FROM ferromq_positions");
+    case.sql("INSERT INTO t VALUES (1, 1)");
+    let reason = case.cluster.wait_for_reason("copy", "lacks changes");
+    assert!(!reason.contains("--subject"), "{reason}");
+    case.cluster.ok("flow skip copy out0 --yes", "");
+    case.wait_until_equal(&["t"]);
 }
 
 #[test]
@@ -98,11 +138,12 @@ fn without_independent_tables_all_wait_until_a_reset_skips_a_dropped_table() {
     assert!(reason.contains("stops all tables") && reason.contains("CREATE TABLE"), "{reason}");
 
     case.sql("DROP TABLE other");
-    case.cluster.wait_for_reason("copy", "`ferromq flow skip copy out0 --subject public.other`");
+    let skip = "so run `ferromq flow skip copy out0 --subject public.other`";
+    case.cluster.wait_for_reason("copy", &format!("has dropped or renamed this table, {skip}"));
     assert_eq!(case.count_in_copy("free"), "1");
 
     case.cluster.ok("flow reset copy --yes", "");
     case.server.wait_for_copy(&case.cluster, "copy", &digest("free"));
     case.wait_until_running();
-    assert!(case.cluster.json("flow dead copy").to_string().contains("no longer has the table"));
+    assert!(case.cluster.json("flow dead copy").to_string().contains("no longer reads the table"));
 }

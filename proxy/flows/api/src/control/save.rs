@@ -323,6 +323,7 @@ impl Control {
             bus_topics: draft.bus_topics.clone(),
             plain_keys: draft.plan.stages() > 1,
             independent_tables: true,
+            separate_schemas: true,
             paused: options.paused.unwrap_or(false),
             pause_reason: None,
             roles: crate::role::Roles::new(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use connector::{SinkError, SourceTable};
+use connector::{SinkError, SourceTable, TableName};
 
 use crate::delivery::Deliverer;
 use crate::parcel::Parcel;
@@ -14,8 +14,10 @@ const ROW_CHARS_MAX: usize = 200;
 
 /// The result of comparing a table with its copy.
 enum Diagnosis {
-    /// The source no longer has the table.
-    Dropped,
+    /// The database has no table of this name.
+    Missing,
+    /// The table exists, but the flow no longer reads it.
+    Deselected,
     /// These statements make the copy fit the table.
     Fixable(String),
     Unknown,
@@ -31,7 +33,8 @@ pub(super) async fn reason(
     let table = parcel.table();
     let diagnosis = outside::limited(TIMEOUT, Box::pin(diagnose(deliverer, table))).await;
     let diagnosis = diagnosis.ok().flatten().unwrap_or(Diagnosis::Unknown);
-    if matches!(diagnosis, Diagnosis::Dropped) && deliverer.precedes_reset(parcel) {
+    let is_unread = matches!(diagnosis, Diagnosis::Missing | Diagnosis::Deselected);
+    if is_unread && deliverer.precedes_reset(parcel) {
         deliverer.dropped_tables.insert(table.to_owned());
         return None;
     }
@@ -40,15 +43,20 @@ pub(super) async fn reason(
     let target = deliverer.name();
     let skip = format!("ferromq flow skip {} {target} --subject {table}", plan.name());
     let remedy = match diagnosis {
-        Diagnosis::Dropped => {
-            format!("; the source no longer has this table, so run `{skip}`")
+        Diagnosis::Missing => {
+            format!("; the source has dropped or renamed this table, so run `{skip}`")
+        }
+        Diagnosis::Deselected => {
+            format!("; the flow no longer reads this table, so run `{skip}`")
         }
         // The target's error has the statement that it wants the user to run.
         _ if parcel.event.kind.ends_with(".schema") && error.is_retryable => String::new(),
         Diagnosis::Fixable(statements) => format!("; to continue, run at the target: {statements}"),
-        Diagnosis::Unknown => {
-            format!("; correct the cause, or skip all waiting changes of this table with `{skip}`")
-        }
+        Diagnosis::Unknown => format!(
+            "; correct the cause, or skip all waiting changes of this table with `{skip}`, and \
+             then run `ferromq flow snapshot {} {table}`",
+            plan.name()
+        ),
     };
 
     let waits = if plan.options().has_independent_tables { "waits" } else { "stops all tables" };
@@ -75,10 +83,14 @@ async fn diagnose(deliverer: &Deliverer, table: &str) -> Option<Diagnosis> {
 
     let database = copies::database(instance).ok()?;
     let tables = database.tables().await.ok()?;
+    let mut session = database.connect().await.ok()?;
     let Some(name) = tables.into_iter().find(|name| name.to_string() == table) else {
-        return Some(Diagnosis::Dropped);
+        let (namespace, name) = table.split_once('.')?;
+        let name = TableName(namespace.to_owned(), name.to_owned());
+        let exists = session.shape(&name).await.ok()?.is_some();
+        return Some(if exists { Diagnosis::Deselected } else { Diagnosis::Missing });
     };
-    let shape = database.connect().await.ok()?.shape(&name).await.ok()??;
+    let shape = session.shape(&name).await.ok()??;
 
     let sink = copies::open_sink(instance, deliverer.index).ok()?;
     let source = [SourceTable { probe: database.probe(&name), name, shape }];

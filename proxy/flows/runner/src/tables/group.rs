@@ -27,6 +27,8 @@ pub(super) struct Group {
     pub(super) due: Instant,
     /// The length of the next batch. It is halved after a failure.
     pub(super) length_max: usize,
+    /// The store time of the first event of the last batch that was read.
+    pub(super) oldest_ms: Option<i64>,
     /// Shows the reason for waiting.
     retry: Retry,
 }
@@ -44,7 +46,8 @@ impl Group {
     pub(super) fn new(task: &Task, stored: TableGroup) -> Self {
         let reason = stored.reason.clone();
         let retry = task.meter.minor_retry(PAUSE_MAX);
-        let mut group = Self { stored, due: clock::instant(), length_max: 1, retry };
+        let mut group =
+            Self { stored, due: clock::instant(), length_max: 1, oldest_ms: None, retry };
         group.wait(reason);
         group
     }
