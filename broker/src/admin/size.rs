@@ -1,15 +1,18 @@
 //! Code 300049: the total size of a topic's messages, from the entries of its queues.
 
+use std::collections::BTreeMap;
 use std::io;
 
-use broker_core::answer::{Context, Outcome};
+use broker_core::answer::{Context, Outcome, body};
 use broker_state::error::unreadable;
 use protocol::frame::Command;
-use protocol::header::topic::{GetTopicSizeReply, GetWorkSize, GetWorkSizeReply};
+use protocol::header::topic::{BY_QUEUE, GetTopicSizeReply, GetWorkSize, GetWorkSizeReply};
 use store::{QueueRef, Store};
 
 /// The number of queue entries that one request reads. The size of a larger topic is estimated.
 const ENTRIES_MAX: i64 = 1 << 18;
+/// The same for the sizes of single queues, which Kafka's consoles read for all topics in turn.
+const BY_QUEUE_ENTRIES_MAX: i64 = 1 << 14;
 /// The number of evenly spaced places from which the sample of a queue is taken.
 const PLACES: i64 = 16;
 
@@ -23,11 +26,27 @@ pub fn size(context: &Context<'_>) -> Outcome {
         return Ok(Command::reply(&GetWorkSizeReply { work_bytes: Some(bytes.cast_signed()) }));
     }
 
+    if context.request.fields.get(BY_QUEUE) == Some("true") {
+        return body(&by_queue(store, &topic.name).map_err(unreadable)?);
+    }
+
     let queues = Vec::from_iter(store.queues_of(&topic.name).into_iter().map(|(_, queue)| queue));
     let mut reply = measure(store, &queues, ENTRIES_MAX).map_err(unreadable)?;
     // A compacted topic also has messages whose log files are deleted.
     reply.estimated |= topic.is_compacted;
     Ok(Command::reply(&reply))
+}
+
+/// The size of each queue of a topic, by queue id.
+fn by_queue(store: &Store, topic: &str) -> io::Result<BTreeMap<String, i64>> {
+    let queues = store.queues_of(topic);
+    let entries_max = BY_QUEUE_ENTRIES_MAX / queues.len().max(1) as i64 + PLACES;
+
+    let mut sizes = BTreeMap::new();
+    for (queue_id, queue) in queues {
+        sizes.insert(queue_id.to_string(), measure(store, &[queue], entries_max)?.bytes);
+    }
+    Ok(sizes)
 }
 
 /// The size of the messages in some queues, from about `entries_max` of their entries.

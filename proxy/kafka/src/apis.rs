@@ -116,6 +116,7 @@ apis! {
     SaslAuthenticate 0..=2 => sasl::authenticate,
     CreatePartitions 0..=3 => administration::create_partitions,
     IncrementalAlterConfigs 0..=1 => configs::alter,
+    DescribeLogDirs 0..=4 => crate::log_dirs::describe | describe_log_dirs,
     DescribeCluster 0..=1 => metadata::describe_cluster,
     ListConfigResources 0..=1 => crate::config_resources::list,
     DescribeShareGroupOffsets 0..=1 => crate::share::offsets::describe,

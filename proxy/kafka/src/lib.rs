@@ -14,6 +14,7 @@ pub mod fuzz;
 mod group_configs;
 mod groups;
 mod list_offsets;
+mod log_dirs;
 mod metadata;
 mod nodes;
 mod old_versions;

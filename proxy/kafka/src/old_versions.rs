@@ -5,8 +5,8 @@ use bytes::BufMut as _;
 use kafka_core::context::{Encode as _, Frame};
 use kafka_protocol::messages::{
     CreateAclsResponse, CreateTopicsResponse, DeleteAclsResponse, DeleteTopicsResponse,
-    DescribeAclsResponse, DescribeConfigsResponse, ListOffsetsResponse, OffsetCommitResponse,
-    OffsetFetchResponse,
+    DescribeAclsResponse, DescribeConfigsResponse, DescribeLogDirsResponse, ListOffsetsResponse,
+    OffsetCommitResponse, OffsetFetchResponse,
 };
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Message};
 
@@ -136,6 +136,27 @@ pub(crate) fn delete_acls(out: &mut Vec<u8>, response: &DeleteAclsResponse, _ver
             put_string(out, Some(&acl.host));
             out.put_i8(acl.operation);
             out.put_i8(acl.permission_type);
+        });
+    });
+}
+
+pub(crate) fn describe_log_dirs(
+    out: &mut Vec<u8>,
+    response: &DescribeLogDirsResponse,
+    _version: i16,
+) {
+    out.put_i32(response.throttle_time_ms);
+    put_array(out, &response.results, |out, directory| {
+        out.put_i16(directory.error_code);
+        put_string(out, Some(&directory.log_dir));
+        put_array(out, &directory.topics, |out, topic| {
+            put_string(out, Some(&topic.name));
+            put_array(out, &topic.partitions, |out, partition| {
+                out.put_i32(partition.partition_index);
+                out.put_i64(partition.partition_size);
+                out.put_i64(partition.offset_lag);
+                out.put_u8(partition.is_future_key.into());
+            });
         });
     });
 }
