@@ -23,6 +23,7 @@ pub mod subscriptions;
 pub mod timers;
 pub mod topics;
 pub mod transactions;
+mod unused;
 pub mod users;
 mod views;
 

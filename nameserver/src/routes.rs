@@ -260,6 +260,10 @@ impl Table {
             self.topics.remove(topic);
             self.names.remove(topic);
         }
+        self.remove_mapping(name, topic);
+    }
+
+    fn remove_mapping(&mut self, name: &str, topic: &str) {
         if let Some(mappings) = self.mappings.get_mut(topic)
             && mappings.contains_key(name)
         {

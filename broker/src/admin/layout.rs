@@ -36,9 +36,14 @@ pub fn precheck_deletions(broker: &Arc<Broker>, request: &Command<'_>) -> Option
 
 fn creation(broker: &Arc<Broker>, wanted: Vec<TopicConfig>) -> Option<Check> {
     let mut new = NewTopics::default();
-    for config in wanted.iter().filter(|it| broker.state.topics.made(&it.topic_name).is_none()) {
-        let names = if config.is_compacted() { &mut new.compacted } else { &mut new.plain };
-        names.push(config.topic_name.clone());
+    for config in &wanted {
+        let known = broker.state.topics.made(&config.topic_name);
+        // A topic that becomes compacted needs a claim like a new one.
+        if config.is_compacted() && known.as_ref().is_none_or(|known| !known.is_compacted) {
+            new.compacted.push(config.topic_name.clone());
+        } else if known.is_none() {
+            new.plain.push(config.topic_name.clone());
+        }
     }
     // A request that the handler will refuse must not leave a claim.
     if !new.compacted.is_empty() && topics::changes(broker, wanted, false).is_err() {

@@ -22,7 +22,7 @@ use remoting::outbox::Outbox;
 use serde::Serialize;
 use tracing::info;
 
-use super::topics;
+use super::{topics, unused};
 
 /// The content of a request to change a static topic.
 #[derive(Debug)]
@@ -123,7 +123,7 @@ impl Update {
             events.push(Event::StaticTopic(merged));
         }
         if !events.is_empty() {
-            broker.record(&events)?;
+            unused::record(broker, &events)?;
             info!(topic, ?taken, "static topic changed");
         }
         handover::apply_to_store(broker, &*broker.topic(topic)?)
@@ -165,6 +165,13 @@ fn check_keys_stay(
     events: &[Event],
     new: &TopicQueueMappingDetail,
 ) -> Result<(), Refusal> {
+    if events.iter().any(|event| matches!(event, Event::MappingRemoved(_))) {
+        return Err(failed(format!(
+            "topic {0} cannot become compacted and stay static; use `ferromq topic update {0}`",
+            new.topic
+        )));
+    }
+
     let becomes_compacted = |event: &Event| matches!(event, Event::Topic(it) if it.is_compacted());
     let compacts = known.is_some_and(|it| it.is_compacted) || events.iter().any(becomes_compacted);
     let led =

@@ -26,7 +26,7 @@ use remoting::clock;
 use tracing::{info, warn};
 
 use super::once::delete_once;
-use super::{hidden, to_delete, views};
+use super::{hidden, to_delete, unused, views};
 
 /// Code 17.
 pub fn update(context: &Context<'_>) -> Outcome {
@@ -70,7 +70,7 @@ fn change(context: &Context<'_>, wanted: Vec<TopicConfig>) -> Outcome {
     let mut reply = done();
     if !events.is_empty() {
         let warnings: Vec<String> = events.iter().filter_map(|it| hides(broker, it)).collect();
-        broker.record(&events)?;
+        unused::record(broker, &events)?;
         for warning in warnings {
             warn!("{warning}");
             reply.remark.get_or_insert_with(|| warning.into());
@@ -120,8 +120,9 @@ pub(super) fn changes(
         }
         retention::check(&config.attributes).map_err(invalid)?;
         check_served(broker, &config)?;
-        if let Some(known) = known.as_ref().filter(|known| known.is_compacted) {
-            check_keys_stay(broker, &known.config, &config)?;
+        attributes::check_partitioner(current, &config.attributes).map_err(failed)?;
+        if let Some(known) = &known {
+            events.extend(unused::prepare(broker, known, &mut config)?);
         }
         if !named.insert(topic) {
             return Err(invalid(format_args!(
@@ -139,23 +140,6 @@ pub(super) fn changes(
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
     }
     Ok(events)
-}
-
-/// The number of write queues decides which queue has a key, so it is fixed by the first message of a compacted topic.
-fn check_keys_stay(broker: &Broker, old: &TopicConfig, new: &TopicConfig) -> Result<(), Refusal> {
-    let topic = &old.topic_name;
-    let queues = old.write_queue_nums;
-    let is_same =
-        new.write_queue_nums == queues && new.read_queue_nums >= old.read_queue_nums.min(queues);
-    let is_unused = |queue: &(i32, store::QueueRef)| broker.store.max_offset(queue.1) == 0;
-    if is_same || broker.store.queues_of(topic).iter().all(is_unused) {
-        return Ok(());
-    }
-    Err(invalid(format_args!(
-        "topic {topic} is compacted and contains messages, so it must keep its {queues} queues: with a different \
-         number, keys would move to other queues and their old values would remain. Set readQueueNums and \
-         writeQueueNums to {queues}, or copy the messages to a new topic"
-    )))
 }
 
 /// The system's own topics are not for operators to change.
@@ -216,7 +200,8 @@ fn delete_one(context: &Context<'_>, topic: &str) -> Outcome {
     delete_once(context, RequestCode::DeleteTopicInBroker, topic, delete)
 }
 
-fn delete_with_retries(broker: &Broker, topic: &str) -> Outcome {
+/// The caller holds `deciding`.
+pub(crate) fn delete_with_retries(broker: &Broker, topic: &str) -> Outcome {
     let mut gone = vec![topic.to_owned()];
     if broker.config.load().clear_retry_topics {
         for group in broker.state.offsets.groups_of(topic) {

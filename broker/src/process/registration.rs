@@ -258,7 +258,9 @@ async fn tell(
         }
         Some(changed) if !changed.is_empty() && changed.len() <= singles_max => {
             let found = existing(&changed);
-            if config.single_topic_register && !changed.iter().any(|it| is_static(broker, it)) {
+            if config.single_topic_register
+                && !changed.iter().any(|name| needs_mapping(broker, name))
+            {
                 register_queues(broker, address, &found).await?;
             } else {
                 register_singly(broker, address, found, version).await?;
@@ -282,9 +284,11 @@ async fn tell(
     Ok(())
 }
 
-/// Which queues of it are here only a registration of the broker says.
-fn is_static(broker: &Broker, topic: &str) -> bool {
-    broker.state.topics.made(topic).is_some_and(|topic| topic.mapping.is_some())
+/// Only a registration of the broker says which queues of a static topic are here, or that such a
+/// topic has become a compacted one without a mapping.
+fn needs_mapping(broker: &Broker, topic: &str) -> bool {
+    let known = broker.state.topics.made(topic);
+    known.is_some_and(|topic| topic.mapping.is_some() || topic.is_compacted)
 }
 
 /// Tells the whole table, in as many parts as it takes.

@@ -186,6 +186,10 @@ impl Table {
                 }
                 self.put_queues(name, topic, queues);
             }
+            // An empty static topic loses its mapping when it becomes compacted.
+            if changed && config.is_compacted() && !registration.mappings.contains_key(topic) {
+                self.remove_mapping(name, topic);
+            }
         }
         if changed {
             // A mapping in another broker's name, or of a topic that this one has not, could outlive both.

@@ -1,11 +1,14 @@
 //! Creates, grows, changes and deletes topics on the brokers, together with their records.
 
+mod growth;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin::cluster::Master;
 use admin::hazard::{Hazard, Severity};
 use admin::static_topics::mappings::Mappings;
+use admin::topics::unused::UnusedTopic;
 use admin::topics::{QUEUES, TopicSpec};
 use admin::update::put_topic;
 use futures_util::future::BoxFuture;
@@ -14,10 +17,11 @@ use kafka_core::topics::capabilities::Group;
 use kafka_core::topics::table::State;
 use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
-use protocol::attributes::{CLEANUP_POLICY, KAFKA_ID, KAFKA_NAME, KEY_PARTITIONER};
+use protocol::attributes::{KAFKA_ID, KAFKA_NAME};
 use protocol::body::TopicConfig;
 use protocol::internal;
 use protocol::kafka::TopicRecord;
+use protocol::reply::ReplyCode;
 use remoting::clock;
 use worker::PutError;
 
@@ -27,6 +31,7 @@ use crate::settings::brokers::Brokers;
 use crate::settings::update::Update;
 use crate::settings::{self, Settings, has_policy};
 use crate::topics::loader::require_masters;
+pub(crate) use growth::grow;
 
 /// The time after which the lease of a failed proxy ends. A change may take half of it.
 const LEASE: Duration = Duration::from_secs(60);
@@ -107,10 +112,6 @@ pub(crate) async fn create(
 fn add_identity(attributes: &mut Settings, definition: &Definition, id: u128) {
     let mut set = |key: &str, value: &str| attributes.insert(key.to_owned(), value.to_owned());
     set(KAFKA_ID, &format!("{id:032x}"));
-    if has_policy(&definition.settings, "compact") {
-        set(CLEANUP_POLICY, "COMPACTION");
-        set(KEY_PARTITIONER, "murmur2");
-    }
     // Unlike the id, the name survives an export and a backup, and with it the placement of keys.
     set(KAFKA_NAME, &definition.name);
 }
@@ -194,52 +195,6 @@ async fn add_queues(
     Ok(mappings.write_all().await?)
 }
 
-pub(crate) async fn grow(
-    server: &Server,
-    topic: &Topic,
-    count: i32,
-    dry_run: bool,
-) -> Result<(), Refusal> {
-    let Topic { name, kafka_name, partitions, .. } = topic;
-    check_count(count)?;
-    if count as usize <= partitions.len() {
-        let present = partitions.len();
-        return Err(invalid_count(format!(
-            "the topic has {present} partitions; the count must be higher"
-        )));
-    }
-
-    let change = async move {
-        require_masters(&server.topics.loader.groups().await?)?;
-        if topic.config.is_compacted() {
-            return Err(forbidden(
-                "the partitions of a compacted topic cannot change; create a new topic",
-            ));
-        }
-        if !topic.is_static {
-            return Err(forbidden(format!(
-                "the topic has queues on each broker group; add some with `ferromq topic update \
-                 {name} --queues N`"
-            )));
-        }
-
-        let mappings = Mappings::read(server.admin.cluster(), name).await?;
-        if !mappings.layout.moving().is_empty() {
-            return Err(Refusal::new(ResponseError::ReassignmentInProgress, "a queue is moving"));
-        }
-        if dry_run {
-            return Ok(());
-        }
-
-        let homes = mappings.layout.homes().map(|(_, home)| home.to_owned()).collect();
-        add_queues(mappings, count, homes).await?;
-        let has_grown =
-            |topic: &Topic| topic.partitions.len() >= count as usize && is_online(topic);
-        settle(server, kafka_name, |found| found.is_some_and(has_grown)).await
-    };
-    exclusively(server, name, dry_run, Box::pin(change)).await
-}
-
 /// Changes the settings of a topic by the result of `edit`, which gets the current ones.
 pub(crate) async fn configure(
     server: &Server,
@@ -256,11 +211,17 @@ pub(crate) async fn configure(
         }
 
         let brokers = Brokers::read(server).await?;
-        let update = edit(Update::base(&topic.settings, &topic.config))?.fitted_to(&brokers);
-        if has_policy(&update.settings, "compact") != topic.config.is_compacted() {
-            return Err(settings::invalid(
-                "`cleanup.policy` cannot gain or lose `compact`; create a new topic",
-            ));
+        let mut update = edit(Update::base(&topic.settings, &topic.config))?.fitted_to(&brokers);
+        let is_compacted = has_policy(&update.settings, "compact");
+
+        let cluster = server.admin.cluster();
+        let refuse = |error| refusal_of(error, ResponseError::InvalidConfig);
+        let mut unused = None;
+        if is_compacted != topic.config.is_compacted() {
+            let finding = UnusedTopic::find(cluster, stored, "compaction");
+            unused = Some(Box::pin(finding).await.map_err(refuse)?);
+            // The other settings get another meaning, so all are checked and applied again.
+            update = Update::whole(update.settings);
         }
 
         // No group changes before all have passed the checks.
@@ -269,6 +230,9 @@ pub(crate) async fn configure(
         let mut changes = Vec::new();
         for (holder, found) in route.readable_first().zip(configs) {
             let Some((address, config)) = found? else { continue };
+            if unused.as_ref().is_some_and(|unused| unused.home.name != holder.broker) {
+                continue;
+            }
             let group = brokers.groups.iter().find(|group| group.name == holder.broker);
             let group = group.ok_or_else(|| {
                 Refusal::unavailable(format!("the broker group {} has no master", holder.broker))
@@ -287,8 +251,11 @@ pub(crate) async fn configure(
             return Ok(());
         }
 
+        if let Some(unused) = &unused {
+            Box::pin(unused.confine(cluster)).await?;
+        }
         for (address, config) in &changes {
-            put_topic(server.admin.cluster(), address, config).await?;
+            put_topic(cluster, address, config).await.map_err(refuse)?;
         }
 
         let (record, revision) = loader.record_with_revision(stored);
@@ -296,8 +263,10 @@ pub(crate) async fn configure(
         let groups = brokers.of_topic(|group| route.holder(group).is_some());
         record.settings = update.record(&groups, &record.settings);
         loader.save(stored, Some(&record), revision).await?;
-        settle(server, name, |found| found.is_some_and(|topic| topic.settings == record.settings))
-            .await
+        let has_changed = |topic: &Topic| {
+            topic.settings == record.settings && topic.config.is_compacted() == is_compacted
+        };
+        settle(server, name, |found| found.is_some_and(has_changed)).await
     };
     exclusively(server, stored, dry_run, Box::pin(change)).await
 }
@@ -430,6 +399,23 @@ fn invalid_count(message: String) -> Refusal {
 
 fn forbidden(message: impl ToString) -> Refusal {
     Refusal::new(ResponseError::PolicyViolation, message)
+}
+
+/// Gives `code` to a final refusal of a change. A client repeats its request after other errors.
+fn refusal_of(error: admin::Error, code: ResponseError) -> Refusal {
+    match &error {
+        admin::Error::Refused { remark, .. } if error.is(ReplyCode::InvalidParameter) => {
+            Refusal::new(code, remark)
+        }
+        // RocketMQ and earlier releases refuse a change of the cleanup policy with this code.
+        admin::Error::Refused { address, remark, .. }
+            if error.is(ReplyCode::SystemError) && remark.contains("unchangeable attribute") =>
+        {
+            let advice = "upgrade it, or create a new topic";
+            Refusal::new(code, format!("the broker {address} cannot change compaction; {advice}"))
+        }
+        _ => error.into(),
+    }
 }
 
 fn timed_out() -> Refusal {

@@ -395,6 +395,7 @@ impl Encoder<'_> {
         copies: &[CopyEntry<'m>],
     ) -> Result<Encoded<'m>, Refused> {
         let mut batch = Batch::with_limit(STORED_BYTES_MAX);
+        self.context.broker.store.begin(&mut batch);
         let bytes: usize =
             messages.iter().map(|message| message.encoded_bytes() + RECORD_OVERHEAD).sum();
         batch.reserve(messages.len(), bytes.min(STORED_BYTES_MAX));

@@ -122,6 +122,9 @@ impl SendBatch {
     ) -> Result<Added, Refusal> {
         let send: Send<'_> = request.fields.read()?;
         let config = broker.config.load();
+        if self.batch.is_empty() {
+            broker.store.begin(&mut self.batch);
+        }
 
         // The topic is moved out of `self` while the message is added, and put back even after an
         // error.

@@ -4,8 +4,8 @@ use admin::topics::kafka_settings::{self, LAG, RETENTION, is_unlimited};
 use kafka_core::error::Refusal;
 use kafka_core::topics::capabilities::Group;
 use protocol::attributes::{
-    COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS,
-    RESERVE_TIME, RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED, number,
+    CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, KEY_PARTITIONER, MAX_MESSAGE_BYTES,
+    MIN_INSYNC_REPLICAS, RESERVE_TIME, RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED, number,
 };
 use protocol::body::TopicConfig;
 use protocol::retention::{Retention, Time};
@@ -63,6 +63,9 @@ impl Update {
         let mut all = current.attributes.clone();
         let has_attributes = group.replicas.is_some();
         let is_compacted = has_policy(&self.settings, "compact");
+        if is_compacted != current.is_compacted() {
+            switch_compaction(&mut all, is_compacted);
+        }
 
         for key in &self.keys {
             let value = self.settings.get(key).cloned();
@@ -111,6 +114,18 @@ impl Update {
         }
         all
     }
+}
+
+/// Starts or ends compaction, and removes the attributes that apply only to the other kind of topic.
+fn switch_compaction(all: &mut Settings, is_compacted: bool) {
+    let obsolete: &[&str] = if is_compacted {
+        put(all, CLEANUP_POLICY, Some("COMPACTION".to_owned()));
+        put(all, KEY_PARTITIONER, Some("murmur2".to_owned()));
+        &[RETENTION_MS, RETENTION_BYTES, RETENTION_UNLIMITED, RESERVE_TIME]
+    } else {
+        &[CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS]
+    };
+    all.retain(|key, _| !obsolete.contains(&key.as_str()));
 }
 
 /// Whether an earlier release has turned the topic's `retention.ms` into its `reserve.time`.
