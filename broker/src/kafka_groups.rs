@@ -1,6 +1,7 @@
 //! Coordinates Kafka groups and transactions while this master has the writable topic
 //! `KAFKA_COORDINATOR`. The crate `coordinator` has the rules.
 
+mod expiry;
 mod report;
 mod stored;
 pub(crate) mod transactions;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome, committed, later, until_kept};
 use broker_core::broker::Broker;
+use broker_core::group_usage::for_kafka;
 use broker_state::error::{defect, invalid};
 use broker_state::kafka_groups::{Entry, Table};
 use coordinator::heartbeats::Timing;
@@ -40,6 +42,10 @@ const PAGE_GROUPS: usize = 200;
 
 /// Code 300162.
 pub(crate) fn serve(context: &Context<'_>, out: &mut Outbox) {
+    if context.request.fields.get(expiry::FIELD).is_some() {
+        return expiry::serve(context, out);
+    }
+
     let allowed = takes_super(context, "only a super user can act for a Kafka group");
     let call =
         allowed.and_then(|()| serde_json::from_slice(&context.request.body).map_err(invalid));
@@ -119,7 +125,8 @@ struct Step {
 fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal> {
     let key = kafka::stored_group(name);
     let creates = request.joins() || matches!(request, Request::Commit { .. } | Request::Become(_));
-    let config = if creates { Some(broker.group(&key)?) } else { broker.state.groups.get(&key) };
+    let config =
+        if creates { Some(for_kafka(broker, &key)?) } else { broker.state.groups.get(&key) };
     let plain = |reply| Ok(Step { reply, changes: None, awaited_end: None });
 
     with_table(broker, |table| {
@@ -217,6 +224,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
                 tokio::select! {
                     () = coordinate(&broker, life) => *broker.kafka_groups.lock() = None,
                     () = reports => {}
+                    () = expiry::run(&broker) => {}
                 }
             } else if changes.changed().await.is_err() {
                 return;

@@ -50,6 +50,7 @@ use crate::delay::Timers;
 use crate::deleted_unread::counts::Counts;
 use crate::discovery::memory::Discovery;
 use crate::forward::in_flight::InFlight;
+use crate::group_usage;
 use crate::lite::{Lite, light_queues};
 use crate::moved::peers::Addresses;
 use crate::per_thread::PerThread;
@@ -80,8 +81,9 @@ pub struct Broker {
     pub grpc_consumers: GrpcConsumers,
     /// The Kafka groups, while this broker is their coordinator.
     pub kafka_groups: Mutex<Option<Table>>,
-    /// Held from the check of a Kafka group's offsets until their change.
-    pub(crate) kafka_offsets: Mutex<()>,
+    /// Held from the check of a Kafka group's offsets or idle time until their change. It is taken
+    /// before `deciding`.
+    pub kafka_offsets: Mutex<()>,
     pub waiting_pulls: Arc<WaitingPulls>,
     pub cold_reads: Mutex<Meters>,
     pub flush_waiters: PerThread<FlushWaiters>,
@@ -315,8 +317,19 @@ impl Broker {
         })
     }
 
-    /// A group that has to be there; made now if groups make themselves.
+    /// The group of a RocketMQ client; made now if groups make themselves. It never expires, so
+    /// requests for Kafka clients use [`group_usage::for_kafka`].
     pub fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
+        group_usage::keep(self, group);
+        self.find_or_create_group(group, None)
+    }
+
+    /// A group that has to be there. If it is made now, `after_creation` is recorded with it.
+    pub fn find_or_create_group(
+        &self,
+        group: &str,
+        after_creation: Option<Event>,
+    ) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
         if let Some(config) = self.known_group(group) {
             return Ok(config);
         }
@@ -343,7 +356,8 @@ impl Broker {
         }
         let config = SubscriptionGroupConfig { group_name: group.to_owned(), ..Default::default() };
         let retry_topic = self.retry_topic_of(&config);
-        let events: Vec<Event> = retry_topic.into_iter().chain([Event::Group(config)]).collect();
+        let events = [retry_topic, Some(Event::Group(config)), after_creation];
+        let events = Vec::from_iter(events.into_iter().flatten());
         self.record(&events)?;
         self.state.groups.get(group).ok_or_else(missing)
     }

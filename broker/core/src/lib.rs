@@ -14,6 +14,7 @@ pub mod delay;
 pub mod deleted_unread;
 pub mod discovery;
 pub mod forward;
+pub mod group_usage;
 pub mod lite;
 pub mod moved;
 pub mod per_thread;

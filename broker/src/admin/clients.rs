@@ -74,7 +74,7 @@ pub fn report_grpc_consumers(context: &Context<'_>) -> Outcome {
     let report = Report { members: context.body()?, bytes, received_ms: clock::now_ms() };
     if report.members.has_kafka_members() {
         // The heartbeat of a RocketMQ consumer also creates its group.
-        context.broker.group(&group)?;
+        broker_core::group_usage::for_kafka(context.broker, &group)?;
     }
     let sender =
         context.request.fields.get(FROM_COORDINATOR).map_or(context.peer.id, |_| COORDINATOR);

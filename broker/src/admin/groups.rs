@@ -19,6 +19,7 @@ use protocol::body::{
 use protocol::header::group::{
     DeleteSubscriptionGroup, GetSubscriptionGroupConfig, UpdateGroupForbidden,
 };
+use protocol::kafka::FOR_KAFKA_CLIENT;
 use protocol::name;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -32,17 +33,19 @@ const NAMES_LOGGED_MAX: usize = 20;
 
 /// Code 200.
 pub fn update(context: &Context<'_>) -> Outcome {
-    change(context.broker, vec![context.body()?])
+    let is_for_kafka = context.request.fields.get(FOR_KAFKA_CLIENT) == Some("true");
+    change(context.broker, vec![context.body()?], is_for_kafka)
 }
 
 /// Code 225. All of them, or none.
 pub fn update_list(context: &Context<'_>) -> Outcome {
     let request: SubscriptionGroupList = context.body()?;
-    change(context.broker, request.group_config_list)
+    change(context.broker, request.group_config_list, false)
 }
 
 /// Makes groups, or changes them; their attributes are the signed changes of a request.
-fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>) -> Outcome {
+/// For `is_for_kafka`, see [`FOR_KAFKA_CLIENT`].
+fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: bool) -> Outcome {
     let _deciding = broker.deciding.lock();
     let mut named = BTreeSet::new();
     let mut events = Vec::new();
@@ -57,6 +60,13 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>) -> Outcome {
             )));
         }
         let known = broker.state.groups.get(&group);
+        if is_for_kafka && known.is_some() {
+            continue;
+        }
+        // Any change by an operator ends the expiry of a group, even one without a difference.
+        let expires = broker.state.expiring_groups.get(&group).is_some();
+        let mark = is_for_kafka.then(|| Event::GroupExpires(group.clone()));
+
         let current = known.as_ref().map(|known| &known.attributes);
         let attributes = attributes::alter(&attributes::GROUP, current, &wanted.attributes);
         let config = SubscriptionGroupConfig { attributes: attributes.map_err(failed)?, ..wanted };
@@ -67,9 +77,10 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>) -> Outcome {
             )));
         }
         new += usize::from(known.is_none());
-        if known.is_none_or(|known| *known != config) {
+        if expires || known.is_none_or(|known| *known != config) {
             events.extend(broker.retry_topic_of(&config));
             events.push(Event::Group(config));
+            events.extend(mark);
         }
     }
     if broker.state.groups.len() + new > GROUPS_MAX {
@@ -141,7 +152,7 @@ pub fn config(context: &Context<'_>) -> Outcome {
         return body(&*context.broker.known_group(&request.group).ok_or_else(missing)?);
     }
 
-    match context.broker.group(&request.group) {
+    match context.broker.find_or_create_group(&request.group, None) {
         Ok(config) => body(&*config),
         Err(refusal) if refusal.code == ReplyCode::SubscriptionGroupNotExist => Err(missing()),
         Err(refusal) => Err(refusal),

@@ -301,6 +301,7 @@ pub fn clone(context: &Context<'_>) -> Outcome {
 /// Puts a group where another one is in a topic, and nowhere else there.
 fn copy(broker: &Broker, from: &str, to: &str, topic: &str) -> Result<(), Refusal> {
     let known = broker.topic(topic)?;
+    broker_core::group_usage::keep(broker, to);
     let offsets = broker.state.offsets.of_topic(from, topic);
     let before = broker.state.offsets.of_topic(to, topic);
     let mut events = Vec::new();

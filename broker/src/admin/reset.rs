@@ -85,6 +85,7 @@ fn here(broker: &Broker, request: &ResetOffset) -> Outcome {
     if offsets.is_empty() && known.mapping.is_none() {
         return Err(failed("No queues to reset."));
     }
+    broker_core::group_usage::keep(broker, group);
     subscribed::record_start(broker, group, topic);
     let mut events = Vec::new();
     for (queue_id, offset) in offsets.iter().map(|(queue_id, offset)| (*queue_id, *offset)) {

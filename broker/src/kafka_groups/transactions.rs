@@ -33,7 +33,7 @@ pub(super) fn step(
             (Request::Offsets { group, sender, offsets, .. }, _) => {
                 let key = stored_group(group);
                 let new = || Entry::new(Group::new(group.clone()));
-                broker.group(&key)?;
+                broker_core::group_usage::for_kafka(broker, &key)?;
                 let group = &mut table.groups.entry(key).or_insert_with(new).group;
                 let notes = Vec::from_iter(offsets.iter().map(|offset| &offset.note));
                 if let Err(error) = group.admit_transaction(sender, &notes, now.running_ms) {

@@ -14,6 +14,7 @@ use super::subscribed;
 use crate::access::permit::takes_super;
 use crate::answer::body;
 use crate::answer::{Context, Outcome, durably};
+use crate::group_usage;
 use crate::moved::progress::Progress;
 
 /// The age at which a read is no longer a valid condition. A reset can give an offset its earlier
@@ -39,7 +40,7 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
     }
 
     if action == OffsetAction::Commit {
-        broker.group(&group)?;
+        group_usage::for_kafka(broker, &group)?;
         write_pending(broker)?;
     }
 

@@ -225,6 +225,7 @@ fn commit(context: &Context<'_>, rewinds_earlier_segments: bool) -> Outcome {
     }
 
     led_static_topic(context, &topic, queue_id)?;
+    crate::group_usage::keep(broker, &group);
     subscribed::record_start(broker, &group, &topic);
     if broker.follows {
         broker.state.offsets.commit_with_pull(&group, &topic, queue_id, commit_offset);

@@ -4,13 +4,17 @@
 
 use admin::cluster::Master;
 use admin::names::group_attribute;
-use admin::update::{additions, put_group};
+use admin::update::additions;
 use backend::Failed;
 use futures_util::future::join_all;
 use kafka_core::error::Refusal;
 use kafka_protocol::ResponseError;
 use protocol::attributes::KAFKA_NAME;
 use protocol::body::SubscriptionGroupConfig;
+use protocol::fields::Fields;
+use protocol::header::Empty;
+use protocol::json::Dialect;
+use protocol::kafka::FOR_KAFKA_CLIENT;
 pub(crate) use protocol::kafka::group_settings::Start;
 use protocol::kafka::stored_group;
 use protocol::naming::Name;
@@ -64,7 +68,10 @@ async fn create(server: &Server, name: &str) -> Result<(), Refusal> {
         if config.is_some() {
             continue;
         }
-        let creating = put_group(server.admin.cluster(), &master.address, &creation);
+        let fields = Fields::of(&Empty {}).with(FOR_KAFKA_CLIENT, "true");
+        let body = protocol::json::write(&creation, Dialect::Fastjson);
+        let code = RequestCode::UpdateSubscriptionGroup;
+        let creating = server.admin.cluster().with_fields(&master.address, code, fields, body);
         server.outages.ask(&master.name, creating).await?;
         server.group_settings.0.doubt(&stored);
     }
