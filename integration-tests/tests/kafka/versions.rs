@@ -16,7 +16,7 @@ const KAFKA_3_9: &str = "Produce 11 Fetch 17 ListOffsets 9 Metadata 12 FindCoord
     DeleteGroups 2 SaslHandshake 1 ApiVersions 4 CreateTopics 7 DeleteTopics 6 DeleteRecords 2 InitProducerId 5 \
     AddPartitionsToTxn 5 AddOffsetsToTxn 4 TxnOffsetCommit 4 EndTxn 4 ListTransactions 1 DescribeTransactions 0 \
     DescribeProducers 0 DescribeConfigs 4 AlterConfigs 2 SaslAuthenticate 2 CreatePartitions 3 \
-    IncrementalAlterConfigs 1 DescribeAcls 3 CreateAcls 3 DeleteAcls 3 DescribeCluster 1";
+    IncrementalAlterConfigs 1 DescribeAcls 3 CreateAcls 3 DeleteAcls 3 DescribeCluster 1 DescribeLogDirs 4";
 
 #[test]
 fn every_version_of_kafka_3_9_is_served_or_is_an_exception_in_the_manual() {
