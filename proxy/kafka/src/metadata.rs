@@ -98,7 +98,9 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         let id = name.as_ref().err().or_else(|| topic.as_ref().ok().map(|topic| &topic.id));
         let mut entry = MetadataResponseTopic::default().with_error_code(context.code(&topic));
         entry.topic_id = format!("{:032x}", id.unwrap_or(&0)).parse().unwrap_or_default();
-        entry.name = Some(text(name.unwrap_or_default()).into());
+        // The name of an unknown id can be null only from version 12 on.
+        let name = name.ok().or_else(|| (context.version < 12).then(String::new));
+        entry.name = name.map(|name| text(name).into());
         if let Ok(topic) = topic {
             let partitions = (0..).zip(&topic.partitions);
             entry.partitions =
@@ -133,7 +135,9 @@ async fn named(
 ) -> Vec<(Result<String, u128>, Found)> {
     let mut names = HashMap::new();
     if topics.iter().any(Result::is_err) {
-        names = context.server.topics.names_by_id().await.unwrap_or_default();
+        // Members need the names of their topics also while the broker with the records is down.
+        let all = &context.server.topics;
+        names = all.names_by_id().await.unwrap_or_else(|_| all.local_names_by_id());
     }
 
     let names = &names;

@@ -40,9 +40,13 @@ impl Topics {
     /// Like [`Self::recorded`], by the ids of the topics.
     pub(crate) async fn names_by_id(&self) -> Result<HashMap<u128, String>, Refusal> {
         self.loader.catch_up().await?;
+        Ok(self.local_names_by_id())
+    }
+
+    pub(crate) fn local_names_by_id(&self) -> HashMap<u128, String> {
         let entry =
             |record: TopicRecord| Some((u128::from_str_radix(&record.id, 16).ok()?, record.name));
-        Ok(self.records().into_iter().filter_map(entry).collect())
+        self.records().into_iter().filter_map(entry).collect()
     }
 
     /// The local copy of all records.

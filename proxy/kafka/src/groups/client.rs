@@ -90,10 +90,26 @@ async fn exchange(server: &Server, call: &Call) -> Result<Command<'static>, Refu
         Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
             Err(Refusal::new(ResponseError::GroupAuthorizationFailed, failed.to_string()))
         }
+        Err(failed) if failed.has_code(ReplyCode::InvalidParameter) && may_be_unknown(call) => {
+            let message = "the broker that coordinates groups has an earlier release; upgrade all \
+                           brokers, or use group.protocol=classic";
+            Err(Refusal::new(ResponseError::UnsupportedVersion, message))
+        }
         Err(failed) => {
             backend.refresh_route(COORDINATOR_TOPIC).await;
             Err(unavailable(failed))
         }
+    }
+}
+
+/// Whether the sender should learn that a coordinator cannot read this request. A member that has
+/// already joined waits for the upgrade instead.
+fn may_be_unknown(call: &Call) -> bool {
+    let Call::Group(_, request) = call else { return false };
+    match **request {
+        Request::Beat(..) => request.joins(),
+        Request::NotesFor(_) => true,
+        _ => false,
     }
 }
 
@@ -167,8 +183,8 @@ pub(crate) fn refusal(error: Error) -> Refusal {
         Error::FencedEpoch => ResponseError::FencedMemberEpoch,
         Error::StaleEpoch => ResponseError::StaleMemberEpoch,
         Error::UnreleasedInstance => {
-            let message = "another member has this group.instance.id; close it, or wait 45 \
-                           seconds after it has crashed";
+            let message = "another member has this group.instance.id; close it, or wait for the \
+                           end of its session";
             return Refusal::new(ResponseError::UnreleasedInstanceId, message);
         }
         Error::OtherKind(kind) => {

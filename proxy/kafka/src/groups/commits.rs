@@ -35,7 +35,7 @@ pub(super) enum Answer {
     /// changed it since.
     Stored,
     Repeat,
-    /// The member should join again, which takes the partition from it.
+    /// The member should lose the partition.
     GiveUp,
 }
 

@@ -1,28 +1,23 @@
-//! ListGroups, DescribeGroups and DeleteGroups.
+//! ListGroups and DeleteGroups.
 
 use std::collections::BTreeSet;
 
 use admin::hazard::Severity;
-use auth::{Action, Kind};
-use coordinator::{Call, Description, MemberDescription, Reply, Request, State};
+use auth::Action;
+use coordinator::{Call, Description, Reply, Request};
 use kafka_core::context::Decode;
 use kafka_core::error::{Refusal, text};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
-use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
-use kafka_protocol::messages::{DeleteGroupsResponse, DescribeGroupsResponse, ListGroupsResponse};
+use kafka_protocol::messages::{DeleteGroupsResponse, ListGroupsResponse};
 use kafka_wire::Reader;
 use protocol::kafka::stored_group;
 
 use super::client::{ask, call, permit, unavailable};
 use crate::context::Context;
-use crate::metadata::operations;
 
 pub(crate) const READ: &[Action] = &[Action::Sub, Action::Get, Action::View];
-
-/// The type of all groups.
-const CLASSIC: &str = "classic";
 
 /// The states and the types to list, in lower case. An empty set selects all.
 pub(crate) struct Filters {
@@ -30,20 +25,7 @@ pub(crate) struct Filters {
     types: BTreeSet<String>,
 }
 
-pub(crate) struct Names(Vec<String>);
-
-pub(crate) struct Describe {
-    names: Vec<String>,
-    /// The caller asks for its permitted operations.
-    with_operations: bool,
-}
-
-impl Decode for Describe {
-    fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
-        let Names(names) = Names::decode(reader, version)?;
-        Ok(Self { names, with_operations: version >= 3 && reader.bool()? })
-    }
-}
+pub(crate) struct Names(pub(super) Vec<String>);
 
 impl Decode for Filters {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
@@ -70,10 +52,6 @@ pub(crate) async fn list(
     context: &Context,
     Filters { states, types }: Filters,
 ) -> ListGroupsResponse {
-    if !types.is_empty() && !types.contains(CLASSIC) {
-        return ListGroupsResponse::default();
-    }
-
     let mut response = ListGroupsResponse::default();
     let mut after = String::new();
     loop {
@@ -84,15 +62,17 @@ pub(crate) async fn list(
         let Some(last) = page.last() else { return response };
         after = stored_group(&last.name);
 
-        for Description { name, state, protocol_type, .. } in page {
-            let state = format!("{state:?}");
+        for group in page {
+            let state = group.state_name();
+            let Description { name, kind, protocol_type, .. } = group;
             // Clients ask every node, and join the answers.
             if context.coordinates(&name)
                 && (states.is_empty() || states.contains(&state.to_lowercase()))
+                && (types.is_empty() || types.contains(kind.name()))
                 && permit(context, &name, READ).await.is_ok()
             {
                 let listed = ListedGroup::default().with_group_id(text(name).into());
-                let listed = listed.with_group_type(text(CLASSIC));
+                let listed = listed.with_group_type(text(kind.name()));
                 response.groups.push(
                     listed.with_protocol_type(text(protocol_type)).with_group_state(text(state)),
                 );
@@ -111,48 +91,6 @@ pub(crate) async fn description(
         Reply::Described(description) => Ok(description),
         _ => Err(unavailable("the coordinator has sent an unexpected reply")),
     }
-}
-
-pub(crate) async fn describe(
-    context: &Context,
-    Describe { names, with_operations }: Describe,
-) -> DescribeGroupsResponse {
-    let mut response = DescribeGroupsResponse::default();
-    for name in names {
-        let mut described = match description(context, &name, READ).await {
-            Ok(group) => described(group),
-            Err(refusal) if refusal.code == ResponseError::GroupIdNotFound => {
-                DescribedGroup::default().with_group_state(text("Dead"))
-            }
-            failed => DescribedGroup::default().with_error_code(context.code(&failed)),
-        };
-        if with_operations && described.error_code == 0 {
-            described.authorized_operations =
-                operations(context, Kind::Group, &stored_group(&name)).await;
-        }
-        response.groups.push(described.with_group_id(text(name).into()));
-    }
-    response
-}
-
-fn described(group: Description) -> DescribedGroup {
-    let member = |member: MemberDescription| {
-        let assignment =
-            if group.state == State::Stable { member.assignment.0 } else { Vec::new() };
-        DescribedGroupMember::default()
-            .with_member_id(text(member.id))
-            .with_group_instance_id(member.instance.map(text))
-            .with_client_id(text(member.client))
-            .with_client_host(text(format!("/{}", member.host)))
-            .with_member_metadata(member.metadata.0.into())
-            .with_member_assignment(assignment.into())
-    };
-
-    DescribedGroup::default()
-        .with_group_state(text(format!("{:?}", group.state)))
-        .with_protocol_type(text(group.protocol_type))
-        .with_protocol_data(text(group.protocol))
-        .with_members(group.members.into_iter().map(member).collect())
 }
 
 pub(crate) async fn delete(context: &Context, Names(names): Names) -> DeleteGroupsResponse {

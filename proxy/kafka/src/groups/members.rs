@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
     HeartbeatResponse, JoinGroupResponse, LeaveGroupResponse, SyncGroupResponse,
 };
 use kafka_wire::Reader;
+use tracing::warn;
 
 use super::client::{ask, permit, refusal};
 use super::withholding;
@@ -123,7 +124,15 @@ pub(crate) async fn join(
     let old_id = join.member.clone();
     let new_id = join.new_id.clone();
 
-    let reply = as_member(context, &group, Request::Join(join)).await;
+    let mut reply = as_member(context, &group, Request::Join(join)).await;
+    // The group has another type. The response has no message that could say so.
+    if let Err(refusal) = &mut reply
+        && refusal.code == ResponseError::GroupIdNotFound
+    {
+        warn!(group, reason = refusal.message, "refusing a consumer of Kafka's classic protocol");
+        refusal.code = ResponseError::InconsistentGroupProtocol;
+    }
+
     let response = JoinGroupResponse::default().with_error_code(context.code(&reply));
     let Ok(Reply::Joined { member, group }) = reply else {
         let is_offer = response.error_code == ResponseError::MemberIdRequired.code();

@@ -3,8 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use auth::Action;
+use coordinator::heartbeats::Partitions;
 use coordinator::transactions::{self, Offset};
-use coordinator::{Note, Reply, Request, Sender, consumer};
+use coordinator::{Note, Reply, Request, Sender};
 use kafka_core::context::Decode;
 use kafka_core::error::{Refusal, text};
 use kafka_protocol::ResponseError;
@@ -48,10 +49,17 @@ pub(crate) struct OffsetDelete {
 }
 
 pub(crate) struct OffsetFetch {
-    /// A group without topics asks for all its offsets. Before version 8, there is exactly one
-    /// group.
-    groups: Vec<(String, Option<Topics>)>,
+    /// Before version 8, there is exactly one group.
+    groups: Vec<FetchedGroup>,
     wants_stable: bool,
+}
+
+struct FetchedGroup {
+    name: String,
+    /// Tools name no member.
+    member: Option<Sender>,
+    /// `None` asks for all offsets of the group.
+    topics: Option<Topics>,
 }
 
 impl Decode for OffsetCommit {
@@ -79,16 +87,19 @@ impl Decode for OffsetFetch {
     fn decode(reader: &mut Reader, version: i16) -> kafka_wire::Result<Self> {
         let group = |reader: &mut Reader| {
             let name = reader.string()?;
+            let mut member = None;
             if version >= 9 {
-                let _member_and_epoch = (reader.nullable_string()?, reader.i32()?);
+                let id = reader.string()?;
+                let sender = Sender { member: id, instance: None, generation: reader.i32()? };
+                member = Some(sender).filter(|sender| sender.generation > 0);
             }
-            Ok((name, reader.nullable_structs(partitions)?))
+            Ok(FetchedGroup { name, member, topics: reader.nullable_structs(partitions)? })
         };
         let mut groups = if version >= 8 { reader.structs(group)? } else { vec![group(reader)?] };
 
         // A repeated name must not multiply the size of the response.
         let mut seen = BTreeSet::new();
-        groups.retain(|(name, _)| seen.insert(name.clone()));
+        groups.retain(|group| seen.insert(group.name.clone()));
         Ok(Self { groups, wants_stable: version >= 7 && reader.bool()? })
     }
 }
@@ -172,6 +183,7 @@ async fn answer_unreachable(
     topics: &mut Topics,
 ) {
     let mut overdue = Vec::new();
+    let mut partitions = Partitions::new();
     {
         let mut commits = context.commits.lock();
         commits.begin(group, sender);
@@ -185,16 +197,20 @@ async fn answer_unreachable(
                 match commits.unreachable(key, offsets[&key], clock::instant()) {
                     Answer::Stored => slot.queue = Ok(None),
                     Answer::Repeat => {}
-                    Answer::GiveUp => overdue.push(slot),
+                    Answer::GiveUp => {
+                        partitions.entry(name.clone()).or_default().insert(slot.partition);
+                        overdue.push(slot);
+                    }
                 }
             }
         }
     }
 
-    if !overdue.is_empty() && withholding::would_apply(context, group, &sender.member).await {
-        let message = "the partition's broker group is down; join again to continue without it";
+    if !overdue.is_empty()
+        && let Some(refusal) = withholding::give_up(context, group, sender, partitions).await
+    {
         for slot in overdue {
-            slot.queue = Err(Refusal::new(ResponseError::RebalanceInProgress, message));
+            slot.queue = Err(refusal.clone());
         }
     }
 }
@@ -230,12 +246,13 @@ pub(crate) async fn validate(
 
 pub(crate) async fn fetch_offsets(context: &Context, request: OffsetFetch) -> OffsetFetchResponse {
     let mut groups = Vec::new();
-    for (group, topics) in request.groups {
-        let response = Box::pin(fetch_group(context, &group, topics, request.wants_stable)).await;
+    for group in request.groups {
+        let name = group.name.clone();
+        let response = Box::pin(fetch_group(context, group, request.wants_stable)).await;
         if context.version < 8 {
             return response;
         }
-        groups.push(as_group(response).with_group_id(text(group).into()));
+        groups.push(as_group(response).with_group_id(text(name).into()));
     }
     OffsetFetchResponse::default().with_groups(groups)
 }
@@ -261,13 +278,12 @@ fn as_group(response: OffsetFetchResponse) -> OffsetFetchResponseGroup {
 
 async fn fetch_group(
     context: &Context,
-    group: &str,
-    topics: Option<Topics>,
+    FetchedGroup { name, member, topics }: FetchedGroup,
     wants_stable: bool,
 ) -> OffsetFetchResponse {
     let wants_all = topics.is_none();
     let mut topics = topics.unwrap_or_default();
-    let outcome = fetch(context, group, wants_all, wants_stable, &mut topics).await;
+    let outcome = fetch(context, &name, member, wants_all, wants_stable, &mut topics).await;
     if outcome.is_err() && context.version >= 2 {
         return OffsetFetchResponse::default().with_error_code(context.code(&outcome));
     }
@@ -291,6 +307,7 @@ async fn fetch_group(
 async fn fetch(
     context: &Context,
     group: &str,
+    member: Option<Sender>,
     wants_all: bool,
     wants_stable: bool,
     topics: &mut Topics,
@@ -320,7 +337,7 @@ async fn fetch(
         .await;
     // A note applies only while its offset is the committed one.
     let mut texts = HashMap::new();
-    if let Reply::Notes(notes) = ask(context, group, Request::Notes).await? {
+    if let Reply::Notes(notes) = notes(context, group, member).await? {
         texts.extend(
             notes.into_iter().map(|note| ((note.topic, note.partition, note.offset), note.text)),
         );
@@ -342,6 +359,18 @@ async fn fetch(
         }
     }
     Ok(())
+}
+
+/// Asks for the notes, which also checks the epoch of a member of the consumer protocol.
+async fn notes(context: &Context, group: &str, member: Option<Sender>) -> Result<Reply, Refusal> {
+    if let Some(member) = member {
+        match ask(context, group, Request::NotesFor(member)).await {
+            // The coordinator has an earlier release, and franz-go names classic members too.
+            Err(refusal) if refusal.code == ResponseError::UnsupportedVersion => {}
+            reply => return reply,
+        }
+    }
+    ask(context, group, Request::Notes).await
 }
 
 pub(crate) async fn delete_offsets(
@@ -368,13 +397,8 @@ pub(crate) async fn delete_offsets(
 
 async fn delete(context: &Context, group: &str, topics: &mut Topics) -> Result<(), Refusal> {
     let known = description(context, group, &[Action::Delete]).await?;
-    let mut subscribed = BTreeSet::new();
-    for member in &known.members {
-        let names = consumer::topics(&member.metadata.0)
-            .filter(|_| known.protocol_type == consumer::PROTOCOL_TYPE);
-        let has_members = || Refusal::new(ResponseError::NonEmptyGroup, "the group has members");
-        subscribed.extend(names.ok_or_else(has_members)?);
-    }
+    let has_members = || Refusal::new(ResponseError::NonEmptyGroup, "the group has members");
+    let subscribed = known.subscribed().ok_or_else(has_members)?;
 
     queues::locate(context, topics, READ).await;
     for (name, slots) in topics.iter_mut() {

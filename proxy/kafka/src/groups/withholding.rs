@@ -4,15 +4,21 @@
 //! all. No error of OffsetFetch makes it start with the others, and "no offset" would make it skip
 //! or repeat records.
 //!
-//! The coordinator stores the whole assignment, and a digest of the withheld partitions. Each
-//! heartbeat compares that digest with the partitions that are unreachable now, and a difference
-//! makes the member join again.
+//! In the classic protocol, the coordinator stores the whole assignment, and a digest of the
+//! withheld partitions. Each heartbeat compares that digest with the partitions that are
+//! unreachable now, and a difference makes the member join again.
+//!
+//! In the consumer protocol, the coordinator offers free partitions with each heartbeat, and
+//! assigns those that the proxy has found reachable.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use auth::Action;
-use coordinator::{Description, Reply, Request, Sender, consumer, encode};
+use coordinator::heartbeats::Partitions;
+use coordinator::{Description, Kind, Reply, Request, Sender, consumer, encode};
+use kafka_core::error::Refusal;
+use kafka_protocol::ResponseError;
 use protocol::body::OffsetAction;
 use protocol::flows::hash;
 use protocol::kafka::stored_group;
@@ -83,12 +89,42 @@ pub(super) async fn continues(context: &Context, group: &str, sender: Sender) ->
     }
 }
 
-/// Whether a member that joins again would lose its unreachable partitions.
-pub(super) async fn would_apply(context: &Context, group: &str, member: &str) -> bool {
-    let Ok(Reply::Described(group)) = ask(context, group, Request::Describe).await else {
-        return false;
+/// Makes a member continue without partitions whose commits keep failing. Returns the error for
+/// these commits, or `None` if the member cannot do without the partitions.
+pub(super) async fn give_up(
+    context: &Context,
+    name: &str,
+    sender: &Sender,
+    partitions: Partitions,
+) -> Option<Refusal> {
+    let Ok(Reply::Described(group)) = ask(context, name, Request::Describe).await else {
+        return None;
     };
-    group.members.iter().any(|known| known.id == member && applies(&group, &known.assignment.0))
+
+    let code = if group.kind == Kind::Consumer {
+        ask(context, name, Request::Revoke { sender: sender.clone(), partitions }).await.ok()?;
+        // After this error, Java's consumer neither repeats the commit nor leaves the group.
+        ResponseError::UnknownMemberId
+    } else {
+        let member = group.members.iter().find(|known| known.id == sender.member)?;
+        applies(&group, &member.assignment.0).then_some(ResponseError::RebalanceInProgress)?
+    };
+    Some(Refusal::new(code, "the partition's broker group is down; continue without it"))
+}
+
+/// The offered partitions whose offsets can be read.
+pub(super) async fn reachable(context: &Context, group: &str, offered: &Partitions) -> Partitions {
+    let slots = |numbers: &BTreeSet<i32>| numbers.iter().copied().map(Slot::new).collect();
+    let topics = offered.iter().map(|(name, numbers)| (name.clone(), slots(numbers))).collect();
+    let mut topics = probe(context, group, topics).await;
+
+    let mut reachable = Partitions::new();
+    for (name, slot) in queues::named_slots(&mut topics) {
+        if !slot.is_unreachable() {
+            reachable.entry(name.clone()).or_default().insert(slot.partition);
+        }
+    }
+    reachable
 }
 
 fn applies(group: &Description, assignment: &[u8]) -> bool {
@@ -103,13 +139,18 @@ async fn unreachable(context: &Context, group: &str, assignment: &[u8]) -> BTree
         topics.push((name.to_owned(), partitions.into_iter().map(Slot::new).collect()));
     }
 
+    let mut topics = probe(context, group, topics).await;
+    let slots = queues::named_slots(&mut topics).filter(|(_, slot)| slot.is_unreachable());
+    slots.map(|(name, slot)| (name.clone(), slot.partition)).collect()
+}
+
+/// Reads the offsets as OffsetFetch does.
+async fn probe(context: &Context, group: &str, mut topics: Topics) -> Topics {
     queues::locate(context, &mut topics, &[Action::Sub]).await;
     let stored = stored_group(group);
     queues::apply(&context.server, OffsetOwner::consumer(&stored), OffsetAction::Read, &mut topics)
         .await;
-
-    let slots = queues::named_slots(&mut topics).filter(|(_, slot)| slot.is_unreachable());
-    slots.map(|(name, slot)| (name.clone(), slot.partition)).collect()
+    topics
 }
 
 fn digest(partitions: &BTreeSet<(String, i32)>) -> u64 {

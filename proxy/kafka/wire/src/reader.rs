@@ -130,7 +130,14 @@ impl Reader {
 
     /// Null counts as empty.
     pub fn array<T>(&mut self, read: impl Fn(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        (0..self.count()?.unwrap_or(0)).map(|_| read(self)).collect()
+        self.nullable_array(read).map(Option::unwrap_or_default)
+    }
+
+    pub fn nullable_array<T>(
+        &mut self,
+        read: impl Fn(&mut Self) -> Result<T>,
+    ) -> Result<Option<Vec<T>>> {
+        self.count()?.map(|count| (0..count).map(|_| read(self)).collect()).transpose()
     }
 
     /// Like [`Self::array`], but also reads the tagged fields of each element.
