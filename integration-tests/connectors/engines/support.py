@@ -23,6 +23,10 @@ BOOTSTRAP, FOLDER = sys.argv[1], Path(sys.argv[2])
 HERE = Path(__file__).absolute().parent
 TARGET = HERE.parent / "target"
 SERVER = {"bootstrap.servers": BOOTSTRAP}
+if "FERROMQ_ACCESS_KEY" in os.environ:
+    SERVER["security.protocol"], SERVER["sasl.mechanism"] = "SASL_PLAINTEXT", "PLAIN"
+    SERVER["sasl.username"] = os.environ["FERROMQ_ACCESS_KEY"]
+    SERVER["sasl.password"] = os.environ["FERROMQ_SECRET_KEY"]
 JVM = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", f"-Djava.io.tmpdir={FOLDER}"]
 PATIENCE_S = 300
 
