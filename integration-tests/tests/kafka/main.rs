@@ -26,6 +26,7 @@ mod replaced;
 mod retirement;
 mod settings;
 mod setup;
+mod share;
 mod topics;
 mod transactions;
 mod under_faults;

@@ -7,11 +7,15 @@
 #[allow(dead_code, reason = "the tests of Kafka's protocol use the other requests")]
 mod kafka_client;
 mod readers;
+#[path = "../../kafka/share/member.rs"]
+#[allow(dead_code, reason = "the tests of share groups use the other requests")]
+mod share_member;
 mod ways;
 mod writers;
 
 use kafka_wire::batch::Record;
 
+use self::kafka_client::{Answer, Client, answer, retry, text};
 use self::ways::Way;
 use self::writers::Writer;
 use crate::postgres::server::Postgres;

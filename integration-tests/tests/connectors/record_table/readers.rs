@@ -17,10 +17,12 @@ use protocol::{compression, hex, properties};
 use serde_json::Value;
 
 use super::kafka_client::{Answer, Client};
+use super::share_member::{Delivery, Member};
 use super::shortened;
 use super::ways::{Server, Topic};
 
-pub(super) const ALL: [Reader; 5] = [
+pub(super) const ALL: [Reader; 6] = [
+    Reader { name: "a share group", read: share_group },
     Reader { name: "remoting", read: remoting },
     Reader { name: "gRPC", read: grpc },
     Reader { name: "HTTP", read: http_api },
@@ -100,6 +102,16 @@ pub(super) fn wait_for_records(shell: &Shell, topic: &Topic, count: usize) -> Ve
     let mut records = wait_until(&what, || read().ok().filter(|records| records.len() >= count));
     sort(&mut records);
     records
+}
+
+fn share_group(server: &Server, topic: &Topic, count: usize) -> Vec<Seen> {
+    let group = format!("share-{}", topic.name.replace('.', "-"));
+    let earliest = "--attribute share.auto.offset.reset=earliest";
+    server.shell.ok(&format!("group create {group} {earliest}"), "");
+
+    let mut member = Member::new(Client::connect(server.shell.proxy), &group, &topic.name);
+    let seen = |Delivery { record, .. }| Seen::Record(Record { offset: 0, ..record });
+    member.take(count).into_iter().map(seen).collect()
 }
 
 fn remoting(server: &Server, topic: &Topic, count: usize) -> Vec<Seen> {
