@@ -24,7 +24,8 @@
 //!
 //! A record is done only after its consumer has accepted it, or after it was stored as a dead
 //! letter. A lock names the pop from which it came, so the broker refuses the decision of a member
-//! whose record was delivered again. A session is therefore only a cache, and proxies share nothing.
+//! whose record was delivered again. A session is therefore only a cache, and proxies share
+//! nothing.
 //!
 //! # After a crash
 //!

@@ -1,5 +1,5 @@
-//! Encodes the responses to ShareFetch and ShareAcknowledge. `kafka-protocol` lacks their version 2,
-//! and would copy all record batches.
+//! Encodes the responses to ShareFetch and ShareAcknowledge. `kafka-protocol` lacks their version
+//! 2, and would copy all record batches.
 
 use std::collections::BTreeMap;
 
