@@ -74,7 +74,7 @@ impl Client {
         answer(self.ask(4, &request.with_generation_id(member.1)).error_code, ())
     }
 
-    fn leave(&mut self, member: &Member) -> Answer<()> {
+    pub(crate) fn leave(&mut self, member: &Member) -> Answer<()> {
         let request = LeaveGroupRequest::default().with_group_id(text("g"));
         let id = text(&member.0);
         let request = match self.version {
@@ -131,7 +131,7 @@ impl Client {
         Ok(parts.collect::<Answer<Vec<_>>>()?.join(" "))
     }
 
-    fn delete_offset(&mut self) -> Answer<()> {
+    pub(crate) fn delete_offset(&mut self) -> Answer<()> {
         let topic =
             offset_delete_request::OffsetDeleteRequestTopic::default().with_name(text("a.t"));
         let topics = vec![topic.with_partitions(vec![Default::default()])];
@@ -143,7 +143,7 @@ impl Client {
         )
     }
 
-    fn group_state(&mut self) -> Answer<String> {
+    pub(crate) fn group_state(&mut self) -> Answer<String> {
         let group =
             &self.ask(5, &DescribeGroupsRequest::default().with_groups(vec![text("g")])).groups[0];
         answer(group.error_code, format!("{} {}", group.group_state, group.members.len()))
@@ -154,7 +154,7 @@ impl Client {
         answer(response.error_code, response.groups.len())
     }
 
-    fn delete_group(&mut self) -> Answer<()> {
+    pub(crate) fn delete_group(&mut self) -> Answer<()> {
         answer(
             self.ask(2, &DeleteGroupsRequest::default().with_groups_names(vec![text("g")])).results
                 [0]

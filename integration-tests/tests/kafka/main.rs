@@ -7,6 +7,7 @@ mod changes;
 mod client;
 mod clients;
 mod commands;
+mod consumer_protocol;
 mod decoding;
 mod definitions;
 mod engines;

@@ -18,6 +18,20 @@ const KAFKA_3_9: &str = "Produce 11 Fetch 17 ListOffsets 9 Metadata 12 FindCoord
     DescribeProducers 0 DescribeConfigs 4 AlterConfigs 2 SaslAuthenticate 2 CreatePartitions 3 \
     IncrementalAlterConfigs 1 DescribeAcls 3 CreateAcls 3 DeleteAcls 3 DescribeCluster 1 DescribeLogDirs 4";
 
+/// The requests that follow Kafka 4 instead, with their lowest and highest versions.
+const KAFKA_4: [(&str, i16, i16); 10] = [
+    ("ConsumerGroupHeartbeat", 0, 1),
+    ("ConsumerGroupDescribe", 0, 1),
+    ("ListConfigResources", 0, 1),
+    ("ShareGroupHeartbeat", 1, 1),
+    ("ShareGroupDescribe", 1, 1),
+    ("ShareFetch", 1, 2),
+    ("ShareAcknowledge", 1, 2),
+    ("DescribeShareGroupOffsets", 0, 1),
+    ("AlterShareGroupOffsets", 0, 0),
+    ("DeleteShareGroupOffsets", 0, 0),
+];
+
 #[test]
 fn every_version_of_kafka_3_9_is_served_or_is_an_exception_in_the_manual() {
     let words = Vec::from_iter(KAFKA_3_9.split(' '));
@@ -38,6 +52,9 @@ fn every_version_of_kafka_3_9_is_served_or_is_an_exception_in_the_manual() {
     }
     // The manual explains why these are advertised.
     expected.get_mut("Produce").unwrap().extend(0..=2);
+    for (name, lowest, highest) in KAFKA_4 {
+        expected.insert(name.to_owned(), BTreeSet::from_iter(lowest..=highest));
+    }
 
     let site = Site::standalone(&[]);
     let ranges = site.client().call(4, &ApiVersionsRequest::default()).api_keys;
