@@ -3,6 +3,8 @@
 #[path = "../../../tests/kafka/client.rs"]
 #[allow(dead_code, clippy::unwrap_used, reason = "the tests use the methods that panic")]
 pub(crate) mod client;
+#[path = "../../../tests/kafka/readers.rs"]
+pub(crate) mod readers;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -61,7 +63,8 @@ impl Proxies {
         Ok(response)
     }
 
-    fn connect(&mut self) -> Result<Client> {
+    /// A new connection to the next proxy.
+    pub(crate) fn connect(&mut self) -> Result<Client> {
         self.addresses.rotate_left(1);
         let mut client = Client::over(TcpStream::connect(self.addresses[0])?, self.timeout)?;
         if let Some((user, password)) = self.user {

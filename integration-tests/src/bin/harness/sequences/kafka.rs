@@ -95,15 +95,22 @@ fn end_transaction(proxies: &mut Proxies, topic: &mut Topic, time_ms: i64) -> Re
 /// One step of the topic's first group, which starts at its committed offsets. Returns the errors of the partitions.
 pub(crate) fn consume(proxies: &mut Proxies, topic: &mut Topic) -> Vec<anyhow::Error> {
     let name = topic.kind.name;
+    let group = topic.paths[0].name;
     let mut errors = Vec::new();
     for partition in 0..proxies.partitions(name).map_err(|it| errors.push(it)).unwrap_or(0) {
-        let outcome = consume_partition(proxies, topic, partition).map_err(final_error);
+        let commit = |proxies: &mut Proxies, offset| proxies.commit(group, name, partition, offset);
+        let outcome = consume_partition(proxies, topic, partition, commit).map_err(final_error);
         errors.extend(outcome.with_context(|| format!("partition {partition} of {name}")).err());
     }
     errors
 }
 
-fn consume_partition(proxies: &mut Proxies, topic: &mut Topic, partition: i32) -> Result<()> {
+pub(super) fn consume_partition(
+    proxies: &mut Proxies,
+    topic: &mut Topic,
+    partition: i32,
+    commit: impl FnOnce(&mut Proxies, i64) -> Result<()>,
+) -> Result<()> {
     let name = topic.kind.name;
     let path = &mut topic.paths[0];
     let committed = proxies.committed(path.name, name, partition)?;
@@ -115,9 +122,7 @@ fn consume_partition(proxies: &mut Proxies, topic: &mut Topic, partition: i32) -
     if next == committed {
         return Ok(());
     }
-    proxies
-        .commit(path.name, name, partition, next)
-        .inspect_err(|_| path.repeatable.extend(numbers))
+    commit(proxies, next).inspect_err(|_| path.repeatable.extend(numbers))
 }
 
 /// The sorted numbers of all records.
@@ -157,7 +162,7 @@ fn read(
     Ok((numbers, next))
 }
 
-fn check_place(
+pub(super) fn check_place(
     places: &mut BTreeMap<u64, (i32, i64)>,
     number: u64,
     place: (i32, i64),
@@ -171,7 +176,7 @@ fn check_place(
 }
 
 /// An error that would stop a consumer breaks a promise.
-fn final_error(error: anyhow::Error) -> anyhow::Error {
+pub(super) fn final_error(error: anyhow::Error) -> anyhow::Error {
     if is_temporary(&error) || has_code(&error, OffsetOutOfRange) {
         return error;
     }

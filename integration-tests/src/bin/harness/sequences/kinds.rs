@@ -1,5 +1,7 @@
 //! The table of the kinds of state. A seed selects some rows, and each site gets their topics, groups and definitions.
 
+use crate::kafka::readers::Protocol;
+
 /// A topic that receives traffic, with the readers of its messages.
 #[derive(Debug)]
 pub(crate) struct Kind {
@@ -16,6 +18,15 @@ impl Kind {
     /// Whether the producer and the first group use the Kafka protocol.
     pub(crate) fn is_kafka(&self) -> bool {
         self.name.starts_with("kafka")
+    }
+
+    /// The protocol with which a member of the first group joins. Other Kafka consumers assign
+    /// their partitions themselves.
+    pub(crate) fn member_protocol(&self) -> Option<Protocol> {
+        match self.name {
+            "kafka-consumer" => Some(Protocol::Consumer),
+            name => name.starts_with("kafka-share").then_some(Protocol::Share),
+        }
     }
 
     pub(crate) fn is_static(&self) -> bool {
@@ -117,6 +128,9 @@ pub(crate) static KINDS: &[Kind] = &[
     kind("kafka-ordinary", "-q 2", PLAIN, &[("polling", PULL)]),
     kind("kafka-compacted", "", Sending::Keyed, &[("kafka-compacted", Reader::Stored)]),
     kind("kafka-transactions", "--static", Sending::Transactional, &[("settling", PULL), ("clearing", PULL)]),
+    kind("kafka-consumer", "--static", PLAIN, &[("leasing", PULL)]),
+    kind("kafka-share-static", "--static", PLAIN, &[("welding", Reader::Pop)]),
+    kind("kafka-share-ordinary", "-q 2", PLAIN, &[("printing", Reader::Pop)]),
 ];
 
 /// The kinds of state that belong to the deployment instead of a topic.

@@ -6,6 +6,7 @@
 mod checks;
 mod client;
 mod kafka;
+mod kafka_members;
 mod kinds;
 mod model;
 mod operations;

@@ -17,6 +17,10 @@ pub(crate) fn define(world: &mut World, site: usize) -> Result<()> {
         create_topic(world, site, kind)?;
         for &(name, reader) in kind.readers {
             match reader {
+                Reader::Pop if kind.is_kafka() => {
+                    let start = "--attribute share.auto.offset.reset=earliest";
+                    world.must(site, &format!("group create {name} {start}"))?;
+                }
                 Reader::Pull { .. } | Reader::Pop => {
                     let is_ordered = kind.sending == Sending::Ordered;
                     world.must(site, &format!("group create {name} --ordered {is_ordered}"))?;

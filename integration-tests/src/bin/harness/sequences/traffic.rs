@@ -33,7 +33,7 @@ const RETRY: (i32, i64) = (3, 10_000);
 /// A retry may come this much earlier, because timers are rounded.
 const TOLERANCE_MS: i64 = 1000;
 /// Groups make a dead letter of each message whose number is a multiple of this.
-const DEAD: u64 = 11;
+pub(super) const DEAD: u64 = 11;
 /// The values of `sysFlag` and `commitOrRollback`.
 const PREPARED: i32 = 4;
 const COMMIT: i32 = 8;

@@ -12,12 +12,12 @@ use rand::rngs::StdRng;
 use remoting::clock;
 use serde_json::Value;
 
-use crate::sequences::kafka;
 use crate::sequences::kinds::Feature;
 use crate::sequences::model::{self, Topic};
 use crate::sequences::site::Site;
 use crate::sequences::target::{Delivery, Target};
 use crate::sequences::traffic::{self, Consumer};
+use crate::sequences::{kafka, kafka_members};
 use crate::soak::ledger::Violation;
 
 pub(crate) const STEP: Duration = Duration::from_millis(250);
@@ -105,8 +105,11 @@ impl World {
         let mut errors = Vec::new();
         for topic in &mut self.topics {
             let is_kafka = topic.kind.is_kafka();
-            if is_kafka && topic.paths[0].is_group() {
-                errors.extend(kafka::consume(&mut self.sites[self.active].proxies, topic));
+            let proxies = &mut self.sites[self.active].proxies;
+            if let Some(protocol) = topic.kind.member_protocol() {
+                errors.extend(kafka_members::consume(proxies, topic, protocol));
+            } else if is_kafka && topic.paths[0].is_group() {
+                errors.extend(kafka::consume(proxies, topic));
             }
             let Topic { kind, stamps, paths, .. } = topic;
             for path in paths.iter_mut().skip(usize::from(is_kafka)).filter(|path| path.is_group())

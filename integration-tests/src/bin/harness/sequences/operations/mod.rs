@@ -40,6 +40,7 @@ pub(crate) static OPERATIONS: &[Operation] = &[
     operation("purge", |world| world.topics.iter().any(topics::is_ordinary), topics::purge),
     operation("recreate", |world| world.topics.iter().any(topics::is_ordinary), topics::recreate),
     operation("reset-group", |world| world.topics.iter().any(topics::has_group), topics::reset_group),
+    operation("rewind-share-group", |world| world.topics.iter().any(topics::has_share_group), topics::rewind_share_group),
     operation("expire", |world| world.has(Feature::Tiered), storage::expire),
     operation("flood", retention::can_flood, retention::flood),
     operation("restore-backup", |_| true, storage::restore_backup),

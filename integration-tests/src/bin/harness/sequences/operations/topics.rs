@@ -7,10 +7,11 @@ use remoting::clock;
 
 use super::groups;
 use super::plan::Plan;
+use crate::kafka::readers::Protocol;
 use crate::sequences::kinds::{Reader, Sending};
 use crate::sequences::model::{self, Path, Topic};
 use crate::sequences::world::{Clients, World};
-use crate::sequences::{checks, setup};
+use crate::sequences::{checks, kafka_members, setup};
 
 pub(super) fn is_static(topic: &Topic) -> bool {
     topic.kind.is_static()
@@ -22,6 +23,10 @@ pub(super) fn is_ordinary(topic: &Topic) -> bool {
 
 pub(super) fn has_group(topic: &Topic) -> bool {
     topic.paths.iter().any(Path::is_group)
+}
+
+pub(super) fn has_share_group(topic: &Topic) -> bool {
+    topic.kind.member_protocol() == Some(Protocol::Share)
 }
 
 /// The index and the name of a topic.
@@ -110,6 +115,21 @@ pub(super) fn reset_group(world: &mut World) -> Result<()> {
         topic.allow_removal(clock::now_ms(), |path| plan.says(path.name, "skips"));
         return Ok(());
     }
+    expect_again(topic, at, readable)
+}
+
+pub(super) fn rewind_share_group(world: &mut World) -> Result<()> {
+    let (index, name) = choose(world, has_share_group)?;
+    let group = world.topics[index].paths[0].name;
+    let readable = world.site().client.numbers(name)?;
+    world.until("AlterShareGroupOffsets", |world| {
+        kafka_members::rewind(&mut world.site().proxies, group, name)
+    })?;
+    expect_again(&mut world.topics[index], 0, readable)
+}
+
+/// The reader with the index `at` was reset to the start, and must receive the `readable` messages.
+fn expect_again(topic: &mut Topic, at: usize, readable: Vec<u64>) -> Result<()> {
     topic.allow_reordering();
     let path = &mut topic.paths[at];
     // Retries are delivered in addition, and a switch can store a delayed message twice.
