@@ -160,7 +160,7 @@ fn librdkafka_with_the_setting_of_the_manual_adds_offsets_after_its_only_proxy_h
 const GROUP_TOOL: &str = "consumer.group.ConsumerGroupCommand --group tools --timeout 120000";
 
 #[track_caller]
-fn check_tool(server: SocketAddr, home: &Path, line: &str, expected: &str) {
+pub(crate) fn check_tool(server: SocketAddr, home: &Path, line: &str, expected: &str) {
     let line = format!("org.apache.kafka.tools.{line} --bootstrap-server {server}");
     let output = run(java(home, "connectors/target/kafka"), &line, "");
     assert!(Vec::from_iter(output.split_whitespace()).join(" ").contains(expected), "{output}");
