@@ -89,14 +89,8 @@ struct Counter {
 pub(super) async fn run(broker: &Arc<Broker>) {
     let mut counter = Counter::default();
     loop {
-        let retention = broker.config.load().kafka_group_retention;
-        let pause = retention.map_or(PAUSE_MAX, |retention| retention / STEPS);
-        tokio::time::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX)).await;
-
-        let Some(retention) = broker.config.load().kafka_group_retention else {
-            counter = Counter::default();
-            continue;
-        };
+        // Without a retention, no step ever ends.
+        let retention = broker.config.load().kafka_group_retention.unwrap_or(Duration::MAX);
         let shared = broker.clone();
         let round = spawn_blocking(move || {
             let due = counter.round(&shared, retention);
@@ -109,9 +103,13 @@ pub(super) async fn run(broker: &Arc<Broker>) {
             Ok(groups) => expire(broker, &groups, retention).await,
             Err(refusal) => Err(refusal),
         };
-        if let Err(error) = outcome {
+        if let Err(error) = &outcome {
             warn!(%error, "cannot delete idle Kafka groups yet");
         }
+
+        let is_loading = counter.started.is_none() && outcome.is_ok();
+        let pause = if is_loading { PAUSE_MIN } else { retention / STEPS };
+        tokio::time::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }
 
@@ -151,7 +149,7 @@ impl Counter {
     ) -> Result<Vec<String>, Refusal> {
         let _serial = broker.kafka_offsets.lock();
         let now = broker.running();
-        let retention_ms = retention.as_millis() as i64;
+        let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
 
         let mut events = Vec::new();
         let mut due = Vec::new();

@@ -133,7 +133,8 @@ pub fn dead_letter(
     message: &Record<'_>,
     times: i32,
 ) -> Result<(), Refusal> {
-    let config = broker.group(group)?;
+    // The group may be a share group, which expires when its dead letters are gone.
+    let config = broker.find_or_create_group(group, None)?;
     let topic = destination(broker, group, &config, true, false)?;
     let mut properties = of_retried(message);
     properties::set(&mut properties, property::DELAY_TIME_LEVEL, b"0");
