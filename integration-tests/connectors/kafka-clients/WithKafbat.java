@@ -52,7 +52,7 @@ class WithKafbat {
         expect(admin.describeConfigs(List.of(node)).all().get().get(node).get("delete.topic.enable").value(), "true");
         admin.describeFeatures().featureMetadata().get();
         optional(admin.describeAcls(AclBindingFilter.ANY).values(), SecurityDisabledException.class);
-        optional(admin.describeLogDirs(List.of(controller)).allDescriptions(), ClusterAuthorizationException.class);
+        expect(admin.describeLogDirs(List.of(controller)).allDescriptions().get().keySet(), Set.of(controller));
         optional(admin.describeMetadataQuorum().quorumInfo(), ClusterAuthorizationException.class);
         var topics = admin.listTopics(new ListTopicsOptions().listInternal(true)).names().get();
         var resources = topics.stream().map(it -> new ConfigResource(ConfigResource.Type.TOPIC, it)).toList();

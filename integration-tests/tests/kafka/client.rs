@@ -244,8 +244,14 @@ impl Client {
     }
 
     pub(crate) fn set(&mut self, name: &str, key: &str, value: &str) -> Answer<()> {
+        self.edit(name, key, 0, value)
+    }
+
+    /// `operation` is 0 to set the key, and 1 to delete it.
+    pub(crate) fn edit(&mut self, name: &str, key: &str, operation: i8, value: &str) -> Answer<()> {
         use incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
         let edit = AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)));
+        let edit = edit.with_config_operation(operation);
         let resource =
             AlterConfigsResource::default().with_resource_type(2).with_configs(vec![edit]);
         let resources = vec![resource.with_resource_name(text(name))];

@@ -171,7 +171,16 @@ fn check_tools(server: SocketAddr, home: &Path) {
     run(program("kcat"), &format!("-b {server} -P -t tools -p 3"), &"x\n".repeat(125));
     let topics = "TopicCommand --topic a.b";
     let configs = "ConfigCommand --topic a.b";
+    let table = "TopicCommand --topic table";
+    let table_configs = "ConfigCommand --topic table";
     for (tool, arguments, expected) in [
+        (table, "--create --partitions 1", "Created topic table"),
+        (table_configs, "--alter --add-config cleanup.policy=compact", "Completed"),
+        (table, "--alter --partitions 2", ""),
+        (table, "--describe", "PartitionCount: 2 ReplicationFactor: 1"),
+        (table_configs, "--describe", "cleanup.policy=compact"),
+        (table_configs, "--alter --delete-config cleanup.policy", "Completed"),
+        ("LogDirsCommand", "--describe --topic-list table", r#"{"partition":"table-1","size":0,"#),
         (topics, "--create --partitions 2", "Created topic a.b"),
         (configs, "--alter --add-config retention.ms=-1", "Completed"),
         (topics, "--alter --partitions 3", ""),
@@ -182,8 +191,10 @@ fn check_tools(server: SocketAddr, home: &Path) {
     ] {
         check_tool(server, home, &format!("{tool} {arguments}"), expected);
     }
-    let kafbat = format!("WithKafbat.java {server}");
-    assert_eq!(run(java(home, "connectors/target/kafka3"), &kafbat, ""), "ok\n");
+    for source in ["WithKafbat.java", "WithTopicChanges.java"] {
+        let arguments = format!("{source} {server}");
+        assert_eq!(run(java(home, "connectors/target/kafka3"), &arguments, ""), "ok\n");
+    }
 }
 
 #[test]

@@ -38,10 +38,14 @@ impl Site {
 
     /// Starts a broker, or starts it again on its data.
     pub(crate) fn start_broker(&self, number: usize) -> Process {
+        self.start_broker_with(number, &[])
+    }
+
+    pub(crate) fn start_broker_with(&self, number: usize, more: &[(&str, &str)]) -> Process {
         let name = format!("broker-{number}");
         let nameserver = self.shell.nameserver;
         let data = self.data.path().join(&name);
-        let settings = [("brokerName", name.as_str()), ("httpPort", "0")];
+        let settings = [&[("brokerName", name.as_str()), ("httpPort", "0")], more].concat();
         let (process, at) = cluster::broker(&data, &nameserver.to_string(), &settings).unwrap();
         let is_listed =
             || master_address_of(nameserver, &name).is_ok_and(|it| it.port() == at.port());
@@ -55,11 +59,15 @@ impl Site {
 
     /// Returns these broker groups to the last backup. The others, and the proxies, keep running.
     pub(crate) fn restore(&mut self, groups: &[usize]) {
+        self.restore_with(groups, &[]);
+    }
+
+    pub(crate) fn restore_with(&mut self, groups: &[usize], more: &[(&str, &str)]) {
         for &number in groups {
             self.restore_store(number);
         }
         for &number in groups {
-            self.brokers[number] = self.start_broker(number);
+            self.brokers[number] = self.start_broker_with(number, more);
         }
     }
 

@@ -87,6 +87,8 @@ fn a_setting_that_cannot_be_honoured_is_refused() {
     for (key, value) in wrong {
         assert_eq!(client.create("new", 1, &[(key, value)]), Err(InvalidConfig), "{key}");
         assert_eq!(client.set("t", key, value), Err(InvalidConfig), "{key}");
+        // MirrorMaker deletes the settings that have their defaults, also those of other vendors.
+        assert_eq!(client.edit("t", key, 1, value), Ok(()), "{key}");
     }
     for (key, value) in [
         ("delete.retention.ms", "604800000"),

@@ -16,7 +16,7 @@ fn a_dry_run_finds_the_same_errors_and_changes_nothing() {
             ("new", json!({"attributes": {"colour": "red"}}), 400, "supported keys"),
             ("new", json!({"attributes": {"reserve.time": "1,+message.type=FIFO"}}), 400, "range"),
             ("orders", json!({"createOnly": true}), 409, "already exists"),
-            ("orders", json!({"compacted": true}), 400, "unchangeable"),
+            ("orders", json!({"attributes": {"queue.type": "BatchCQ"}}), 400, "unchangeable"),
             ("TBW102", json!({}), 409, "reserved"),
         ] {
             shop.refused("PUT", &format!("topics/{topic}{query}"), body, status, part);

@@ -91,6 +91,7 @@ fn a_second_broker_refuses_the_topic_also_while_the_first_is_down() {
     }
     first.ask(&ask::topic("plain", 1)).unwrap();
     assert_refused(second.ask(&compacted("plain")), "exists on broker holder");
+    send(&mut first, ("plain", 0), &[], "1");
     assert_refused(first.ask(&compacted("plain")), "unchangeable");
     first.ask(&DeleteTopic { topic: "moved".to_owned() }).unwrap();
     second.ask(&ask::topic("moved", 1)).unwrap();
