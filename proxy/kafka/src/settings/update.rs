@@ -116,7 +116,7 @@ impl Update {
     }
 }
 
-/// Starts or ends compaction, and removes the attributes that apply only to the other kind of topic.
+/// Starts or ends compaction, and removes the attributes of the other kind of topic.
 fn switch_compaction(all: &mut Settings, is_compacted: bool) {
     let obsolete: &[&str] = if is_compacted {
         put(all, CLEANUP_POLICY, Some("COMPACTION".to_owned()));
