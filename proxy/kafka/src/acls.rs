@@ -209,8 +209,8 @@ fn accept<'a>(
 
     if let Some(denial) = replicas.iter().find_map(|replica| replica.view.cancelling(binding)) {
         return Err(invalid(format!(
-            "the ACL would have no effect, because {} denies `{}`, which Kafka's tools cannot show; \
-             {}",
+            "the ACL would have no effect, because {} denies `{}`, which Kafka's tools cannot \
+             show; {}",
             owner(denial),
             denial.entry.resource,
             remedy(denial)

@@ -29,8 +29,8 @@ pub(super) fn user(binding: &Binding) -> Result<&str, Refusal> {
         )),
         Some(name) if (1..=auth::NAME_BYTES_MAX).contains(&name.len()) => Ok(name),
         _ => Err(invalid(format!(
-            "the principal must be User:NAME, with a name of 1 to {} bytes; use `ferromq user role` for \
-             groups of users",
+            "the principal must be User:NAME, with a name of 1 to {} bytes; use \
+             `ferromq user role` for groups of users",
             auth::NAME_BYTES_MAX
         ))),
     }
@@ -120,8 +120,8 @@ fn check_topic(name: &str, is_prefix: bool) -> Result<(), Refusal> {
 fn check_group(name: &str, is_prefix: bool) -> Result<(), Refusal> {
     if name.contains(['%', '|']) {
         return Err(invalid(
-            "a group's name with `%` or `|` would also stand for another group; write a dot for `%`, \
-             or rename the group",
+            "a group's name with `%` or `|` would also stand for another group; write a dot for \
+             `%`, or rename the group",
         ));
     }
     if is_prefix {

@@ -144,8 +144,8 @@ pub(super) async fn permit_id(context: &Context, id: &str) -> Result<(), Refusal
         return Ok(());
     }
 
-    let message = "a transactional.id needs an ACL that allows Write on it, or a policy that allows \
-                   Pub or Sub; it must not be denied";
+    let message = "a transactional.id needs an ACL that allows Write on it, or a policy that \
+                   allows Pub or Sub; it must not be denied";
     Err(Refusal::new(Code::TransactionalIdAuthorizationFailed, message))
 }
 
