@@ -130,6 +130,7 @@ impl LitePop {
             attempt: self.attempt,
             retry_max: self.retry_max,
             priority_percent: 0,
+            wants_replaced: false,
         })
     }
 
