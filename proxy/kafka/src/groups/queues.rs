@@ -41,7 +41,7 @@ pub(crate) struct OffsetOwner<'a> {
 
 impl<'a> OffsetOwner<'a> {
     /// For the requests of consumers and tools.
-    pub(super) fn consumer(group: &'a str) -> Self {
+    pub(crate) fn consumer(group: &'a str) -> Self {
         Self { group, is_transactional: false }
     }
 }
