@@ -215,7 +215,7 @@ impl Source {
                 "give the credentials of a user who may read all subjects, with \
                           --from-user or --from-token"
             }
-            300..400 => "redirects are not followed, so give the final URL",
+            300..=399 => "redirects are not followed, so give the final URL",
             _ => answer["message"].as_str().unwrap_or("the answer gives no reason"),
         };
 
