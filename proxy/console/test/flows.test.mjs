@@ -261,6 +261,22 @@ test("an edit changes only what the user typed, and keeps every digit", async (t
   assert.equal((await cluster.json(["flow", "show", "rich"])).paused, true);
 });
 
+test("an edit keeps independentTables, and can change it", async (t) => {
+  const source = { type: "postgres", config: { url: "postgres://127.0.0.1:1/shop", tables: "public.t" } };
+  const flow = { ...definition([], "tables"), source, independentTables: false };
+  await cluster.api("PUT", "/v1/flows/tables?paused=true", JSON.stringify(flow));
+  const save = async (change) => {
+    const tab = await open(t, cluster, "#/flows/tables/edit");
+    await change(tab);
+    await tab.click("Save flow");
+    await tab.see("The flow tables has been saved.");
+    return (await cluster.json(["flow", "show", "tables"])).definition.independentTables;
+  };
+
+  assert.equal(await save((tab) => tab.fill("Description", "A copy")), false);
+  assert.equal(await save((tab) => tab.page.getByLabel("If a table of a copy waits").selectOption("true")), true);
+});
+
 test("an edit keeps what the form does not show, and asks before it discards state", async (t) => {
   const tests = [{ in: [{ data: { id: 1 } }], out: [{ data: { id: 1 } }] }];
   const text = JSON.stringify({

@@ -12,7 +12,7 @@ import { Start } from "../editor/Start";
 import { timeZones, useBuses, useTopics } from "../editor/suggestions";
 import { TypeChoice } from "../editor/TypeChoice";
 import { t as shared } from "../editor/texts";
-import { Card } from "../kit";
+import { Card, Field, Select } from "../kit";
 import { isStateful } from "./templates";
 import { t } from "./texts";
 
@@ -108,6 +108,7 @@ function Buses() {
 export function Settings({ name, isSaved, fields }: { name: string; isSaved: boolean; fields: SampleField[] }) {
   const { value } = useValue();
   const hasTime = items(get(value, ["steps"])).some(isStateful) || get(value, ["time"]) !== undefined;
+  const readsDatabase = ["postgres", "mysql"].includes(typeOf(get(value, ["source"])));
   return (
     <Card title={t.nameAndSettings} padded>
       <div class="fields">
@@ -131,14 +132,29 @@ export function Settings({ name, isSaved, fields }: { name: string; isSaved: boo
             </div>
           </More>
         )}
-        <More label={t.failures} names={["onError", "onGap", "backlogBytesMax"]}>
+        <More label={t.failures} names={["onError", "onGap", "backlogBytesMax", "independentTables"]}>
           <div class="fields">
             <Choice name="onError" label={t.onError} options={Object.entries(t.onErrorKinds)} />
             <Choice name="onGap" label={t.onGap} options={Object.entries(t.onGapKinds)} />
             <Text name="backlogBytesMax" label={t.backlogBytesMax} notation={number} placeholder="1073741824" />
           </div>
+          {readsDatabase && <IndependentTables isSaved={isSaved} />}
         </More>
       </div>
     </Card>
+  );
+}
+
+/** The default depends on the release that created the flow, so both values can be chosen. */
+function IndependentTables({ isSaved }: { isSaved: boolean }) {
+  const { value, set, error } = useValue("independentTables");
+  return (
+    <Field label={t.independentTables} hint={isSaved ? t.independentTablesHint : undefined} error={error}>
+      <Select
+        value={value === undefined ? "default" : textOf(value)}
+        options={Object.entries(t.independentTablesKinds)}
+        onChange={(option) => set(option === "default" ? undefined : option === "true")}
+      />
+    </Field>
   );
 }

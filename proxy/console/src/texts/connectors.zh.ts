@@ -104,6 +104,7 @@ const sources: Record<string, Text> = {
       start: "新数据流的起始位置：`earliest`、`latest`，或者一个时间（RFC 3339 格式或自 1970 年起的毫秒数）。",
       group: "消费者组。如果该组已有位点，新数据流从这些位点开始；数据流会把自己的位置复制到该组。",
       decodeKeys: "除了值以外，是否也用 `registry` 解码键。",
+      mergeSchemas: "多个模式或数据库中同名表的变更是否可以像分片一样共用一个名称由计算得出的副本。",
     },
   },
   redis: {

@@ -161,6 +161,13 @@ export default {
     stop: "Wait and report it",
     skip: "Continue with the next message",
   },
+  independentTables: "If a table of a copy waits",
+  independentTablesKinds: {
+    default: "Use the default",
+    true: "The other tables continue",
+    false: "All tables wait",
+  },
+  independentTablesHint: "By default the other tables continue, unless release 0.4.0 or earlier created the flow.",
 
   addStep: "Add a step",
   stepTitle: (number: number, kind: string) => `${number}. ${kind}`,

@@ -157,6 +157,13 @@ export default {
     stop: "等待并报告",
     skip: "从下一条消息继续",
   },
+  independentTables: "副本中有表等待时",
+  independentTablesKinds: {
+    default: "使用默认设置",
+    true: "其他表继续",
+    false: "所有表都等待",
+  },
+  independentTablesHint: "默认情况下其他表继续，除非数据流由 0.4.0 或更早的版本创建。",
 
   addStep: "添加步骤",
   stepTitle: (number, kind) => `${number}. ${kind}`,

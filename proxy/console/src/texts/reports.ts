@@ -167,7 +167,15 @@ const zh: Patterns = [
   [/^the table `([^`]*)` waits, because the target `([^`]*)` (.*)$/s, "表 $1 正在等待，因为目标 $2 @3"],
   [/^the table `([^`]*)` stops all tables, because the target `([^`]*)` (.*)$/s, "表 $1 使所有表等待，因为目标 $2 @3"],
   [/^(fails.*); to continue, run at the target: (.*)$/s, "@1；如需继续，请在目标上运行：$2"],
-  [/^(fails.*); the source no longer has this table, so run `(.*)`$/s, "@1；源中已没有此表，请运行 $2"],
+  [
+    /^(fails.*); the source has dropped or renamed this table, so run `(.*)`$/s,
+    "@1；源端已删除或重命名此表，请运行 $2",
+  ],
+  [/^(fails.*); the flow no longer reads this table, so run `(.*)`$/s, "@1；数据流已不再读取此表，请运行 $2"],
+  [
+    /^(fails.*); correct the cause, or skip all waiting changes of this table with `(.*)`, and then run `(.*)`$/s,
+    "@1；请排除原因，或用 $2 跳过此表所有等待中的变更，然后运行 $3",
+  ],
   [/^(fails.*); correct the cause, or run `(.*)`$/s, "@1；请排除原因，或运行 $2"],
   [/^fails for `(.*?)`: (.*)$/s, "无法写入 $1：@2"],
   [/^fails: (.*)$/s, "写入失败：@1"],
