@@ -1,11 +1,12 @@
-//! Flink, Spark, Kafka Connect and Kafka Streams. The scripts in `integration-tests/connectors/engines` run and check
-//! them, and ask this side to act on the servers.
+//! Flink, Spark, Kafka Connect and Kafka Streams. The scripts in
+//! `integration-tests/connectors/engines` run and check them, and ask this side to act on the
+//! servers.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
 use integration_tests::ask;
-use integration_tests::cluster::{wait_until, workspace};
+use integration_tests::cluster::{self, wait_until, workspace};
 use integration_tests::demo::master_address_of;
 use integration_tests::wire::Wire;
 use protocol::request::RequestCode;
@@ -58,6 +59,12 @@ fn connect_and_the_flows_of_the_manual_write_and_read_the_same_topics() {
 }
 
 #[test]
+#[ignore = "needs Iceberg's sink"]
+fn iceberg_has_each_message_once_after_kills() {
+    run_on(Site::cluster(2, 1), "iceberg.py", "");
+}
+
+#[test]
 #[ignore = "needs Kafka's libraries"]
 fn streams_loses_only_its_expired_windows_with_the_log_files() {
     run("streams.py", "windows");
@@ -77,11 +84,15 @@ fn the_transactions_tool_shows_and_ends_a_transaction() {
 
 /// Runs a script against two broker groups. Its main input and output have a partition on each of them.
 fn run(script: &str, case: &str) {
-    let mut site = Site::cluster(2, 1);
-    let folder = tempfile::tempdir().unwrap();
+    let site = Site::cluster(2, 1);
     for topic in ["orders", "spending"] {
         site.shell.ok(&format!("topic create {topic} --queues 1"), "");
     }
+    run_on(site, script, case);
+}
+
+fn run_on(mut site: Site, script: &str, case: &str) {
+    let folder = tempfile::tempdir().unwrap();
     let connectors = workspace().join("integration-tests/connectors");
     let mut command = Command::new(connectors.join("target/kafka-python/bin/python"));
     command.arg(connectors.join("engines").join(script));
@@ -92,11 +103,17 @@ fn run(script: &str, case: &str) {
             "apply flows.yaml" => {
                 site.shell.ok(&format!("apply -f {}/flows.yaml", folder.path().display()), "");
             }
-            "restart the brokers" => {
-                for number in 0..site.brokers.len() {
-                    site.brokers[number].kill();
-                    site.brokers[number] = site.start_broker(number);
-                }
+            "restart the brokers" => restart_brokers(&mut site),
+            "restart the brokers and the proxy" => {
+                site.proxies[0].0.kill();
+                restart_brokers(&mut site);
+
+                let port = site.shell.proxy.port().to_string();
+                let settings = [("grpcServerPort", port.as_str())];
+                site.proxies[0] = cluster::proxy(site.shell.nameserver, &settings).unwrap();
+            }
+            command if command.starts_with("ferromq ") => {
+                site.shell.ok(command.trim_start_matches("ferromq "), "");
             }
             _ => {
                 assert_eq!(action, "delete the log files");
@@ -108,6 +125,13 @@ fn run(script: &str, case: &str) {
         writeln!(child.stdin.as_mut().unwrap()).unwrap();
     }
     assert!(child.wait().unwrap().success(), "{script} {case} has failed");
+}
+
+fn restart_brokers(site: &mut Site) {
+    for number in 0..site.brokers.len() {
+        site.brokers[number].kill();
+        site.brokers[number] = site.start_broker(number);
+    }
 }
 
 /// Fills the last log file of a broker, and lets retention delete it and all earlier files.
