@@ -92,6 +92,10 @@ def prepare(name: str, settings: dict[str, str], *values: str) -> None:
         send(name, 0, value)
 
 
+def expect(actual: object, expected: object) -> None:
+    assert actual == expected, f"{actual} instead of {expected}"
+
+
 def accept(_: Delivery) -> str:
     return "accept"
 
@@ -118,13 +122,13 @@ def limit(host: Host, name: str) -> None:
     """An expired lock counts towards the group's own delivery limit."""
     prepare(name, SHORT_LOCK | {"share.delivery.count.limit": "2"}, "a")
     holder = Member(host, name, "exact")
-    assert holder.consume(1, lambda _: "release") == [("a", 0, 1)]
-    assert holder.receive() == [("a", 0, 2)]
+    expect(holder.consume(1, lambda _: "release"), [("a", 0, 1)])
+    expect(holder.receive(), [("a", 0, 2)])
 
     other = Member(host, name)
     other.expect_nothing(LOCK_SECONDS + 5)
     send(name, 0, "b")
-    assert other.consume(1, accept) == [("b", 1, 1)]
+    expect(other.consume(1, accept), [("b", 1, 1)])
 
 
 def expiry(host: Host, name: str) -> None:
@@ -134,23 +138,23 @@ def expiry(host: Host, name: str) -> None:
     late.poll()
     sent = time.monotonic()
     send(name, 0, "a")
-    assert late.receive() == [("a", 0, 1)]
+    expect(late.receive(), [("a", 0, 1)])
 
     other = Member(host, name, "exact")
-    assert other.receive() == [("a", 0, 2)]
+    expect(other.receive(), [("a", 0, 2)])
     assert time.monotonic() - sent >= LOCK_SECONDS
 
     errors = late.call("acknowledge", "accept")
     assert errors == ["INVALID_RECORD_STATE"], errors
     other.acknowledge("release")
-    assert other.consume(1, accept) == [("a", 0, 3)]
+    expect(other.consume(1, accept), [("a", 0, 3)])
 
 
 def renewal(host: Host, name: str) -> None:
     """A renewed record stays with its member, and a renewal is no delivery."""
     prepare(name, SHORT_LOCK, "a")
     holder = Member(host, name, "exact")
-    assert holder.receive() == [("a", 0, 1)]
+    expect(holder.receive(), [("a", 0, 1)])
 
     other = Member(host, name, "exact")
     for _ in range(8):
@@ -158,7 +162,7 @@ def renewal(host: Host, name: str) -> None:
         other.expect_nothing(LOCK_SECONDS / 5)
 
     holder.acknowledge("release")
-    assert other.consume(1, accept) == [("a", 0, 2)]
+    expect(other.consume(1, accept), [("a", 0, 2)])
 
 
 def latest(host: Host, name: str) -> None:
@@ -177,10 +181,10 @@ def killed(host: Host, name: str) -> None:
     """The record of a killed consumer goes to another one."""
     prepare(name, SHORT_LOCK, "a")
     doomed = Host(host.library)
-    assert Member(doomed, name).receive() == [("a", 0, 1)]
+    expect(Member(doomed, name).receive(), [("a", 0, 1)])
 
     doomed.kill()
-    assert Member(host, name).consume(1, accept) == [("a", 0, 2)]
+    expect(Member(host, name).consume(1, accept), [("a", 0, 2)])
 
 
 class Workers:
@@ -264,14 +268,19 @@ def restart(host: Host, name: str) -> None:
     """Only the unfinished records return after the restart, whose end SIGHUP announces."""
     prepare(name, EARLIEST, "held")
     holder = Member(host, name, "exact")
-    assert holder.receive() == [("held", 0, 1)]
+    expect(holder.receive(), [("held", 0, 1)])
 
     # These records follow an unfinished one, so the group's offset does not cover them.
     for number in range(20):
         send(name, 0, "reject" if number == 10 else "accept")
     member = Member(host, name, "exact")
-    deliveries = member.consume(20, lambda delivery: delivery.value)
-    assert sorted(delivery.offset for delivery in deliveries) == list(range(1, 21)), deliveries
+    offsets: list[int] = []
+    while len(offsets) < 20:
+        holder.acknowledge("renew")
+        if deliveries := member.poll():
+            member.acknowledge(*(delivery.value for delivery in deliveries))
+            offsets += [delivery.offset for delivery in deliveries]
+    expect(sorted(offsets), list(range(1, 21)))
 
     rounds.has_next()
     restarted.wait()
@@ -296,8 +305,8 @@ def delayed(host: Host, name: str) -> None:
     ferromq("pub", name, "--delay", "15s", "delayed")
     after = time.monotonic()
     send(name, 0, "prompt")
-    assert member.consume(1, accept) == [("prompt", 1, 1)]
-    assert member.consume(1, accept) == [("delayed", 2, 1)]
+    expect(member.consume(1, accept), [("prompt", 1, 1)])
+    expect(member.consume(1, accept), [("delayed", 2, 1)])
     assert before + 14 < time.monotonic() < after + 25
 
 
