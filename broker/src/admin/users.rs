@@ -273,6 +273,9 @@ fn amend(context: &Context<'_>, named: Option<String>, amendment: &Amendment) ->
     let before = Acl { subject: format!("User:{user}"), ..known.unwrap_or_default() };
     let mut after = before.clone();
     amendment.apply(&mut after);
+    // Tools compare the masters, which get concurrent changes in different orders.
+    let entries = after.policies.iter_mut().flat_map(|policy| &mut policy.entries);
+    entries.filter(|entry| entry.is_of_kafka()).for_each(|entry| entry.actions.sort());
 
     let count = |acl: &Acl| acl.policies.iter().map(|policy| policy.entries.len()).sum::<usize>();
     if count(&after) > count(&before).max(ENTRIES_MAX) {
