@@ -196,9 +196,9 @@ fn acls_apply_to_other_protocols_and_give_nothing_more_there() {
     let mut shell = site.shell;
     shell.user = Some(("ann", "secret"));
     shell.ok("pub orders hello", "");
-    let read = "sub orders --group g --since start --no-follow";
+    let read = "sub orders --group g --limit 1";
     shell.fails(read, "", &["no permission"]);
-    shell.fails("topic update orders --queues 2", "", &["no permission"]);
+    shell.fails("topic update orders --queues 2", "", &["no permission to access Topic:orders"]);
 
     for (resource, action) in [
         ("Topic:EVENTBRIDGE_RULES", "Pub"),
@@ -211,7 +211,7 @@ fn acls_apply_to_other_protocols_and_give_nothing_more_there() {
         assert!(!allows(&site, resource, action), "{action} on {resource}");
     }
     root.grant(&["ann Allow Read Topic:orders"]);
-    assert_eq!(shell.ok("sub orders --group g --since start --limit 1", ""), "hello\n");
+    assert_eq!(shell.ok(read, ""), "hello\n");
 }
 
 #[test]
@@ -263,7 +263,7 @@ fn a_listing_follows_the_changes_of_other_tools() {
     assert_refused(root.delete_acls(of_role), InvalidRequest, "the role `viewer`");
 
     root.grant(&["ann Allow Write TransactionalId:t"]);
-    site.shell.ok("user delete ann", "");
+    site.shell.ok("user delete ann --yes", "");
     site.shell.ok("user create ann", "secret");
     assert_eq!(root.acls(EVERYTHING), Ok(set(&[])));
 }
