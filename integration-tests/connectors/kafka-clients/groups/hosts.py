@@ -19,8 +19,9 @@ HERE = Path(__file__).parent
 TARGET = HERE / "../../target"
 JVM = ["-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 QUIET = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"
+CLASS_PATH = f"{TARGET}/kafka-members:{TARGET}/kafka/*"
 PROGRAMS = {
-    "java": ["java", *JVM, QUIET, "-cp", TARGET / "kafka/*", HERE / "Members.java", SERVER],
+    "java": ["java", *JVM, QUIET, "-cp", CLASS_PATH, "Members", SERVER],
     "confluent": [sys.executable, HERE / "members.py", SERVER],
     "franz": [TARGET / "kafka-go/clients", SERVER, "members"],
 }
