@@ -22,9 +22,11 @@ use kafka_protocol::messages::delete_share_group_offsets_response::DeleteShareGr
 use kafka_protocol::messages::{AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponse};
 use kafka_wire::Reader;
 use protocol::body::OffsetAction;
+use protocol::frame::Command;
 use protocol::header::offset::ResetOffset;
 use protocol::kafka::stored_group;
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use protocol::varint;
 use worker::Queue;
 
@@ -358,7 +360,8 @@ async fn reset_queue(
         timestamp: 0,
         is_force: true,
     };
-    let answer = Box::pin(server.backend.ask(&queue.broker, &request, Vec::new())).await;
+    let command = Command::request(RequestCode::InvokeBrokerToResetOffset.to_wire(), &request);
+    let answer = Box::pin(server.backend.command(&queue.broker, command)).await;
 
     // Brokers answer as RocketMQ does, which has fixed remarks and no codes for these refusals.
     answer.map(drop).map_err(|failed| match failed {
