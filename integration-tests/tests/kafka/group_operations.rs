@@ -84,6 +84,10 @@ fn join(site: &Site, protocol: Protocol) -> GroupReader {
     reader
 }
 
+fn leave(mut reader: GroupReader) {
+    retry(|| coded(reader.leave()));
+}
+
 /// Fetches until the reader has at least this many records. They are sorted by their values.
 fn acquire(reader: &mut GroupReader, count: usize) -> Vec<Delivery> {
     let mut all = Vec::new();

@@ -119,10 +119,11 @@ impl GroupReader {
     }
 
     /// Releases the records that it holds, and leaves the group.
-    pub(crate) fn leave(mut self) -> Result<()> {
+    pub(crate) fn leave(&mut self) -> Result<()> {
         if self.session_epoch > 0 {
             let close = self.acknowledgement().with_share_session_epoch(LAST_EPOCH);
             answer(self.client.try_call(1, &close)?.error_code, ()).context("ShareAcknowledge")?;
+            self.session_epoch = 0;
         }
         self.epoch = LAST_EPOCH;
         self.heartbeat()

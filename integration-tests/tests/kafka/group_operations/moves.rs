@@ -5,8 +5,8 @@ use integration_tests::shell::printed;
 
 use super::offsets::alter;
 use super::{
-    CONSUMER_GROUP, SHARE_GROUP, TOPIC, acquire, coded, consume_partly, fill, join, settle_all,
-    shown, wait_for_share_offsets,
+    CONSUMER_GROUP, SHARE_GROUP, TOPIC, acquire, coded, consume_partly, fill, join, leave,
+    settle_all, shown, wait_for_share_offsets,
 };
 use crate::changes::RETIRE;
 use crate::client::{plain, record, retry};
@@ -37,7 +37,7 @@ fn assert_carried(site: &Site, consumer_lag: i64) {
 fn a_restore_returns_both_kinds_to_the_state_of_the_backup() {
     let mut site = Site::cluster(2, 1);
     let mut client = fill(&site);
-    consume_partly(&site).0.leave().unwrap();
+    leave(consume_partly(&site).0);
     let mut consumer = join(&site, Protocol::Consumer);
     retry(|| coded(consumer.commit(0, 2)));
     wait_for_share_offsets(&mut client, "a.t:0 1 2");
@@ -46,7 +46,7 @@ fn a_restore_returns_both_kinds_to_the_state_of_the_backup() {
     let mut worker = join(&site, Protocol::Share);
     let rest = acquire(&mut worker, 2);
     settle_all(&mut worker, &rest, Decision::Accept);
-    worker.leave().unwrap();
+    leave(worker);
     consumer.commit(0, 5).unwrap();
     client.edit_group(SHARE_GROUP, &[("share.delivery.count.limit", Some("9"))]).unwrap();
 
@@ -76,8 +76,8 @@ fn both_kinds_continue_at_the_target_of_a_mirror_after_their_members_have_left()
         names("workers") && names(CONSUMER_GROUP)
     });
 
-    worker.leave().unwrap();
-    consumer.leave().unwrap();
+    leave(worker);
+    leave(consumer);
     target.shell.ok(&mirror("promote m --yes"), "");
 
     let mut worker = join(&target, Protocol::Share);
@@ -111,7 +111,7 @@ fn check_retirement(is_static: bool) {
     settle_all(&mut worker, &rest, Decision::Accept);
 
     // A reset reaches the records on both broker groups.
-    worker.leave().unwrap();
+    leave(worker);
     retry(|| alter(&mut client, 0, 3));
     wait_for_share_offsets(&mut client, "a.t:0 3 3");
     let mut worker = join(&site, Protocol::Share);

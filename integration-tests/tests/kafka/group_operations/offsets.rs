@@ -4,8 +4,8 @@ use kafka_protocol::error::ResponseError as E;
 use kafka_protocol::messages::*;
 
 use super::{
-    SHARE_GROUP, TOPIC, acquire, coded, consume_partly, fill, join, settle_all, share_offsets,
-    shown, wait_for_share_offsets,
+    SHARE_GROUP, TOPIC, acquire, coded, consume_partly, fill, join, leave, settle_all,
+    share_offsets, shown, wait_for_share_offsets,
 };
 use crate::access::{secured, signed_in};
 use crate::client::{Answer, Client, answer, retry, text};
@@ -35,7 +35,7 @@ fn the_lag_omits_settled_records_and_a_reset_delivers_them_again() {
     wait_for_share_offsets(client, "a.t:0 1 2");
     assert_eq!(alter(client, 0, 0), Err(E::NonEmptyGroup));
     assert_eq!(delete(client, SHARE_GROUP), Err(E::NonEmptyGroup));
-    reader.leave().unwrap();
+    leave(reader);
 
     for (partition, offset, error) in [
         (0, 99, E::OffsetOutOfRange),
@@ -52,7 +52,7 @@ fn the_lag_omits_settled_records_and_a_reset_delivers_them_again() {
     let again = acquire(&mut reader, 4);
     assert_eq!(shown(&again), "1#1 2#1 3#1 4#1");
     settle_all(&mut reader, &again, Decision::Accept);
-    reader.leave().unwrap();
+    leave(reader);
     wait_for_share_offsets(client, "a.t:0 5 0");
 
     delete(client, SHARE_GROUP).unwrap();

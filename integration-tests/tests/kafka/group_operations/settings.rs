@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::{CONSUMER_GROUP, GROUP, SHARE_GROUP, acquire, fill, join, shown};
 use crate::client::{Client, retry, text};
+use crate::decoding::call;
 use crate::readers::Protocol;
 use crate::setup::Site;
 
@@ -113,7 +114,7 @@ fn the_lock_duration_and_the_delivery_limit_of_a_group_apply() {
     assert_eq!(shown(&acquire(&mut reader, 5)), "0#2 1#2 2#2 3#2 4#2");
     wait_until("the dead letters", || {
         assert_eq!(shown(&reader.acquire().unwrap()), "");
-        site.shell.json("group list")[0]["deadLetters"] == 5
+        call(&site, &format!("groups/{SHARE_GROUP}"), None)["deadLetters"] == 5
     });
 }
 
