@@ -50,6 +50,7 @@ use remoting::blocking::spawn_blocking;
 use remoting::outbox::Outbox;
 use remoting::pool::successful;
 use serde::{Deserialize, Serialize};
+use store::UNFINISHED_RESTORE;
 use tracing::{info, warn};
 
 use crate::admin::topics::delete_with_retries;
@@ -124,11 +125,19 @@ impl Counter {
         let groups = &broker.state.expiring_groups;
         let names = Vec::from_iter(groups.all().into_iter().map(|(name, _)| name));
 
-        let is_restored = self.started.is_none() && broker.store.was_restored();
+        // A restore from a backup leaves this file, and one from an object store tells the store.
+        let marker = broker.store.root().join(UNFINISHED_RESTORE).with_extension("finished");
+        let has_marker = self.started.is_none() && marker.exists();
+        let is_restored = has_marker || self.started.is_none() && broker.store.was_restored();
+
         let is_used = |name: &&String| busy.contains(*name) || self.were_busy.contains(*name);
         for name in names.iter().filter(|name| is_restored || is_used(name)) {
             let _serial = broker.kafka_offsets.lock();
             restart_idle_time(broker, name)?;
+        }
+        if has_marker {
+            broker.store.flush().map_err(failed)?;
+            std::fs::remove_file(marker).map_err(failed)?;
         }
         self.were_busy = busy;
         self.counted.retain(|name, _| groups.get(name).is_some());

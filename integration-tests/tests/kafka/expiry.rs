@@ -57,11 +57,12 @@ fn visit_newer_groups(client: &mut Client) {
     }
 }
 
-/// The stored names of the groups on any broker.
+/// The stored names of the groups on any broker, without that of the proxies.
 fn groups(site: &Site) -> BTreeSet<String> {
     let listed = site.shell.json("group list");
     let rows = listed.as_array().unwrap().iter();
-    rows.map(|row| row["name"].as_str().unwrap().to_owned()).collect()
+    let names = rows.map(|row| row["name"].as_str().unwrap().to_owned());
+    names.filter(|name| name != protocol::kafka::GROUP).collect()
 }
 
 fn has_deleted(site: &Site, broker: usize) -> bool {

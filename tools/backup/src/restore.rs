@@ -196,7 +196,9 @@ impl RestorePlan<'_> {
         observer.step("building the queues and the key index");
         self.build_queues(&review, observer)?;
         let effects = review.finish(&self.image, !self.destination.without_archive)?;
-        std::fs::remove_file(&marker).map_err(Error::file(&marker))?;
+        // The new name tells the broker that its Kafka groups may have been used since the backup.
+        let finished = marker.with_extension("finished");
+        std::fs::rename(&marker, finished).map_err(Error::file(&marker))?;
         sync_folder(root).map(|()| effects)
     }
 
