@@ -26,6 +26,11 @@ pub(crate) const CREATE: &[Action] = &[Action::Create, Action::Kafka(Operation::
 pub(crate) const ALTER: &[Action] = &[Action::Update, Action::Kafka(Operation::Alter)];
 pub(crate) const ALTER_CONFIGS: &[Action] =
     &[Action::Update, Action::Kafka(Operation::AlterConfigs)];
+pub(crate) const DESCRIBE_PRODUCERS: &[Action] =
+    &[Action::Pub, Action::Sub, Action::Get, Action::Kafka(Operation::Read)];
+/// The permission on a topic in which a group's offsets are deleted.
+pub(crate) const DELETE_OFFSETS: &[Action] =
+    &[Action::Sub, Action::Get, Action::View, Action::Kafka(Operation::Read)];
 pub(crate) const DESCRIBE_TOPIC_CONFIGS: &[Action] =
     &[Action::Pub, Action::Sub, Action::Get, Action::Kafka(Operation::DescribeConfigs)];
 pub(crate) const DESCRIBE_BROKER_CONFIGS: &[Action] =

@@ -12,6 +12,7 @@ use rand::{Rng as _, SeedableRng as _};
 use super::requests::EVERYTHING;
 use super::{secured_with, sign_in};
 use crate::client::{Answer, Client, answer, fetch_request, plain, record, retry, text};
+use crate::groups::OUTSIDER;
 use crate::transactions::producer::settled;
 
 const NAMES: [&str; 4] = ["a", "a.b", "a.bc", "b"];
@@ -39,8 +40,10 @@ const STEPS: usize = 150;
 /// Sends a request that needs one operation on a name.
 type Probe = fn(&mut Client, &str) -> Answer<()>;
 
-const PROBES: [(&str, &str, Probe); 14] = [
+const PROBES: [(&str, &str, Probe); 16] = [
     ("Topic", "Read", fetch),
+    ("Topic", "Read", describe_producers),
+    ("Offset", "Read", delete_offset),
     ("Topic", "Write", |client, name| client.produce(name, 0, plain(&[record(1)])).map(drop)),
     ("Topic", "Create", |client, name| client.create(name, 1, &[])),
     ("Topic", "Delete", |client, name| client.purge(name, 0).map(drop)),
@@ -61,6 +64,24 @@ const PROBES: [(&str, &str, Probe); 14] = [
 fn fetch(client: &mut Client, topic: &str) -> Answer<()> {
     let response = client.ask(12, &fetch_request(topic, &[(0, 0)]));
     answer(response.responses[0].partitions[0].error_code, ())
+}
+
+fn describe_producers(client: &mut Client, topic: &str) -> Answer<()> {
+    let topic = describe_producers_request::TopicRequest::default().with_name(text(topic));
+    let topics = vec![topic.with_partition_indexes(vec![0])];
+    let response = client.call(0, &DescribeProducersRequest::default().with_topics(topics));
+    answer(response.topics[0].partitions[0].error_code, ())
+}
+
+/// Deletes the offset of the group `g` in a topic.
+fn delete_offset(client: &mut Client, topic: &str) -> Answer<()> {
+    let partition = offset_delete_request::OffsetDeleteRequestPartition::default();
+    let topic = offset_delete_request::OffsetDeleteRequestTopic::default().with_name(text(topic));
+    let topics = vec![topic.with_partitions(vec![partition])];
+    let request = OffsetDeleteRequest::default().with_group_id(text("g")).with_topics(topics);
+    let response = client.call(0, &request);
+    answer(response.error_code, ())?;
+    answer(response.topics[0].partitions[0].error_code, ())
 }
 
 fn heartbeat(client: &mut Client, group: &str) -> Answer<()> {
@@ -119,6 +140,9 @@ fn serves(acls: &BTreeSet<String>, kind: &str, name: &str, operation: &str) -> b
     let may = |operation: &str| authorizes(acls, kind, name, operation);
     match (kind, operation) {
         ("Topic", "Create") => may("Create") || authorizes(acls, "Cluster", CLUSTER, "Create"),
+        ("Offset", _) => {
+            authorizes(acls, "Group", "g", "Delete") && authorizes(acls, "Topic", name, operation)
+        }
         ("TransactionalId", _) => may("Describe") && may("Write"),
         _ => may(operation),
     }
@@ -170,6 +194,11 @@ pub(super) fn check(server: SocketAddr) {
         retry(|| root.create(name, 1, &[]));
         retry(|| root.produce(name, 0, plain(&[record(1)])));
     }
+
+    // No probe deletes this offset, so the group remains.
+    retry(|| root.create("kept", 1, &[]));
+    retry(|| find_coordinator(&mut root, 0, "g"));
+    retry(|| root.commit(OUTSIDER, "kept", 0, 0));
 
     let mut acls = BTreeSet::new();
     let mut served_count = 0;

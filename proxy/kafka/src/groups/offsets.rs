@@ -32,7 +32,7 @@ use super::listings::{READ, description};
 use super::members::sender;
 use super::queues::{self, OffsetOwner, RETRY, Slot, Topics, named_slots, slots};
 use super::withholding;
-use crate::context::Context;
+use crate::context::{Context, DELETE_OFFSETS};
 
 /// The default of Kafka's `offset.metadata.max.bytes`.
 const METADATA_BYTES_MAX: usize = 4096;
@@ -400,7 +400,7 @@ async fn delete(context: &Context, group: &str, topics: &mut Topics) -> Result<(
     let has_members = || Refusal::new(ResponseError::NonEmptyGroup, "the group has members");
     let subscribed = known.subscribed().ok_or_else(has_members)?;
 
-    queues::locate(context, topics, READ).await;
+    queues::locate(context, topics, DELETE_OFFSETS).await;
     for (name, slots) in topics.iter_mut() {
         if subscribed.contains(name.as_str()) {
             for slot in slots {

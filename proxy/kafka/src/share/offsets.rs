@@ -31,7 +31,7 @@ use protocol::varint;
 use worker::Queue;
 
 use super::settings::ensure_group;
-use crate::context::Context;
+use crate::context::{Context, DELETE_OFFSETS};
 use crate::groups::client::{ask, permit, unavailable};
 use crate::groups::listings::{READ, description};
 use crate::groups::offsets::partitions;
@@ -392,7 +392,7 @@ pub(crate) async fn delete(
 
     let mut outcome = allowed.clone();
     for name in if allowed.is_ok() { topics } else { Vec::new() } {
-        let topic = context.current_topic(&name, READ).await;
+        let topic = context.current_topic(&name, DELETE_OFFSETS).await;
         let forgotten = match &topic {
             Ok(topic) => Box::pin(forget(&context.server, &stored, topic)).await,
             Err(refusal) => Err(refusal.clone()),

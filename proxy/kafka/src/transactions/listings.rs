@@ -24,7 +24,7 @@ use protocol::kafka::staged_topic;
 use remoting::clock;
 
 use super::client::{IdPolicy, ask, unexpected};
-use crate::context::{Context, DESCRIBE};
+use crate::context::{Context, DESCRIBE, DESCRIBE_PRODUCERS};
 use crate::server::Server;
 
 /// All states that Kafka knows.
@@ -213,7 +213,7 @@ pub(crate) async fn describe_producers(
     let mut response = DescribeProducersResponse::default();
     for (name, partitions) in topics {
         let found = async {
-            let topic = context.topic(&name, DESCRIBE).await?;
+            let topic = context.topic(&name, DESCRIBE_PRODUCERS).await?;
             let open = scan(&context.server, true, Some(&name), Some).await;
             let open = open.map_err(|refusal| Refusal::unavailable(refusal.message))?;
             Ok::<_, Refusal>((topic, open))
