@@ -3,7 +3,8 @@ import java.util.concurrent.Callable;
 import org.apache.kafka.clients.admin.*;
 import org.apache.kafka.clients.producer.*;
 import org.apache.kafka.common.*;
-import org.apache.kafka.common.config.*;
+import org.apache.kafka.common.config.ConfigResource;
+import org.apache.kafka.common.config.TopicConfig;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /** Changes the settings of a topic as MirrorMaker 2 does, and adds up sizes as consoles do. Argument: SERVER. */
