@@ -272,7 +272,9 @@ fn rejected_and_exhausted_records_are_dead_letters_that_can_be_redriven() {
     assert_eq!(shown(&redriven), "rejected#1 released#1");
     for (delivery, sent) in redriven.iter().zip(&sent) {
         assert!(delivery.record.offset >= 1 << 62);
-        assert_eq!(Record { offset: 0, ..delivery.record.clone() }, *sent);
+        let mut record = Record { offset: 0, ..delivery.record.clone() };
+        assert_eq!(record.headers.pop().unwrap().0, "REDRIVEN_FROM");
+        assert_eq!(record, *sent);
     }
     assert_eq!(other.available(), []);
 
@@ -296,10 +298,10 @@ fn a_message_is_traced_through_its_attempts() {
         format!("{} {}", consumer["state"].as_str().unwrap(), consumer["attempts"])
     };
 
-    for attempt in 1..=2 {
+    for (expected, kind) in [("inFlight 1", RELEASE), ("retrying 2", REJECT)] {
         let held = member.available();
-        assert_eq!(trace(), format!("inFlight {attempt}"));
-        member.settle(&held, if attempt == 1 { RELEASE } else { REJECT }).unwrap();
+        assert_eq!(trace(), expected);
+        member.settle(&held, kind).unwrap();
     }
     assert_eq!(trace(), "dead 2");
 
