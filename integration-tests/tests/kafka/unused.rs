@@ -131,3 +131,26 @@ fn a_first_record_and_a_change_never_both_succeed() {
         assert_eq!(operator.offset(topic, 0, -1), Ok(produced.is_ok().into()), "{topic}");
     }
 }
+
+#[test]
+fn the_store_refuses_a_batch_that_was_begun_before_the_change() {
+    let folder = tempfile::tempdir().unwrap();
+    let config = store::Config::new(folder.path(), store::Clock::new(|| 0, || 0));
+    let config = store::Config { segment_bytes: 1 << 16, maintenance: false, ..config };
+    let store = store::Store::open(config).unwrap();
+    let [changed, other] = ["t", "u"].map(|topic| store.queue(topic, 0).unwrap());
+
+    let encode = |queue| {
+        let mut batch = store::Batch::new();
+        store.begin(&mut batch);
+        let message = store::NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, b"body");
+        store.push(&mut batch, queue, &message).unwrap();
+        batch
+    };
+    let appends = |mut batch| store.append(&mut batch, 0).is_ok();
+
+    let [early, unrelated] = [changed, other].map(encode);
+    assert_eq!(store.change_unused(&[changed], || appends(encode(changed))), Some(false));
+    assert_eq!([early, unrelated, encode(changed)].map(appends), [false, true, true]);
+    assert_eq!(store.change_unused(&[changed], || ()), None);
+}
