@@ -76,7 +76,7 @@ impl Destination {
     pub fn missing_row(table: &str) -> SinkError {
         SinkError::refused(format!(
             "an update lacks its unchanged columns, and {table} does not have the row; skip the \
-             update, and then take a new snapshot of the table"
+             update, and then copy the table again with `ferromq flow snapshot`"
         ))
     }
 

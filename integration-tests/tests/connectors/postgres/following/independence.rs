@@ -98,8 +98,9 @@ fn each_reason_names_the_skip_that_resolves_it() {
     case.sql("UPDATE free SET n = 2");
     let reason = case.reason_of("free");
     assert!(reason.contains("lacks its unchanged columns"), "{reason}");
+    let (_, remedy) = reason.split_once("correct the cause").expect(&reason);
     let commands =
-        Vec::from_iter(reason.split('`').filter_map(|part| part.strip_prefix("ferromq ")));
+        Vec::from_iter(remedy.split('`').filter_map(|part| part.strip_prefix("ferromq ")));
     let [skip, snapshot] = commands[..] else { panic!("{reason}") };
     case.cluster.ok(&format!("{skip} --yes"), "");
     case.cluster.ok(snapshot, "");
