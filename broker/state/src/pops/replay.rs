@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use protocol::name;
-use store::Store;
+use store::{QueueRef, Store};
 use tracing::{error, info, warn};
 
 use super::event::{Event, get};
@@ -14,6 +14,7 @@ use super::ledger::Ledger;
 use super::{CONTROL, FORGOTTEN, Kind, PopQueue};
 use crate::State;
 use crate::journal::JournalError;
+use crate::topics::Topic;
 
 /// A ledger while it is being read back.
 #[derive(Debug)]
@@ -122,8 +123,7 @@ pub fn load(
         let Known { group, topic, kind, queue_id, nonce, mut ledger, frozen } = known;
         let retries = name::retry_topic(&group);
         let queue_topic = if kind == Kind::Retry { &retries } else { &topic };
-        let queue =
-            state.topics.get(queue_topic).and_then(|topic| topic.queue(store, queue_id).ok());
+        let queue = state.topics.get(queue_topic).and_then(|topic| find(store, &topic, queue_id));
         let Some(queue) = queue.filter(|_| state.topics.get(&topic).is_some()) else {
             // A new topic with the same name must not inherit this ledger.
             pops.forget_ledger(id, now_ms);
@@ -182,4 +182,11 @@ pub fn load(
         info!(ledgers = count, "pop state recovered");
     }
     Ok(())
+}
+
+/// The queue of a ledger. A queue that was removed from an ordinary topic keeps its ledger, because
+/// it may have messages in flight, and an operator can restore it.
+fn find(store: &Store, topic: &Topic, queue_id: i32) -> Option<QueueRef> {
+    let removed = || store.find_queue(&topic.name, queue_id).filter(|_| topic.mapping.is_none());
+    topic.queue(store, queue_id).ok().or_else(removed)
 }

@@ -86,6 +86,27 @@ fn both_kinds_continue_at_the_target_of_a_mirror_after_their_members_have_left()
     assert_eq!(shown(&acquire(&mut worker, 2)), "1#2 3#2");
 }
 
+#[test]
+fn a_queue_that_is_removed_during_a_restart_keeps_the_ledger_of_a_share_group() {
+    let mut site = Site::cluster(1, 1);
+    site.shell.ok(&format!("topic create {TOPIC} --queues 2"), "");
+    retry(|| site.client().leaders(TOPIC));
+    let mut client = fill(&site);
+    retry(|| client.produce(TOPIC, 1, plain(&[5, 6, 7].map(record))));
+
+    let mut worker = join(&site, Protocol::Share);
+    let mut all = acquire(&mut worker, 8);
+    all.remove(6);
+    settle_all(&mut worker, &all, Decision::Accept);
+    leave(worker);
+
+    site.shell.ok(&format!("topic update {TOPIC} --queues 1 --yes"), "");
+    site.brokers[0].kill();
+    site.brokers[0] = site.start_broker(0);
+    site.shell.ok(&format!("topic update {TOPIC} --queues 2 --yes"), "");
+    assert_eq!(shown(&acquire(&mut join(&site, Protocol::Share), 1)), "6#2");
+}
+
 /// `broker-0` is also the coordinator. The members stay connected throughout.
 fn check_retirement(is_static: bool) {
     let mut site = Site::cluster(1, 1);
