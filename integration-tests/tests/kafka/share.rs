@@ -13,7 +13,10 @@ use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError as E;
 use kafka_protocol::messages::share_fetch_request::ForgottenTopic;
 use kafka_wire::batch::Record;
-use protocol::header::pop::PollingInfo;
+use protocol::frame::Command;
+use protocol::header::pop::{PollingInfo, PopMessage};
+use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use remoting::clock;
 
 use self::member::{ACCEPT, GAP, Member, REJECT, RELEASE, RENEW, deliveries, shown};
@@ -239,6 +242,25 @@ fn arrivals_releases_and_delayed_messages_wake_the_waiting_members() {
     assert_eq!(shown(&waiting.arrived()), "later#1");
     assert!(published.elapsed() >= Duration::from_secs(1));
     assert!(started.elapsed() < Duration::from_secs(28));
+}
+
+#[test]
+fn many_members_with_many_partitions_leave_room_for_the_waiting_pops_of_other_groups() {
+    // The product of both numbers exceeds the broker's limit of waiting pops.
+    let (site, mut first) = start(1000, "");
+    assert_eq!(first.available(), []);
+    let mut members = Vec::from_iter((0..101).map(|_| join(&site)));
+    members.iter_mut().for_each(Member::begin_waiting);
+    wait_for_waiting(&site, 101);
+
+    let mut wire = Wire::connect(master_address(site.shell.nameserver).unwrap()).unwrap();
+    let pop = PopMessage { poll_time: 300, ..PopMessage::plain("other", "t") };
+    let reply = wire.call(Command::request(RequestCode::PopMessage.to_wire(), &pop)).unwrap();
+    assert_eq!(reply.code, ReplyCode::PollingTimeout.to_wire());
+
+    // The last partition still wakes a member.
+    produce(&mut first.client, 999, 0..1);
+    wait_for_waiting(&site, 100);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The queues of a pop of many queues, and one attempt to take their messages.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use broker_state::error::invalid;
 use broker_state::pops::wait_queues::{Ticket, WaitQueue};
@@ -315,14 +315,19 @@ impl Sources {
     /// Joins the wait queues. The caller must make another attempt, because only later arrivals
     /// wake it. A message of the retry topic wakes every wait queue.
     pub(super) fn begin_waiting(&self) -> Waiting {
-        let all = &self.broker.state.pops.waiting;
         let here_max = self.broker.config.load().pop_polling_size;
         // A request that takes nothing must not use up the wake-up of one that does.
         let is_particular = self.records_max == 0;
 
+        // Only the first ticket counts towards the broker's limit of waiting pops. Otherwise one
+        // group with many members and queues would keep all other groups from waiting.
+        let of_broker = &self.broker.state.pops.waiting;
+        let of_request = Arc::new(AtomicUsize::new(0));
+
         let mut wait_queues = Vec::new();
         let mut tickets = Vec::new();
         for place in &self.places {
+            let all = if wait_queues.is_empty() { of_broker } else { &of_request };
             let subscription = &self.pops[place.pop].subscription;
             let wait_queue = subscription.wait_queues.wait_queue(place.queue_id, false);
             tickets.extend(Ticket::take(all, here_max, subscription, &wait_queue, is_particular));
