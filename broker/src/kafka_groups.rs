@@ -127,12 +127,13 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
     let creates = request.joins() || matches!(request, Request::Commit { .. } | Request::Become(_));
     let config =
         if creates { Some(for_kafka(broker, &key)?) } else { broker.state.groups.get(&key) };
+    let is_share = matches!(request, Request::Beat(Kind::Share, _));
     let plain = |reply| Ok(Step { reply, changes: None, awaited_end: None });
 
     with_table(broker, |table| {
         match (request, &config) {
             (Request::Describe, None) => return plain(Err(Error::UnknownGroup)),
-            (_, Some(config)) if request.joins() && !config.consume_enable => {
+            (_, Some(config)) if request.joins() && !config.consume_enable && !is_share => {
                 return plain(Err(Error::Paused));
             }
             _ => {}
@@ -270,9 +271,10 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
                 None if entry.group.is_empty() && entry.reported == entry.group.version => {
                     return stored::delete(broker, name, &entry.group).is_err();
                 }
+                None => entry.group.evict(now_ms),
                 // A Fetch names no group, so members stop reading only if they lose their
-                // partitions.
-                config if config.as_ref().is_none_or(|config| !config.consume_enable) => {
+                // partitions. Share members stay, because the brokers give them no records.
+                Some(config) if !config.consume_enable && entry.group.kind() != Kind::Share => {
                     entry.group.evict(now_ms)
                 }
                 _ => entry.group.tick(now_ms),

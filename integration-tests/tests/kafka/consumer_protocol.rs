@@ -425,6 +425,25 @@ fn the_members_of_a_paused_group_lose_their_partitions() {
 }
 
 #[test]
+fn the_members_of_a_paused_share_group_stay() {
+    let site = Site::standalone(&[]);
+    let client = &mut site.client();
+    retry(|| client.create("a.t", 1, &[]));
+    let first = retry(|| client.share_beat("first", 0));
+    let mut witness = Consumer::new("witness", &["a.t"]);
+    witness.request.group_id = text("h");
+    retry(|| witness.beat(client));
+
+    // The end of the other group's member shows that the coordinator has seen both pauses.
+    site.shell.ok("group update g --enabled false", "");
+    site.shell.ok("group update h --enabled false", "");
+    wait_until("the pause", || witness.beat(client) == Err(E::UnknownMemberId));
+
+    client.share_beat("first", first.member_epoch).unwrap();
+    client.share_beat("second", 0).unwrap();
+}
+
+#[test]
 fn a_member_continues_without_the_partitions_of_a_broker_group_that_is_down() {
     let mut site = Site::cluster(2, 1);
     let client = &mut site.client();
