@@ -10,6 +10,7 @@ use remoting::clock;
 use crate::client::{Answer, Client, answer, plain, record, retry, text};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
+use crate::share::member::Member;
 
 const RETENTION: Duration = Duration::from_secs(8);
 const SETTING: &[(&str, &str)] = &[("kafkaGroupRetentionMs", "8000")];
@@ -94,6 +95,7 @@ fn only_the_idle_groups_that_kafka_clients_alone_have_used_expire() {
         shell.ok(line, "");
     }
     shell.ok("pub %DLQ%failing letter", "");
+    Member::new(site.client(), "fetching", "t").available();
 
     // These become idle last, so the others would not outlast them. A look at a group is no use.
     visit_newer_groups(&mut client);
@@ -103,7 +105,7 @@ fn only_the_idle_groups_that_kafka_clients_alone_have_used_expire() {
     shell.ok("group show anonymous.1", "");
     shell.run("doctor", "");
 
-    let kept = "changed committing created failing g mixed paused reset standby";
+    let kept = "changed committing created failing fetching g mixed paused reset standby";
     let kept = BTreeSet::from_iter(kept.split(' ').map(str::to_owned));
     wait_until("the expiry", || {
         retry(|| commit(&mut client, "committing", "t", 0));

@@ -133,8 +133,7 @@ pub fn dead_letter(
     message: &Record<'_>,
     times: i32,
 ) -> Result<(), Refusal> {
-    // The group may be a share group, which expires when its dead letters are gone.
-    let config = broker.find_or_create_group(group, None)?;
+    let config = broker.group(group)?;
     let topic = destination(broker, group, &config, true, false)?;
     let mut properties = of_retried(message);
     properties::set(&mut properties, property::DELAY_TIME_LEVEL, b"0");
