@@ -1,6 +1,6 @@
 //! Serves ShareFetch and ShareAcknowledge: settles the acknowledged records, and acquires new ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
@@ -384,13 +384,25 @@ impl Exchange<'_> {
             spawn_blocking(work).await.unwrap_or_default()
         };
 
+        let mut claimed = BTreeSet::new();
         for (id, result) in results {
             match result {
-                Ok(converted) => self.claim(id, converted),
+                Ok(converted) => {
+                    self.claim(id, converted);
+                    claimed.insert(id);
+                }
                 Err(refusal) => {
                     self.plan.errors.insert(id, refusal);
                 }
             }
+        }
+
+        // The parts that remain return to their brokers at the end of the request.
+        for Taken { broker, parts, .. } in &mut self.taken {
+            parts.retain(|part| {
+                let partition = self.plan.partition(broker, &part.delivery);
+                partition.is_none_or(|id| !claimed.contains(&id))
+            });
         }
 
         for (id, refusal) in std::mem::take(&mut self.plan.errors) {
@@ -434,9 +446,6 @@ impl Exchange<'_> {
 
     /// Makes the session responsible for the messages of one partition.
     fn claim(&mut self, id: PartitionId, Converted { batches, acquired, omitted }: Converted) {
-        for Taken { broker, parts, .. } in &mut self.taken {
-            parts.retain(|part| self.plan.partition(broker, &part.delivery) != Some(id));
-        }
         self.brokers.start_all(omitted);
 
         let mut session = self.session.lock();
