@@ -67,12 +67,40 @@ fn without_access_control_security_is_disabled() {
 }
 
 #[test]
-fn the_requests_need_the_permission_to_change_policies_and_changes_are_audited() {
+fn a_listing_needs_the_permission_to_read_policies() {
+    let (site, mut root, mut ann) = start();
+    let mut assert_lists = |commands: &[&str], acls: &[&str], expected: bool| {
+        for command in commands {
+            site.shell.ok(command, "");
+        }
+        if !acls.is_empty() {
+            root.grant(acls);
+        }
+        let listed = ann.acls(EVERYTHING).map(drop).map_err(|(code, _)| code);
+        let expected = if expected { Ok(()) } else { Err(ClusterAuthorizationFailed) };
+        assert_eq!(listed, expected, "{commands:?} {acls:?}");
+    };
+
+    assert_lists(&["user allow ann Topic:* -a All"], &[], false);
+    assert_lists(&[], &["ann Allow Describe Cluster:kafka-cluster"], true);
+    assert_lists(&["user deny ann Cluster:Default* -a Get"], &[], false);
+    assert_lists(&["user revoke ann Cluster:Default*"], &[], true);
+    for actions in ["Get", "View", "Update", "KafkaAlter"] {
+        assert_lists(&[&format!("user allow ann Cluster:* -a {actions}")], &[], true);
+    }
+    assert_lists(&["user allow ann * -a All", "user deny ann Cluster:* -a Update"], &[], true);
+    assert_lists(&[], &["ann Deny Describe Cluster:kafka-cluster"], false);
+}
+
+#[test]
+fn changes_need_the_permission_to_change_policies_and_are_audited() {
     let site = secured_with(&[("auth.mode", "permissive")], &["ann"]);
     let mut ann = sign_in(site.shell.proxy, "ann");
     assert_all_refused(&mut site.client(), ClusterAuthorizationFailed, "sign in");
     site.shell.ok("user allow ann Cluster:* Topic:* -a Get,List,Create,Delete,Pub,Sub", "");
-    assert_all_refused(&mut ann, ClusterAuthorizationFailed, "Update");
+    let created = ann.create_acls(&["ann Allow All Topic:*"]).remove(0);
+    assert_refused(created, ClusterAuthorizationFailed, "Update");
+    assert_refused(ann.delete_acls(EVERYTHING), ClusterAuthorizationFailed, "Update");
 
     site.shell.ok("user allow ann Cluster:* -a Update", "");
     ann.grant(&["ann Deny Write Topic:pay* 10.0.0.7"]);

@@ -17,7 +17,7 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use auth::{Amendment, Asks, Entry, Kind, PolicyType};
+use auth::{Action, Amendment, Asks, Entry, Kind, Operation, PolicyType};
 use kafka_core::context::Decode;
 use kafka_core::error::{Refusal, message, text};
 use kafka_protocol::error::ResponseError;
@@ -42,6 +42,12 @@ const FILTERS_MAX: usize = 1000;
 /// `INVALID_REQUEST`.
 const MATCHES_MAX: usize = 100_000;
 
+/// The HTTP API shows policies with the same permission.
+const READ: &[Action] = &[Action::Get, Action::Kafka(Operation::Describe)];
+/// `Update` is listed as `Alter`, which implies `Describe`.
+const READ_OR_UPDATE: &[Action] =
+    &[Action::Get, Action::Update, Action::Kafka(Operation::Describe)];
+
 type Outcome = Result<(), Refusal>;
 
 pub(crate) struct Creations(Vec<Binding>);
@@ -59,7 +65,7 @@ impl Decode for Deletions {
     }
 }
 
-async fn permit(context: &Context) -> Outcome {
+async fn permit(context: &Context, any: &[Action]) -> Outcome {
     if context.server.backend.asks() != Asks::Whether {
         let message = "access control is off; start the cluster with auth.enabled=true";
         return Err(Refusal::new(ResponseError::SecurityDisabled, message));
@@ -69,12 +75,12 @@ async fn permit(context: &Context) -> Outcome {
         let message = "the requests for ACLs need a user; sign in with SASL";
         return Err(Refusal::new(ResponseError::ClusterAuthorizationFailed, message));
     }
-    context.authorize(Kind::Cluster, &context.server.config.cluster, ALTER).await
+    context.authorize(Kind::Cluster, &context.server.config.cluster, any).await
 }
 
 /// Checks the caller and the size of a change, and audits a refusal of the whole request.
 async fn permit_change(context: &Context, request: &str, count: usize, max: usize) -> Outcome {
-    let mut permitted = permit(context).await;
+    let mut permitted = permit(context, ALTER).await;
     if permitted.is_ok() && count > max {
         permitted = Err(invalid(format!("{request} has {count} items; the limit is {max}")));
     }
@@ -110,7 +116,10 @@ pub(crate) async fn describe(context: &Context, filter: Filter) -> DescribeAclsR
 }
 
 async fn list(context: &Context, filter: &Filter) -> Result<BTreeSet<Binding>, Refusal> {
-    permit(context).await?;
+    // In a single check, a denial of `Update` would also refuse a reader.
+    if permit(context, READ).await.is_err() {
+        permit(context, READ_OR_UPDATE).await?;
+    }
     filter.check()?;
     let principals = BTreeSet::from([filter.principal.as_deref()]);
     let policies = Policies::read(&context.server, principals).await?;
