@@ -169,7 +169,6 @@ pub(crate) fn unavailable(reason: impl Display) -> Refusal {
 
 pub(crate) fn refusal(error: Error) -> Refusal {
     let code = match error {
-        Error::UnknownGroup => ResponseError::GroupIdNotFound,
         Error::UnknownMember => ResponseError::UnknownMemberId,
         Error::MemberIdRequired(_) => ResponseError::MemberIdRequired,
         Error::FencedInstance => ResponseError::FencedInstanceId,
@@ -182,6 +181,9 @@ pub(crate) fn refusal(error: Error) -> Refusal {
         Error::Paused => ResponseError::CoordinatorLoadInProgress,
         Error::FencedEpoch => ResponseError::FencedMemberEpoch,
         Error::StaleEpoch => ResponseError::StaleMemberEpoch,
+        Error::UnknownGroup => {
+            return Refusal::new(ResponseError::GroupIdNotFound, "the group does not exist");
+        }
         Error::UnreleasedInstance => {
             let message = "another member has this group.instance.id; close it, or wait for the \
                            end of its session";
