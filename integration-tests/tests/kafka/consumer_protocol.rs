@@ -189,7 +189,11 @@ fn both_versions_serve_the_whole_life_of_a_group() {
 
     assert_eq!(client.typed_groups(&[]), ["consumer Empty"]);
     assert_eq!(client.delete_group(), Ok(()));
-    assert_eq!(client.describe_consumers().map(drop), Err(E::GroupIdNotFound));
+
+    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![text("g")]);
+    let missing = client.ask(1, &request).groups.remove(0);
+    assert_eq!(answer(missing.error_code, ()), Err(E::GroupIdNotFound));
+    assert!(missing.error_message.unwrap().contains("the group does not exist"));
 }
 
 #[test]
@@ -337,8 +341,14 @@ fn a_group_takes_another_type_only_while_it_is_empty_and_keeps_its_offsets() {
     assert_eq!(client.join(""), Err(E::InconsistentGroupProtocol));
     assert_eq!(client.commit(OUTSIDER, "a.t", 0, 1), Err(E::GroupIdNotFound));
 
+    // A commit would move the start offset past records that nobody has accepted.
     client.share_beat("s", -1).unwrap();
+    assert_eq!(client.commit(OUTSIDER, "a.t", 0, 9), Err(E::GroupIdNotFound));
+    let mut producer = Producer::start(site.client(), "p");
+    assert_eq!(producer.offset_as(OUTSIDER, "a.t", 9), Err(E::GroupIdNotFound));
+
     client.join("").unwrap();
+    assert_eq!(client.committed(None).unwrap(), "4note");
     assert_eq!(client.typed_groups(&[]), ["classic Stable"]);
 }
 
