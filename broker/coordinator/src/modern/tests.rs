@@ -276,8 +276,11 @@ fn uniform_evens_out_different_subscriptions() {
     stage.beat(join("b", &["t0"])).unwrap();
     stage.beat(join("c", &["t1"])).unwrap();
 
+    // As in Kafka, the result is even if no partition can move to a member that has two fewer.
     let owned = stage.settle();
-    assert!(owned.values().all(|assignment| count(assignment) == 4), "{owned:?}");
+    let [both, first, second] = ["a", "b", "c"].map(|member| count(&owned[member]));
+    assert_eq!(both + first + second, 12);
+    assert!(both.abs_diff(first) <= 1 && both.abs_diff(second) <= 1, "{owned:?}");
     assert!(!owned["b"].contains_key(&TopicId(1)) && !owned["c"].contains_key(&TopicId(0)));
 }
 
