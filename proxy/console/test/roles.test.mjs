@@ -165,6 +165,23 @@ test("a viewer sees lag and settings with the command line, and a reader also se
   }
 });
 
+test("the buttons follow Kafka's ACLs", async (t) => {
+  const account = await member("kai", "viewer");
+  const tab = await open(t, cluster, "#/topics/pay/groups", { account });
+  for (const [command, maySend] of [
+    ["user allow kai Topic:* --actions KafkaRead", false],
+    ["user allow kai Topic:* --actions KafkaWrite", true],
+    ["user allow kai Topic:pay --actions Pub", true],
+    ["user deny kai Topic:p* --actions KafkaWrite", false],
+  ]) {
+    await cluster.cli(command.split(" "));
+    await tab.page.reload();
+    await tab.loaded();
+    const isDisabled = (await tab.control("Import").getAttribute("aria-disabled")) === "true";
+    assert.equal(!isDisabled, maySend, command);
+  }
+});
+
 test("a limited role cannot widen itself", async () => {
   await cluster.cli(["role", "create", "team", "--base", "admin", "--names", "team-*"]);
   const [team, operator] = [await member("tom", "team"), await member("olga", "operator")];

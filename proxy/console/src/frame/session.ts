@@ -16,6 +16,26 @@ export const session = signal<Session | undefined>(undefined);
  */
 export type Permission = readonly [action: string, resource: string] | "super";
 
+/** The operations of Kafka's ACLs that an action needs, as in `protocol/auth/src/kafka.rs`. */
+const KAFKA_OPERATIONS: Record<string, string[]> = {
+  "Pub Topic": ["Write"],
+  "Create Topic": ["Create", "Alter", "AlterConfigs"],
+  "Update Topic": ["Alter", "AlterConfigs"],
+  "Delete Topic": ["Delete"],
+  "Create Group": ["AlterConfigs"],
+  "Update Group": ["AlterConfigs"],
+  "Delete Group": ["Delete"],
+  "Update Cluster": ["Alter", "AlterConfigs"],
+};
+
+/** A permission must have all the operations that are needed. A denial applies if it has one of them. */
+function aclApplies({ actions, allow }: Session["policies"][number], needed: string[]): boolean {
+  const has = (operation: string) => actions.includes(`Kafka${operation}`);
+  const allows = (operation: string) =>
+    has(operation) || (operation === "Describe" && ["Read", "Write", "Delete", "Alter"].some(has));
+  return has("All") || (allow ? needed.length > 0 && needed.every(allows) : needed.some(has));
+}
+
 /** Returns the reason why the user lacks a permission, or undefined. The server makes the binding check. */
 export function refusal(permission: Permission): string | undefined {
   const current = session.value;
@@ -28,8 +48,11 @@ export function refusal(permission: Permission): string | undefined {
   // Without authorization, policies do not apply, and only super users make changes.
   if (!current.authorization) return ["Create", "Update", "Delete"].includes(action) ? t.needsSuper : undefined;
   const resource = given === "Cluster" ? `Cluster:${current.cluster}` : policyResource(given);
-  const entries = current.policies.filter(({ actions }) =>
-    actions.some((name) => ["all", action.toLowerCase(), reads && "view"].includes(name.toLowerCase())),
+  const needed = reads ? ["Describe"] : (KAFKA_OPERATIONS[`${action} ${resource.split(":")[0]}`] ?? []);
+  const entries = current.policies.filter(
+    (entry) =>
+      entry.actions.some((name) => ["all", action.toLowerCase(), reads && "view"].includes(name.toLowerCase())) ||
+      aclApplies(entry, needed),
   );
   // The server lists the entries in the order in which they decide.
   const allowed = resource.includes(":")
@@ -48,7 +71,8 @@ export function onlyViews(resource: string): boolean {
   const { superUser, authorization, policies = [] } = session.value ?? {};
   const entries = policies.filter((entry) => entry.allow && covers(entry.resource, policyResource(resource)));
   const has = (...names: string[]) => entries.some(({ actions }) => actions.some((name) => names.includes(name)));
-  return Boolean(authorization) && !superUser && has("View") && !has("All", "Get", "Sub");
+  const sees = has("View") || entries.some((entry) => aclApplies(entry, ["Describe"]));
+  return Boolean(authorization) && !superUser && sees && !has("All", "Get", "Sub", "KafkaAll", "KafkaRead");
 }
 
 /** Policies apply to stored names, and the policy of a group covers its retry topic. */
