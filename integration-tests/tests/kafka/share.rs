@@ -247,7 +247,7 @@ fn arrivals_releases_and_delayed_messages_wake_the_waiting_members() {
 #[test]
 fn many_members_with_many_partitions_leave_room_for_the_waiting_pops_of_other_groups() {
     // The product of both numbers exceeds the broker's limit of waiting pops.
-    let (site, mut first) = start(1000, "");
+    let (site, mut first) = start(1000, EARLIEST);
     assert_eq!(first.available(), []);
     let mut members = Vec::from_iter((0..101).map(|_| join(&site)));
     members.iter_mut().for_each(Member::begin_waiting);
