@@ -189,10 +189,25 @@ fn timing(config: &SubscriptionGroupConfig, kind: Kind) -> Timing {
     .map(|name| attributes::number(&config.attributes, name));
 
     let default = Timing::default();
-    let session_ms = session_ms.unwrap_or(default.session_ms);
-    // Attributes are checked one by one, and a session must outlast a heartbeat.
-    let interval_ms = interval_ms.filter(|interval_ms| *interval_ms < session_ms);
-    Timing { session_ms, interval_ms: interval_ms.map_or(default.interval_ms, |ms| ms as i32) }
+    Timing {
+        session_ms: session_ms.unwrap_or(default.session_ms),
+        interval_ms: interval_ms.map_or(default.interval_ms, |ms| ms as i32),
+    }
+}
+
+/// Refuses the attributes of a group if a session would end between two heartbeats.
+pub(crate) fn check_timing(config: &SubscriptionGroupConfig) -> Result<(), Refusal> {
+    for (kind, name) in [(Kind::Consumer, CONSUMER_HEARTBEAT_MS), (Kind::Share, SHARE_HEARTBEAT_MS)]
+    {
+        let Timing { session_ms, interval_ms } = timing(config, kind);
+        if i64::from(interval_ms) >= session_ms {
+            return Err(invalid(format_args!(
+                "{name} is {interval_ms}, and must be less than the session timeout of \
+                 {session_ms} ms"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Identifies the current life of the coordinator's topic. A retirement makes it read-only before

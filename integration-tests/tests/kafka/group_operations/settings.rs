@@ -100,6 +100,9 @@ fn a_setting_that_would_not_be_honoured_is_refused_with_the_others_of_its_reques
 
     let update = format!("group update {SHARE_GROUP} --attribute share.auto.offset.reset=first");
     site.shell.fails(&update, "", &["earliest"]);
+    let update =
+        format!("group update {SHARE_GROUP} --attribute share.heartbeat.interval.ms=50000");
+    site.shell.fails(&update, "", &["less than the session timeout of 45000 ms"]);
     assert_eq!(client.given_settings(SHARE_GROUP).unwrap(), ["share.auto.offset.reset=earliest"]);
 }
 
