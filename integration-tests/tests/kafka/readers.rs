@@ -166,7 +166,7 @@ impl GroupReader {
         let mut deliveries = Vec::new();
         let mut outcome = Ok(());
         for part in response.responses.into_iter().flat_map(|topic| topic.partitions) {
-            outcome = outcome.and(answer(part.error_code, ()));
+            outcome = outcome.and_then(|()| answer(part.error_code, ()));
             deliveries.extend(acquired(part)?);
         }
         if deliveries.is_empty() {

@@ -248,7 +248,7 @@ async fn members(
             address: member.client_addr,
             language,
             version,
-            queues: count.or(partitions.filter(|_| has_owners)),
+            queues: count.or_else(|| partitions.filter(|_| has_owners)),
             subscriptions,
         });
     }

@@ -78,7 +78,7 @@ pub(crate) fn deliveries(response: &ShareFetchResponse) -> Answer<Vec<Delivery>>
 
     answer(response.error_code, ())?;
     if all.is_empty() {
-        partitions.map(|data| answer(data.error_code, ())).collect::<Answer<()>>()?;
+        partitions.try_for_each(|data| answer(data.error_code, ()))?;
     }
     Ok(all)
 }
