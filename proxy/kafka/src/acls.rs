@@ -301,7 +301,7 @@ async fn remove(
 
         let amended = masters::amend(&context.server, user, changes).await;
         for (binding, outcome) in own {
-            let outcome = outcome.and(amended.clone());
+            let outcome = outcome.and_then(|()| amended.clone());
             context.audit("DeleteAcls", &binding.to_string(), &outcome);
             outcomes.insert(binding, outcome);
         }

@@ -165,8 +165,9 @@ fn edit(
     let is_known = KEYS.iter().any(|(known, ..)| *known == key);
     match value {
         None if key == DELIVERY_LIMIT => {
-            // Otherwise the retries were set with RocketMQ's tools.
-            if config.attributes.remove(SHARE_LIMIT_GIVEN).is_some() {
+            // Retries that were set with RocketMQ's tools stay.
+            let was_given = config.attributes.remove(SHARE_LIMIT_GIVEN).is_some();
+            if was_given {
                 config.retry_max_times = DELIVERIES - 1;
             }
         }

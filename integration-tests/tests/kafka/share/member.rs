@@ -54,7 +54,7 @@ pub(crate) fn shown(deliveries: &[Delivery]) -> String {
 /// The records of a response, which must be exactly those that it lists as acquired. An error
 /// counts only if there are none.
 pub(crate) fn deliveries(response: &ShareFetchResponse) -> Answer<Vec<Delivery>> {
-    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let mut all = Vec::new();
     for data in partitions.clone() {
         let mut bytes = data.records.clone().unwrap();
