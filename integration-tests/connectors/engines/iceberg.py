@@ -60,7 +60,7 @@ def publish(**fields: str) -> None:
     published.extend(orders)
 
     bodies = [json.dumps(order, separators=(",", ":")) for order in orders]
-    send("orders", ((str(id), body) for id, body in zip(ids, bodies[1:])))
+    send("orders", ((str(id), body) for id, body in zip(ids, bodies[1:], strict=False)))
     ask_caller(f"ferromq pub orders --tag paid {bodies[0]}")
 
 
@@ -95,7 +95,7 @@ def expect_all(columns: list[str]) -> None:
 
     rows = read_table()
     assert_equal(len(rows), count)
-    for row, order in zip(rows, published):
+    for row, order in zip(rows, published, strict=False):
         assert_equal(row, {column: order.get(column) for column in columns})
 
 

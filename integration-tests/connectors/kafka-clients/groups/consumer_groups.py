@@ -4,10 +4,9 @@ import time
 from collections import Counter
 from typing import NamedTuple
 
+import hosts
 from confluent_kafka import ConsumerGroupTopicPartitions, ConsumerGroupType
 from confluent_kafka.admin import NewPartitions
-
-import hosts
 from hosts import Host, admin, wait_until
 
 LIBRARIES = ["java", "confluent", "franz"]

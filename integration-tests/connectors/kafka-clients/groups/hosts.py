@@ -56,9 +56,10 @@ class Host:
         self.process.stdin.write(" ".join(words).encode() + b"\n")
 
     def listen(self) -> None:
-        for line in open(self.process.stdout.fileno(), closefd=False):
-            name, event, *words = line.split()
-            self.listeners[name](event, words)
+        with open(self.process.stdout.fileno(), closefd=False) as lines:
+            for line in lines:
+                name, event, *words = line.split()
+                self.listeners[name](event, words)
         assert self.is_killed, "the program has ended"
 
     def kill(self) -> None:

@@ -10,9 +10,8 @@ from collections import defaultdict
 from collections.abc import Callable
 from typing import NamedTuple
 
-from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
-
 import hosts
+from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 from hosts import Host, admin, send, wait_until
 
 LIBRARIES = ["java", "franz"]
