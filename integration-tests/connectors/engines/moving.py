@@ -144,6 +144,8 @@ def fill_kafka(admin: AdminClient) -> None:
     ]
     for outcome in [*admin.create_topics(topics).values(), *admin.create_acls(ACLS).values()]:
         outcome.result()
+    # Kafka's broker applies ACLs some time after its controller has confirmed them.
+    wait_until("Kafka's ACLs", lambda: len(acls_of(admin)) == len(ACLS))
 
     create_user = f"ferromq user create mover --admin --proxy {OLD_REGISTRY}"
     shell(f"unset NAMESRV_ADDR; {create_user} < mover.secret")
