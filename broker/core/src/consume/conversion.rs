@@ -113,7 +113,7 @@ impl Reader {
         Ok(out.into())
     }
 
-    /// Like [`Reader::convert`], for a worker thread. Records that need no conversion are returned
+    /// Like `convert`, for a worker thread. Records that need no conversion are returned
     /// at once.
     pub async fn converted(
         reader: Option<Self>,

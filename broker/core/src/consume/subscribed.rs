@@ -26,7 +26,7 @@ use crate::broker::Broker;
 use crate::moved::peers;
 
 /// A field of FerroMQ in request 300. It asks for the [`Ages`] of one group, or of all with
-/// [`ALL`].
+/// `ALL`.
 pub const AGE_OF: &str = "ageOf";
 const ALL: &str = "*";
 /// How long a comparison with the other broker groups may take.

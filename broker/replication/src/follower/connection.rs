@@ -40,7 +40,8 @@ pub struct Target {
 /// Why a follower does not follow any more.
 #[derive(Debug)]
 pub enum Ended {
-    /// The follower must truncate its log at this position before it continues; see [`Store::truncate`].
+    /// The follower must truncate its log at this position before it continues; see
+    /// [`store::Store::truncate`].
     Cut(u64),
     /// Its log has nothing in common with the master's, and has to begin anew.
     Anew,
