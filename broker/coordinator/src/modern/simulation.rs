@@ -244,7 +244,8 @@ fn simulate(seed: u64) {
     world.check_outcome();
 
     // A failover of a stable group takes no partition, and writes nothing.
-    let (ended, writes) = (world.former.len(), world.stage.writes);
+    let ended = world.former.len();
+    let writes = world.stage.writes;
     world.stage.fail_over();
     for _ in 0..40 {
         world.step(false);
