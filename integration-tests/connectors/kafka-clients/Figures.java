@@ -5,6 +5,7 @@ import java.time.Duration;
 import java.util.*;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
@@ -32,6 +33,7 @@ public class Figures {
     static final Map<String, Map<Server, List<Double>>> SAMPLES = new LinkedHashMap<>();
     static final String QUEUE = "queue";
     static final Map<Server, List<ShareGroup>> SHARE_GROUPS = new HashMap<>();
+    static final Map<Server, Services> SERVICES = new HashMap<>();
 
     interface Work {
         void run(Server server) throws Exception;
@@ -75,10 +77,10 @@ public class Figures {
             return consumer;
         }
 
-        /** Returns when every partition has a leader that answers. */
-        void create(String topic) throws Exception {
+        /** Returns when the first partitions have a leader that answers. */
+        void create(String topic, int partitions) throws Exception {
             try (var admin = Admin.create(Map.<String, Object>of("bootstrap.servers", address))) {
-                admin.createTopics(List.of(new NewTopic(topic, PARTITIONS, (short) 1))).all().get();
+                admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 1))).all().get();
             }
             consumer(topic).close();
         }
@@ -142,13 +144,8 @@ public class Figures {
             var tasks = new ArrayList<Callable<Void>>();
             for (var member : members) tasks.add(() -> accept(member, received, count));
 
-            var threads = Executors.newCachedThreadPool();
             var meter = new Meter(server);
-            try {
-                for (var task : threads.invokeAll(tasks)) task.get();
-            } finally {
-                threads.shutdown();
-            }
+            runAll(tasks);
             meter.records = received.get();
             meter.peakMib = server.anonymousMib();
             meter.report("share group of " + members.size());
@@ -170,6 +167,51 @@ public class Figures {
             for (var failure : member.commitSync().values()) {
                 if (failure.isPresent()) throw failure.get();
             }
+            return null;
+        }
+    }
+
+    /** Producers that send records with random keys at once, as request handlers do. They stay for all rounds. */
+    static class Services {
+        static final int PRODUCERS = 50, TOPICS = 10, TOPIC_PARTITIONS = 100, HANDLERS = 20;
+        final Server server;
+        final List<KafkaProducer<byte[], byte[]>> producers = new ArrayList<>();
+
+        Services(Server server) throws Exception {
+            this.server = server;
+            for (int topic = 0; topic < TOPICS; topic++) server.create("service" + topic, TOPIC_PARTITIONS);
+            while (producers.size() < PRODUCERS) producers.add(server.producer(Map.of("linger.ms", 0)));
+        }
+
+        void run(int count) throws Exception {
+            var values = values(1024);
+            var stored = new AtomicInteger();
+            var tasks = new ArrayList<Callable<Void>>();
+            for (var producer : producers) tasks.add(() -> send(producer, values, count / PRODUCERS, stored));
+
+            var meter = new Meter(server);
+            runAll(tasks);
+            meter.records = stored.get();
+            meter.peakMib = server.anonymousMib();
+            meter.report("50 producers");
+            if (meter.records != count / PRODUCERS * PRODUCERS) throw new AssertionError(server + " stored " + stored + " of " + count);
+        }
+
+        /** Each handler of a service waits for the acknowledgement of its record. */
+        static Void send(KafkaProducer<byte[], byte[]> producer, byte[][] values, int count, AtomicInteger stored)
+                throws InterruptedException {
+            var random = new Random();
+            var handlers = new Semaphore(HANDLERS);
+            for (int number = 0; number < count; number++) {
+                var key = ("customer-" + random.nextInt(1_000_000)).getBytes();
+                var record = new ProducerRecord<>("service" + random.nextInt(TOPICS), key, values[number % values.length]);
+                handlers.acquire();
+                producer.send(record, (place, error) -> {
+                    stored.addAndGet(error == null ? 1 : 0);
+                    handlers.release();
+                });
+            }
+            handlers.acquire(HANDLERS);
             return null;
         }
     }
@@ -213,6 +255,7 @@ public class Figures {
         all.put("small", it -> produce(it, "produce 100 bytes", "small" + run, 2 * count, 100, Map.of()));
         all.put("lz4", it -> produce(it, "produce LZ4", "lz4" + run, count / 2, 1024, Map.of("compression.type", "lz4")));
         all.put("atomic", it -> produce(it, "transactions", "atomic" + run, count / 2, 1024, Map.of("transactional.id", "t")));
+        all.put("services", it -> services(it, count / 2));
         all.put("latency", it -> latency(it, "single" + run, count / 100));
         all.put("share", it -> share(it, count));
         var names = System.getenv("FERROMQ_KAFKA_ROWS");
@@ -236,7 +279,7 @@ public class Figures {
 
     static void produce(Server server, String row, String topic, int count, int bytes, Map<String, Object> settings)
             throws Exception {
-        server.create(topic);
+        server.create(topic, PARTITIONS);
         var values = values(bytes);
         var stored = new AtomicInteger();
         var isAtomic = settings.containsKey("transactional.id");
@@ -273,7 +316,7 @@ public class Figures {
     /** Adds a backlog to one topic, which a group of one member and a group of four then consume. */
     static void share(Server server, int count) throws Exception {
         if (!SHARE_GROUPS.containsKey(server)) {
-            server.create(QUEUE);
+            server.create(QUEUE, PARTITIONS);
             SHARE_GROUPS.put(server, List.of(new ShareGroup(server, 1), new ShareGroup(server, 4)));
         }
 
@@ -286,9 +329,14 @@ public class Figures {
         for (var group : SHARE_GROUPS.get(server)) group.drain(count);
     }
 
+    static void services(Server server, int count) throws Exception {
+        if (!SERVICES.containsKey(server)) SERVICES.put(server, new Services(server));
+        SERVICES.get(server).run(count);
+    }
+
     /** With the default `linger.ms` of 5, the client's wait would hide the server. */
     static void latency(Server server, String topic, int count) throws Exception {
-        server.create(topic);
+        server.create(topic, PARTITIONS);
         List<Double> acknowledged = new ArrayList<>(), consumed = new ArrayList<>();
         var record = new ProducerRecord<byte[], byte[]>(topic, values(1024)[0]);
         try (var producer = server.producer(Map.of("linger.ms", 0)); var consumer = server.consumer(topic)) {
@@ -307,6 +355,15 @@ public class Figures {
         }
         server.report("one record in flight: us", median(acknowledged));
         server.report("publish to consume: us", median(consumed));
+    }
+
+    static void runAll(List<Callable<Void>> tasks) throws Exception {
+        var threads = Executors.newCachedThreadPool();
+        try {
+            for (var task : threads.invokeAll(tasks)) task.get();
+        } finally {
+            threads.shutdown();
+        }
     }
 
     static int poll(KafkaConsumer<byte[], byte[]> consumer) {
