@@ -21,10 +21,24 @@ public final class Compare {
     }
 
     @SuppressWarnings("removal")
-    public static void main(String[] args) throws Exception {
+    public static void main(String[] args) {
+        int status = 1;
+        try {
+            status = compare(args);
+        } catch (Throwable failure) {
+            failure.printStackTrace(OUT);
+        } finally {
+            // The threads of RocketMQ's clients would keep the process running.
+            NoExit.allowed = true;
+            System.exit(status);
+        }
+    }
+
+    /** Returns the exit status. */
+    private static int compare(String[] args) throws Exception {
         if (args.length < 3) {
             OUT.println("Compare FOLDER STOCK-NAMESRV OUR-NAMESRV [--tool PROGRAM STOCK-NAMESRV OUR-NAMESRV] [--show] [--only COMMAND,…]");
-            System.exit(2);
+            return 2;
         }
         List<String> given = List.of(args);
         boolean show = given.contains("--show");
@@ -99,8 +113,7 @@ public final class Compare {
         }
         print(runs, table);
         OUT.println(counts[0] + " equal, " + counts[1] + " with accepted differences, " + counts[2] + " differ");
-        NoExit.allowed = true;
-        System.exit(counts[2] == 0 ? 0 : 1);
+        return counts[2] == 0 ? 0 : 1;
     }
 
     /** Each command with how it went by tool and cluster. */
