@@ -118,11 +118,12 @@ fn without_members(
     kafka_type: Option<KafkaGroupType>,
 ) -> Finding {
     let mut values = json!({"group": group, "lag": lag});
+    let unread = counted(lag, "unread message");
     let message = if let Some(topic) = topic {
         values["topic"] = topic.into();
-        format!("the group has {lag} unread messages in {topic}, which none of its consumers reads")
+        format!("the group has {unread} in {topic}, which none of its consumers reads")
     } else {
-        format!("the group has {lag} unread messages, and no consumer is connected to a broker")
+        format!("the group has {unread}, and no consumer is connected to a broker")
     };
     let advice = if kafka_type.is_some() {
         "start a consumer if the messages are needed; ignore this warning if the consumers run at \

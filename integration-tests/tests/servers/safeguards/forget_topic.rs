@@ -74,7 +74,7 @@ fn offsets_and_retries_of_one_topic_are_dropped() {
 
     assert_eq!(
         server.ok("group forget g -t old --yes"),
-        "g forgot old (0 unread messages, 1 retries)\n"
+        "g forgot old (0 unread messages, 1 retry)\n"
     );
     wait_until("no lag", || standing(&server) == json!([0, ["kept"]]));
     server.refuses("group forget g -t old --yes", "", "has no offsets or retries");

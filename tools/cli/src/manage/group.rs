@@ -6,6 +6,7 @@ use std::io::Write;
 use admin::Admin;
 use admin::groups::{GroupPlan, GroupSettings, GroupSpec, RETRIES};
 use admin::offsets::QueueLag;
+use admin::text::counted;
 use clap_complete::engine::ArgValueCompleter;
 use protocol::kafka::COORDINATOR_TOPIC;
 use protocol::kafka::group_settings::SHARE_LIMIT_GIVEN;
@@ -256,7 +257,8 @@ async fn forget(
     topic: &str,
 ) -> Result<Output, Failure> {
     let plan = Box::pin(admin.plan_forget_topic(group, topic)).await?;
-    let dropped = format!("{} unread messages, {} retries", plan.unread, plan.retries);
+    let dropped =
+        format!("{}, {}", counted(plan.unread, "unread message"), counted(plan.retries, "retry"));
     let action = format!(
         "make the group {group} forget the topic {topic} and its offsets there ({dropped})"
     );
@@ -270,8 +272,9 @@ async fn forget(
 async fn delete(admin: &Admin, common: &Common, group: &str) -> Result<Output, Failure> {
     let plan = admin.plan_delete_group(group).await?;
     let action = format!(
-        "delete the group {group} and its offsets ({} connected members, {} unread messages)",
-        plan.members, plan.lag
+        "delete the group {group} and its offsets ({}, {})",
+        counted(plan.members, "connected member"),
+        counted(plan.lag, "unread message")
     );
     if !common.guard(Some(&action), &plan.hazards)? {
         return Ok(Output::dry_run(&action, &plan.hazards));

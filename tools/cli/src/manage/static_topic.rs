@@ -96,8 +96,11 @@ async fn forget(
     if segments == 0 {
         return Ok(Output::Change(format!("{topic} has no segments on {group}")));
     }
-    let unread = plan.unread.map_or_else(|| "an unknown number of".to_owned(), |it| it.to_string());
-    let what = format!("{segments} segments of {topic} on {group}, with {unread} unread messages");
+    let unread = match plan.unread {
+        Some(count) => counted(count, "unread message"),
+        None => "an unknown number of unread messages".to_owned(),
+    };
+    let what = format!("{} of {topic} on {group}, with {unread}", counted(segments, "segment"));
     if !common.guard(Some(&format!("forget {what}")), &plan.hazards)? {
         return Ok(Output::dry_run(&format!("forget {what}"), &plan.hazards));
     }
