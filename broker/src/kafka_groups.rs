@@ -144,11 +144,6 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             return plain(new().group.handle(request, 0));
         }
         let entry = table.groups.entry(key.clone()).or_insert_with(new);
-        if matches!(request, Request::Commit { .. })
-            && let Err(error) = admit_offsets(&entry.group)
-        {
-            return plain(Err(error));
-        }
         if let (Request::Beat(kind, _), Some(config)) = (request, &config) {
             entry.group.timing = timing(config, *kind);
         }
@@ -172,12 +167,6 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             awaited_end: waits.then_some(entry.end),
         })
     })
-}
-
-/// A share group takes no commits, even without members. Its committed offset is its start offset,
-/// so a commit would skip records that nobody has accepted.
-fn admit_offsets(group: &Group) -> Result<(), Error> {
-    if group.kind() == Kind::Share { Err(Error::OtherKind(Kind::Share)) } else { Ok(()) }
 }
 
 /// The session timeout and the heartbeat interval that the attributes of a group select.

@@ -102,9 +102,10 @@ impl Group {
         notes: &[&Note],
         now_ms: i64,
     ) -> Result<(), Error> {
+        self.admit_offsets()?;
+
         let is_anonymous = sender.generation < 0 && sender.member.is_empty();
         let admitted = match self.active_modern() {
-            Some(modern) if modern.kind == Kind::Share => Err(Error::OtherKind(Kind::Share)),
             _ if is_anonymous => Ok(()),
             Some(modern) => modern.admit_commit(sender, notes),
             None => self.classic.admit_transaction(sender, now_ms),
@@ -179,6 +180,7 @@ impl Group {
                 None => self.classic.leave(senders, now_ms),
             })),
             Request::Commit { sender, notes } => {
+                self.admit_offsets()?;
                 match self.active_modern() {
                     Some(modern) => modern.admit_commit(sender, &Vec::from_iter(notes))?,
                     None => self.classic.admit_commit(sender, now_ms)?,
@@ -200,6 +202,12 @@ impl Group {
                 Ok(Reply::Described(self.describe(true)))
             }
         }
+    }
+
+    /// A share group takes no commits, even without members. Its committed offset is its start
+    /// offset, so a commit would skip records that no member has accepted.
+    fn admit_offsets(&self) -> Result<(), Error> {
+        if self.kind() == Kind::Share { Err(Error::OtherKind(Kind::Share)) } else { Ok(()) }
     }
 
     /// The state machine of the consumer protocol and of share groups, if it has members.

@@ -13,7 +13,7 @@ use protocol::kafka::{COORDINATOR_TOPIC, LOST_STATE, staged_topic, stored_group}
 use protocol::reply::Refusal;
 use tracing::{error, warn};
 
-use super::{admit_offsets, stored};
+use super::stored;
 
 /// The number of keys in one reply. Orphans beyond it are found when transactions have ended.
 const STAGED_MAX: usize = 10_000;
@@ -36,9 +36,7 @@ pub(super) fn step(
                 broker_core::group_usage::for_kafka(broker, &key)?;
                 let group = &mut table.groups.entry(key).or_insert_with(new).group;
                 let notes = Vec::from_iter(offsets.iter().map(|offset| &offset.note));
-                let admitted = admit_offsets(group)
-                    .and_then(|()| group.admit_transaction(sender, &notes, now.running_ms));
-                if let Err(error) = admitted {
+                if let Err(error) = group.admit_transaction(sender, &notes, now.running_ms) {
                     return Ok(Err(Error::Group(error)));
                 }
             }

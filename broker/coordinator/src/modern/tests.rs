@@ -327,7 +327,20 @@ fn each_share_member_has_all_partitions_of_its_topics() {
     for _ in 0..2 {
         assert_eq!(stage.beat(beat("a", first.epoch)).unwrap().assignment, of_t0(&[0, 1, 2]));
     }
-    assert_eq!(stage.commit("", -1, "stored0", 0), Err(Error::OtherKind(Kind::Share)));
+}
+
+#[test]
+fn a_share_group_takes_no_offsets_even_without_members() {
+    let mut stage = Stage::new(Kind::Share, &[1]);
+    let refused = Err(Error::OtherKind(Kind::Share));
+    let outsider = Sender { generation: -1, ..Sender::default() };
+
+    for heartbeat in [join("a", &["t0"]), beat("a", Heartbeat::LEAVE)] {
+        stage.beat(heartbeat).unwrap();
+        assert_eq!(stage.commit("", -1, "stored0", 0).map(drop), refused);
+        assert_eq!(stage.group.admit_transaction(&outsider, &[], 0), refused);
+    }
+    assert!(stage.group.is_empty());
 }
 
 #[test]
