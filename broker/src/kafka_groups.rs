@@ -16,18 +16,13 @@ use broker_core::broker::Broker;
 use broker_core::group_usage::for_kafka;
 use broker_state::error::{defect, invalid};
 use broker_state::kafka_groups::{Entry, Table};
-use coordinator::heartbeats::Timing;
 use coordinator::transactions::Call as TransactionCall;
-use coordinator::{Call, Error, Group, Kind, POLL_MS, Reply, Request};
-use protocol::body::SubscriptionGroupConfig;
+use coordinator::{Call, Error, Group, Kind, POLL_MS, Reply, Request, Timing};
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::kafka::group_settings::{
-    CONSUMER_HEARTBEAT_MS, CONSUMER_SESSION_MS, SHARE_HEARTBEAT_MS, SHARE_SESSION_MS,
-};
 use protocol::kafka::{self, COORDINATOR_TOPIC};
+use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{attributes, perm};
 use remoting::blocking::spawn_blocking;
 use remoting::outbox::Outbox;
 use tokio::sync::watch;
@@ -145,7 +140,7 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
         }
         let entry = table.groups.entry(key.clone()).or_insert_with(new);
         if let (Request::Beat(kind, _), Some(config)) = (request, &config) {
-            entry.group.timing = timing(config, *kind);
+            entry.group.timing = Timing::of(&config.attributes, *kind);
         }
         let reply = entry.group.handle(request, now_ms(broker));
 
@@ -167,36 +162,6 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
             awaited_end: waits.then_some(entry.end),
         })
     })
-}
-
-/// The session timeout and the heartbeat interval that the attributes of a group select.
-fn timing(config: &SubscriptionGroupConfig, kind: Kind) -> Timing {
-    let [session_ms, interval_ms] = match kind {
-        Kind::Share => [SHARE_SESSION_MS, SHARE_HEARTBEAT_MS],
-        Kind::Classic | Kind::Consumer => [CONSUMER_SESSION_MS, CONSUMER_HEARTBEAT_MS],
-    }
-    .map(|name| attributes::number(&config.attributes, name));
-
-    let default = Timing::default();
-    Timing {
-        session_ms: session_ms.unwrap_or(default.session_ms),
-        interval_ms: interval_ms.map_or(default.interval_ms, |ms| ms as i32),
-    }
-}
-
-/// Refuses the attributes of a group if a session would end between two heartbeats.
-pub(crate) fn check_timing(config: &SubscriptionGroupConfig) -> Result<(), Refusal> {
-    for (kind, name) in [(Kind::Consumer, CONSUMER_HEARTBEAT_MS), (Kind::Share, SHARE_HEARTBEAT_MS)]
-    {
-        let Timing { session_ms, interval_ms } = timing(config, kind);
-        if i64::from(interval_ms) >= session_ms {
-            return Err(invalid(format_args!(
-                "{name} is {interval_ms}, and must be less than the session timeout of \
-                 {session_ms} ms"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Identifies the current life of the coordinator's topic. A retirement makes it read-only before
@@ -279,7 +244,7 @@ fn tick(broker: &Broker) -> Result<(), Refusal> {
         table.groups.retain(|name, entry| {
             let config = broker.state.groups.get(name);
             if let Some(config) = &config {
-                entry.group.timing = timing(config, entry.group.kind());
+                entry.group.timing = Timing::of(&config.attributes, entry.group.kind());
             }
 
             match config {

@@ -8,10 +8,10 @@ use std::mem::take;
 use serde::{Deserialize, Serialize};
 
 use crate::classic::Classic;
-use crate::heartbeats::Timing;
 use crate::messages::{Description, Error, Kind, Note, Reply, Request, Sender};
 use crate::modern::Modern;
 use crate::notes::Notes;
+use crate::timing::Timing;
 
 /// Its JSON is the stored form, so the names of the fields must not change. The members of a group
 /// that is not classic are stored as [parts](Self::unsaved_parts).

@@ -19,20 +19,6 @@ pub type Partitions = BTreeMap<String, BTreeSet<i32>>;
 pub type Assignment = BTreeMap<TopicId, BTreeSet<i32>>;
 pub type Topics = BTreeMap<String, Topic>;
 
-/// The settings of a group for its heartbeats.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
-    /// A member is removed after this time without a heartbeat.
-    pub session_ms: i64,
-    pub interval_ms: i32,
-}
-
-impl Default for Timing {
-    fn default() -> Self {
-        Self { session_ms: 45_000, interval_ms: 5000 }
-    }
-}
-
 /// A field that is `None` has not changed since the member's last heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {

@@ -9,11 +9,13 @@ mod modern;
 mod notes;
 #[cfg(test)]
 mod tests;
+mod timing;
 pub mod transactions;
 
 pub use group::Group;
 pub use messages::*;
 pub use notes::Notes;
+pub use timing::Timing;
 
 /// The body of a request. For groups, the body of its response is a `Result<Reply, Error>`.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -44,8 +44,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::consumer;
-use crate::heartbeats::{Assignor, Beat, Heartbeat, Lookup, Partitions, Subscribed, Timing, Topic};
+use crate::heartbeats::{Assignor, Beat, Heartbeat, Lookup, Partitions, Subscribed, Topic};
 use crate::messages::{Description, Error, Kind, MEMBERS_MAX, Note, Reply, Sender, State, encode};
+use crate::timing::Timing;
 use keys::Key;
 use member::Member;
 use subscriptions::Subscriptions;

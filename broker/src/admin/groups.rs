@@ -70,7 +70,7 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
         let current = known.as_ref().map(|known| &known.attributes);
         let attributes = attributes::alter(&attributes::GROUP, current, &wanted.attributes);
         let config = SubscriptionGroupConfig { attributes: attributes.map_err(failed)?, ..wanted };
-        crate::kafka_groups::check_timing(&config)?;
+        coordinator::Timing::check(&config.attributes).map_err(invalid)?;
         if !named.insert(group) {
             return Err(invalid(format_args!(
                 "group {} appears twice in the list; remove the duplicate",

@@ -2,9 +2,11 @@
 //! except for the delivery limit, which is its number of retries plus one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use admin::update::{additions, put_group};
 use auth::{Action, Operation};
+use coordinator::Timing;
 use kafka_core::error::Refusal;
 use protocol::attributes::{self, KAFKA_NAME};
 use protocol::body::SubscriptionGroupConfig;
@@ -18,7 +20,7 @@ use crate::groups::client::permit;
 use crate::server::Server;
 use crate::settings::invalid;
 use crate::share::settings::{Copies, MasterCopy, new_group};
-use crate::share_settings::{DELIVERIES, Settings};
+use crate::share_settings::{DELIVERIES, LOCK_MS, Settings};
 use crate::topics::loader::require_masters;
 
 const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
@@ -34,17 +36,17 @@ const STRING: i8 = 2;
 const INT: i8 = 3;
 
 /// All settings of a group, with their types and defaults.
-const KEYS: &[(&str, i8, &str)] = &[
-    (CONSUMER_HEARTBEAT_MS, INT, "5000"),
-    (CONSUMER_SESSION_MS, INT, "45000"),
-    (SHARE_START, STRING, "latest"),
-    (DELIVERY_LIMIT, INT, ""),
-    (SHARE_HEARTBEAT_MS, INT, "5000"),
+const KEYS: &[(&str, i8, &dyn Display)] = &[
+    (CONSUMER_HEARTBEAT_MS, INT, &Timing::DEFAULT.interval_ms),
+    (CONSUMER_SESSION_MS, INT, &Timing::DEFAULT.session_ms),
+    (SHARE_START, STRING, &"latest"),
+    (DELIVERY_LIMIT, INT, &DELIVERIES),
+    (SHARE_HEARTBEAT_MS, INT, &Timing::DEFAULT.interval_ms),
     // The records of a transaction enter their partitions only when it commits.
-    (SHARE_ISOLATION, STRING, "read_committed"),
-    (SHARE_LOCK_MS, INT, "30000"),
-    (SHARE_RENEWAL, BOOLEAN, "true"),
-    (SHARE_SESSION_MS, INT, "45000"),
+    (SHARE_ISOLATION, STRING, &"read_committed"),
+    (SHARE_LOCK_MS, INT, &LOCK_MS),
+    (SHARE_RENEWAL, BOOLEAN, &"true"),
+    (SHARE_SESSION_MS, INT, &Timing::DEFAULT.session_ms),
 ];
 
 /// The new values by key. `None` selects the default.
@@ -99,7 +101,7 @@ pub(crate) async fn list(context: &Context) -> Result<BTreeSet<String>, Refusal>
 
 fn settings(config: Option<&SubscriptionGroupConfig>) -> Vec<Setting> {
     let attribute = |key: &str| config.and_then(|config| config.attributes.get(key));
-    let setting = |&(key, type_code, default): &(&'static str, i8, &str)| {
+    let setting = |&(key, type_code, default): &(&'static str, i8, &dyn Display)| {
         if key == DELIVERY_LIMIT {
             let value = Settings::new(config).deliveries_max.to_string();
             let is_given = attribute(SHARE_LIMIT_GIVEN).is_some();
@@ -107,7 +109,7 @@ fn settings(config: Option<&SubscriptionGroupConfig>) -> Vec<Setting> {
         }
 
         let given = attribute(key);
-        let value = given.map_or(default, String::as_str).to_owned();
+        let value = given.cloned().unwrap_or_else(|| default.to_string());
         Setting { key, type_code, value, is_given: given.is_some() }
     };
     KEYS.iter().map(setting).collect()
@@ -130,7 +132,7 @@ pub(crate) async fn change(
     for (key, value) in wanted {
         edit(&mut config, key, *value)?;
     }
-    check_heartbeats(&config)?;
+    Timing::check(&config.attributes).map_err(invalid)?;
 
     // A master that missed the change would apply other settings to its partitions.
     let groups = server.topics.loader.groups().await?;
@@ -198,24 +200,6 @@ fn unsupported(key: &str) -> Refusal {
         format!("a group has the settings {}", keys.join(", "))
     };
     invalid(format!("`{key:.100}` is not supported: {reason}"))
-}
-
-/// A member whose session ends before its next heartbeat would be removed again and again.
-fn check_heartbeats(config: &SubscriptionGroupConfig) -> Result<(), Refusal> {
-    let all = settings(Some(config));
-    let number = |key: &str| {
-        let setting = all.iter().find(|setting| setting.key == key);
-        setting.and_then(|setting| setting.value.parse::<i64>().ok())
-    };
-
-    for (session, heartbeat) in
-        [(CONSUMER_SESSION_MS, CONSUMER_HEARTBEAT_MS), (SHARE_SESSION_MS, SHARE_HEARTBEAT_MS)]
-    {
-        if number(session) <= number(heartbeat) {
-            return Err(invalid(format!("`{session}` must be greater than `{heartbeat}`")));
-        }
-    }
-    Ok(())
 }
 
 async fn store(

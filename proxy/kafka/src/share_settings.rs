@@ -10,7 +10,7 @@ use protocol::kafka::group_settings::{SHARE_LOCK_MS, SHARE_RENEWAL, SHARE_START,
 use remoting::cache::{Cache, Rules};
 
 /// Kafka's defaults of `share.record.lock.duration.ms` and `share.delivery.count.limit`.
-const LOCK_MS: i64 = 30_000;
+pub(crate) const LOCK_MS: i64 = 30_000;
 pub(crate) const DELIVERIES: i32 = 5;
 
 const CACHE_RULES: Rules =
