@@ -10,7 +10,7 @@ use remoting::clock;
 use crate::client::{Answer, Client, answer, plain, record, retry, text};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
-use crate::share::member::Member;
+use crate::share_member::Member;
 
 const RETENTION: Duration = Duration::from_secs(8);
 const SETTING: &[(&str, &str)] = &[("kafkaGroupRetentionMs", "8000")];

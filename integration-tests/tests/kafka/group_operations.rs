@@ -7,12 +7,12 @@ mod settings;
 mod views;
 
 use integration_tests::cluster::wait_until;
-use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::*;
 
 use crate::client::{Answer, Client, answer, plain, record, retry, text};
-use crate::readers::{Decision, Delivery, GroupReader, Protocol};
+use crate::readers::{GroupReader, Protocol};
 use crate::setup::Site;
+use crate::share_member::{ACCEPT, Delivery, REJECT, coded, shown};
 
 /// Both names differ from their stored forms.
 const TOPIC: &str = "a.t";
@@ -21,12 +21,6 @@ const CONSUMER_GROUP: &str = "readers";
 
 /// The type of resource for a group.
 const GROUP: i8 = 32;
-
-/// Keeps the code of an error, so that it can be compared or repeated.
-#[track_caller]
-fn coded<T>(outcome: anyhow::Result<T>) -> Answer<T> {
-    outcome.map_err(|error| error.downcast::<ResponseError>().unwrap())
-}
 
 impl Client {
     /// A value of `None` deletes the setting.
@@ -99,17 +93,9 @@ fn acquire(reader: &mut GroupReader, count: usize) -> Vec<Delivery> {
     all
 }
 
-/// The value and the delivery count of each record, as in `0#1 3#2`.
-fn shown(deliveries: &[Delivery]) -> String {
-    let show = |Delivery { record, count, .. }: &Delivery| {
-        format!("{}#{count}", String::from_utf8_lossy(record.value.as_ref().unwrap()))
-    };
-    Vec::from_iter(deliveries.iter().map(show)).join(" ")
-}
-
-fn settle_all(reader: &mut GroupReader, deliveries: &[Delivery], decision: Decision) {
+fn settle_all(reader: &mut GroupReader, deliveries: &[Delivery], kind: i8) {
     for delivery in deliveries {
-        retry(|| coded(reader.settle(delivery, decision)));
+        retry(|| coded(reader.settle(delivery, kind)));
     }
 }
 
@@ -122,8 +108,8 @@ fn consume_partly(site: &Site) -> (GroupReader, Vec<Delivery>) {
     let mut held = Vec::new();
     for (number, delivery) in all.into_iter().enumerate() {
         match number {
-            0 | 2 => reader.settle(&delivery, Decision::Accept).unwrap(),
-            4 => reader.settle(&delivery, Decision::Reject).unwrap(),
+            0 | 2 => reader.settle(&delivery, ACCEPT).unwrap(),
+            4 => reader.settle(&delivery, REJECT).unwrap(),
             _ => held.push(delivery),
         }
     }

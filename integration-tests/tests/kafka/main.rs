@@ -33,6 +33,7 @@ mod retirement;
 mod settings;
 mod setup;
 mod share;
+mod share_member;
 mod topics;
 mod transactions;
 mod under_faults;

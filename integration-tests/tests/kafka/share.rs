@@ -2,7 +2,6 @@
 //! of a group.
 
 mod faults;
-pub(crate) mod member;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -19,12 +18,12 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 
-use self::member::{ACCEPT, GAP, Member, REJECT, RELEASE, RENEW, deliveries, shown};
 use crate::access::{secured, signed_in};
 use crate::changes::COMPACT;
-use crate::client::{Answer, Client, answer, plain, record, retry, text};
+use crate::client::{Client, answer, plain, record, retry, text};
 use crate::decoding::call;
 use crate::setup::Site;
+use crate::share_member::{ACCEPT, GAP, Member, REJECT, RELEASE, RENEW, deliveries, shown};
 
 const EARLIEST: &str = "--attribute share.auto.offset.reset=earliest";
 const SHORT_LOCK: &str = "--attribute share.record.lock.duration.ms=2000";

@@ -5,6 +5,9 @@
 pub(crate) mod client;
 #[path = "../../../tests/kafka/readers.rs"]
 pub(crate) mod readers;
+#[path = "../../../tests/kafka/share_member.rs"]
+#[allow(dead_code, clippy::unwrap_used, reason = "the tests use the methods that panic")]
+pub(crate) mod share_member;
 
 use std::collections::BTreeMap;
 use std::io;

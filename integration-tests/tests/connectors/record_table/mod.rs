@@ -5,9 +5,9 @@
 
 #[path = "../../kafka/client.rs"]
 #[allow(dead_code, reason = "the tests of Kafka's protocol use the other requests")]
-mod kafka_client;
+mod client;
 mod readers;
-#[path = "../../kafka/share/member.rs"]
+#[path = "../../kafka/share_member.rs"]
 #[allow(dead_code, reason = "the tests of share groups use the other requests")]
 mod share_member;
 mod ways;
@@ -15,7 +15,6 @@ mod writers;
 
 use kafka_wire::batch::Record;
 
-use self::kafka_client::{Answer, Client, answer, retry, text};
 use self::ways::Way;
 use self::writers::Writer;
 use crate::postgres::server::Postgres;

@@ -16,7 +16,7 @@ use protocol::record::{Record as Stored, sys_flag};
 use protocol::{compression, hex, properties};
 use serde_json::Value;
 
-use super::kafka_client::{Answer, Client};
+use super::client::{Answer, Client};
 use super::share_member::{Delivery, Member};
 use super::shortened;
 use super::ways::{Server, Topic};

@@ -13,7 +13,7 @@ use protocol::request::RequestCode;
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::kafka_client::{Client, retry};
+use super::client::{Client, retry};
 use super::writers::Writer;
 
 pub(super) type Way = fn(&[Writer]) -> Column;

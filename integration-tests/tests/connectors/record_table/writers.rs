@@ -13,7 +13,7 @@ use protocol::properties;
 use protocol::request::RequestCode;
 use serde_json::{Value, json};
 
-use super::kafka_client::{Client, plain, retry};
+use super::client::{Client, plain, retry};
 use super::readers::{http, wait_for_records};
 use super::ways::{Server, Topic};
 use super::{assert_has_records, shortened};

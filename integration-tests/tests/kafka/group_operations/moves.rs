@@ -10,8 +10,9 @@ use super::{
 };
 use crate::changes::RETIRE;
 use crate::client::{plain, record, retry};
-use crate::readers::{Decision, Protocol};
+use crate::readers::Protocol;
 use crate::setup::Site;
+use crate::share_member::{ACCEPT, RELEASE};
 
 /// Checks what the group of [`consume_partly`] keeps apart from its ledger, and that the other
 /// group has this lag.
@@ -45,7 +46,7 @@ fn a_restore_returns_both_kinds_to_the_state_of_the_backup() {
 
     let mut worker = join(&site, Protocol::Share);
     let rest = acquire(&mut worker, 2);
-    settle_all(&mut worker, &rest, Decision::Accept);
+    settle_all(&mut worker, &rest, ACCEPT);
     leave(worker);
     consumer.commit(0, 5).unwrap();
     client.edit_group(SHARE_GROUP, &[("share.delivery.count.limit", Some("9"))]).unwrap();
@@ -97,7 +98,7 @@ fn a_queue_that_is_removed_during_a_restart_keeps_the_ledger_of_a_share_group() 
     let mut worker = join(&site, Protocol::Share);
     let mut all = acquire(&mut worker, 8);
     all.remove(6);
-    settle_all(&mut worker, &all, Decision::Accept);
+    settle_all(&mut worker, &all, ACCEPT);
     leave(worker);
 
     site.shell.ok(&format!("topic update {TOPIC} --queues 1 --yes"), "");
@@ -126,10 +127,10 @@ fn check_retirement(is_static: bool) {
     assert_eq!(retry(|| client.produce(TOPIC, 0, plain(&[record(5)]))), 5);
     wait_for_share_offsets(&mut client, "a.t:0 1 3");
 
-    settle_all(&mut worker, &held, Decision::Release);
+    settle_all(&mut worker, &held, RELEASE);
     let rest = acquire(&mut worker, 3);
     assert_eq!(shown(&rest), "1#2 3#2 5#1");
-    settle_all(&mut worker, &rest, Decision::Accept);
+    settle_all(&mut worker, &rest, ACCEPT);
 
     // A reset reaches the records on both broker groups.
     leave(worker);
@@ -138,7 +139,7 @@ fn check_retirement(is_static: bool) {
     let mut worker = join(&site, Protocol::Share);
     let again = acquire(&mut worker, 3);
     assert_eq!(shown(&again), "3#1 4#1 5#1");
-    settle_all(&mut worker, &again, Decision::Accept);
+    settle_all(&mut worker, &again, ACCEPT);
 
     retry(|| coded(consumer.heartbeat()));
     site.shell.ok(RETIRE, "");

@@ -9,8 +9,9 @@ use super::{
 };
 use crate::access::{secured, signed_in};
 use crate::client::{Answer, Client, answer, retry, text};
-use crate::readers::{Decision, Protocol, alter_share_offset};
+use crate::readers::{Protocol, alter_share_offset};
 use crate::setup::Site;
+use crate::share_member::ACCEPT;
 
 pub(super) fn alter(client: &mut Client, partition: i32, offset: i64) -> Answer<()> {
     coded(alter_share_offset(client, SHARE_GROUP, TOPIC, partition, offset))
@@ -51,7 +52,7 @@ fn the_lag_omits_settled_records_and_a_reset_delivers_them_again() {
     let mut reader = join(&site, Protocol::Share);
     let again = acquire(&mut reader, 4);
     assert_eq!(shown(&again), "1#1 2#1 3#1 4#1");
-    settle_all(&mut reader, &again, Decision::Accept);
+    settle_all(&mut reader, &again, ACCEPT);
     leave(reader);
     wait_for_share_offsets(client, "a.t:0 5 0");
 

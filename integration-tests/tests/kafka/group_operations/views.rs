@@ -11,8 +11,9 @@ use super::{
 };
 use crate::client::{plain, record, retry};
 use crate::decoding::call;
-use crate::readers::{Decision, Protocol};
+use crate::readers::Protocol;
 use crate::setup::Site;
+use crate::share_member::ACCEPT;
 
 fn detail(site: &Site, group: &str) -> Value {
     call(site, &format!("groups/{group}"), None)
@@ -73,19 +74,19 @@ fn an_operator_redrives_resets_and_pauses_a_share_group_while_it_runs() {
     let site = Site::standalone(&[]);
     let mut client = fill(&site);
     let (mut reader, held) = consume_partly(&site);
-    settle_all(&mut reader, &held, Decision::Accept);
+    settle_all(&mut reader, &held, ACCEPT);
 
     site.wait_for_text(&format!("dead list -g {SHARE_GROUP}"), TOPIC);
     site.shell.ok(&format!("dead redrive -g {SHARE_GROUP} --yes"), "");
     let redriven = acquire(&mut reader, 1);
     assert_eq!(shown(&redriven), "4#1");
-    settle_all(&mut reader, &redriven, Decision::Accept);
+    settle_all(&mut reader, &redriven, ACCEPT);
     wait_for_fields(&site, SHARE_GROUP, &json!({"members": 1, "lag": 0, "deadLetters": 0}));
 
     site.shell.ok(&format!("group reset {SHARE_GROUP} -t {TOPIC} --to start --yes"), "");
     let again = acquire(&mut reader, 5);
     assert_eq!(shown(&again), "0#1 1#1 2#1 3#1 4#1");
-    settle_all(&mut reader, &again, Decision::Accept);
+    settle_all(&mut reader, &again, ACCEPT);
 
     site.shell.ok(&format!("group update {SHARE_GROUP} --enabled false"), "");
     client.produce(TOPIC, 0, plain(&[record(5)])).unwrap();
@@ -121,7 +122,7 @@ fn a_share_group_whose_member_stops_fetching_is_stuck() {
     let site = Site::standalone(&[]);
     let mut client = fill(&site);
     let (mut worker, held) = consume_partly(&site);
-    settle_all(&mut worker, &held, Decision::Accept);
+    settle_all(&mut worker, &held, ACCEPT);
     let mut consumer = join(&site, Protocol::Consumer);
     consumer.commit(0, 5).unwrap();
     client.produce(TOPIC, 0, plain(&[record(5)])).unwrap();

@@ -10,11 +10,11 @@ use kafka_protocol::error::ResponseError as E;
 use remoting::clock;
 use rustix::process::{Signal, kill_process};
 
-use super::member::{ACCEPT, Delivery, Member, REJECT, RELEASE, shown};
 use super::{EARLIEST, SHORT_LOCK, WOKEN, join, produce};
 use crate::changes::{COMPACT, RETIRE};
 use crate::client::{Client, plain, record, retry};
 use crate::setup::Site;
+use crate::share_member::{ACCEPT, Delivery, Member, REJECT, RELEASE, shown};
 
 fn sorted(mut deliveries: Vec<Delivery>) -> String {
     deliveries.sort_by_key(Delivery::value);

@@ -5,7 +5,8 @@ use anyhow::{Context as _, Result};
 use kafka_protocol::error::ResponseError::{InvalidRecordState, PolicyViolation};
 use remoting::clock;
 
-use crate::kafka::readers::{Decision, Delivery, GroupReader, Protocol, alter_share_offset};
+use crate::kafka::readers::{GroupReader, Protocol, alter_share_offset};
+use crate::kafka::share_member::{ACCEPT, Delivery, REJECT, RELEASE};
 use crate::kafka::{Proxies, has_code};
 use crate::sequences::client::Body;
 use crate::sequences::kafka::{check_place, consume_partition, final_error};
@@ -64,20 +65,19 @@ fn settle_records(reader: &mut GroupReader, topic: &mut Topic) -> Vec<Result<()>
 }
 
 fn settle(reader: &mut GroupReader, topic: &mut Topic, delivery: &Delivery) -> Result<()> {
-    let Delivery { partition, record, count } = delivery;
+    let Delivery { partition, record, number: count } = delivery;
     let Body { number, .. } = serde_json::from_slice(record.value.as_deref().unwrap_or_default())?;
     check_place(&mut topic.kafka.places, number, (*partition, record.offset))?;
 
     let path = &mut topic.paths[0];
     if number.is_multiple_of(FAILING) && path.failed.insert(number) {
-        return reader.settle(delivery, Decision::Release);
+        return reader.settle(delivery, RELEASE);
     }
     path.arrive(model::stamp(&topic.stamps, number)?, clock::now_ms())
         .with_context(|| format!("delivery {count} of offset {} in {partition}", record.offset))?;
 
     let is_dead = number.is_multiple_of(DEAD);
-    let outcome =
-        reader.settle(delivery, if is_dead { Decision::Reject } else { Decision::Accept });
+    let outcome = reader.settle(delivery, if is_dead { REJECT } else { ACCEPT });
     if outcome.is_err() {
         path.repeatable.insert(number);
     } else if is_dead {

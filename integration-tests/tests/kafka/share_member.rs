@@ -1,10 +1,12 @@
 //! A member of a share group that sends single requests, and needs no heartbeat. The record table
-//! includes this file.
+//! and the harness include this file. The harness uses the `try_` methods, which do not panic.
 
 use std::time::Duration;
 
+use anyhow::{Context as _, Result, ensure};
 use bytes::Buf as _;
 use integration_tests::cluster::wait_until;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::share_acknowledge_request as acknowledge;
 use kafka_protocol::messages::share_fetch_request::{self as fetch, FetchPartition, FetchTopic};
 use kafka_protocol::messages::{
@@ -14,7 +16,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable as _, Encodable as _};
 use kafka_wire::batch::{Batch, Record};
 
-use super::{Answer, Client, answer, retry, text};
+use super::client::{Answer, Client, answer, retry, text};
+
+pub(crate) const MEMBER: &str = "reader";
+/// The epoch with which a member closes its session, or leaves its group.
+pub(crate) const LAST_EPOCH: i32 = -1;
 
 pub(crate) const GAP: i8 = 0;
 pub(crate) const ACCEPT: i8 = 1;
@@ -51,16 +57,24 @@ pub(crate) fn shown(deliveries: &[Delivery]) -> String {
     Vec::from_iter(deliveries.iter().map(show)).join(" ")
 }
 
+/// Keeps the code of an error, so that it can be compared or repeated. Other errors panic.
+#[track_caller]
+pub(crate) fn coded<T>(outcome: Result<T>) -> Answer<T> {
+    outcome.map_err(|error| error.downcast::<ResponseError>().unwrap())
+}
+
 /// The records of a response, which must be exactly those that it lists as acquired. An error
 /// counts only if there are none.
-pub(crate) fn deliveries(response: &ShareFetchResponse) -> Answer<Vec<Delivery>> {
+pub(crate) fn deliveries(response: &ShareFetchResponse) -> Result<Vec<Delivery>> {
     let mut partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
     let mut all = Vec::new();
     for data in partitions.clone() {
-        let mut bytes = data.records.clone().unwrap();
+        let mut bytes = data.records.clone().context("the records are null")?;
         let mut records = Vec::new();
-        while let Some(batch) = Batch::split(&mut bytes).unwrap() {
-            records.extend(batch.records().unwrap().map(Result::unwrap));
+        while let Some(batch) = Batch::split(&mut bytes)? {
+            for record in batch.records()? {
+                records.push(record?);
+            }
         }
 
         let mut acquired = Vec::new();
@@ -68,8 +82,12 @@ pub(crate) fn deliveries(response: &ShareFetchResponse) -> Answer<Vec<Delivery>>
             let offsets = range.first_offset..=range.last_offset;
             acquired.extend(offsets.map(|offset| (offset, range.delivery_count)));
         }
-        assert!(acquired.is_sorted_by(|one, next| one.0 < next.0), "{acquired:?}");
-        assert!(records.iter().map(|record| record.offset).eq(acquired.iter().map(|one| one.0)));
+        let offsets = Vec::from_iter(records.iter().map(|record| record.offset));
+        ensure!(
+            offsets.is_sorted_by(|one, next| one < next)
+                && offsets.iter().eq(acquired.iter().map(|(offset, _)| offset)),
+            "the response has the offsets {offsets:?}, and lists {acquired:?} as acquired"
+        );
 
         let partition = data.partition_index;
         let delivery = |(record, (_, number))| Delivery { partition, number, record };
@@ -87,6 +105,10 @@ impl Member {
     /// A member that fetches all partitions. Its first fetch opens its session.
     pub(crate) fn new(mut client: Client, group: &str, topic: &str) -> Self {
         let topic = Self::look_up(&mut client, topic);
+        Self::of_partitions(client, group, topic)
+    }
+
+    pub(crate) fn of_partitions(client: Client, group: &str, topic: FetchTopic) -> Self {
         Self { client, group: group.to_owned(), epoch: 0, records_max: 500, topic }
     }
 
@@ -122,7 +144,7 @@ impl Member {
 
         ShareFetchRequest::default()
             .with_group_id(Some(text(&self.group)))
-            .with_member_id(Some(text("m")))
+            .with_member_id(Some(text(MEMBER)))
             .with_share_session_epoch(self.next_epoch())
             .with_max_wait_ms(wait.as_millis() as i32)
             .with_max_records(self.records_max)
@@ -130,12 +152,16 @@ impl Member {
     }
 
     pub(crate) fn fetch(&mut self, wait: Duration) -> Answer<Vec<Delivery>> {
+        coded(self.try_fetch(wait))
+    }
+
+    pub(crate) fn try_fetch(&mut self, wait: Duration) -> Result<Vec<Delivery>> {
         let request = self.request(wait, &[]);
-        let response = self.client.call(1, &request);
+        let response = self.client.try_call(1, &request)?;
         if response.error_code != 0 {
             self.epoch = 0;
         }
-        deliveries(&response)
+        deliveries(&response).context("ShareFetch")
     }
 
     /// The records that are available now.
@@ -167,11 +193,15 @@ impl Member {
 
     /// Acknowledges each delivery with the same type.
     pub(crate) fn settle(&mut self, deliveries: &[Delivery], kind: i8) -> Answer<()> {
+        coded(self.try_settle(deliveries, kind))
+    }
+
+    pub(crate) fn try_settle(&mut self, deliveries: &[Delivery], kind: i8) -> Result<()> {
         let mut sorted = deliveries.to_vec();
         sorted.sort_by_key(|delivery| (delivery.partition, delivery.record.offset));
         for same in sorted.chunk_by(|one, next| one.partition == next.partition) {
             let batches = same.iter().map(|one| (one.record.offset, one.record.offset, vec![kind]));
-            self.acknowledge(same[0].partition, batches.collect())?;
+            self.try_acknowledge(same[0].partition, batches.collect())?;
         }
         Ok(())
     }
@@ -183,11 +213,28 @@ impl Member {
         partition: i32,
         batches: Vec<(i64, i64, Vec<i8>)>,
     ) -> Answer<()> {
+        coded(self.try_acknowledge(partition, batches))
+    }
+
+    fn try_acknowledge(&mut self, partition: i32, batches: Vec<(i64, i64, Vec<i8>)>) -> Result<()> {
         let renews = batches.iter().any(|(.., types)| types.contains(&RENEW));
         let request = self.acknowledgement(partition, batches);
-        let response = if renews { self.renew(&request) } else { self.client.call(1, &request) };
-        answer(response.error_code, ())?;
-        answer(response.responses[0].partitions[0].error_code, ())
+        let response =
+            if renews { self.renew(&request) } else { self.client.try_call(1, &request)? };
+        answer(response.error_code, ())
+            .and_then(|()| answer(response.responses[0].partitions[0].error_code, ()))
+            .context("ShareAcknowledge")
+    }
+
+    /// Ends the session, if it is open. This releases the records that it holds.
+    pub(crate) fn try_close(&mut self) -> Result<()> {
+        if self.epoch > 0 {
+            let request = self.empty_acknowledgement().with_share_session_epoch(LAST_EPOCH);
+            let response = self.client.try_call(1, &request)?;
+            answer(response.error_code, ()).context("ShareAcknowledge")?;
+            self.epoch = 0;
+        }
+        Ok(())
     }
 
     pub(crate) fn acknowledgement(
@@ -205,19 +252,21 @@ impl Member {
             .with_partition_index(partition)
             .with_acknowledgement_batches(batches.into_iter().map(batch).collect());
         let topic = acknowledge::AcknowledgeTopic::default().with_topic_id(self.topic.topic_id);
+        self.empty_acknowledgement().with_topics(vec![topic.with_partitions(vec![partition])])
+    }
 
+    fn empty_acknowledgement(&mut self) -> ShareAcknowledgeRequest {
         ShareAcknowledgeRequest::default()
             .with_group_id(Some(text(&self.group)))
-            .with_member_id(Some(text("m")))
+            .with_member_id(Some(text(MEMBER)))
             .with_share_session_epoch(self.next_epoch())
-            .with_topics(vec![topic.with_partitions(vec![partition])])
     }
 
     /// `kafka-protocol` lacks version 2, which has one more field in each direction.
     fn renew(&mut self, request: &ShareAcknowledgeRequest) -> ShareAcknowledgeResponse {
         let mut body = Vec::new();
         request.encode(&mut body, 1).unwrap();
-        let is_renewal_at = 1 + self.group.len() + 2 + 4;
+        let is_renewal_at = 1 + self.group.len() + 1 + MEMBER.len() + 4;
         body.insert(is_renewal_at, 1);
         let header = [0, 79, 0, 2, 0, 0, 0, 7, 0, 0, 0];
         self.client.write_frame(&[&header[..], &body].concat()).unwrap();
