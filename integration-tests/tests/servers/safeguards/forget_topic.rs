@@ -114,5 +114,8 @@ fn a_topic_is_forgotten_on_all_brokers_once_its_consumer_has_stopped() {
         assert_eq!(delete(query), expected);
     }
     assert_eq!(standing(&server), json!([0, []]));
-    assert!(!server.ok("doctor").contains("unread"));
+
+    // Other findings depend on the machine. That about a filling disk also mentions unread messages.
+    let doctor = server.run("doctor", "");
+    assert!(doctor.out.contains("no problem in 1 group"), "{doctor:?}");
 }
