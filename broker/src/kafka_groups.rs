@@ -2,7 +2,7 @@
 //! `KAFKA_COORDINATOR`. The crate `coordinator` has the rules.
 
 mod expiry;
-mod report;
+pub(crate) mod report;
 mod stored;
 pub(crate) mod transactions;
 

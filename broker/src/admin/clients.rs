@@ -73,8 +73,7 @@ pub fn report_grpc_consumers(context: &Context<'_>) -> Outcome {
     let bytes = group.len() + context.request.body.len();
     let report = Report { members: context.body()?, bytes, received_ms: clock::now_ms() };
     if report.members.has_kafka_members() {
-        // The heartbeat of a RocketMQ consumer also creates its group.
-        broker_core::group_usage::for_kafka(context.broker, &group)?;
+        crate::kafka_groups::report::ensure_group(context, &group)?;
     }
     let sender =
         context.request.fields.get(FROM_COORDINATOR).map_or(context.peer.id, |_| COORDINATOR);

@@ -43,6 +43,16 @@ pub fn update_list(context: &Context<'_>) -> Outcome {
     change(context.broker, request.group_config_list, false)
 }
 
+/// Creates a group with these attributes, unless it exists. It expires when it is idle.
+pub(crate) fn create_for_kafka(
+    broker: &Broker,
+    config: SubscriptionGroupConfig,
+) -> Result<(), Refusal> {
+    let added = config.attributes.iter().map(|(name, value)| (format!("+{name}"), value.clone()));
+    let attributes = added.collect();
+    change(broker, vec![SubscriptionGroupConfig { attributes, ..config }], true).map(drop)
+}
+
 /// Makes groups, or changes them; their attributes are the signed changes of a request.
 /// For `is_for_kafka`, see [`FOR_KAFKA_CLIENT`].
 fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: bool) -> Outcome {

@@ -1,25 +1,43 @@
 //! Tells every broker group the members of Kafka groups, as proxies do for gRPC consumers. Figures,
-//! resets and retirements then count them.
+//! resets and retirements then count them. A broker group that lacks such a group creates it with
+//! the coordinator's settings.
 
+use broker_core::answer::Context;
 use broker_core::broker::Broker;
+use broker_core::group_usage;
 use broker_core::moved::peers;
+use broker_state::error::invalid;
 use broker_state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, Report};
 use coordinator::{Description, Kind, consumer};
 use futures_util::future::join_all;
-use protocol::body::{Connection, ConsumeType, ConsumerConnection, SubscriptionData};
+use protocol::body::{
+    Connection, ConsumeType, ConsumerConnection, SubscriptionData, SubscriptionGroupConfig,
+};
 use protocol::frame::Command;
 use protocol::header::client::ReportGrpcConsumers;
 use protocol::json::{self, Dialect};
 use protocol::kafka;
 use protocol::language::version;
+use protocol::reply::Refusal;
 use protocol::request::Request as _;
 use remoting::clock;
+use serde::{Deserialize, Serialize};
 use tracing::debug;
 
 use super::stored::now_ms;
+use crate::admin::groups::create_for_kafka;
 
 /// An unchanged report is repeated after this time, for masters that are new.
 const REPEAT_MS: i64 = 5000;
+/// The field of a report that has a [`GroupCopy`]. An earlier release ignores it.
+const COPY_FIELD: &str = "kafkaGroup";
+
+/// A group as its coordinator has it.
+#[derive(Serialize, Deserialize)]
+struct GroupCopy {
+    config: SubscriptionGroupConfig,
+    expires: bool,
+}
 
 pub(super) async fn round(broker: &Broker) {
     let now_ms = now_ms(broker);
@@ -39,10 +57,15 @@ pub(super) async fn round(broker: &Broker) {
         let header = ReportGrpcConsumers { consumer_group: name.clone() };
         let body = json::write(&members, Dialect::Standard);
         let report = Report { members, bytes: body.len(), received_ms: clock::now_ms() };
+        let copy = encode_copy(broker, &name);
         broker.grpc_consumers.replace(COORDINATOR, name, report);
+
         let mut request =
             Command::request(ReportGrpcConsumers::CODE.to_wire(), &header).with_body(body);
         request.fields = request.fields.with(FROM_COORDINATOR, "true");
+        if let Some(copy) = copy {
+            request.fields = request.fields.with(COPY_FIELD, copy);
+        }
         requests.push(request);
     }
 
@@ -52,6 +75,31 @@ pub(super) async fn round(broker: &Broker) {
         *name != config.name && group.cluster == config.cluster && !group.has_left()
     });
     join_all(others.into_keys().map(|other| send(broker, other, &requests))).await;
+}
+
+fn encode_copy(broker: &Broker, group: &str) -> Option<String> {
+    let config = SubscriptionGroupConfig::clone(&*broker.state.groups.get(group)?);
+    let expires = broker.state.expiring_groups.get(group).is_some();
+    serde_json::to_string(&GroupCopy { config, expires }).ok()
+}
+
+/// Creates the group of a report, as the heartbeat of a RocketMQ consumer does. The defaults would
+/// be wrong, because adding or retiring a broker group copies only the groups that its target lacks.
+pub(crate) fn ensure_group(context: &Context<'_>, group: &str) -> Result<(), Refusal> {
+    let broker = context.broker;
+    if broker.state.groups.get(group).is_none()
+        && broker.config.load().auto_create_group
+        && !broker.follows
+        && let Some(copy) = context.request.fields.get(COPY_FIELD)
+    {
+        let GroupCopy { config, expires } = serde_json::from_str(copy).map_err(invalid)?;
+        let group_name = group.to_owned();
+        create_for_kafka(broker, SubscriptionGroupConfig { group_name, ..config })?;
+        if !expires {
+            group_usage::keep(broker, group);
+        }
+    }
+    group_usage::for_kafka(broker, group).map(drop)
 }
 
 async fn send(broker: &Broker, other: String, requests: &[Command<'static>]) {

@@ -5,7 +5,7 @@ use integration_tests::shell::printed;
 
 use super::offsets::alter;
 use super::{
-    CONSUMER_GROUP, SHARE_GROUP, TOPIC, acquire, coded, consume_partly, fill, join, leave,
+    CONSUMER_GROUP, GROUP, SHARE_GROUP, TOPIC, acquire, coded, consume_partly, fill, join, leave,
     settle_all, shown, wait_for_share_offsets,
 };
 use crate::changes::RETIRE;
@@ -106,6 +106,21 @@ fn a_queue_that_is_removed_during_a_restart_keeps_the_ledger_of_a_share_group() 
     site.brokers[0] = site.start_broker(0);
     site.shell.ok(&format!("topic update {TOPIC} --queues 2 --yes"), "");
     assert_eq!(shown(&acquire(&mut join(&site, Protocol::Share), 1)), "6#2");
+}
+
+#[test]
+fn a_new_broker_group_gets_the_settings_of_a_group_that_has_members() {
+    let mut site = Site::cluster(1, 1);
+    let mut client = fill(&site);
+    let _worker = join(&site, Protocol::Share);
+
+    // The coordinator's report of the members creates the group and its retry topic.
+    site.brokers.push(site.start_broker(1));
+    site.wait_for_text("topic show %RETRY%a%workers", "broker-1");
+    site.brokers[0].kill();
+
+    assert_eq!(retry(|| client.given_settings(SHARE_GROUP)), ["share.auto.offset.reset=earliest"]);
+    assert_eq!(retry(|| client.setting(GROUP, SHARE_GROUP, "share.delivery.count.limit")), "5");
 }
 
 /// `broker-0` is also the coordinator. The members stay connected throughout.
