@@ -193,11 +193,18 @@ impl Admin {
         self.plan_group(spec, self.existing_group(name.stored()).await?, hazards).await
     }
 
-    /// Plans the deletion of a group with its offsets.
+    /// Plans the deletion of a group with its offsets. A share group must have no members, because
+    /// their open sessions would create it again with RocketMQ's number of retries.
     pub async fn plan_delete_group(&self, group: &str) -> Result<GroupDeletion, Error> {
         let mut hazards = self.group_hazards(group).await?;
         self.existing_group(group).await?;
-        let members = self.cluster.member_count(group).await;
+        let connected = self.cluster.consumer_connection(group, None).await.unwrap_or_default();
+        if connected.has_kafka_members() && !connected.has_partition_owners() {
+            let remark = format!("the share group {group} has members; stop them first");
+            return Err(Error::refusal(ReplyCode::IllegalOperation, remark));
+        }
+
+        let members = connected.connection_set.len();
         let progress = self.cluster.progress(group, None).await.unwrap_or_default();
         let lag = progress.offset_table.values().map(backlog).sum();
         let info = self.cluster.known_info().await?;

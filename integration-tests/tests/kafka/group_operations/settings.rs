@@ -5,11 +5,12 @@ use kafka_protocol::error::ResponseError as E;
 use kafka_protocol::messages::*;
 use serde_json::json;
 
-use super::{CONSUMER_GROUP, GROUP, SHARE_GROUP, acquire, fill, join, shown};
+use super::{CONSUMER_GROUP, GROUP, SHARE_GROUP, acquire, fill, join, leave, shown};
 use crate::client::{Client, retry, text};
 use crate::decoding::call;
 use crate::readers::Protocol;
 use crate::setup::Site;
+use crate::share_member::MEMBER;
 
 const LIMIT: &str = "share.delivery.count.limit";
 
@@ -104,6 +105,24 @@ fn a_setting_that_would_not_be_honoured_is_refused_with_the_others_of_its_reques
         format!("group update {SHARE_GROUP} --attribute share.heartbeat.interval.ms=50000");
     site.shell.fails(&update, "", &["less than the session timeout of 45000 ms"]);
     assert_eq!(client.given_settings(SHARE_GROUP).unwrap(), ["share.auto.offset.reset=earliest"]);
+}
+
+#[test]
+fn a_share_group_is_deleted_only_after_its_members_have_left() {
+    let site = Site::standalone(&[]);
+    let mut client = fill(&site);
+    let worker = join(&site, Protocol::Share);
+    site.wait_for_text(&format!("group members {SHARE_GROUP}"), MEMBER);
+
+    let delete = format!("group delete {SHARE_GROUP} --yes");
+    site.shell.fails(&delete, "", &["has members; stop them first"]);
+    assert_eq!(groups_with_settings(&mut client), [SHARE_GROUP]);
+
+    // The brokers learn a moment later that the member has left.
+    leave(worker);
+    let request = DeleteGroupsRequest::default().with_groups_names(vec![text(SHARE_GROUP)]);
+    assert_eq!(client.call(2, &request).results[0].error_code, 0);
+    assert_eq!(groups_with_settings(&mut client), [""; 0]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! ListGroups and DeleteGroups.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use admin::hazard::Severity;
 use auth::Action;
@@ -13,11 +14,17 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{DeleteGroupsResponse, ListGroupsResponse};
 use kafka_wire::Reader;
 use protocol::kafka::stored_group;
+use protocol::reply::ReplyCode;
 
 use super::client::{ask, call, permit, unavailable};
 use crate::context::Context;
 
 pub(crate) const READ: &[Action] = &[Action::Sub, Action::Get, Action::View];
+
+/// How often, and after which pause, a removal is planned again while a broker still lists a member
+/// that has left.
+const REMOVAL_RETRIES_MAX: usize = 10;
+const REMOVAL_PAUSE: Duration = Duration::from_millis(300);
 
 /// The states and the types to list, in lower case. An empty set selects all.
 pub(crate) struct Filters {
@@ -115,11 +122,32 @@ async fn delete_one(context: &Context, group: &str) -> Result<(), Refusal> {
         return Err(Refusal::new(ResponseError::NonEmptyGroup, "the group has members"));
     }
 
-    let plan = admin.plan_delete_group(&stored).await.map_err(unavailable)?;
+    let plan = plan_removal(|| admin.plan_delete_group(&stored)).await.map_err(removal_refusal)?;
     if let Some(hazard) =
         plan.hazards.iter().find(|hazard| hazard.summary().severity != Severity::Warning)
     {
         return Err(unavailable(format_args!("the deletion would {}", hazard.summary().effect)));
     }
     plan.apply().await.into_result().map_err(unavailable)
+}
+
+/// Plans the removal of a group or of its offsets, after the coordinator has found it empty.
+pub(crate) async fn plan_removal<T, F: Future<Output = Result<T, admin::Error>>>(
+    plan: impl Fn() -> F,
+) -> Result<T, admin::Error> {
+    for _ in 0..REMOVAL_RETRIES_MAX {
+        match Box::pin(plan()).await {
+            Err(error) if error.is(ReplyCode::IllegalOperation) => {}
+            outcome => return outcome,
+        }
+        tokio::time::sleep(REMOVAL_PAUSE).await;
+    }
+    Box::pin(plan()).await
+}
+
+pub(crate) fn removal_refusal(error: admin::Error) -> Refusal {
+    if error.is(ReplyCode::IllegalOperation) {
+        return Refusal::new(ResponseError::NonEmptyGroup, error);
+    }
+    unavailable(error)
 }

@@ -4,7 +4,6 @@
 //! of the group, and deleting it makes the group forget the topic.
 
 use std::collections::{BTreeSet, HashMap};
-use std::time::Duration;
 
 use admin::figures::GroupQueue;
 use auth::Action;
@@ -25,7 +24,6 @@ use protocol::body::OffsetAction;
 use protocol::frame::Command;
 use protocol::header::offset::ResetOffset;
 use protocol::kafka::stored_group;
-use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use protocol::varint;
 use worker::Queue;
@@ -33,16 +31,11 @@ use worker::Queue;
 use super::settings::ensure_group;
 use crate::context::{Context, DELETE_OFFSETS};
 use crate::groups::client::{ask, permit, unavailable};
-use crate::groups::listings::{READ, description};
+use crate::groups::listings::{READ, description, plan_removal, removal_refusal};
 use crate::groups::offsets::partitions;
 use crate::groups::queues::{self, OffsetOwner, Slot, Topics};
 use crate::server::Server;
 use crate::topic_changes::check_hazards;
-
-/// How often, and after which pause, a deletion is repeated while a broker still lists a member
-/// that has left.
-const FORGET_RETRIES_MAX: usize = 10;
-const FORGET_PAUSE: Duration = Duration::from_millis(300);
 
 /// The groups with their partitions. A group without topics asks for all its offsets.
 pub(crate) struct Describe(Vec<(String, Option<Topics>)>);
@@ -412,22 +405,13 @@ pub(crate) async fn delete(
 }
 
 async fn forget(server: &Server, stored_group: &str, topic: &Topic) -> Result<(), Refusal> {
-    let mut retries = 0..FORGET_RETRIES_MAX;
-    let plan = loop {
-        match server.admin.plan_forget_topic(stored_group, &topic.name).await {
-            Ok(plan) => break plan,
-            Err(error) if error.is(ReplyCode::IllegalOperation) => {
-                if retries.next().is_none() {
-                    return Err(Refusal::new(ResponseError::NonEmptyGroup, error));
-                }
-                tokio::time::sleep(FORGET_PAUSE).await;
-            }
-            Err(admin::Error::NotFound(reason)) => {
-                return Err(Refusal::new(ResponseError::UnknownTopicOrPartition, reason));
-            }
-            Err(error) => return Err(unavailable(error)),
+    let plan = plan_removal(|| server.admin.plan_forget_topic(stored_group, &topic.name)).await;
+    let plan = plan.map_err(|error| match error {
+        admin::Error::NotFound(reason) => {
+            Refusal::new(ResponseError::UnknownTopicOrPartition, reason)
         }
-    };
+        error => removal_refusal(error),
+    })?;
 
     check_hazards(&plan.hazards, &format!("ferromq group forget {stored_group}"))?;
     plan.apply().await.into_result().map_err(unavailable)
