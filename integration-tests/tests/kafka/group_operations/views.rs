@@ -3,15 +3,20 @@
 use integration_tests::cluster::wait_until;
 use integration_tests::scrape;
 use integration_tests::shell::printed;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest,
+};
 use serde_json::{Value, json};
 
 use super::{
     CONSUMER_GROUP, SHARE_GROUP, TOPIC, acquire, coded, consume_partly, fill, join, settle_all,
     shown,
 };
-use crate::client::{plain, record, retry};
+use crate::access::{secured, signed_in};
+use crate::client::{plain, record, retry, text};
 use crate::decoding::call;
-use crate::readers::Protocol;
+use crate::readers::{GroupReader, Protocol};
 use crate::setup::Site;
 use crate::share_member::ACCEPT;
 
@@ -137,4 +142,37 @@ fn a_share_group_whose_member_stops_fetching_is_stuck() {
 
     // Brokers see only the commits of the other group, which may be minutes apart.
     assert_ne!(detail(&site, CONSUMER_GROUP)["state"], "stuck");
+}
+
+#[test]
+fn a_description_needs_the_permission_for_the_topics_of_the_members() {
+    let site = secured(&[]);
+    retry(|| signed_in(&site, "root").create(TOPIC, 1, &[]));
+    let _members = [(Protocol::Share, SHARE_GROUP), (Protocol::Consumer, CONSUMER_GROUP)].map(
+        |(protocol, group)| {
+            retry(|| coded(GroupReader::join(signed_in(&site, "root"), protocol, group, TOPIC)))
+        },
+    );
+
+    for (user, topic, error) in [
+        ("viewer", TOPIC, 0),
+        ("stranger", "other", ResponseError::TopicAuthorizationFailed.code()),
+    ] {
+        site.shell.ok(&format!("user create {user}"), "secret");
+        site.shell.ok(&format!("user allow {user} Group:* Topic:{topic} -a Get"), "");
+        let mut client = signed_in(&site, user);
+
+        let shares = ShareGroupDescribeRequest::default().with_group_ids(vec![text(SHARE_GROUP)]);
+        let share = client.call(1, &shares).groups.remove(0);
+        let names = vec![text(CONSUMER_GROUP)];
+        let consumers = ConsumerGroupDescribeRequest::default().with_group_ids(names.clone());
+        let consumer = client.call(1, &consumers).groups.remove(0);
+        let classics = DescribeGroupsRequest::default().with_groups(names);
+        let classic = client.call(5, &classics).groups.remove(0);
+
+        assert_eq!([share.error_code, consumer.error_code, classic.error_code], [error; 3]);
+        for shown in [format!("{share:?}"), format!("{consumer:?}"), format!("{classic:?}")] {
+            assert_eq!(shown.contains(TOPIC), error == 0, "{shown}");
+        }
+    }
 }

@@ -21,7 +21,7 @@ use protocol::kafka::stored_group;
 
 use super::heartbeats::wire_id;
 use super::listings::{Names, READ, description};
-use crate::context::Context;
+use crate::context::{Context, DESCRIBE};
 use crate::metadata::operations;
 
 /// Limit (Kafka): Description of a share group or of a group in the consumer protocol, which
@@ -112,6 +112,7 @@ async fn find(context: &Context, name: &str, kinds: &[Kind]) -> Result<Descripti
         let message = format!("the group `{name}` has the type `{}`", group.kind.name());
         return Err(Refusal::new(ResponseError::GroupIdNotFound, message));
     }
+    permit_topics(context, &group).await?;
 
     let mut bytes = 0;
     for (_, _, subscribed) in modern_members(&group) {
@@ -130,6 +131,25 @@ async fn find(context: &Context, name: &str, kinds: &[Kind]) -> Result<Descripti
         }
     }
     Ok(group)
+}
+
+/// As in Kafka, the caller must be able to describe all topics of the members, unless they use the
+/// classic protocol. The refusal does not name the topic.
+async fn permit_topics(context: &Context, group: &Description) -> Result<(), Refusal> {
+    if modern_members(group).next().is_none() {
+        return Ok(());
+    }
+
+    for topic in group.topics.values() {
+        match context.authorize(auth::Kind::Topic, &topic.stored, DESCRIBE).await {
+            Err(refusal) if refusal.code == ResponseError::TopicAuthorizationFailed => {
+                let message = "the group reads a topic that the user may not describe";
+                return Err(Refusal::new(refusal.code, message));
+            }
+            outcome => outcome?,
+        }
+    }
+    Ok(())
 }
 
 async fn permitted(context: &Context, name: &str) -> i32 {
