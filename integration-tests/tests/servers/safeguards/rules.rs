@@ -39,6 +39,23 @@ fn a_new_filter_keeps_the_targets_the_pause_and_the_waiting_events() {
 }
 
 #[test]
+fn a_body_alone_changes_the_only_target_of_a_rule() {
+    let server = Server::start(&[]);
+    server.ok("rule create orders");
+    server.refuses("rule update orders --body $.id", "", "requires a target");
+
+    server.ok("rule target create first --rule orders --to-topic out");
+    let targets = &server.json("rule update orders --body $.id")["targets"];
+    assert_eq!(targets.as_array().unwrap().len(), 1);
+    assert_eq!(targets[0]["config"], json!({"topic": "out", "body": "$.id"}));
+    server.refuses("rule update orders --replace --body $.id", "", "requires a target");
+
+    server.ok("rule target create second --rule orders --to-topic out");
+    server.refuses("rule update orders --body $.id", "", "several targets");
+    server.ok("rule target update second --rule orders --set body=$.id");
+}
+
+#[test]
 fn commands_ask_before_they_drop_waiting_events() {
     let server = paused();
     let without_targets = "[rules]\n\"default/orders\" = '{\"targets\": []}'";

@@ -179,21 +179,13 @@ impl CreateArgs {
         if self.skip_missed {
             rule["missed"] = "skip".into();
         }
-        match (self.parameters.apply("target", self.receiver.target("target")), &self.body) {
-            (Some(mut target), body) => {
-                if let Some(body) = body {
-                    target["config"]["body"] = body.as_str().into();
-                }
-                let target = merge::target(target_of(&rule, "target"), target);
-                let mut targets: Vec<Value> = list(&rule["targets"]).cloned().collect();
-                match targets.iter_mut().find(|known| known["name"] == "target") {
-                    Some(known) => *known = target,
-                    None => targets.push(target),
-                }
-                rule["targets"] = targets.into();
+        if let Some(given) = self.target(&rule)? {
+            let mut targets: Vec<Value> = list(&rule["targets"]).cloned().collect();
+            match targets.iter_mut().find(|known| known["name"] == given["name"]) {
+                Some(known) => *known = merge::target(Some(known), given),
+                None => targets.push(given),
             }
-            (None, Some(_)) => bail!("--body requires a target, such as --http URL"),
-            (None, None) => {}
+            rule["targets"] = targets.into();
         }
         if self.earliest {
             rule["start"] = "earliest".into();
@@ -202,6 +194,26 @@ impl CreateArgs {
             rule["start"] = json!({ "timestamp": timestamp });
         }
         self.filter.request(rule)
+    }
+
+    /// The fields of a target that the flags give. `--body` alone changes a target of `rule`.
+    fn target(&self, rule: &Value) -> Result<Option<Value>> {
+        let target = self.parameters.apply("target", self.receiver.target("target"));
+        let Some(body) = &self.body else { return Ok(target) };
+
+        let names = Vec::from_iter(list(&rule["targets"]).map(|known| &known["name"]));
+        let mut target = match (target, &names[..]) {
+            (Some(target), _) => target,
+            (None, []) => bail!("--body requires a target, such as --http URL"),
+            (None, [name]) => json!({ "name": name }),
+            (None, _) => bail!(
+                "the rule has several targets; change one with `ferromq rule target update NAME --rule {} \
+                 --set body=TEXT`",
+                self.name
+            ),
+        };
+        target["config"]["body"] = body.as_str().into();
+        Ok(Some(target))
     }
 }
 
@@ -439,14 +451,14 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
 
 fn save(resource: &Resource<'_>, args: &CreateArgs, is_update: bool) -> Result<()> {
     let Resource { server, path, .. } = resource;
-    // Report invalid flags before contacting the proxy.
-    let replacement = args.applied_to(json!({}))?;
+    // Report an invalid filter before contacting the proxy.
+    args.filter.request(json!({}))?;
     let Some(before) = resource.stored(is_update)? else {
-        let saved = resource.save(None, &replacement)?;
+        let saved = resource.save(None, &args.applied_to(json!({}))?)?;
         args.receiver.warn_of_missing_topic(server, target_of(&saved, "target"));
         return Ok(());
     };
-    let rule = if args.replace { replacement } else { args.applied_to(before.clone())? };
+    let rule = args.applied_to(if args.replace { json!({}) } else { before.clone() })?;
     let after = numbers::parse(&rule)?;
     waiting::confirm(server, path, &before, Some(&after))?;
     waiting::warn_of_new_filter(server, path, &before, &after);
