@@ -344,6 +344,9 @@ impl Task {
         if group.master_epoch < self.epoch {
             return;
         }
+        if let Some(leader) = self.replica.leader() {
+            *leader.sync_state.lock() = Some(group.clone());
+        }
         self.epoch = group.master_epoch;
         self.is_ahead |= self.ordered.is_none() && self.replica.status().epoch > self.epoch;
         self.in_sync_epoch = group.sync_state_set_epoch;

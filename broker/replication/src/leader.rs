@@ -17,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use protocol::body::ReplicasInfo;
 use remoting::blocking::in_place;
 use remoting::clock;
 use store::{Epochs, QueueEnd, QueueRef, Store};
@@ -122,6 +123,8 @@ pub struct Leader {
     refused: AtomicU64,
     /// Why no controller would replace this master, if none would.
     pub lacks_failover: Mutex<Option<String>>,
+    /// The group as the controllers have last described it, for tools that they do not accept.
+    pub sync_state: Mutex<Option<ReplicasInfo>>,
 }
 
 impl fmt::Debug for Leader {
@@ -182,6 +185,7 @@ impl Leader {
             second_master: Mutex::default(),
             refused: AtomicU64::new(0),
             lacks_failover: Mutex::default(),
+            sync_state: Mutex::default(),
             settings,
         });
 

@@ -49,6 +49,9 @@ pub fn info(context: &Context<'_>) -> Outcome {
         put(&mut table, "replicationTrouble", trouble);
     }
     slaves_out_of_sync(broker, &mut table);
+    if let Some(state) = broker.leader.get().and_then(|leader| leader.sync_state.lock().clone()) {
+        put(&mut table, "syncState", serde_json::json!(state));
+    }
     if let Some(refusal) = broker.store.refusal() {
         put(&mut table, "storeTrouble", refusal);
     }

@@ -163,3 +163,9 @@ pub(crate) async fn sync_states(
     let reply = cluster.plain(&leader, RequestCode::ControllerGetSyncStateData, names).await?;
     Ok(body::<BrokerReplicasInfo>(&reply)?.replicas_info_table)
 }
+
+/// A master's copy of its entry in [`sync_states`], from its runtime statistics. It can be five
+/// seconds old, but needs no cluster credentials.
+pub(crate) fn reported_sync_state(runtime: &BTreeMap<String, String>) -> Option<ReplicasInfo> {
+    serde_json::from_str(runtime.get("syncState")?).ok()
+}

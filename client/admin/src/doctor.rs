@@ -223,7 +223,7 @@ async fn brokers(
     let addresses: Vec<_> = controller_addresses(&reports).into_iter().map(str::to_owned).collect();
     let (found, stopped, used, of_clocks) = tokio::join!(
         controllers(cluster, &reports),
-        Box::pin(replicas::unregistered(cluster, info, &addresses)),
+        Box::pin(replicas::unregistered(cluster, info, &addresses, &reports)),
         reader.of_controllers(addresses.clone()),
         Box::pin(clocks::of_controllers(cluster, &addresses))
     );

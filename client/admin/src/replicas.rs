@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
-use crate::controllers::{controller_addresses, sync_states};
+use crate::controllers::{controller_addresses, reported_sync_state, sync_states};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::settings::{BrokerSettings, differing_keys};
@@ -96,19 +96,23 @@ impl Admin {
     pub async fn broker_groups(&self) -> Result<Vec<BrokerGroup>, Error> {
         let (cluster, info) = &self.for_query().await?;
         let groups = join_all(info.broker_addr_table.values().map(|it| read_group(cluster, it)));
-        let (mut groups, settings): (Vec<_>, Vec<_>) = groups.await.into_iter().unzip();
-        let settings: Vec<BrokerSettings> = settings.into_iter().flatten().collect();
+        let mut groups = groups.await;
+        let settings = Vec::from_iter(groups.iter_mut().flat_map(|read| read.settings.drain(..)));
         let names: Vec<&str> = info.broker_addr_table.keys().map(String::as_str).collect();
-        // Without a controller's answer, the groups are shown as the nameserver knows them.
+        // Without a controller's answer, the groups are shown as their masters and the nameserver know them.
         let controllers = controller_addresses(&settings);
         let states = sync_states(cluster, &controllers, &names).await;
         let error = states.as_ref().err().filter(|_| !controllers.is_empty());
         let unknown = error.map(|it| format!("stopped replicas were not checked: {it}"));
         let states = states.unwrap_or_default();
         let mut differences = differing_keys(&settings);
-        for group in &mut groups {
+        for GroupReading { group, sync_state, .. } in &mut groups {
             if let Some(state) = states.get(&group.name) {
                 group.add_sync_state(state);
+            } else if let Some(state) = sync_state.as_ref().filter(|_| unknown.is_some()) {
+                group.add_sync_state(state);
+                // An election needs the controllers.
+                group.replicas.iter_mut().for_each(|replica| replica.electable = false);
             }
             group.differences = differences.remove(&group.name).unwrap_or_default();
             group.state = group.worst_state();
@@ -118,24 +122,33 @@ impl Admin {
                 master.problem.clone_from(&unknown);
             }
         }
-        Ok(groups)
+        Ok(groups.into_iter().map(|read| read.group).collect())
     }
 }
 
-async fn read_group(cluster: &Cluster, data: &BrokerData) -> (BrokerGroup, Vec<BrokerSettings>) {
+/// The answers of the brokers of one group.
+struct GroupReading {
+    group: BrokerGroup,
+    settings: Vec<BrokerSettings>,
+    /// The controllers' view, as the master reports it.
+    sync_state: Option<ReplicasInfo>,
+}
+
+async fn read_group(cluster: &Cluster, data: &BrokerData) -> GroupReading {
     let read = async |(id, address): (i64, String)| {
         let settings = cluster.settings(&address, RequestCode::GetBrokerConfig);
         let (runtime, values) = join(cluster.runtime(&address), settings).await;
         let settings = values.ok().map(|values| BrokerSettings::new(data, &address, values));
         let out_of_sync = runtime.as_ref().ok().and_then(|it| it.get("slavesOutOfSync").cloned());
-        ((Replica::new(address, id == 0, runtime), settings), out_of_sync)
+        let sync_state = runtime.as_ref().ok().filter(|_| id == 0).and_then(reported_sync_state);
+        ((Replica::new(address, id == 0, runtime), settings), (out_of_sync, sync_state))
     };
     let replicas = join_all(data.broker_addrs.clone().into_iter().map(read));
     // Every group has a topic with its own name, which is read-only while the group is drained.
     let (replicas, route) = join(replicas, cluster.route(&data.broker_name)).await;
-    let ((mut replicas, settings), out_of_sync): ((Vec<Replica>, Vec<_>), Vec<_>) =
+    let ((mut replicas, settings), views): ((Vec<Replica>, Vec<_>), Vec<_>) =
         replicas.into_iter().unzip();
-    for slaves in out_of_sync.iter().flatten() {
+    for slaves in views.iter().flat_map(|(out_of_sync, _)| out_of_sync) {
         add_out_of_sync(&mut replicas, data, slaves);
     }
     let master = replicas.iter().find(|it| it.master);
@@ -155,7 +168,8 @@ async fn read_group(cluster: &Cluster, data: &BrokerData) -> (BrokerGroup, Vec<B
         replicas,
         differences: Vec::new(),
     };
-    (group, settings.into_iter().flatten().collect())
+    let sync_state = views.into_iter().find_map(|(_, sync_state)| sync_state);
+    GroupReading { group, settings: settings.into_iter().flatten().collect(), sync_state }
 }
 
 /// Adds the view of a master with fixed roles, which includes the slaves that have left the nameservers.

@@ -8,9 +8,10 @@ use protocol::body::{ClusterInfo, ReplicaIdentity};
 use protocol::request::RequestCode;
 use serde_json::json;
 
+use super::BrokerReport;
 use super::finding::{Finding, FindingCode as Code};
 use crate::cluster::Cluster;
-use crate::controllers::sync_states;
+use crate::controllers::{reported_sync_state, sync_states};
 
 pub(super) const TWO_MASTERS_ADVICE: &str = "stop the master that was replaced and start it as a slave, or give it another `brokerName`; each master accepts messages that the other lacks";
 
@@ -54,17 +55,22 @@ pub(super) async fn unregistered(
     cluster: &Cluster,
     info: &ClusterInfo,
     controllers: &[String],
+    reports: &[BrokerReport],
 ) -> Vec<Finding> {
     if controllers.is_empty() {
         return Vec::new();
     }
     let running = info.broker_addr_table.values().filter(|it| !it.broker_addrs.is_empty());
     let names = Vec::from_iter(running.map(|it| it.broker_name.as_str()));
-    let states = match sync_states(cluster, controllers, &names).await {
-        Ok(states) => states,
-        Err(error) => return vec![Finding::unchecked("stopped replicas", &error)],
-    };
     let mut findings = Vec::new();
+    let states = sync_states(cluster, controllers, &names).await.unwrap_or_else(|error| {
+        // A group without a master, or with one of an earlier release, reports nothing.
+        findings.push(Finding::unchecked("stopped replicas", &error));
+        let masters = reports.iter().filter(|report| report.is_master);
+        masters
+            .filter_map(|master| Some((master.name.clone(), reported_sync_state(&master.runtime)?)))
+            .collect()
+    });
     for (broker, state) in states {
         let Some(group) = info.broker_addr_table.get(&broker) else { continue };
         for member in state.in_sync_replicas.into_iter().chain(state.not_in_sync_replicas) {

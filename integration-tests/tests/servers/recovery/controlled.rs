@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 
+use integration_tests::access;
 use integration_tests::cluster::{self, Process, wait_until};
 use integration_tests::image::freeze;
 use integration_tests::wire::Wire;
@@ -29,11 +30,16 @@ impl Group {
 
     /// Starts the controller on this directory, after a clean stop of the previous one.
     pub(crate) fn start_controller(&mut self, directory: &str) {
+        self.start_controller_with(directory, &[]);
+    }
+
+    fn start_controller_with(&mut self, directory: &str, more: Settings<'_>) {
         self.process.take().into_iter().for_each(stop);
         let mut command = cluster::ferromq();
         command.args(["controller", "--set=httpPort=off"]);
         command.arg(format!("--set=controllerDLegerPeers=n0-{}", self.controller));
         command.arg(format!("--set=controllerStorePath={}", self.site.store(directory).display()));
+        command.args(more.iter().map(|(key, value)| format!("--set={key}={value}")));
         let process = Process::start(command).unwrap();
         logs(&process, "the controller is ready");
         self.process = Some(process);
@@ -114,6 +120,26 @@ pub(crate) fn master_among(brokers: &[Process]) -> Wire {
     master(wait_until("a master", || {
         brokers.iter().find(|it| it.said().contains("ready as the master"))
     }))
+}
+
+#[test]
+fn a_user_whom_the_controllers_refuse_sees_a_dead_replica() {
+    let credentials = access::members().text();
+    let signs = ("innerClientAuthenticationCredentials", credentials.as_str());
+    let mut group = Group::new();
+    group.start_controller_with("controller", &[("auth.enabled", "true"), signs]);
+
+    let first = group.start_with("1", &[signs]);
+    master(&first);
+    let second = group.start_with("2", &[signs]);
+    logs(&second, "following");
+    group.site.wait_for_states(&["ok", "ok"]);
+    assert!(group.state().is_none(), "the controller accepts an unsigned request");
+
+    drop(second);
+    group.site.wait_for_states(&["degraded", "dead"]);
+    let status = group.site.output(&["status"]);
+    assert!(status["findings"].to_string().contains("is not registered"), "{status}");
 }
 
 #[test]

@@ -171,38 +171,23 @@ fn a_sync_master_that_waits_for_no_slave_warns() {
     logs(&site.start("a", &[("brokerRole", "SYNC_MASTER")]), "does not wait for any slave");
 }
 
-/// The JSON output of a command.
-fn output(site: &Site, words: &[&str]) -> serde_json::Value {
-    let nameserver = site.nameserver.to_string();
-    let output = Site::command(&[words, &["-n", &nameserver, "-o", "json"]].concat());
-    serde_json::from_slice(&output.stdout).unwrap_or_default()
-}
-
 #[test]
 fn a_group_is_degraded_while_its_slave_is_dead_and_until_that_is_forgotten() {
     let site = Site::new(&[]);
-    let has_states = |expected: &[&str]| {
-        wait_until(&expected.join(" "), || {
-            let brokers = output(&site, &["broker", "list"]);
-            let states = brokers.as_array().into_iter().flatten().map(|it| it["state"].as_str());
-            states.flatten().eq(expected.iter().copied())
-        });
-    };
-    let is_reported =
-        || output(&site, &["doctor"]).to_string().contains("replica 1 is not in sync");
+    let is_reported = || site.output(&["doctor"]).to_string().contains("replica 1 is not in sync");
     let _master = site.start("a", &[]);
 
     for _ in 0..2 {
         let slave = site.start("b", SLAVE);
         logs(&slave, "following");
-        has_states(&["ok", "ok"]);
+        site.wait_for_states(&["ok", "ok"]);
         drop(slave);
-        has_states(&["degraded", "dead"]);
+        site.wait_for_states(&["degraded", "dead"]);
         assert!(is_reported());
     }
 
-    output(&site, &["broker", "config", "broker-a", "slaveAbsenceTimeoutMillis", "0"]);
-    has_states(&["ok"]);
+    site.output(&["broker", "config", "broker-a", "slaveAbsenceTimeoutMillis", "0"]);
+    site.wait_for_states(&["ok"]);
     assert!(!is_reported());
 }
 
@@ -231,7 +216,7 @@ fn a_hung_master_that_was_replaced_accepts_no_message_and_ends() {
     assert!(!old.ended().unwrap().success());
     assert!(old.said().contains("already has a running master"), "{}", old.said());
     let address = super::address_after(&promoted, "broker ready").to_string();
-    assert_eq!(output(&site, &["broker", "list"])[0]["address"], address);
+    assert_eq!(site.output(&["broker", "list"])[0]["address"], address);
     send(&mut connect(&promoted), &mut sent, 2);
     assert_holds(&mut connect(&promoted), &sent);
 

@@ -76,6 +76,23 @@ impl Site {
         cluster::ferromq().args(words).output().unwrap()
     }
 
+    /// The JSON output of a command, or null.
+    fn output(&self, words: &[&str]) -> serde_json::Value {
+        let nameserver = self.nameserver.to_string();
+        let output = Self::command(&[words, &["-n", &nameserver, "-o", "json"]].concat());
+        serde_json::from_slice(&output.stdout).unwrap_or_default()
+    }
+
+    /// Waits until `ferromq broker list` shows these states.
+    #[track_caller]
+    fn wait_for_states(&self, expected: &[&str]) {
+        wait_until(&expected.join(" "), || {
+            let brokers = self.output(&["broker", "list"]);
+            let states = brokers.as_array().into_iter().flatten().map(|it| it["state"].as_str());
+            states.flatten().eq(expected.iter().copied())
+        });
+    }
+
     /// Waits until `ferromq doctor` reports a problem with this text.
     fn doctor_reports(&self, text: &str) {
         wait_until(text, || {
