@@ -13,12 +13,12 @@ use bytes::Bytes;
 use keys::{Expected, Keys, Location};
 use parking_lot::Mutex;
 use protocol::properties::{self, name as property};
-use protocol::record::{Record, tags_code};
+use protocol::record::{Record, sys_flag, tags_code};
 use protocol::reply::{Refusal, ReplyCode};
 use smallvec::smallvec;
 use store::{
     Access, AppendError, Appended, Batch, Entry, Filter, Hold, Limits, QueueRef, Read, ReadError,
-    Status, Store,
+    Status, Store, Stored,
 };
 
 use crate::error::unreadable;
@@ -27,6 +27,8 @@ use crate::error::unreadable;
 pub const TOPIC: &str = store::PRESERVED_TOPIC;
 /// A thread that serves connections reads at most this many messages to load the keys for a group append.
 const INLINE_MESSAGES_MAX: i64 = 4096;
+/// The same for the read of a key. Its messages can be large, and each is checked.
+const INLINE_READ_MESSAGES_MAX: i64 = 8;
 /// Messages and bytes that are read, or kept, together.
 pub const LIMITS: Limits = Limits { messages: 256, bytes: 1 << 20, scan: 1024 };
 
@@ -189,6 +191,9 @@ impl Compaction {
             }
             // If anybody else wrote to the queue meanwhile, it may have been this key.
             if let Some(appended) = store.append_at(batch, *queue, next, now_ms).transpose() {
+                if appended.is_ok() {
+                    learn(store, *queue, &mut keys, batch);
+                }
                 return Ok(appended);
             }
         }
@@ -202,19 +207,36 @@ impl Compaction {
             && matches!(follow(store, queue, &mut keys, Access::Cached), Ok(true))
     }
 
-    /// The record of a key's newest message, confirmed or not. It may be a tombstone. Reads the disk.
-    pub fn newest(&self, store: &Store, queue: QueueRef, key: &[u8]) -> io::Result<Option<Bytes>> {
+    /// The record of a key's newest message, confirmed or not. It may be a tombstone. With
+    /// [`Access::Cached`], it waits neither for the disk nor for another user of the keys.
+    pub fn newest(
+        &self,
+        store: &Store,
+        queue: QueueRef,
+        key: &[u8],
+        access: Access,
+    ) -> Result<Option<Bytes>, ReadError> {
         let keys = self.keys(queue);
-        catch_up(store, queue, &keys, || true)?;
-        let mut keys = keys.lock();
-        follow_appended(store, queue, &mut keys, Access::Blocking)?;
+        let mut keys = if access == Access::Blocking {
+            catch_up(store, queue, &keys, || true)?;
+            keys.lock()
+        } else {
+            let end = store.next_offset(queue);
+            let is_recent = |keys: &Keys| end - keys.next() <= INLINE_READ_MESSAGES_MAX;
+            keys.try_lock().filter(|keys| is_recent(keys)).ok_or(ReadError::Cold)?
+        };
+        follow_appended(store, queue, &mut keys, access)?.ok_or(ReadError::Cold)?;
+
         let Some((offset, tombstone)) = keys.newest(key) else { return Ok(None) };
         let found = match keys.kept(offset).next().filter(|(kept, _)| *kept == offset) {
+            Some(_) if access == Access::Cached => return Err(ReadError::Cold),
             Some((_, location)) => store.known_message_at(location.position)?.and_then(|outer| {
                 Record::decode(&outer).ok().map(|(record, _)| outer.slice_ref(record.body))
             }),
-            None => store.appended_message(queue, offset, Access::Blocking)?,
+            None => store.appended_message(queue, offset, access)?,
         };
+        drop(keys);
+
         let is_intact = |bytes: &Bytes| {
             Record::decode(bytes).is_ok_and(|(record, _)| record.check_body().is_ok())
         };
@@ -222,7 +244,7 @@ impl Compaction {
         // An unreadable value must not look like an absent key, which its owner would then initialize again.
         if found.is_none() && !tombstone {
             let reason = format!("the message at offset {offset} of the key's queue is damaged");
-            return Err(io::Error::other(reason));
+            return Err(io::Error::other(reason).into());
         }
         Ok(found)
     }
@@ -253,15 +275,35 @@ pub fn key_of<'r>(record: &Record<'r>) -> &'r [u8] {
     properties::get(record.properties, property::KEYS).unwrap_or_default()
 }
 
+/// Takes the keys from a batch that was just appended, so that the next condition need not read the
+/// log. It stops at a record that only a read can judge.
+fn learn(store: &Store, queue: QueueRef, keys: &mut Keys, batch: &Batch) {
+    let visible = store.max_offset(queue);
+    let own = batch.entries().zip(batch.records()).filter(|(stored, _)| stored.queue == queue);
+    for (Stored { queue_offset: offset, .. }, bytes) in own {
+        let Ok((record, _)) = Record::decode(bytes) else { return };
+        if offset != keys.unconfirmed_next() || !sys_flag::enters_queue(record.sys_flag) {
+            return;
+        }
+        if offset == keys.next() && offset < visible {
+            keys.saw(offset, key_of(&record), record.is_tombstone());
+        } else {
+            keys.saw_unconfirmed(Some((key_of(&record), record.is_tombstone())));
+        }
+    }
+}
+
 /// Reads what was stored since; false if the disk would have to be waited for.
 fn follow(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io::Result<bool> {
-    loop {
+    keys.trim(store.purged(queue));
+    while keys.next() != store.max_offset(queue) {
         match read_on(store, queue, keys, access)? {
             Status::Cold => return Ok(false),
-            Status::Empty | Status::AtEnd => return Ok(true),
+            Status::Empty | Status::AtEnd => break,
             _ => {}
         }
     }
+    Ok(true)
 }
 
 /// Like [`follow`], but also reads the messages that the replicas have not confirmed. Returns the offset up to which

@@ -39,7 +39,11 @@ fn write(broker: &Broker, queue: QueueRef, key: &str, body: &[u8]) {
 
 /// The offset and body of a key's newest message.
 fn newest(broker: &Broker, queue: QueueRef, key: &str) -> Option<(i64, Vec<u8>)> {
-    let bytes = broker.state.compaction.newest(&broker.store, queue, key.as_bytes()).unwrap()?;
+    let bytes = broker
+        .state
+        .compaction
+        .newest(&broker.store, queue, key.as_bytes(), Access::Blocking)
+        .unwrap()?;
     let (record, _) = Record::decode(&bytes).unwrap();
     Some((record.queue_offset, record.body.to_vec()))
 }
@@ -209,6 +213,27 @@ fn a_condition_counts_unconfirmed_messages_and_readers_do_not() {
     // Keys that somebody has looked at while the topic went are of its former life.
     broker.store.delete_topic("t", 0).unwrap();
     assert_eq!(write_if(&broker, queue, Expected::Nothing), Ok(()));
+}
+
+#[test]
+fn a_key_is_read_without_a_thread_only_if_few_messages_are_unknown() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = blank(dir.path());
+    let queue = topic(&broker);
+    let compaction = &broker.state.compaction;
+    let is_cached = || compaction.newest(&broker.store, queue, b"k", Access::Cached).is_ok();
+
+    write_if(&broker, queue, Expected::Nothing).unwrap();
+    for offset in 0..20 {
+        write_if(&broker, queue, Expected::Offset(offset)).unwrap();
+    }
+    assert_eq!(compaction.keys(queue).lock().next(), 21, "a condition learns its own message");
+    assert!(is_cached());
+
+    (0..20).for_each(|_| write(&broker, queue, "k", b"last"));
+    assert!(!is_cached());
+    assert_eq!(newest(&broker, queue, "k"), Some((40, b"last".to_vec())));
+    assert!(is_cached());
 }
 
 #[test]

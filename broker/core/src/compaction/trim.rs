@@ -18,7 +18,7 @@ use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use store::{Batch, NewMessage, QueueRef};
+use store::{Access, Batch, NewMessage, QueueRef};
 use tracing::warn;
 
 use crate::broker::Broker;
@@ -95,7 +95,10 @@ fn rewrite(broker: &Broker, topic: &Topic, queue: QueueRef, key: Vec<u8>) -> Res
     let store = &broker.store;
     let compaction = &broker.state.compaction;
     let now_ms = clock::now_ms();
-    let bytes = compaction.newest(store, queue, &key).map_err(unreadable)?.unwrap_or_default();
+    let bytes = compaction
+        .newest(store, queue, &key, Access::Blocking)
+        .map_err(unreadable)?
+        .unwrap_or_default();
     let Ok((old, _)) = Record::decode(&bytes) else { return Ok(()) };
     let first_ms = if old.reconsume_times > 0 { old.born_timestamp } else { old.store_timestamp };
     let retention_ms = attributes::number(&topic.config.attributes, COMPACTION_RETENTION_MS);

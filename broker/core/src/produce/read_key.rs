@@ -14,7 +14,7 @@ use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::blocking::spawn_blocking;
 use remoting::outbox::Outbox;
-use store::QueueRef;
+use store::{Access, QueueRef, ReadError};
 
 use crate::access::permit::copy_check;
 use crate::answer::{Context, committed, later, until_kept};
@@ -33,12 +33,17 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
 
     later(context, out, async move {
         let (copies, request) = request?;
+        let queues = queues_to_search(&broker, &request, in_any_queue)?;
         let reader = broker.clone();
-        let found = {
-            let _permit = threads.acquire().await.expect("it is never closed");
-            let work = spawn_blocking(move || newest(&reader, &request, in_any_queue));
-            work.await.map_err(|_| defect())??
+        let find = move |access| newest(&reader, &queues, &request.key, access);
+        let found = match find(Access::Cached) {
+            Err(ReadError::Cold) => {
+                let _permit = threads.acquire().await.expect("it is never closed");
+                spawn_blocking(move || find(Access::Blocking)).await.map_err(|_| defect())?
+            }
+            found => found,
         };
+        let found = found.map_err(unreadable)?;
 
         let reply = Command::reply(&Empty {});
         let Ok((record, size)) = Record::decode(&found) else { return Ok(reply) };
@@ -75,25 +80,41 @@ fn until_confirmed(
     Ok(Some(commit::with_copies(broker, committed, end, topic.copies())))
 }
 
-/// The record of the key's newest message; empty if there is none.
-fn newest(broker: &Broker, request: &ReadKey, in_any_queue: bool) -> Result<Bytes, Refusal> {
-    let ReadKey { topic, key, .. } = request;
+/// The queues that can have the key. Fails unless the topic may be read.
+fn queues_to_search(
+    broker: &Broker,
+    ReadKey { topic, key, .. }: &ReadKey,
+    in_any_queue: bool,
+) -> Result<Vec<QueueRef>, Refusal> {
     let config = &broker.topic(topic)?.config;
     if !perm::may_read(config.perm & broker.config.load().permission) {
         let remark = format!("topic {topic} is not readable on this broker");
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
 
-    let mut queues = vec![queue_of_key(broker, topic, key)?];
+    let own = queue_of_key(broker, topic, key)?;
     // Kafka's producers choose the partition, and not all of them use Java's hash.
     if in_any_queue && config.attributes.contains_key(KEY_PARTITIONER) {
-        queues = broker.store.queues_of(topic).into_iter().map(|(_, queue)| queue).collect();
+        return Ok(broker.store.queues_of(topic).into_iter().map(|(_, queue)| queue).collect());
+    }
+    Ok(vec![own])
+}
+
+/// The record of the key's newest message; empty if there is none.
+fn newest(
+    broker: &Broker,
+    queues: &[QueueRef],
+    key: &str,
+    access: Access,
+) -> Result<Bytes, ReadError> {
+    if access == Access::Cached && queues.len() > 1 {
+        return Err(ReadError::Cold);
     }
 
     let mut candidates = Vec::new();
     for queue in queues {
-        let found = broker.state.compaction.newest(&broker.store, queue, key.as_bytes());
-        candidates.extend(found.map_err(unreadable)?);
+        let compaction = &broker.state.compaction;
+        candidates.extend(compaction.newest(&broker.store, *queue, key.as_bytes(), access)?);
     }
     let recency = |bytes: &Bytes| {
         Record::decode(bytes)

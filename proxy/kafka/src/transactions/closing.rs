@@ -46,7 +46,7 @@ pub(super) struct Closing<'a> {
 
 /// A batch or a piece of one.
 pub(super) struct Piece {
-    bytes: Vec<u8>,
+    bytes: Bytes,
     /// The address of its producer.
     host: SocketAddr,
 }
@@ -214,7 +214,7 @@ impl<'a> Closing<'a> {
     ) -> Result<Vec<Piece>, Refusal> {
         let step = (STEP_BYTES_MAX / staging.largest.max(1)).clamp(1, max) as u32;
         let mut batches = Vec::new();
-        let mut rest = Vec::new();
+        let mut rest = Bytes::new();
 
         while batches.is_empty() && staging.copied < staging.count {
             let end = staging.count.min(staging.copied + step);
@@ -227,7 +227,7 @@ impl<'a> Closing<'a> {
                     staging.copied = staging.count;
                     return Ok(batches);
                 };
-                rest = if rest.is_empty() { bytes } else { [rest, bytes].concat() };
+                rest = if rest.is_empty() { bytes } else { [rest, bytes].concat().into() };
                 if Batch::whole_length(&rest).is_some() {
                     batches.push(Piece { bytes: std::mem::take(&mut rest), host });
                 }
@@ -263,12 +263,13 @@ impl<'a> Closing<'a> {
             }
         };
 
-        let Ok((record, _)) = Record::decode(&reply.body) else { return Ok(None) };
+        let found = Bytes::from(reply.body.into_owned());
+        let Ok((record, _)) = Record::decode(&found) else { return Ok(None) };
         let number = properties::get_str(record.properties, name::TAGS)
             .and_then(|tag| tag.parse::<u64>().ok());
         // A piece with another number belongs to another transaction.
         let is_own = number == Some(self.decision.number);
-        Ok(is_own.then(|| Piece { bytes: record.body.to_vec(), host: record.born_host }))
+        Ok(is_own.then(|| Piece { bytes: found.slice_ref(record.body), host: record.born_host }))
     }
 
     /// Deletes the batches on a broker group that no longer has the partition.
@@ -326,8 +327,8 @@ fn decode(
     partition: i32,
 ) -> Result<Vec<(Converted, SocketAddr)>, Refusal> {
     let mut all = Vec::new();
-    for Piece { bytes, host } in batches {
-        let batch = Batch::split(&mut Bytes::from(bytes))?.ok_or(kafka_wire::Error::Malformed)?;
+    for Piece { mut bytes, host } in batches {
+        let batch = Batch::split(&mut bytes)?.ok_or(kafka_wire::Error::Malformed)?;
         let records = batch.records_within(BATCH_BYTES_MAX)?;
         all.push((convert(records, topic, partition, usize::MAX)?, host));
     }
