@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use auth::{Access, Asks, Mode};
+use backend::append::{self, AppendError, Appended, Condition, CopyEntry};
 use backend::handle::{Handle, Retry};
 use backend::local::{Local, LocalBroker, failed};
 use backend::message_types::{self, MessageTypes};
@@ -14,6 +15,7 @@ use broker_core::answer::THREADS_PER_CONNECTION_MAX;
 use broker_core::broker::Broker;
 use broker_core::consume::read_queues;
 use broker_core::pop::{self, ack, take};
+use broker_core::produce::group::{self, Refused, Stored};
 use broker_state::pops::ledger::{Run, Runs};
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLockReadGuard};
@@ -143,6 +145,29 @@ impl LocalBroker for Direct {
 
     fn read_queues(&self, request: ReadQueues) -> BoxFuture<'_, Result<Vec<QueueResult>, Refusal>> {
         read_queues::read_inside(self.broker.clone(), self.threads.clone(), request)
+    }
+
+    fn append_copies<'a>(
+        &'a self,
+        condition: Option<Condition<'a>>,
+        copies: &'a [CopyEntry<'a>],
+    ) -> BoxFuture<'a, Option<Result<Appended, AppendError>>> {
+        let failure = |refused: Refused| append::appended(refused.into_reply(), copies.len());
+        Box::pin(async move {
+            let Stored { key_offset, placements, commit } =
+                match group::append_inside(&self.broker, condition, copies)? {
+                    Ok(stored) => stored,
+                    Err(refused) => return Some(failure(refused)),
+                };
+            let committed = match commit {
+                Some(commit) => commit.await,
+                None => Ok(ReplyCode::Success),
+            };
+            Some(match committed {
+                Ok(code) => Ok(Appended { code: code.to_wire(), key_offset, messages: placements }),
+                Err(refusal) => failure(refusal.into()),
+            })
+        })
     }
 
     fn ack(&self, group: &str, topic: &str, handles: &[Handle<'_>]) -> Vec<Result<(), Failed>> {

@@ -335,6 +335,34 @@ async fn a_copy_is_stored_unchanged_in_the_queue_that_it_names() {
 }
 
 #[tokio::test]
+async fn copies_from_this_process_and_from_another_continue_each_other() {
+    for flush in ["ASYNC_FLUSH", "SYNC_FLUSH"] {
+        let server = Server::start(&[("flushDiskType", flush)]).await;
+        let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
+        let state = CreateTopic { attributes, ..CreateTopic::plain(MIRROR_STATE, 1) };
+        server.local.ask(BROKER, &state, Vec::new()).await.unwrap();
+
+        let mut expected = None;
+        for (offset, backend) in (0..).zip([&server.local, &server.cluster, &server.local]) {
+            let condition = Some(Condition { topic: MIRROR_STATE, key: "k", expected });
+            let copies = [out(1, b"x").into(), checkpoint()];
+            let appended = backend.append_copies(BROKER, condition, &copies).await.unwrap();
+            let first = appended.messages[0];
+            assert_eq!((appended.code, appended.key_offset), (0, Some(offset)));
+            assert_eq!((first.queue_id, first.queue_offset), (1, offset));
+            expected = appended.key_offset;
+        }
+
+        let body = vec![0; backend::append::GROUP_BYTES_MAX];
+        let too_large = [out(1, &body).into(), checkpoint()];
+        let refused = server.local.append_copies(BROKER, None, &too_large).await.unwrap_err();
+        assert!(refused.to_string().contains("split it"), "{refused}");
+        assert_eq!(server.bodies("out", 1).await, ["x"; 3]);
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_copy_with_a_due_time_waits_and_keeps_its_origin() {
     let server = server_for_copies().await;
     let copy = |body, due_ms| CopyEntry {
@@ -372,13 +400,15 @@ async fn copies_that_a_producer_or_a_broker_could_misuse_are_refused() {
         (out(0, &[0; 1001]).into(), "maxMessageSize"),
         (CopyEntry { due_ms: Some(i64::MAX), ..to("out") }, "is due in more than"),
     ] {
-        let refused =
-            server.cluster.append_copies(BROKER, None, &[to("out"), second, checkpoint()]).await;
+        let copies = [to("out"), second, checkpoint()];
+        let refused = server.cluster.append_copies(BROKER, None, &copies).await;
+        assert_eq!(server.local.append_copies(BROKER, None, &copies).await, refused);
         let text = refused.unwrap_err().to_string();
         assert!(text.contains(expected) && text.contains("message 1 of"), "{text}");
     }
     let alone = server.cluster.append_copies(BROKER, None, &[to("out")]).await.unwrap_err();
     assert!(alone.to_string().contains("internal topic of mirrors"), "{alone}");
+    assert_eq!(server.local.append_copies(BROKER, None, &[to("out")]).await, Err(alone));
     assert_eq!(server.bodies("out", 0).await, [""; 0]);
     // A held message has the properties of the original in its body.
     let held = GroupEntry::plain(MIRROR_STATE, -1, &[1; 34_000], KEY);

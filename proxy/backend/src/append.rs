@@ -78,6 +78,16 @@ pub(crate) fn check_lengths(messages: &[GroupEntry<'_>]) -> Result<(), AppendErr
     })
 }
 
+/// Whether a request can encode the copies.
+pub(crate) fn fits(copies: &[CopyEntry<'_>]) -> bool {
+    let is_short = |copy: &CopyEntry<'_>| {
+        copy.message.topic.len().max(copy.message.properties.len()) <= PROPERTIES_BYTES_MAX
+    };
+    (1..=GROUP_MESSAGES_MAX).contains(&copies.len())
+        && copies.iter().all(is_short)
+        && copies.iter().map(CopyEntry::encoded_bytes).sum::<usize>() <= GROUP_BYTES_MAX
+}
+
 pub(crate) fn append_command(
     broker: &str,
     condition: Option<Condition<'_>>,
@@ -102,7 +112,7 @@ pub(crate) fn read_command(broker: &str, topic: &str, key: &str) -> Command<'sta
 }
 
 /// Interprets the response to an append of `count` messages.
-pub(crate) fn appended(reply: Command<'static>, count: usize) -> Result<Appended, AppendError> {
+pub fn appended(reply: Command<'static>, count: usize) -> Result<Appended, AppendError> {
     use ReplyCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable};
 
     let reply = match ReplyCode::from_wire(reply.code) {

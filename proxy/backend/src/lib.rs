@@ -149,6 +149,12 @@ impl Backend {
         condition: Option<Condition<'_>>,
         copies: &[CopyEntry<'_>],
     ) -> Result<Appended, AppendError> {
+        if let Self::Local(local) = self
+            && let Some(outcome) = local.append_copies(broker, condition, copies).await
+        {
+            return outcome;
+        }
+
         let command = || append::copies_command(broker, condition, copies);
         append::appended(self.call_master(broker, command).await?, copies.len())
     }

@@ -23,7 +23,7 @@ use remoting::process::Shutdown;
 use remoting::thread_key::ThreadKey;
 use tokio::sync::mpsc;
 
-use super::append::{self, AppendError};
+use super::append::{self, AppendError, Appended, Condition, CopyEntry};
 use super::calls::{
     ANSWER_TIMEOUT, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
 };
@@ -66,6 +66,13 @@ pub trait LocalBroker: Send + Sync {
     ) -> BoxFuture<'a, Result<PoppedMessages, Refusal>>;
     /// Returns the records without copying them.
     fn read_queues(&self, request: ReadQueues) -> BoxFuture<'_, Result<Vec<QueueResult>, Refusal>>;
+    /// Stores a group that is within the limits of a request, without encoding one. Returns `None`
+    /// if the broker cannot store it at once.
+    fn append_copies<'a>(
+        &'a self,
+        condition: Option<Condition<'a>>,
+        copies: &'a [CopyEntry<'a>],
+    ) -> BoxFuture<'a, Option<Result<Appended, AppendError>>>;
     /// Returns one result per handle.
     fn ack(&self, group: &str, topic: &str, handles: &[Handle<'_>]) -> Vec<Result<(), Failed>>;
 }
@@ -132,6 +139,21 @@ impl Local {
         let sender = self.sender();
         let call = sender.call(send_command(&outgoing, client)?, timeout);
         stored(&call.await?, count)
+    }
+
+    /// Returns `None` if the copies have to be sent as a request, which is then held or refused.
+    pub(super) async fn append_copies(
+        &self,
+        broker: &str,
+        condition: Option<Condition<'_>>,
+        copies: &[CopyEntry<'_>],
+    ) -> Option<Result<Appended, AppendError>> {
+        if broker != self.name || self.shutdown.is_cancelled() || !append::fits(copies) {
+            return None;
+        }
+        // The call need not wait, so a task with many groups would otherwise never yield.
+        tokio::task::coop::consume_budget().await;
+        self.broker.append_copies(condition, copies).await
     }
 
     pub(super) async fn call_master(

@@ -18,6 +18,8 @@ use crate::topics::Topic;
 pub const BATCH_BYTES_MAX: usize = GROUP_BYTES_MAX - 8192;
 /// An upper bound for the fixed fields of a message in an append.
 const MESSAGE_OVERHEAD: usize = 64;
+/// The properties of a record with a short key and no headers.
+const USUAL_PROPERTIES_BYTES: usize = 48;
 /// A larger batch is converted in the blocking pool.
 pub const INLINE_BYTES_MAX: usize = 256 << 10;
 
@@ -86,6 +88,7 @@ pub fn convert(
     let mut bytes = 0;
 
     all.messages.reserve(records.count_max());
+    all.properties.reserve(records.count_max() * USUAL_PROPERTIES_BYTES);
     for record in records.by_ref() {
         let record = record?;
         if is_compacted {

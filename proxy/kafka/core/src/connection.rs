@@ -38,6 +38,8 @@ const RECOGNITION_MAX: Duration = Duration::from_secs(10);
 /// The time that a request gets when the proxy stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 32 << 10;
+/// A connection keeps the buffer of a request up to this size.
+const USUAL_BYTES_MAX: usize = 128 << 10;
 
 pub type Io = Watched<Prefixed<Stream>>;
 /// Sets the connection's share of the proxy's memory for requests. Returns false if there is no
@@ -146,6 +148,10 @@ impl Connection {
             if matches!(self.session.login.lock().stage, Stage::Failed) {
                 break;
             }
+            if !self.input.is_empty() {
+                // A client that always has another request must not keep the thread to itself.
+                tokio::task::yield_now().await;
+            }
         }
         Ok(())
     }
@@ -185,19 +191,22 @@ impl Connection {
 
         timeout(TRANSFER_MAX, self.fill(length)).await??;
         let frame = self.input.split_to(length).freeze();
-        if length > 4 * READ_BYTES {
+        if length > USUAL_BYTES_MAX {
             // An idle connection must not keep the buffer of its largest request.
             self.input = BytesMut::from(&self.input[..]);
         }
         Ok(frame)
     }
 
-    /// Reads until the input has `length` bytes. The buffer grows only with the bytes that arrive.
+    /// Reads until the input has `length` bytes. Beyond the size of a usual request, the buffer
+    /// grows only with the bytes that arrive.
     async fn fill(&mut self, length: usize) -> io::Result<()> {
         while self.input.len() < length {
             let have = self.input.len();
-            if have == self.input.capacity() {
-                self.input.reserve((length - have).min(have).max(READ_BYTES));
+            // Making room moves the bytes so far, so it happens before most of a request is read.
+            if self.input.capacity() < length.min(USUAL_BYTES_MAX).max(have + 1) {
+                let rest = (length - have).min(have.max(USUAL_BYTES_MAX));
+                self.input.reserve(rest.max(READ_BYTES));
             }
             if self.stream.read_buf(&mut self.input).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());

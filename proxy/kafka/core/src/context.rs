@@ -1,13 +1,15 @@
 //! The context of a request handler: the caller, its permissions, and the lookup of topics.
 
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
+use std::task::Poll;
 
 use auth::{Access, Action, Asks, Kind, Named, Principal};
 use bytes::{BufMut as _, Bytes};
 use futures_util::future::BoxFuture;
-use futures_util::{FutureExt as _, StreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use kafka_wire::{Error, Reader};
@@ -133,15 +135,28 @@ impl Context {
 /// Serves the items of a request concurrently, and returns the results in their order.
 pub fn concurrently<'a, T, F: Future<Output: Send> + Send + 'a>(
     items: impl IntoIterator<Item = T, IntoIter: Send + 'a>,
-    serve: impl FnMut(T) -> F + Send + 'a,
+    mut serve: impl FnMut(T) -> F + Send + 'a,
 ) -> BoxFuture<'a, Vec<F::Output>> {
-    let mut futures = items.into_iter().map(serve);
-    if futures.size_hint() == (1, Some(1))
-        && let Some(only) = futures.next()
-    {
-        return Box::pin(only.map(|output| vec![output]));
-    }
-    Box::pin(stream::iter(futures).buffered(CONCURRENT_MAX).collect())
+    let mut futures = items.into_iter().map(move |item| Box::pin(serve(item)));
+    Box::pin(async move {
+        // Most items need not wait. In turn, they all use the memory of one future.
+        let mut outputs = Vec::with_capacity(futures.size_hint().0);
+        while let Some(mut future) = futures.next() {
+            match poll_fn(|task| Poll::Ready(future.as_mut().poll(task))).await {
+                Poll::Ready(output) => outputs.push(output),
+                Poll::Pending if futures.size_hint().1 == Some(0) => outputs.push(future.await),
+                Poll::Pending => {
+                    let mut rest = stream::iter(std::iter::once(future).chain(futures))
+                        .buffered(CONCURRENT_MAX);
+                    while let Some(output) = rest.next().await {
+                        outputs.push(output);
+                    }
+                    break;
+                }
+            }
+        }
+        outputs
+    })
 }
 
 pub fn by_topic<T>(

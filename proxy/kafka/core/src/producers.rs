@@ -188,7 +188,8 @@ pub async fn write(
 ) -> Result<Appended, AppendError> {
     let topic = producers_topic(broker);
     let value = row.state.encode();
-    let mut keys = properties::encode([(name::KEYS, key)]);
+    let mut keys = Vec::with_capacity(name::KEYS.len() + key.len() + 2);
+    properties::append(&mut keys, name::KEYS, key.as_bytes());
     if let Some(guard) = guard {
         properties::append(&mut keys, GUARD_PROPERTY, &coordinator::encode(guard));
     }

@@ -8,6 +8,7 @@ use crate::error::Refusal;
 
 /// A client has at most this many unanswered batches for a partition.
 const BATCHES_KEPT: usize = 5;
+const USUAL_JSON_BYTES: usize = 384;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -155,7 +156,9 @@ impl State {
     }
 
     pub(crate) fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("a state has no map")
+        let mut json = Vec::with_capacity(USUAL_JSON_BYTES);
+        serde_json::to_writer(&mut json, self).expect("a state has no map");
+        json
     }
 }
 
