@@ -3,6 +3,7 @@
 
 mod access;
 mod acls;
+mod backlog;
 mod changes;
 mod client;
 mod clients;

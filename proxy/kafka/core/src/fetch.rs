@@ -1,5 +1,6 @@
 //! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
 
+pub(crate) mod ahead;
 pub(crate) mod conversion;
 mod response;
 mod waiting;
@@ -23,6 +24,7 @@ use crate::context::{ByTopic, Context, Decode, Encode as _, Frame, by_topic, wit
 use crate::error::Refusal;
 use crate::reads::Slice;
 use crate::topics::Topic;
+use ahead::Forecast;
 use conversion::{Encoded, Room, cut_batch, encode};
 use response::{Partition, Response};
 use waiting::{KAFKA_GO_VERSION, Wait, can_grow};
@@ -43,7 +45,7 @@ pub struct Fetch {
     topics: ByTopic<Position>,
 }
 
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     partition: i32,
     offset: i64,
@@ -51,6 +53,7 @@ struct Position {
 }
 
 /// A partition of the request, with the result of reading it.
+#[derive(Debug)]
 struct Part {
     at: Position,
     read: Result<(Arc<Topic>, Slice), Refusal>,
@@ -61,6 +64,13 @@ struct Round {
     parts: Vec<Part>,
     /// A partition had only offsets without records, and has more offsets behind them.
     has_skipped: bool,
+}
+
+impl Fetch {
+    /// Each partition with the name of its topic, in the order of the request.
+    fn places(&self) -> impl Iterator<Item = (&str, Position)> {
+        self.topics.iter().flat_map(|(name, all)| all.iter().map(move |at| (name.as_str(), *at)))
+    }
 }
 
 impl Decode for Fetch {
@@ -93,7 +103,7 @@ impl Decode for Fetch {
 
 /// Decodes the body of a request, and returns the response.
 pub fn serve(
-    context: &Context,
+    context: &Arc<Context>,
     mut body: Reader,
     correlation: i32,
 ) -> BoxFuture<'_, kafka_wire::Result<Frame>> {
@@ -103,7 +113,7 @@ pub fn serve(
     })
 }
 
-async fn fetch(context: &Context, mut request: Fetch) -> Response {
+async fn fetch(context: &Arc<Context>, mut request: Fetch) -> Response {
     if request.session != 0 {
         return Response {
             error: ResponseError::FetchSessionIdNotFound.code(),
@@ -111,8 +121,41 @@ async fn fetch(context: &Context, mut request: Fetch) -> Response {
         };
     }
 
-    let parts = gather(context, &mut request).await;
-    let bytes = stored_bytes(&parts);
+    let forecast = context.session.forecast.lock().take();
+    let forecast = forecast.filter(|forecast| forecast.matches(&request, context.version));
+    let was_foreseen = forecast.is_some();
+    let prepared = match forecast {
+        Some(forecast) => Box::pin(forecast.claim(context, &request)).await,
+        None => None,
+    };
+    let parts = match prepared {
+        Some(parts) => parts,
+        None => answer(context, &mut request).await,
+    };
+
+    if let Some(mut next) = Forecast::after(&request, context.version, &parts) {
+        if was_foreseen {
+            next.prepare(context);
+        }
+        *context.session.forecast.lock() = Some(next);
+    }
+
+    let mut answers = parts.into_iter().map(|Part { at, read }| {
+        let slice = read.map(|(_, slice)| slice).map_err(Refusal::for_partition);
+        let error = context.code(&slice);
+        let batches = slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1));
+        Partition { index: at.partition, error, batches }
+    });
+
+    let topics = request.topics.into_iter();
+    let topics = topics.map(|(name, parts)| (name, answers.by_ref().take(parts.len()).collect()));
+    Response { error: 0, topics: topics.collect() }
+}
+
+/// Returns each partition of the request with its record batches.
+async fn answer(context: &Context, request: &mut Fetch) -> Vec<Part> {
+    let parts = gather(context, request).await;
+    let bytes = slice_bytes(&parts);
     if bytes == 0 && parts.iter().any(|part| part.read.is_err()) {
         tokio::time::sleep(FAILURE_PAUSE).await;
     }
@@ -121,21 +164,7 @@ async fn fetch(context: &Context, mut request: Fetch) -> Response {
     let version = context.version;
     let is_kafka_go = version == KAFKA_GO_VERSION && !context.client_id.starts_with("sarama");
     let work = move || encode_all(parts, bytes_max, version, is_kafka_go);
-    let encoded = if bytes < INLINE_BYTES_MAX {
-        work()
-    } else {
-        spawn_blocking(work).await.unwrap_or_default()
-    };
-
-    let mut answers = encoded.into_iter().map(|(index, slice)| {
-        let slice = slice.map_err(Refusal::for_partition);
-        let error = context.code(&slice);
-        Partition { index, error, batches: slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1)) }
-    });
-
-    let topics = request.topics.into_iter();
-    let topics = topics.map(|(name, parts)| (name, answers.by_ref().take(parts.len()).collect()));
-    Response { error: 0, topics: topics.collect() }
+    if bytes < INLINE_BYTES_MAX { work() } else { spawn_blocking(work).await.unwrap_or_default() }
 }
 
 /// Reads until the records have `fetch.min.bytes`, or until the wait has ended.
@@ -150,7 +179,7 @@ async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
     // A broker examines a limited number of messages, all of which compaction may have replaced.
     let mut parts = loop {
         let Round { parts, has_skipped } = read(context, request).await;
-        if !has_skipped || !wait.searches_on(stored_bytes(&parts), clock::instant()) {
+        if !has_skipped || !wait.searches_on(slice_bytes(&parts), clock::instant()) {
             break parts;
         }
         request.wait_ms = wait.left_ms(clock::instant());
@@ -167,7 +196,7 @@ async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
     loop {
         let now = clock::instant();
         request.wait_ms = wait.left_ms(now);
-        if wait.is_over(stored_bytes(&parts), now) || has_failed || !parts.iter().all(can_wait) {
+        if wait.is_over(slice_bytes(&parts), now) || has_failed || !parts.iter().all(can_wait) {
             return parts;
         }
 
@@ -188,7 +217,7 @@ async fn gather(context: &Context, request: &mut Fetch) -> Vec<Part> {
     }
 }
 
-fn stored_bytes(parts: &[Part]) -> usize {
+fn slice_bytes(parts: &[Part]) -> usize {
     parts.iter().flat_map(|part| &part.read).map(|(_, slice)| slice.bytes()).sum()
 }
 
@@ -274,18 +303,13 @@ pub async fn check_copies(
     checked.map_err(|denial| Refusal::new(ResponseError::TopicAuthorizationFailed, denial.remark))
 }
 
-/// Replaces the stored messages of each slice by record batches.
-fn encode_all(
-    parts: Vec<Part>,
-    bytes_max: usize,
-    version: i16,
-    is_kafka_go: bool,
-) -> Vec<(i32, Result<Slice, Refusal>)> {
+/// Replaces the stored messages of each slice by the record batches that fit into the response.
+fn encode_all(parts: Vec<Part>, bytes_max: usize, version: i16, is_kafka_go: bool) -> Vec<Part> {
     let mut used = 0;
     let mut convert = |at: Position, (topic, slice): (Arc<Topic>, Slice)| {
         let room = bytes_max.saturating_sub(used).min(at.bytes_max as usize);
         if slice.next <= at.offset || room == 0 {
-            return Ok(Slice { records: Vec::new(), ..slice });
+            return Ok((topic, Slice::empty(slice.start, slice.end, at.offset)));
         }
 
         let codec = match Codec::named(topic.setting("compression.type")) {
@@ -294,7 +318,7 @@ fn encode_all(
         };
         let room = Room { bytes: room, needs_one: used == 0 };
         let encoded = encode(&topic, at.offset, &slice, room, codec);
-        let Encoded { batches: mut records, bytes } = encoded.inspect_err(|refusal| {
+        let Encoded { batches: mut records, bytes, next } = encoded.inspect_err(|refusal| {
             warn!(
                 topic = topic.name,
                 at.partition,
@@ -308,11 +332,9 @@ fn encode_all(
         if is_kafka_go && slice.bytes() == 0 {
             records.push(cut_batch(slice.next)?);
         }
-        Ok(Slice { records, ..slice })
+        Ok((topic, Slice { records, next, ..slice }))
     };
 
-    let results = parts.into_iter();
-    results
-        .map(|Part { at, read }| (at.partition, read.and_then(|read| convert(at, read))))
-        .collect()
+    let encoded = |Part { at, read }| Part { at, read: read.and_then(|read| convert(at, read)) };
+    parts.into_iter().map(encoded).collect()
 }

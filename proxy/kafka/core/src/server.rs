@@ -12,6 +12,7 @@ use telemetry::Page;
 use tokio::sync::Semaphore;
 
 use crate::clients::Clients;
+use crate::fetch::ahead::AHEAD_BYTES_MAX;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::producers::{Producers, StateSource};
@@ -52,6 +53,8 @@ pub struct Core {
     pub producers: Producers,
     pub clients: Clients,
     pub(crate) large_batches: Semaphore,
+    /// The free memory for responses that are prepared before their requests.
+    pub(crate) ahead_bytes: Arc<Semaphore>,
     pub(crate) metrics: Metrics,
 }
 
@@ -69,6 +72,7 @@ impl Core {
             producers: Producers::new(backend.clone(), states),
             clients: Clients::default(),
             large_batches: Semaphore::new(LARGE_BATCHES_MAX),
+            ahead_bytes: Arc::new(Semaphore::new(AHEAD_BYTES_MAX)),
             metrics: Metrics::default(),
             config,
             host,

@@ -4,6 +4,7 @@ use auth::Credentials;
 use kafka_wire::sasl::Mechanism;
 use parking_lot::Mutex;
 
+use crate::fetch::ahead::Forecast;
 use crate::gaps::Gaps;
 use crate::profile::Profile;
 use crate::reads::OpenReads;
@@ -14,6 +15,7 @@ pub struct Session {
     pub login: Mutex<Login>,
     pub profile: Mutex<Profile>,
     pub(crate) reads: Mutex<OpenReads>,
+    pub(crate) forecast: Mutex<Option<Forecast>>,
     pub(crate) skips: Mutex<Skips>,
     pub(crate) gaps: Mutex<Gaps>,
 }

@@ -25,6 +25,8 @@ pub(super) struct Encoded {
     pub(super) batches: Vec<Bytes>,
     /// The size before compression, which is 0 without records.
     pub(super) bytes: usize,
+    /// The offset behind the batches.
+    pub(super) next: i64,
 }
 
 /// Encodes the messages that fit into the room.
@@ -52,13 +54,13 @@ pub(super) fn encode(
     })?;
 
     if next <= from || is_empty && slice.bytes() > 0 {
-        return Ok(Encoded { batches: Vec::new(), bytes: 0 });
+        return Ok(Encoded { batches: Vec::new(), bytes: 0, next: from });
     }
 
     // A batch without records takes the consumer over a gap. It must not count, or a large record
     // of a later partition would never be the first of a response.
     let bytes = if is_empty { 0 } else { writer.bytes() };
-    Ok(Encoded { batches: writer.finish(next)?, bytes })
+    Ok(Encoded { batches: writer.finish(next)?, bytes, next })
 }
 
 /// Writes records with ascending offsets, and begins another batch where one cannot hold the next.
