@@ -22,6 +22,7 @@ use super::{Group, Refused, Stored};
 use crate::access::permit::takes_super;
 use crate::answer::{Context, later};
 use crate::broker::Broker;
+use crate::commit;
 use crate::placement::Check;
 use crate::produce::checks;
 use crate::produce::read_key::queue_of_key;
@@ -81,7 +82,9 @@ pub fn append_inside(
     condition: Option<Condition<'_>>,
     copies: &[CopyEntry<'_>],
 ) -> Option<Result<Stored, Refused>> {
-    if broker.follows || broker.leader.get().is_some() || broker.store.behind().is_some() {
+    let leader = broker.leader.get()?;
+    let is_leading = leader.is_ready() && leader.handed_over().is_none();
+    if !is_leading || commit::may_begin(broker).is_err() || broker.store.behind().is_some() {
         return None;
     }
     if let Some(Condition { topic, key, .. }) = condition {
