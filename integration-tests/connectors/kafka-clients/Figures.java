@@ -26,7 +26,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  *
  * <p>Arguments: the numbers of records, of rounds that warm up and of measured rounds, and
  * NAME,ADDRESS,PID… for each server.
- * docs/internals/measurements.md describes the variables FERROMQ_KAFKA_ROWS and FERROMQ_PROFILES.
+ * docs/internals/measurements.md describes the variables FERROMQ_KAFKA_ROWS, FERROMQ_SAMPLES and FERROMQ_PROFILES.
  */
 public class Figures {
     static final int PARTITIONS = 4;
@@ -237,6 +237,8 @@ public class Figures {
             }
             System.out.println();
         });
+        var samplesFile = System.getenv("FERROMQ_SAMPLES");
+        if (samplesFile != null) writeSamples(Path.of(samplesFile));
         var profiles = System.getenv("FERROMQ_PROFILES");
         if (profiles == null) return;
         for (var work : works(count).entrySet()) {
@@ -244,6 +246,15 @@ public class Figures {
                 profile(work.getValue(), server, Path.of(profiles, work.getKey() + "-" + server.name + ".data"));
             }
         }
+    }
+
+    /** Writes a line with three tab-separated fields for each value. `tools/figures` reads them. */
+    static void writeSamples(Path file) throws IOException {
+        var lines = new ArrayList<String>();
+        SAMPLES.forEach((row, samples) -> samples.forEach((server, values) -> {
+            for (var value : values) lines.add(row + "\t" + server.name + "\t" + value);
+        }));
+        Files.write(file, lines);
     }
 
     /** The selected rows of one round, with new topics. */

@@ -7,6 +7,7 @@ mod mirrors;
 mod orders;
 mod ours;
 mod rows;
+mod samples;
 mod side;
 mod usage;
 

@@ -13,6 +13,7 @@ use crate::flow_figures::Arguments;
 use crate::flow_figures::kafka::Kafka;
 use crate::flow_figures::orders::{self, CUSTOMERS, Order, Projection, WINDOW_MS, verify};
 use crate::flow_figures::ours::{self, Ours};
+use crate::flow_figures::samples;
 use crate::flow_figures::side::{self, Job, QUEUES, Received, Side, bodies};
 use crate::flow_figures::usage::{cpu_seconds, cpu_since, memory_mib};
 
@@ -42,6 +43,8 @@ pub(crate) fn stateless(arguments: &Arguments, job: Job) -> Result<()> {
             let [proxy, broker] = cost.cpu_micros_per_event;
             let plain = plain(arguments, &input)?;
             println!("  proxy {proxy:.2} µs, plain loop {plain:.2} µs; broker {broker:.2} µs");
+            samples::record("cpu_us", ours.name(), proxy)?;
+            samples::record("cpu_us", "plain loop", plain)?;
             ratios.push(proxy / plain);
         }
     }
@@ -112,6 +115,8 @@ where
              broker {broker:.2} µs and {broker_mib:.0} MiB{note}"
         );
         if round >= WARM_ROUNDS {
+            samples::record("cpu_us", name, worker + broker)?;
+            samples::record("memory_mib", name, worker_mib + broker_mib)?;
             cpu.push(worker + broker);
             memory.push(worker_mib + broker_mib);
         }
@@ -142,6 +147,8 @@ pub(crate) fn latency(arguments: &Arguments) -> Result<()> {
         }
         let [p50, p99, most] = [50, 99, 100].map(|percent| percentile(&mut times, percent));
         println!("  {}: p50 {p50:.2} ms, p99 {p99:.2} ms, slowest {most:.2} ms", side.name());
+        samples::record("p50_us", side.name(), p50 * 1e3)?;
+        samples::record("p99_us", side.name(), p99 * 1e3)?;
         Ok(p99)
     })?;
     if let (ours, Some(kafka)) = figures {
