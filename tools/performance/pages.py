@@ -1,0 +1,165 @@
+"""Fills the templates of docs/performance.md and of the README's figures.
+
+The templates state only the method. Every statement about an outcome is computed here.
+"""
+
+import math
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+from statistics import median
+from string import Template
+
+import chart
+import rows
+from results import FiguresError, Results
+from rows import CPU, P50, P99, RATE
+from sections import SECTIONS
+from values import Measure, Row, Unit, rounds
+
+PAGE = Path("docs/performance.md")
+CHART = Path("docs/performance.svg")
+README = Path("README.md")
+BEGIN = "<!-- figures -->"
+END = "<!-- end of figures -->"
+# The comparison repeats a round in which other processes used more.
+OTHERS_CORES_MAX = 0.1
+
+
+@dataclass(frozen=True)
+class Table:
+    rows: list[Row]
+    measures: list[Measure]
+    # The server that the list of losses names, or None if the table is not part of that list.
+    rival: str | None
+
+    def show(self, results: Results, *, with_ranges: bool = True) -> str:
+        lines = [["load", *(measure.title for measure in self.measures)]]
+        for row in self.rows:
+            cells = [row.compare(results, measure) for measure in self.measures]
+            texts = [
+                cell.show_with_range() if with_ranges and cell.unit is Unit.RATE else cell.show()
+                for cell in cells
+            ]
+            lines.append([row.label, *texts])
+        return markdown(lines)
+
+
+def with_separate_proxy(standalone: list[Row]) -> list[Row]:
+    return [replace(row, ours="separate") for row in standalone]
+
+
+SENDS = [RATE, P50, P99, CPU]
+RECORDS = [rows.KAFKA_RATE, rows.KAFKA_CPU, rows.KAFKA_MEMORY]
+TABLES = {
+    "java_clients": Table(rows.JAVA, SENDS, "RocketMQ"),
+    "broker": Table(rows.ASYNC_FLUSH + rows.SYNC_FLUSH, SENDS, "RocketMQ"),
+    "without_mmap": Table(rows.WITHOUT_MMAP, SENDS, "RocketMQ with `writeWithoutMmap`"),
+    "end_to_end": Table(rows.END_TO_END, [P50, P99, CPU], "RocketMQ"),
+    "disk": Table(rows.DISK, [rows.DISK_RATE, rows.DISK_CPU, rows.DISK_READS], "RocketMQ"),
+    "sends_beside_disk": Table(rows.SENDS_BESIDE_DISK, [rows.SENDS_P99], "RocketMQ"),
+    "failover": Table(rows.FAILOVER, [rows.PAUSE], "RocketMQ"),
+    "kafka": Table(rows.KAFKA, RECORDS, "Kafka"),
+    "kafka_latency": Table(rows.KAFKA_LATENCY, [rows.KAFKA_P50], "Kafka"),
+    "separate": Table(with_separate_proxy(rows.KAFKA), RECORDS, None),
+    "separate_latency": Table(with_separate_proxy(rows.KAFKA_LATENCY), [rows.KAFKA_P50], None),
+    "steps": Table(rows.STEPS, [CPU], None),
+    "stateful": Table(rows.STATEFUL, [CPU, rows.MEMORY], "Kafka Streams"),
+    "flow_latency": Table(rows.FLOW_LATENCY, [P50, P99], "Kafka Streams"),
+    "background": Table(rows.BACKGROUND, [P50, P99], None),
+}
+
+
+def render(results: Results, readme: str) -> dict[Path, str]:
+    """The content of each generated file, by its path in the repository."""
+    before, _, rest = readme.partition(BEGIN)
+    _, end, after = rest.partition(END)
+    if not end:
+        raise FiguresError(f"{README} lacks the lines `{BEGIN}` and `{END}`")
+
+    fields = asdict(results.program) | asdict(results.machine)
+    fields |= {name: table.show(results) for name, table in TABLES.items()}
+    proxy_pause = rounds(results, "failover", "through the proxy: pause_us", "FerroMQ")
+    fields |= {
+        "headline": Table(rows.JAVA, [RATE, P99, CPU], None).show(results, with_ranges=False),
+        "losses": losses(results),
+        "disturbances": disturbances(results),
+        "proxy_pause": Unit.MICROSECONDS.show(median(proxy_pause)),
+        "lost": lost_messages(results),
+        "instructions": instructions(results),
+        "commands": commands(results),
+    }
+
+    def fill(name: str) -> str:
+        template = Path(__file__).with_name(name).read_text(encoding="utf-8")
+        return Template(template).substitute(fields)
+
+    return {
+        PAGE: fill("page.template"),
+        CHART: chart.draw(results),
+        README: f"{before}{BEGIN}\n\n{fill('readme.template')}\n{END}{after}",
+    }
+
+
+def losses(results: Results) -> str:
+    """Lists each load and measure in which FerroMQ is worse than another server."""
+    by_rival: dict[str, list[str]] = {}
+    for table in TABLES.values():
+        for row in table.rows:
+            cells = {measure.title: row.compare(results, measure) for measure in table.measures}
+            worse = [f"{title} {it.show_ratio()}" for title, it in cells.items() if it.is_worse]
+            if worse and table.rival:
+                by_rival.setdefault(table.rival, []).append(f"{row.label} ({', '.join(worse)})")
+
+    lines = [f"- Compared with {rival}: {'; '.join(loads)}." for rival, loads in by_rival.items()]
+    separate = [row.compare(results, rows.KAFKA_RATE) for row in TABLES["separate"].rows]
+    if count := sum(rate.is_worse for rate in separate):
+        loads = f"{count} of {len(separate)} loads"
+        lines.append(f"- With a separate proxy, its throughput is below Kafka's in {loads}.")
+
+    if not lines:
+        return ""
+    return "\n".join(["FerroMQ is worse than the other server in these cases:", "", *lines])
+
+
+def disturbances(results: Results) -> str:
+    """Names the comparisons with RocketMQ that had failed requests or shared the machine."""
+    sentences = []
+    for name, measurement in sorted(results.sections.items()):
+        for server, counts in measurement.samples.get("errors", {}).items():
+            if any(counts):
+                side = server.replace("stock", "RocketMQ").replace(",", " with")
+                sentences.append(f"In `{name}`, failed requests of {side}: {sum(counts):,.0f}.")
+
+        others = max(map(max, measurement.samples.get("others_cores", {}).values()), default=0)
+        if others > OTHERS_CORES_MAX:
+            sentences.append(f"In `{name}`, other processes used up to {others:.2f} cores.")
+
+    quiet = "In these loads, no request failed, and other processes used at most 0.1 cores."
+    return " ".join(sentences) or quiet
+
+
+def lost_messages(results: Results) -> str:
+    ours = math.fsum(rounds(results, "failover", "lost", "FerroMQ"))
+    theirs = math.fsum(rounds(results, "failover", "lost", "RocketMQ"))
+    if ours == theirs == 0:
+        return "No acknowledged message was lost."
+    return f"FerroMQ lost {ours:.0f} acknowledged messages, and RocketMQ {theirs:.0f}."
+
+
+def instructions(results: Results) -> str:
+    measurement = results.sections.get("instructions")
+    lines = [["row", "instructions per message"]]
+    for row, counts in measurement.samples.items() if measurement else []:
+        lines.append([f"`{row}`", f"{round(counts['FerroMQ'][0], -1):,.0f}"])
+    return markdown(lines)
+
+
+def commands(results: Results) -> str:
+    names = [section.name for section in SECTIONS if section.name in results.sections]
+    lines = [[f"`{name}`", f"`{results.sections[name].command}`"] for name in names]
+    return markdown([["section", "command"], *lines])
+
+
+def markdown(lines: list[list[str]]) -> str:
+    header, *body = lines
+    return "\n".join(f"| {' | '.join(line)} |" for line in [header, ["---"] * len(header), *body])

@@ -1,0 +1,142 @@
+"""Tests of the decisions and the documents, with invented results."""
+
+import contextlib
+import io
+import json
+import math
+import tempfile
+import unittest
+from dataclasses import replace
+from pathlib import Path
+from xml.etree import ElementTree
+
+import main
+import pages
+import readers
+from readers import Output
+from results import FiguresError, Machine, Measurement, Program, Results
+from sections import SECTIONS
+from values import DASH, TIMES, Comparison, Unit
+
+PROGRAM = Program("9.9.9", "1a2b3c4d", "packaged program", "0" * 64)
+MACHINE = Machine("a processor", 2, 16, "Linux 7.3", "ext4", "OpenJDK 17", "0" * 12)
+README = f"Before.\n{pages.BEGIN}\nOld figures.\n{pages.END}\nAfter.\n"
+
+
+def invented() -> Results:
+    """Complete results, in which FerroMQ is twice as good in every row."""
+    sections = {it.name: Measurement(it.command, "2000-01-01", 1, {}) for it in SECTIONS}
+    for table in pages.TABLES.values():
+        for row in table.rows:
+            for measure in table.measures:
+                values = sections[row.section].samples.setdefault(row.prefix + measure.name, {})
+                values[row.ours] = [200.0 if measure.unit is Unit.RATE else 50.0] * 3
+                values[row.theirs] = [100.0] * 3
+
+    sections["failover"].samples["through the proxy: pause_us"] = {"FerroMQ": [20000.0]}
+    sections["failover"].samples["lost"] = {"FerroMQ": [0.0], "RocketMQ": [0.0]}
+    sections["instructions"].samples["pull"] = {"FerroMQ": [1234.0]}
+    return Results(PROGRAM, MACHINE, sections)
+
+
+class Files(unittest.TestCase):
+    def setUp(self) -> None:
+        self.enterContext(contextlib.redirect_stderr(io.StringIO()))
+        self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.file = self.root / main.RECORDED
+        self.file.parent.mkdir(parents=True)
+        (self.root / pages.README).write_text(README)
+
+    def publish(self) -> None:
+        invented().save(self.file)
+        main.write(self.root, main.documents(self.root, invented()))
+        main.check(self.root)
+
+    def test_a_run_resumes_with_the_missing_and_the_changed_sections(self) -> None:
+        results = invented()
+        del results.sections["pull"]
+        results.sections["java"] = replace(results.sections["java"], command="another")
+        results.save(self.file)
+
+        resumed = main.resume(self.file, PROGRAM, MACHINE)
+        self.assertEqual(resumed, results)
+        self.assertEqual(main.names_of(main.missing(resumed, quick=False)), "java pull")
+        with self.assertRaisesRegex(FiguresError, "sections: java pull"):
+            main.check(self.root)
+
+    def test_results_of_another_program_or_machine_are_refused(self) -> None:
+        invented().save(self.file)
+        with self.assertRaisesRegex(FiguresError, "sha256 was"):
+            main.resume(self.file, replace(PROGRAM, sha256="1"), MACHINE)
+        with self.assertRaisesRegex(FiguresError, "cores was 2 and is 4"):
+            main.resume(self.file, PROGRAM, replace(MACHINE, cores=4))
+
+    def test_the_check_notices_an_edit_of_each_document(self) -> None:
+        for path in (pages.PAGE, pages.CHART, pages.README):
+            self.publish()
+            file = self.root / path
+            file.write_text(file.read_text().replace("9.9.9", "9.9.8"))
+            with self.assertRaisesRegex(FiguresError, f"{path} differs"):
+                main.check(self.root)
+
+    def test_the_check_needs_results_once_there_is_a_chart(self) -> None:
+        main.check(self.root)
+        self.publish()
+        self.file.unlink()
+        with self.assertRaisesRegex(FiguresError, "is missing"):
+            main.check(self.root)
+
+
+class Documents(unittest.TestCase):
+    def test_a_loss_is_in_the_readme_the_page_and_the_chart(self) -> None:
+        results = invented()
+        won = pages.render(results, README)
+        results.sections["kafka"].samples["read a backlog: records/s"]["standalone"] = [80.0] * 3
+        lost = pages.render(results, README)
+
+        loss = f"Compared with Kafka: reading a backlog (records/s **0.80{TIMES}**)."
+        for path in (pages.README, pages.PAGE):
+            self.assertNotIn("Compared with Kafka:", won[path])
+            self.assertIn(loss, lost[path])
+        # The legend has one box of this class.
+        for documents, count in ((won, 1), (lost, 2)):
+            chart = ElementTree.fromstring(documents[pages.CHART])
+            self.assertEqual(len(chart.findall("*[@class='worse']")), count)
+
+    def test_the_rest_of_the_readme_stays(self) -> None:
+        readme = pages.render(invented(), README)[pages.README]
+        self.assertTrue(readme.startswith("Before.\n") and readme.endswith("\nAfter.\n"))
+        self.assertNotIn("Old figures", readme)
+
+    def test_a_measured_section_must_have_all_its_values(self) -> None:
+        results = invented()
+        del results.sections["one"].samples["p99_us"]
+        with self.assertRaisesRegex(FiguresError, "one has no values of 'p99_us'"):
+            pages.render(results, README)
+
+    def test_a_cell_has_the_medians_and_their_ratio(self) -> None:
+        cases: list[tuple[Unit, list[float], list[float], str]] = [
+            (Unit.RATE, [1.5e6, 9e9, 1], [5e5] * 3, f"1.50M / 500k = 3.00{TIMES}"),
+            (Unit.MICROSECONDS, [2100], [999.7], f"2.10 ms / 1.00 ms = **2.10{TIMES}**"),
+            (Unit.MICROSECONDS, [10.02], [10], f"10.0 µs / 10.0 µs = 1.00{TIMES}"),
+            (Unit.MEBIBYTES, [77], [1700], f"77 MiB / 1,700 MiB = 0.045{TIMES}"),
+            (Unit.MICROSECONDS, [1], [0], f"1.00 µs / 0.00 µs = {DASH}"),
+            (Unit.RATE, [math.nan], [math.nan], f"{DASH} / {DASH} = {DASH}"),
+        ]
+        for unit, ours, theirs, expected in cases:
+            self.assertEqual(Comparison(unit, ours, theirs).show(), expected)
+
+
+class Readers(unittest.TestCase):
+    def test_a_table_with_other_columns_is_refused(self) -> None:
+        table = "| row | instructions per message |\n| --- | --- |\n| pull | 1285 |\n"
+        samples = readers.collect(readers.instructions(Output(table, "")))
+        self.assertEqual(samples, {"pull": {"FerroMQ": [1285]}})
+        with self.assertRaisesRegex(FiguresError, "no table with the columns"):
+            list(readers.instructions(Output(table.replace("message", "batch"), "")))
+
+    def test_a_run_without_messages_is_refused(self) -> None:
+        runs = {"server": "stock", "others_cores": 0, "runs": [{"messages": 0, "errors": {"2": 9}}]}
+        printed = "A table.\n" + json.dumps({"states": [], "runs": [runs]})
+        with self.assertRaisesRegex(FiguresError, "no message succeeded"):
+            list(readers.comparison(Output(printed, "")))
