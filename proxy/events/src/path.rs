@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use json::path::{self as syntax, Selector, Step};
 use json::scan::{self, Member};
 
-use crate::event::{DataForm, Event};
+use crate::event::{Data, DataForm, Event};
 use crate::failure::{Failure, check_length};
 
 /// Limit (Flow steps): Values that one path with wildcards selects.
@@ -18,22 +18,25 @@ const SELECTED_MAX: usize = 100_000;
 /// value several times.
 const SCANNED_BYTES_MAX: usize = 256 << 20;
 
-/// An event that is prepared for several paths. The top level of its data is scanned only once.
+/// An event that is prepared for several paths. The top level of its data is scanned at most once.
 #[derive(Debug)]
 pub struct View<'e> {
     pub event: &'e Event,
     form: OnceCell<DataForm<'e>>,
+    /// The data, unless paths read other JSON in its place. Its validation has usually found its members.
+    stored: Option<&'e Data>,
     members: OnceCell<Vec<Member<'e>>>,
 }
 
 impl<'e> View<'e> {
     pub fn new(event: &'e Event) -> Self {
-        Self { event, form: OnceCell::new(), members: OnceCell::new() }
+        let stored = event.data.as_ref().filter(|data| data.decoded().is_none());
+        Self { event, form: OnceCell::new(), stored, members: OnceCell::new() }
     }
 
     /// A view of the event with other data, which must be valid JSON.
     pub fn with_json(event: &'e Event, json: &'e str) -> Self {
-        Self { event, form: DataForm::Json(json).into(), members: OnceCell::new() }
+        Self { event, form: DataForm::Json(json).into(), stored: None, members: OnceCell::new() }
     }
 
     /// The data of the event. JSON has no white space around it.
@@ -45,12 +48,26 @@ impl<'e> View<'e> {
     }
 
     fn member(&self, json: &'e str, key: &str) -> Option<&'e str> {
+        if let Some(outline) = self.stored.and_then(Data::outline) {
+            return outline.get(json, key);
+        }
+
         let members = self.members.get_or_init(|| {
             let mut members = Vec::with_capacity(24);
             members.extend(scan::members(json));
             members
         });
         members.iter().rfind(|member| member.has_key(key)).map(|member| member.value)
+    }
+
+    /// Follows steps that each select one key or index in a value of the data.
+    fn descend(&self, json: &'e str, steps: &[Step]) -> Option<&'e str> {
+        steps.iter().try_fold(json, |json, step| match step.selectors.first()? {
+            Selector::Key(key) if self.stored.is_some_and(Data::has_unique_keys) => {
+                scan::members(json).find(|member| member.has_key(key)).map(|member| member.value)
+            }
+            selector => one(json, selector),
+        })
     }
 
     /// An attribute, or a property of a plain message whose name cannot be an attribute.
@@ -198,8 +215,8 @@ impl Path {
         match view.data() {
             DataForm::Json(json) if self.is_singular => {
                 let found = match rest.first().and_then(Step::key) {
-                    Some(key) => view.member(json, key).and_then(|it| descend(it, &rest[1..])),
-                    None => descend(json, rest),
+                    Some(key) => view.member(json, key).and_then(|it| view.descend(it, &rest[1..])),
+                    None => view.descend(json, rest),
                 };
                 Ok(found.map(|json| Found::Json(json.into())))
             }
@@ -274,11 +291,7 @@ pub fn closing(text: &str, bracket: u8) -> Option<usize> {
     None
 }
 
-/// Follows steps that each select one key or index. Of duplicate keys, the last one counts.
-fn descend<'a>(json: &'a str, steps: &[Step]) -> Option<&'a str> {
-    steps.iter().try_fold(json, |json, step| one(json, step.selectors.first()?))
-}
-
+/// The value at one key or index. Of duplicate keys, the last one counts.
 fn one<'a>(json: &'a str, selector: &Selector) -> Option<&'a str> {
     match selector {
         Selector::Key(key) => {

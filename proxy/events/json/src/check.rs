@@ -2,6 +2,7 @@
 
 use crate::hash;
 use crate::lexer::{JsonError, Lexer, Read, unescape};
+use crate::outline::Outline;
 
 /// Whether the keys of each object differ.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,10 +17,13 @@ const FEW_KEYS: usize = 32;
 
 /// Accepts the same texts as [`crate::parse()`].
 pub fn check(text: &str) -> Result<Keys, JsonError> {
-    let mut checker = Checker { lexer: Lexer { text, at: 0 }, keys: Vec::new(), twins: false };
-    checker.value(0)?;
-    checker.lexer.end()?;
-    Ok(if checker.twins { Keys::Twins } else { Keys::Unique })
+    Checker::run(text, None).map(|checker| checker.keys)
+}
+
+/// Like [`check`]. The same pass finds the outline of an object, unless it has very many members.
+pub fn check_with_outline(text: &str) -> Result<(Keys, Option<Outline>), JsonError> {
+    let outline = text.trim_ascii_start().starts_with('{').then(Outline::new);
+    Checker::run(text, outline).map(|checker| (checker.keys, checker.outline))
 }
 
 /// Whether `text` is JSON that stays within [`crate::DEPTH_MAX`] when it is nested in `levels` objects.
@@ -28,67 +32,105 @@ pub fn is_embeddable(text: &str, levels: usize) -> bool {
     check(text).is_ok() && check(&nested()).is_ok()
 }
 
-struct Checker<'a> {
-    lexer: Lexer<'a>,
+struct Checker {
     /// The hashed keys of the objects that are open.
-    keys: Vec<u64>,
-    twins: bool,
+    hashes: Vec<u64>,
+    keys: Keys,
+    outline: Option<Outline>,
 }
 
-impl Checker<'_> {
-    fn value(&mut self, depth: usize) -> Read<()> {
-        match self.lexer.token() {
-            Some(b'"') => self.lexer.string(|_, _, _| {}),
-            Some(b'{') => self.object(depth),
-            Some(b'[') => self.array(depth),
-            _ => self.lexer.literal(),
-        }
+/// Each array and object is read with a lexer of its own, whose position can then stay in a register. Their functions
+/// return the position after the closing bracket.
+impl Checker {
+    fn run(text: &str, outline: Option<Outline>) -> Read<Self> {
+        let mut checker =
+            Self { hashes: Vec::with_capacity(FEW_KEYS), keys: Keys::Unique, outline };
+        let mut lexer = Lexer { text, at: 0 };
+        checker.value(&mut lexer, 0)?;
+        lexer.end().map(|()| checker)
     }
 
-    fn array(&mut self, depth: usize) -> Read<()> {
-        let mut has_more = self.lexer.open(depth, b']')?;
-        while has_more {
-            self.value(depth + 1)?;
-            has_more = self.lexer.more(b']')?;
+    #[inline(always)]
+    fn value(&mut self, lexer: &mut Lexer<'_>, depth: usize) -> Read<()> {
+        match lexer.token() {
+            Some(b'"') => lexer.string(|_, _, _| {})?,
+            Some(b'{') => lexer.at = self.object(lexer.text, lexer.at, depth)?,
+            Some(b'[') => lexer.at = self.array(lexer.text, lexer.at, depth)?,
+            _ => lexer.literal()?,
         }
         Ok(())
     }
 
-    fn object(&mut self, depth: usize) -> Read<()> {
-        let first = self.keys.len();
-        let mut has_more = self.lexer.open(depth, b'}')?;
+    fn array(&mut self, text: &str, at: usize, depth: usize) -> Read<usize> {
+        let mut lexer = Lexer { text, at };
+        let mut has_more = lexer.open(depth, b']')?;
         while has_more {
-            self.key(first)?;
-            self.value(depth + 1)?;
-            has_more = self.lexer.more(b'}')?;
+            self.value(&mut lexer, depth + 1)?;
+            has_more = lexer.more(b']')?;
         }
-        let keys = &mut self.keys[first..];
-        if keys.len() > FEW_KEYS {
-            keys.sort_unstable();
-            self.twins |= keys.windows(2).any(|pair| pair[0] == pair[1]);
-        }
-        self.keys.truncate(first);
-        Ok(())
+        Ok(lexer.at)
     }
 
-    /// Reads a key with its colon. The keys of its object begin at index `first`.
-    fn key(&mut self, first: usize) -> Read<()> {
-        let start = self.lexer.key_start()?;
-        let mut has_escapes = false;
-        self.lexer.string(|_, _, _| has_escapes = true)?;
-        let key = start + 1..self.lexer.at - 1;
-        let hash = match has_escapes {
-            // An escaped key must get the same hash as its plain spelling.
-            true => hash::bytes(0, unescape(&self.lexer.text[key]).as_bytes()),
-            false => hash::bytes(0, &self.lexer.text.as_bytes()[key]),
-        };
-        let others = &self.keys[first..];
-        if others.len() <= FEW_KEYS {
-            self.twins |= others.contains(&hash);
+    fn object(&mut self, text: &str, at: usize, depth: usize) -> Read<usize> {
+        let mut lexer = Lexer { text, at };
+        let first = self.hashes.len();
+        let mut seen = 0;
+
+        let mut has_more = lexer.open(depth, b'}')?;
+        while has_more {
+            let key_start = lexer.key_start()? + 1;
+            let mut has_escapes = false;
+            lexer.string(|_, _, _| has_escapes = true)?;
+            let key_end = lexer.at - 1;
+            let hash = match has_escapes {
+                true => hash_of_escaped(&text[key_start..key_end]),
+                false => hash::bytes(0, &text.as_bytes()[key_start..key_end]),
+            };
+            self.add_key(hash, first, &mut seen);
+
+            lexer.colon()?;
+            lexer.token();
+            let value_start = lexer.at;
+            self.value(&mut lexer, depth + 1)?;
+            if depth == 0 {
+                let key = key_start - at..key_end - at;
+                let value = value_start - at..lexer.at - at;
+                self.outline.take_if(|outline| outline.add(key, has_escapes, value).is_none());
+            }
+            has_more = lexer.more(b'}')?;
         }
-        self.keys.push(hash);
-        self.lexer.colon()
+
+        let hashes = &mut self.hashes[first..];
+        if hashes.len() > FEW_KEYS {
+            hashes.sort_unstable();
+            if hashes.windows(2).any(|pair| pair[0] == pair[1]) {
+                self.keys = Keys::Twins;
+            }
+        }
+        self.hashes.truncate(first);
+        Ok(lexer.at)
     }
+
+    /// The keys of the object begin at index `first`, and `seen` has a bit for each of them. Most keys find their bit
+    /// clear, and need no comparison.
+    #[inline]
+    fn add_key(&mut self, hash: u64, first: usize, seen: &mut u64) {
+        let bit = 1 << (hash % 64);
+        if *seen & bit != 0
+            && self.hashes.len() - first <= FEW_KEYS
+            && self.hashes[first..].contains(&hash)
+        {
+            self.keys = Keys::Twins;
+        }
+        *seen |= bit;
+        self.hashes.push(hash);
+    }
+}
+
+/// An escaped key must get the same hash as its plain spelling.
+#[cold]
+fn hash_of_escaped(raw: &str) -> u64 {
+    hash::bytes(0, unescape(raw).as_bytes())
 }
 
 #[cfg(test)]
@@ -145,6 +187,37 @@ mod tests {
             (format!("{{{},\"50\":1}}", many.join(",")), Keys::Twins),
         ] {
             assert_eq!(check(&text), Ok(keys), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_outline_finds_the_last_member_with_a_key() {
+        let text =
+            "\n { \"a\" : [1, {\"b\": 2}] ,\"\\u00e4\":\"x\",\"c\":{\"d\":1},\"c\":null,\"\":0 } ";
+        let outline = check_with_outline(text).unwrap().1.unwrap();
+        for (key, value) in [
+            ("a", Some(r#"[1, {"b": 2}]"#)),
+            ("ä", Some(r#""x""#)),
+            ("c", Some("null")),
+            ("", Some("0")),
+            ("b", None),
+            ("d", None),
+            ("\\u00e4", None),
+        ] {
+            assert_eq!(outline.get(text.trim_ascii(), key), value, "{key}");
+        }
+    }
+
+    #[test]
+    fn only_an_object_with_few_members_has_an_outline() {
+        let object = |count: usize| {
+            let members: Vec<_> = (0..count).map(|key| format!("\"{key}\":0")).collect();
+            format!("{{{}}}", members.join(","))
+        };
+        for (text, has_outline) in
+            [(object(64), true), (object(65), false), (format!("[{}]", object(1)), false)]
+        {
+            assert_eq!(check_with_outline(&text).unwrap().1.is_some(), has_outline, "{text}");
         }
     }
 

@@ -18,12 +18,15 @@ pub(crate) type Read<T> = Result<T, JsonError>;
 #[inline]
 pub fn plain_end(bytes: &[u8], mut at: usize) -> usize {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
-    // Sets the high bit of the first byte that is below a limit; the bits of later bytes have no meaning.
-    let below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word;
     while let Some(word) = bytes.get(at..).and_then(|rest| rest.first_chunk()) {
         let word = u64::from_le_bytes(*word);
-        let is = |byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
-        let found = (is(b'"') | is(b'\\') | below(word, 0x20)) & (ONES << 7);
+        // Sets the high bit of the first ASCII byte that is below a limit after some of its bits are flipped. The bits
+        // of later bytes have no meaning.
+        let below = |flipped: u8, limit: u8| {
+            (word ^ (ONES * u64::from(flipped))).wrapping_sub(ONES * u64::from(limit))
+        };
+        // Flipping one bit exchanges the quote with the blank, which directly follows the control characters.
+        let found = (below(b'"' ^ b' ', b' ' + 1) | below(b'\\', 1)) & !word & (ONES << 7);
         if found != 0 {
             return at + found.trailing_zeros() as usize / 8;
         }
@@ -58,6 +61,7 @@ pub(crate) struct Lexer<'a> {
 
 impl Lexer<'_> {
     #[cold]
+    #[inline]
     fn error(&self, what: &'static str) -> JsonError {
         JsonError { at: self.at, what }
     }
@@ -70,10 +74,14 @@ impl Lexer<'_> {
     /// Skips white space, and returns the first byte of the next token.
     #[inline]
     pub(crate) fn token(&mut self) -> Option<u8> {
-        while matches!(self.peek(), Some(b' ' | b'\n' | b'\r' | b'\t')) {
-            self.at += 1;
+        loop {
+            match self.peek() {
+                // One comparison decides the usual case.
+                Some(byte) if byte > b' ' => return Some(byte),
+                Some(b' ' | b'\n' | b'\r' | b'\t') => self.at += 1,
+                other => return other,
+            }
         }
-        self.peek()
     }
 
     #[inline]
@@ -128,7 +136,7 @@ impl Lexer<'_> {
     }
 
     /// Reads a number, `true`, `false` or `null`.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn literal(&mut self) -> Read<()> {
         let rest = &self.text.as_bytes()[self.at..];
         self.at += match rest {
@@ -141,6 +149,7 @@ impl Lexer<'_> {
         Ok(())
     }
 
+    #[inline(always)]
     fn number(&mut self) -> Read<()> {
         self.at += usize::from(self.peek() == Some(b'-'));
         match self.peek() {
@@ -162,6 +171,7 @@ impl Lexer<'_> {
         Ok(())
     }
 
+    #[inline]
     fn digits(&mut self) -> Read<()> {
         let start = self.at;
         while matches!(self.peek(), Some(b'0'..=b'9')) {
@@ -171,7 +181,7 @@ impl Lexer<'_> {
     }
 
     /// Reads a string. `on_escape` gets the positions of the start and the end of each escape, and its character.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn string(&mut self, mut on_escape: impl FnMut(usize, usize, char)) -> Read<()> {
         self.at += 1;
         loop {
@@ -182,9 +192,11 @@ impl Lexer<'_> {
                     return Ok(());
                 }
                 Some(b'\\') => {
-                    let start = self.at;
-                    let character = self.escaped()?;
-                    on_escape(start, self.at, character);
+                    // A reference to `self` in this call would keep its position out of a register.
+                    let mut escape = Lexer { ..*self };
+                    let character = escape.escaped()?;
+                    on_escape(self.at, escape.at, character);
+                    self.at = escape.at;
                 }
                 Some(_) => return Err(self.error("a control character must be escaped")),
                 None => return Err(self.error("unterminated string")),

@@ -5,13 +5,20 @@ use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use json::Outline;
 
 /// Bytes, looked through once: whoever asks whether they are JSON asks for all others.
 #[derive(Clone, Default)]
 pub struct Data {
     bytes: Bytes,
-    shape: OnceLock<Shape>,
+    findings: OnceLock<Findings>,
     decoded: Option<Arc<Result<Self, String>>>,
+}
+
+#[derive(Clone)]
+struct Findings {
+    shape: Shape,
+    outline: Option<Outline>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,14 +56,35 @@ impl Data {
     }
 
     pub(crate) fn shape(&self) -> Shape {
-        *self.shape.get_or_init(|| match std::str::from_utf8(&self.bytes) {
-            Err(_) => Shape::Bytes,
-            Ok(text) => match json::check(text) {
-                Ok(json::Keys::Unique) => Shape::Json,
-                Ok(json::Keys::Twins) => Shape::JsonWithTwins,
-                Err(_) => Shape::Text,
-            },
-        })
+        self.findings().shape
+    }
+
+    /// The places of the members, if the bytes are a JSON object that has an outline.
+    pub(crate) fn outline(&self) -> Option<&Outline> {
+        self.findings().outline.as_ref()
+    }
+
+    /// The bytes and their shape, if they are UTF-8.
+    pub(crate) fn text(&self) -> Option<(&str, Shape)> {
+        let text = str::from_utf8(&self.bytes).ok()?;
+        Some((text, self.findings.get_or_init(|| Findings::of(Some(text))).shape))
+    }
+
+    fn findings(&self) -> &Findings {
+        self.findings.get_or_init(|| Findings::of(str::from_utf8(&self.bytes).ok()))
+    }
+}
+
+impl Findings {
+    /// `text` is `None` for bytes that are not UTF-8.
+    fn of(text: Option<&str>) -> Self {
+        let (shape, outline) = match text.map(json::check_with_outline) {
+            None => (Shape::Bytes, None),
+            Some(Err(_)) => (Shape::Text, None),
+            Some(Ok((json::Keys::Unique, outline))) => (Shape::Json, outline),
+            Some(Ok((json::Keys::Twins, outline))) => (Shape::JsonWithTwins, outline),
+        };
+        Self { shape, outline }
     }
 }
 
@@ -70,7 +98,7 @@ impl Deref for Data {
 
 impl<B: Into<Bytes>> From<B> for Data {
     fn from(bytes: B) -> Self {
-        Self { bytes: bytes.into(), shape: OnceLock::new(), decoded: None }
+        Self { bytes: bytes.into(), findings: OnceLock::new(), decoded: None }
     }
 }
 

@@ -118,8 +118,8 @@ impl Event {
     /// The data as it is stored and delivered.
     pub fn stored_form(&self) -> DataForm<'_> {
         let Some(data) = &self.data else { return DataForm::None };
-        let Ok(text) = std::str::from_utf8(data) else { return DataForm::Bytes(data) };
-        match (data.shape(), self.says_json()) {
+        let Some((text, shape)) = data.text() else { return DataForm::Bytes(data) };
+        match (shape, self.says_json()) {
             (Shape::Bytes, _) => DataForm::Bytes(data),
             (_, false) => DataForm::Text(text),
             (Shape::Json | Shape::JsonWithTwins, true) => DataForm::Json(text),
