@@ -67,11 +67,11 @@ SECTIONS = [
     rocketmq("one", 1.5, warmup=20),
     rocketmq("pull", 2, warmup=15),
     # At 500 messages a second, a JVM needs this long to compile the path of a message.
-    rocketmq("e2e", 2.5, warmup=60, seconds=5),
+    rocketmq("e2e", 3.5, warmup=120, seconds=5),
     rocketmq("sync", 2.5, warmup=15),
     rocketmq("sync-1", 2.5, warmup=20),
     rocketmq("sync-16", 2.5, warmup=20),
-    rocketmq("lagging-disk", 5, warmup=12),
+    rocketmq("lagging-disk", 6, warmup=12),
     kafka("kafka", 3.5, "large,read,small", 200_000),
     kafka("kafka-options", 4, "lz4,atomic,latency", 200_000),
     kafka("kafka-services", 3, "services", 100_000),
