@@ -173,6 +173,10 @@ impl Event {
 
 /// Whether a content type means JSON: `application/json`, `text/json`, `application/geo+json; charset=utf-8`.
 pub fn is_json(content_type: &str) -> bool {
+    if content_type == "application/json" {
+        return true;
+    }
+
     let essence = content_type.split(';').next().unwrap_or_default().trim();
     let subtype = essence.rsplit('/').next().unwrap_or_default();
     let suffix = subtype.rsplit('+').next().unwrap_or_default();

@@ -47,6 +47,8 @@ struct Message<'a> {
     /// Whether a property is one of the attributes that every event has.
     claims_event: bool,
     has_hidden_attributes: bool,
+    /// Whether there is a tag, or a property that is not reserved. Other properties become neither extensions nor headers.
+    has_headers: bool,
     /// The id in the copy of a Kafka record that is not an event.
     hidden_id: Option<&'a str>,
 }
@@ -132,6 +134,8 @@ impl<'a> Message<'a> {
             message.claims_event |=
                 matches!(name, "CE_id" | "CE_source" | "CE_type" | "CE_specversion");
             message.has_hidden_attributes |= name.starts_with(HIDDEN_PREFIX);
+            message.has_headers =
+                message.has_headers || name == property::TAGS || !properties::is_reserved(name);
         }
 
         let Body { value, long_key, long_headers } = Body::with_mark(message.mark, body);
@@ -286,7 +290,7 @@ impl<'a> Message<'a> {
 
     fn plain(&self, topic: &str) -> Result<(Event, Key), EventError> {
         let id = self.hidden_id.or(self.id).ok_or(EventError::Missing("id"))?;
-        let mut event = Event::new(id, format!("/topics/{topic}"), PLAIN);
+        let mut event = Event::new(id, ["/topics/", topic].concat(), PLAIN);
 
         // A tag that no attribute can hold is kept like other headers.
         if let Some(tag) = self.tag {
@@ -304,11 +308,16 @@ impl<'a> Message<'a> {
             event.set(PARTITION_KEY, &key_attribute(group.as_bytes()))?;
         }
 
-        for (name, value) in named(self.properties).filter(|(name, _)| self.is_visible(name)) {
+        for (name, value) in self.possible_headers().filter(|(name, _)| self.is_visible(name)) {
             event.keep(name, value);
         }
         event.data = (!self.is_null).then(|| self.value.clone().into());
         Ok((event, long_key.map_or(Key::Attribute, Key::Shown)))
+    }
+
+    /// All properties, or none if they are known to be only those of brokers and clients.
+    fn possible_headers(&self) -> impl Iterator<Item = (&'a str, &'a [u8])> + use<'a> {
+        named(if self.has_headers { self.properties } else { &[] })
     }
 
     /// The event of a Kafka record shows no property that is not one of its headers.
@@ -325,7 +334,7 @@ impl<'a> Message<'a> {
             None => !is_rewritten(name) && (name == property::TAGS || !is_private(name)),
         };
 
-        for (name, value) in named(self.properties) {
+        for (name, value) in self.possible_headers() {
             if is_kept(name)
                 && records::is_shared(name)
                 && let Ok(value) = std::str::from_utf8(value)
