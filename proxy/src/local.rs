@@ -11,11 +11,11 @@ use backend::message_types::{self, MessageTypes};
 use backend::route::{Holder, Route};
 use backend::{Backend, Failed, PoppedMessages, refused};
 use broker_core::access::quotas;
-use broker_core::answer::THREADS_PER_CONNECTION_MAX;
 use broker_core::broker::Broker;
 use broker_core::consume::read_queues;
 use broker_core::pop::{self, ack, take};
 use broker_core::produce::group::{self, Refused, Stored};
+use broker_core::threads::Threads;
 use broker_state::pops::ledger::{Run, Runs};
 use futures_util::future::BoxFuture;
 use parking_lot::{Mutex, RwLockReadGuard};
@@ -28,14 +28,15 @@ use protocol::reply::{Refusal, ReplyCode};
 use remoting::in_process::InProcess;
 use remoting::pool::Pool;
 use remoting::process::Shutdown;
-use tokio::sync::{Semaphore, mpsc};
+use remoting::unread::Unread;
+use tokio::sync::mpsc;
 
 /// Connects to `broker` until `shutdown`. The receiver yields the requests that the broker sends to the proxy.
 pub fn backend(
     broker: Arc<Broker>,
     shutdown: Shutdown,
 ) -> (Backend, mpsc::Receiver<Command<'static>>) {
-    let threads = Arc::new(Semaphore::new(THREADS_PER_CONNECTION_MAX));
+    let threads = Threads::new(Unread::default());
     let direct = Direct { broker, threads, routes: Mutex::default() };
     let (local, requests) = Local::new(Box::new(direct), shutdown);
     (Backend::Local(local), requests)
@@ -47,7 +48,7 @@ const ROUTES_MAX: usize = 64;
 struct Direct {
     broker: Arc<Broker>,
     /// The permits for reads that wait for the disk.
-    threads: Arc<Semaphore>,
+    threads: Arc<Threads>,
     /// Topics with the same read queues, write queues and permission have the same route.
     routes: Mutex<BTreeMap<[i32; 3], Arc<Route>>>,
 }

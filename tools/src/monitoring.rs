@@ -126,6 +126,7 @@ impl Monitoring {
         let health = Health::new(shutdown.clone());
         let registry = Registry::new(SERIES_MAX);
         registry.add([], process::write);
+        registry.add([], remoting::unread::write_metrics);
         let config = otlp::Config::read(&variable, &remoting::process::host_name());
         let exporter = Exporter::start(&config, &registry, clock::now_ns);
         // Without a tracer, the broker does not inspect messages for a trace context.
@@ -239,6 +240,7 @@ pub(crate) fn all_metrics() -> impl Iterator<Item = &'static telemetry::Metric> 
         telemetry::process::METRICS,
         otlp::METRICS,
         remoting::latency::METRICS,
+        remoting::unread::METRICS,
         remoting::unsigned::METRICS,
         broker_state::metrics::names::METRICS,
         proxy::metrics::METRICS,

@@ -4,22 +4,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{Need, Principal};
-use broker_state::error::{defect, failed, not_durable};
+use broker_state::error::{failed, not_durable};
 use protocol::fields::Header;
 use protocol::frame::{Command, FRAME_BYTES_MAX};
 use protocol::header::Empty;
 use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
-use remoting::blocking::spawn_blocking;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use remoting::peer::Peer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::Semaphore;
 
 use crate::broker::Broker;
 use crate::commit;
 use crate::commit::Committed;
+use crate::threads::Threads;
 
 /// A request with whoever asks and whoever is asked.
 #[derive(Debug, Clone, Copy)]
@@ -36,15 +35,8 @@ pub struct Context<'a> {
     pub flushes: bool,
     /// Who asks; nobody where nobody is asked who they are.
     pub principal: Option<&'a Principal>,
-    /// One permit for each answer of this connection that a thread works on, or that is not taken yet.
-    pub threads: &'a Arc<Semaphore>,
+    pub threads: &'a Arc<Threads>,
 }
-
-/// Limit (Connections): Responses for one connection that background threads prepare concurrently.
-///
-/// A thread holds the data that it has read until the response is written, and all connections
-/// share the threads.
-pub const THREADS_PER_CONNECTION_MAX: usize = 32;
 
 /// How most requests end.
 pub type Outcome = Result<Command<'static>, Refusal>;
@@ -184,9 +176,8 @@ pub(crate) fn on_thread(
     let needs_copies = context.needs_copies;
     let flushes = context.flushes;
     async move {
-        let _permit = threads.acquire().await.expect("it is never closed");
         let shared = threads.clone();
-        let work = spawn_blocking(move || {
+        let work = move || {
             let broker = &broker;
             let peer = &peer;
             let request = &request;
@@ -204,8 +195,8 @@ pub(crate) fn on_thread(
                 threads,
             };
             handler(&context)
-        });
-        work.await.map_err(|_| defect())?
+        };
+        threads.run(work, |reply| reply.body.len()).await
     }
 }
 

@@ -25,5 +25,6 @@ pub mod request;
 pub mod session;
 #[cfg(test)]
 mod testing;
+pub mod threads;
 pub mod traces;
 pub mod transaction;

@@ -23,12 +23,12 @@ use remoting::peer::Peer;
 use remoting::process::Shutdown;
 use remoting::server::{Server, Service};
 use remoting::workers::Workers;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tracing::error;
 
 use crate::access::connections::ConnectionPermit;
 use crate::access::{Guard, quotas};
-use crate::answer::{Context, THREADS_PER_CONNECTION_MAX};
+use crate::answer::Context;
 use crate::broker::Broker;
 use crate::commit;
 use crate::forward;
@@ -37,6 +37,7 @@ use crate::placement::{self, Check, NewTopics};
 use crate::produce::group::with_exact_code;
 use crate::produce::send::{Added, BEHIND_MAX, SendBatch};
 use crate::request::{Find, Request, Run};
+use crate::threads::Threads;
 
 /// Opens the sessions of a broker. Its methods are not generic, so the loop of a connection is
 /// compiled in this crate.
@@ -75,7 +76,7 @@ pub struct Session {
     peer: Arc<Peer>,
     sends: SendBatch,
     guard: Guard,
-    threads: Arc<Semaphore>,
+    threads: Arc<Threads>,
     /// Whether the peer came through the port that is for sends only.
     fast: bool,
     /// A request that waits for the end of a pause. It must not overtake earlier requests.
@@ -103,7 +104,7 @@ impl Service for Sessions {
             peer: peer.clone(),
             sends: SendBatch::new(broker, peer),
             guard: Guard::new(&broker.config.load()),
-            threads: Arc::new(Semaphore::new(THREADS_PER_CONNECTION_MAX)),
+            threads: Threads::new(peer.unread.clone()),
             fast: peer.local.port().checked_add(2) == Some(broker.store_host.port()),
             held: None,
             checked: None,

@@ -222,6 +222,7 @@ pub fn consume_directly(context: &Context<'_>) -> impl Future<Output = Outcome> 
     let permit = Permit::of(context);
     let fields = context.request.fields.clone().into_owned();
     let request: Result<ConsumeMessageDirectly, _> = context.header();
+    let threads = context.threads.clone();
     async move {
         let request = request?;
         let group = request.consumer_group;
@@ -250,7 +251,7 @@ pub fn consume_directly(context: &Context<'_>) -> impl Future<Output = Outcome> 
         }
         let code = RequestCode::ConsumeMessageDirectly;
         let reader = Reader::new(member.language, member.version);
-        let records = Reader::converted(Some(reader), vec![record], 0).await?;
+        let records = Reader::converted(Some(reader), vec![record], 0, &threads).await?;
         ask(&member, question(code, fields, records.concat())).await
     }
 }

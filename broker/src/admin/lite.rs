@@ -104,7 +104,7 @@ pub fn lite_topic(context: &Context<'_>, out: &mut Outbox) {
         let route = assignment::route(&broker, &nameservers, &parent_topic).await;
         let owner = route.and_then(|route| owner(&route, &lite_topic));
         let sharding_to_broker = owner.is_none_or(|owner| owner == broker.config.load().name);
-        let _permit = threads.acquire().await.expect("it is never closed");
+        let _permit = threads.permit().await;
         let read = spawn_blocking(move || {
             let queue = light::lite_queue(&parent_topic, &lite_topic);
             body(&GetLiteTopicInfoResponseBody {

@@ -33,3 +33,4 @@ mod swap;
 mod tiered;
 mod timers;
 mod topics;
+mod unread;

@@ -16,6 +16,8 @@ pub struct Rules {
     pub connections_per_address: usize,
     /// The networks whose PROXY protocol headers are trusted. `None` trusts every sender.
     pub trusted_proxies: Option<Vec<IpNet>>,
+    /// The limit of the whole process on [unread responses](crate::unread). `None` keeps the default.
+    pub unread_bytes_max: Option<usize>,
 }
 
 /// Counts the open connections of each client address.

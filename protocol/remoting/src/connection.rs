@@ -28,6 +28,7 @@ use crate::oversized;
 use crate::peer::Peer;
 use crate::process::Shutdown;
 use crate::rare_event::RareEvent;
+use crate::unread::Held;
 
 /// A connection is closed after this time without traffic, unless it is paused or has pending
 /// responses. Unit tests use a shorter time.
@@ -112,6 +113,8 @@ pub(crate) enum Failure {
     Io(#[from] std::io::Error),
     #[error("the peer has stopped reading from the connection")]
     Stalled,
+    #[error("the unread responses of all connections exceed their limit")]
+    Evicted,
 }
 
 /// The stream of a connection that its session has handed over, and the unprocessed input.
@@ -196,6 +199,12 @@ impl Future for PendingResponse {
         let arrived = self.arrived;
         self.answer.as_mut().poll(cx).map(|chunk| ReadyResponse { request_bytes, arrived, chunk })
     }
+}
+
+/// The state of a write that the socket has not accepted at once.
+struct Blocked {
+    has_input_ended: bool,
+    held: Held,
 }
 
 struct Connection<T> {
@@ -483,14 +492,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     }
 
     /// Writes the buffered output. Fails if the peer accepts no data for `IDLE_MAX`, or for
-    /// `DRAIN_MAX` during shutdown.
+    /// `DRAIN_MAX` during shutdown, or if the process needs the memory of the output.
     async fn write_all(&mut self, peer: &Peer, shutdown: &Shutdown) -> Result<(), Failure> {
         // Most of the time the socket takes everything at once, and no timer is needed.
         if let Some(outcome) = self.write().now_or_never() {
             return outcome;
         }
 
-        let mut ended = false;
+        let mut blocked = Blocked { has_input_ended: false, held: Held::default() };
+        self.count_unread(peer, &mut blocked);
+        let mut evicted = peer.unread.evicted();
         self.dispatch_replies(peer)?;
 
         loop {
@@ -502,7 +513,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 }
             };
             tokio::select! {
-                outcome = poll_fn(|cx| self.poll_exchange(cx, peer, &mut ended)) => return outcome,
+                outcome = poll_fn(|cx| self.poll_exchange(cx, peer, &mut blocked)) => return outcome,
+                () = &mut evicted => return Err(Failure::Evicted),
                 () = limit => {}
             }
             if self.written == before || shutdown.is_cancelled() {
@@ -511,28 +523,38 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
+    /// Counts the output, and the input that waits behind it.
+    fn count_unread(&self, peer: &Peer, blocked: &mut Blocked) {
+        peer.unread.grow(&mut blocked.held, self.out.now.len() + self.input.len());
+    }
+
     /// Writes the output and, while the write is blocked, buffers input until the peer's stream has
-    /// `ended`. Without this, two peers that both write before they read would deadlock.
+    /// ended. Without this, two peers that both write before they read would deadlock.
     fn poll_exchange(
         &mut self,
         cx: &mut Context<'_>,
         peer: &Peer,
-        ended: &mut bool,
+        blocked: &mut Blocked,
     ) -> Poll<Result<(), Failure>> {
+        let before = self.written;
         if let Poll::Ready(outcome) = self.poll_write(cx) {
             return Poll::Ready(outcome);
         }
+        if self.written > before {
+            peer.unread.progressed();
+        }
 
-        while !*ended && self.input.len() < BLOCKED_INPUT_BYTES_MAX {
+        while !blocked.has_input_ended && self.input.len() < BLOCKED_INPUT_BYTES_MAX {
             self.reserve();
             let read = std::pin::pin!(self.stream.read_buf(&mut self.input)).poll(cx);
             let Poll::Ready(read) = read else { break };
-            *ended = read? == 0;
+            blocked.has_input_ended = read? == 0;
             peer.received();
             self.has_more_frames = true;
             self.out.alone = false;
             self.dispatch_replies(peer)?;
         }
+        self.count_unread(peer, blocked);
         Poll::Pending
     }
 
@@ -785,6 +807,25 @@ mod tests {
         let (mut ours, _, _shutdown, task) = serve(1 << 20);
         ours.write_all(&requests(1)).await.unwrap();
         task.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_reads_nothing_is_closed_when_others_need_the_memory() {
+        let [unread, other] = crate::unread::tests::connections(1 << 20);
+        let (mut ours, theirs) = tokio::io::duplex(1024);
+        let nobody = ([127, 0, 0, 1], 1).into();
+        let (mut peer, commands) = Peer::new(nobody, nobody);
+        peer.unread = unread;
+        let peer = Arc::new(peer);
+        let session = Answers(8 << 20, Arc::default());
+        let running = run(theirs, requests(1), session, peer.clone(), commands, Shutdown::new());
+        let mut running = Box::pin(running);
+        assert!((&mut running).now_or_never().is_none(), "one response may exceed the limit");
+        ours.read_exact(&mut [0; 4]).await.unwrap();
+
+        let _held = other.hold(2 << 20);
+        assert!(running.now_or_never().is_some());
+        assert!(peer.is_closed());
     }
 
     /// Counts requests and never answers them.

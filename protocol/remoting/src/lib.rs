@@ -25,6 +25,7 @@ pub mod server;
 pub mod settings;
 pub mod thread_key;
 pub mod tls;
+pub mod unread;
 pub mod unsigned;
 pub mod users;
 pub mod workers;

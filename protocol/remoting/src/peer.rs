@@ -15,6 +15,7 @@ use tracing::warn;
 
 use crate::clock;
 use crate::socket::SILENCE_MAX;
+use crate::unread::{Held, Unread};
 
 /// Commands waiting to be written to one peer.
 const OUTGOING_MAX: usize = 1024;
@@ -32,8 +33,12 @@ pub struct Peer {
     pub is_inside: bool,
     /// The user named in the peer's verified certificate.
     pub(crate) certified: Option<Arc<str>>,
+    /// The responses that the peer has not read. They are counted only if the peer has opened the connection.
+    pub unread: Unread,
+    /// The count of the client for which this connection fetches responses.
+    forwards_to: OnceLock<Unread>,
     outgoing: mpsc::Sender<Command<'static>>,
-    waiting: Mutex<HashMap<i32, oneshot::Sender<Command<'static>>, BuildHasherDefault<IdHasher>>>,
+    waiting: Mutex<HashMap<i32, oneshot::Sender<Reply>, BuildHasherDefault<IdHasher>>>,
     next_opaque: AtomicI32,
     closed: AtomicBool,
     /// Counts the reads that returned data.
@@ -41,6 +46,13 @@ pub struct Peer {
     unanswered: Mutex<Option<Unanswered>>,
     /// The task of a connection that this process has opened.
     pub(crate) task: OnceLock<AbortHandle>,
+}
+
+/// A response that its caller has not taken yet.
+#[derive(Debug)]
+struct Reply {
+    command: Command<'static>,
+    _held: Held,
 }
 
 /// Hashes the ids of calls. This process chooses them, so a peer cannot cause collisions.
@@ -113,6 +125,8 @@ impl Peer {
             local,
             is_inside: false,
             certified: None,
+            unread: Unread::default(),
+            forwards_to: OnceLock::new(),
             outgoing,
             waiting: Mutex::default(),
             next_opaque: AtomicI32::new(1),
@@ -135,6 +149,11 @@ impl Peer {
     /// identifies the user.
     pub fn certified_user(&self, request: &Command<'_>) -> Option<&str> {
         self.certified.as_deref().filter(|_| auth::signature::signer(request).is_none())
+    }
+
+    /// Counts the responses from this peer as unread by `client`, until their callers take them.
+    pub fn forward_to(&self, client: &Self) {
+        self.forwards_to.get_or_init(|| client.unread.clone());
     }
 
     /// Queues a one-way request. Fails at once if the outgoing queue is full.
@@ -192,7 +211,7 @@ impl Peer {
             answered.await.ok()
         };
         match tokio::time::timeout(timeout, exchange).await {
-            Ok(Some(reply)) => Ok(reply),
+            Ok(Some(reply)) => Ok(reply.command),
             Ok(None) => Err(CallError::Closed(self.remote)),
             Err(_) => Err(CallError::Timeout { address: self.remote, timeout }),
         }
@@ -264,8 +283,10 @@ impl Peer {
     pub(crate) fn answered(&self, reply: Command<'_>) {
         let waiting = self.waiting.lock().remove(&reply.opaque);
         if let Some(waiting) = waiting {
+            let client = self.forwards_to.get();
+            let held = client.map(|client| client.hold(reply.body.len())).unwrap_or_default();
             // The caller may have just stopped waiting.
-            let _ = waiting.send(reply.into_owned());
+            let _ = waiting.send(Reply { command: reply.into_owned(), _held: held });
         }
     }
 

@@ -23,6 +23,7 @@ use crate::process::Shutdown;
 use crate::reject::reject;
 use crate::socket::{self, Watched};
 use crate::tls::{Acceptor, Connector};
+use crate::unread::Unread;
 use crate::workers::Workers;
 
 /// The limit on concurrent connections of one listener. Further connections are rejected.
@@ -295,6 +296,7 @@ async fn run_session<S: Service>(
 
     let (mut peer, commands) = Peer::new(addresses.remote, addresses.local);
     peer.certified.clone_from(&certified);
+    peer.unread = Unread::new(addresses.remote);
     let peer = Arc::new(peer);
     let session = service.open(&peer);
 

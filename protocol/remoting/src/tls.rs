@@ -11,6 +11,7 @@ use protocol::java_properties;
 
 use crate::admission::{self, CONNECTIONS_PER_ADDRESS, TRUSTED_PROXIES};
 use crate::settings;
+use crate::unread;
 
 mod acceptor;
 mod authorities;
@@ -48,6 +49,7 @@ pub const KEYS: &[(&str, &str)] = &[
     (CLIENT_IS_USER, "false"),
     (CONNECTIONS_PER_ADDRESS, "0"),
     (TRUSTED_PROXIES, ""),
+    (unread::BYTES_MAX_KEY, ""),
 ];
 
 const CLIENT_IS_USER: &str = "tls.server.clientIsUser";
@@ -246,7 +248,16 @@ impl Reader<'_> {
                 })?)
             }
         };
-        Ok(admission::Rules { connections_per_address, trusted_proxies })
+        let unread_bytes_max = match self.text(unread::BYTES_MAX_KEY) {
+            "" => None,
+            text => {
+                let bytes = text.parse().ok().filter(|bytes| *bytes >= unread::LIMIT_BYTES_MIN);
+                Some(bytes.ok_or_else(|| {
+                    bad(unread::BYTES_MAX_KEY, "a number of bytes, at least 67108864")
+                })?)
+            }
+        };
+        Ok(admission::Rules { connections_per_address, trusted_proxies, unread_bytes_max })
     }
 
     fn is_given(&self, key: &str) -> bool {
@@ -327,6 +338,7 @@ mod tests {
                 "unknown key `tls.server.mod`, did you mean `tls.server.mode`?",
             ),
             ("tls.enable", "yes", "`tls.enable` cannot be `yes`: true or false"),
+            ("listener.unreadBytesMax", "0", "`listener.unreadBytesMax` cannot be `0`: a number"),
         ] {
             let error = read(&[(key, value)]).unwrap_err().to_string();
             assert!(error.starts_with(sentence), "{error}");

@@ -8,6 +8,7 @@ use http::{Request, Response};
 use remoting::detect::Opened;
 use remoting::process::Shutdown;
 use remoting::socket::Watched;
+use remoting::unread::Unread;
 use tonic::body::Body;
 
 use crate::grpc::call::Call;
@@ -40,9 +41,10 @@ pub fn serve(
 ) -> BoxFuture<'static, Result<(), http2::Error>> {
     let timeouts = Timeouts::with_drain(channel.gateway.config.drain_max);
     let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
+    let unread = Unread::new(channel.connection.remote);
     let services = Arc::new(Services { channel, reading, others });
     let start = move |request, responder| services.start(request, responder);
-    Box::pin(http2::serve(stream, start, shutdown, timeouts))
+    Box::pin(http2::serve(stream, start, unread, shutdown, timeouts))
 }
 
 pub fn is_grpc(request: &Request<RequestBody>) -> bool {

@@ -15,6 +15,7 @@ use h2::{Ping, PingPong};
 use http::{Method, Request};
 use remoting::clock;
 use remoting::process::Shutdown;
+use remoting::unread::Unread;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{sleep, timeout};
 
@@ -57,12 +58,15 @@ pub enum Error {
     Protocol(#[from] h2::Error),
     #[error("the client stopped responding")]
     Silent,
+    #[error("the unread responses of all connections exceed their limit")]
+    Evicted,
 }
 
 /// Calls `start` for each request.
 pub(crate) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     start: impl Fn(Request<RequestBody>, Responder),
+    unread: Unread,
     shutdown: Shutdown,
     timeouts: Timeouts,
 ) -> Result<(), Error> {
@@ -79,16 +83,20 @@ pub(crate) async fn serve(
         tokio::select! {
             biased;
             () = shutdown.cancelled() => {}
-            ended = accept(&mut connection, &arrivals, &start) => return ended,
+            () = unread.evicted() => return Err(Error::Evicted),
+            ended = accept(&mut connection, &arrivals, &unread, &start) => return ended,
             error = ping(pings, &arrivals, timeouts, || turns.last_read()) => return Err(error),
         }
         connection.graceful_shutdown();
-        timeout(timeouts.drain, accept(&mut connection, &arrivals, &start)).await.unwrap_or(Ok(()))
+        timeout(timeouts.drain, accept(&mut connection, &arrivals, &unread, &start))
+            .await
+            .unwrap_or(Ok(()))
     };
     let ended = turns.of(pin!(serving)).await;
 
-    // Each open call has a reference.
-    arrivals.end(Arc::strong_count(&arrivals) > 1, clock::instant());
+    // Each open call has a reference. An eviction also discards the responses of calls that have ended.
+    let has_open_calls = Arc::strong_count(&arrivals) > 1 || matches!(ended, Err(Error::Evicted));
+    arrivals.end(has_open_calls, clock::instant());
     ended
 }
 
@@ -107,13 +115,15 @@ fn settings() -> Builder {
 async fn accept(
     connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
     arrivals: &Arc<Arrivals>,
+    unread: &Unread,
     start: &impl Fn(Request<RequestBody>, Responder),
 ) -> Result<(), Error> {
     while let Some(accepted) = connection.accept().await {
         let (request, stream) = accepted?;
         let length = stream::content_length(request.headers());
         let is_head = request.method() == Method::HEAD;
-        let responder = Responder { stream, is_head, arrivals: Some(arrivals.clone()) };
+        let responder =
+            Responder { stream, is_head, arrivals: Some(arrivals.clone()), unread: unread.clone() };
         start(request.map(|data| RequestBody { data, length }), responder);
     }
     Ok(())

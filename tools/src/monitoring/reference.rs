@@ -31,7 +31,7 @@ const TABLES: [(&str, &str); 16] = [
     ("events", "event webhook_ schema_"),
     ("flows", "flow_"),
     ("mirrors", "mirror_"),
-    ("processes", "process_ metrics_ trace_"),
+    ("processes", "process_ metrics_ trace_ unread_"),
 ];
 
 fn table_of(name: &str) -> &'static str {

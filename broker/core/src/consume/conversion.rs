@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::io::Write as _;
 
-use broker_state::error::{defect, failed};
+use broker_state::error::failed;
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::ZlibEncoder;
@@ -18,7 +18,8 @@ use protocol::record::{self, Record, V1_TOPIC_BYTES_MAX, body_crc, sys_flag};
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
 use protocol::whole_batch;
-use remoting::blocking::spawn_blocking;
+
+use crate::threads::Threads;
 
 /// Every FerroMQ process announces itself as a Java client of this release (5.5.0) or a later one.
 const OWN_VERSION_MIN: i32 = 513;
@@ -119,12 +120,14 @@ impl Reader {
         reader: Option<Self>,
         slices: Vec<Bytes>,
         from: i64,
+        threads: &Threads,
     ) -> Result<Vec<Bytes>, Refusal> {
         let Some(reader) = reader.filter(|reader| reader.needs_conversion(&slices)) else {
             return Ok(slices);
         };
-        let work = spawn_blocking(move || reader.convert(&slices, from));
-        Ok(vec![work.await.map_err(|_| defect())??])
+        // The box keeps the futures of waiting pops small.
+        let work = Box::pin(threads.run(move || reader.convert(&slices, from), Bytes::len));
+        Ok(vec![work.await?])
     }
 
     fn reads(&self, bytes: &[u8]) -> bool {

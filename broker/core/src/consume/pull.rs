@@ -19,11 +19,9 @@ use protocol::frame::Head;
 use protocol::header::pull::{PullMessage, PullMessageReply, WANTS_REPLACED};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
-use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use store::{Access, Limits, QueueRef, Read, Status};
-use tokio::sync::Semaphore;
 use tracing::debug;
 
 use self::check::{Refused, check};
@@ -39,6 +37,7 @@ use crate::consume::subscribed;
 use crate::deleted_unread::met_by_pull;
 use crate::moved::progress::Progress;
 use crate::moved::reads;
+use crate::threads::Threads;
 use crate::traces;
 
 /// The most queue entries that are scanned for one pull with a filter.
@@ -66,7 +65,7 @@ struct Pull {
     reader: Option<Reader>,
     copies: CopyCheck,
     suggest_broker_id: i64,
-    threads: Arc<Semaphore>,
+    threads: Arc<Threads>,
     /// Set if the pull reads cold messages, which count against a threshold.
     cold_turn: Option<Turn>,
     /// In a static topic, the end of the segment that is read; otherwise `i64::MAX`.
@@ -229,7 +228,7 @@ impl Pull {
     async fn read_from(self, earlier: String) -> Chunk {
         let PullMessage { consumer_group: group, topic, .. } = &self.request;
         let pulling = async {
-            let _permit = self.threads.acquire().await.expect("it is never closed");
+            let _permit = self.threads.permit().await;
             quotas::turn_of_group(&self.broker, group, quotas::WAIT_MAX).await?;
             reads::pull(&self.broker, &earlier, self.segment_end, self.request.clone()).await
         };
@@ -249,7 +248,7 @@ impl Pull {
         let next = pulled.next_offset;
         let records = vec![pulled.records.into()];
         let from = self.request.queue_offset;
-        let records = match Reader::converted(self.reader, records, from).await {
+        let records = match Reader::converted(self.reader, records, from, &self.threads).await {
             Ok(records) => records,
             Err(refusal) => return Chunk::refusal(self.to, &refusal),
         };
@@ -340,16 +339,12 @@ impl Pull {
     async fn read_cold(self) -> Chunk {
         let to = self.to;
         let threads = self.threads.clone();
-        let _permit = threads.acquire().await.expect("it is never closed");
-        let read = spawn_blocking(move || {
+        let read = move || {
             let mut chunk = Chunk::default();
-            match self.read(self.request.queue_offset, Access::Blocking) {
-                Ok(read) => self.answer(&mut chunk, &read),
-                Err(refusal) => chunk.refuse(to, &refusal),
-            }
-            chunk
-        });
-        read.await.unwrap_or_else(|_| Chunk::refusal(to, &broker_state::error::defect()))
+            self.answer(&mut chunk, &self.read(self.request.queue_offset, Access::Blocking)?);
+            Ok(chunk)
+        };
+        threads.run(read, Chunk::len).await.unwrap_or_else(|refusal| Chunk::refusal(to, &refusal))
     }
 
     /// Whether the pull reads cold messages, which count against the threshold of its group.
@@ -369,7 +364,7 @@ impl Pull {
         };
 
         match read {
-            Ok(read) if read.status == Status::Cold => return self.read_cold().await,
+            Ok(read) if read.status == Status::Cold => return Box::pin(self.read_cold()).await,
             Ok(read) => self.answer(&mut chunk, &read),
             Err(refusal) => chunk.refuse(self.to, &refusal),
         }
@@ -441,7 +436,7 @@ impl Pull {
                 }
                 Status::Empty if offset == 0 => {}
                 Status::AtEnd => {}
-                Status::Cold => return self.read_cold().await,
+                Status::Cold => return Box::pin(self.read_cold()).await,
                 _ => {
                     self.answer(&mut chunk, &read);
                     return chunk;

@@ -17,16 +17,15 @@ use protocol::header::pull::PullMessage;
 use protocol::perm;
 use protocol::read_queues::{BYTES_MAX, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS};
 use protocol::reply::{Refusal, ReplyCode};
-use remoting::blocking::spawn_blocking;
 use remoting::outbox::{Chunk, Outbox};
 use store::{Access, Limits, QueueRef, Status};
-use tokio::sync::Semaphore;
 
 use super::readable::{self, Readable};
 use crate::access::permit::copy_check;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::moved::reads::{self, WholeQueue};
+use crate::threads::Threads;
 
 /// The number of messages that are examined in one queue.
 const SCAN_MAX: usize = 16_384;
@@ -64,7 +63,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
 /// Reads for a proxy in this process, which has checked the permissions of its client.
 pub fn read_inside(
     broker: Arc<Broker>,
-    threads: Arc<Semaphore>,
+    threads: Arc<Threads>,
     mut request: ReadQueues,
 ) -> BoxFuture<'static, Result<Vec<QueueResult>, Refusal>> {
     request.wait_ms = request.wait_ms.min(WAIT_MAX_MS);
@@ -74,7 +73,7 @@ pub fn read_inside(
 
 struct Reader {
     broker: Arc<Broker>,
-    threads: Arc<Semaphore>,
+    threads: Arc<Threads>,
     request: ReadQueues,
     /// The checks for the existing topics that can have copies of denied topics, unless the caller
     /// makes them.
@@ -147,14 +146,9 @@ impl Reader {
             return Ok(round);
         }
 
-        let permit = self.threads.clone().acquire_owned().await.expect("it is never closed");
         let this = self.clone();
-        let read = move || {
-            // The thread continues if the caller leaves.
-            let _permit = permit;
-            this.read_all(Access::Blocking)
-        };
-        spawn_blocking(read).await.ok().flatten().ok_or_else(defect)
+        let read = move || this.read_all(Access::Blocking).ok_or_else(defect);
+        self.threads.run(read, |round| round.bytes).await
     }
 
     /// Returns `None` if a queue needs a thread that may block.

@@ -46,11 +46,12 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     let to = if pop.waits() { to.polling() } else { to };
     let reader = Reader::of(context.request);
     let cancelled = cancelled(context);
+    let threads = context.threads.clone();
     out.later(async move {
         let mut chunk = Chunk::default();
         let served = async {
             let mut reply = pop.serve(cancelled).await?;
-            reply.slices = Reader::converted(reader, reply.slices, 0).await?;
+            reply.slices = Reader::converted(reader, reply.slices, 0, &threads).await?;
             reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
             Ok::<_, Refusal>(reply)
         };

@@ -14,7 +14,6 @@ use protocol::header::pop::{
 };
 use protocol::header::pull::PeekMessage;
 use protocol::reply::{Refusal, ReplyCode};
-use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
 use store::{Access, QueueRef};
@@ -29,6 +28,7 @@ use crate::broker::Broker;
 use crate::consume::conversion::Reader;
 use crate::consume::readable::Readable;
 use crate::lite;
+use crate::threads::Threads;
 
 /// Code 200050.
 pub fn pop(context: &Context<'_>, out: &mut Outbox) {
@@ -57,7 +57,10 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
                 }
                 let reply = for_client(reply);
                 if reader.is_some_and(|reader| reader.needs_conversion(&reply.slices)) {
-                    return out.later(respond_converted(to, reader, reply));
+                    let threads = context.threads.clone();
+                    return out.later(async move {
+                        respond_converted(to, reader, reply, &threads).await
+                    });
                 }
                 return respond(&mut out.now, to, &reply);
             }
@@ -71,10 +74,11 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
 
     let to = if pop.waits() { to.polling() } else { to };
     let cancelled = cancelled(context);
+    let threads = context.threads.clone();
     out.later(async move {
         let served = pop.serve(cancelled).await;
         match served.and_then(|reply| copies.records(&reply.slices).map(|()| reply)) {
-            Ok(reply) => respond_converted(to, reader, for_client(reply)).await,
+            Ok(reply) => respond_converted(to, reader, for_client(reply), &threads).await,
             Err(refusal) => Chunk::refusal(to, &refusal),
         }
     });
@@ -93,9 +97,14 @@ pub fn cancel(context: &Context<'_>) -> Outcome {
     Ok(Command::reply(&Empty {}))
 }
 
-async fn respond_converted(to: ReplyTo, reader: Option<Reader>, reply: PopReply) -> Chunk {
+async fn respond_converted(
+    to: ReplyTo,
+    reader: Option<Reader>,
+    reply: PopReply,
+    threads: &Threads,
+) -> Chunk {
     let mut chunk = Chunk::default();
-    match Reader::converted(reader, reply.slices, 0).await {
+    match Reader::converted(reader, reply.slices, 0, threads).await {
         Ok(slices) => write_frame(&mut chunk, to, reply.code, &reply.header, &slices),
         Err(refusal) => chunk.refuse(to, &refusal),
     }
@@ -339,25 +348,26 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
 
     let threads = context.threads.clone();
     let reader = Reader::of(context.request);
-    out.later(async move {
-        let _permit = threads.acquire().await.expect("it is never closed");
-        let peek =
-            move || pop.peek().and_then(|reply| copies.records(&reply.slices).map(|()| reply));
-        let peeked = spawn_blocking(peek).await;
-        match peeked.unwrap_or_else(|_| Err(broker_state::error::defect())) {
-            Ok(reply) => {
-                let is_empty = reply.slices.is_empty();
-                let code = if is_empty { ReplyCode::PullNotFound } else { ReplyCode::Success };
-                let header = PopMessageReply {
-                    start_offset_info: None,
-                    msg_offset_info: None,
-                    revive_qid: 0,
-                    ..reply.header
-                };
-                respond_converted(to, reader, PopReply { code, header, ..reply }).await
-            }
-            Err(refusal) => Chunk::refusal(to, &refusal),
+    let peek = move || {
+        let PopReply { header, mut slices, .. } = pop.peek()?;
+        copies.records(&slices)?;
+        let code = if slices.is_empty() { ReplyCode::PullNotFound } else { ReplyCode::Success };
+        if let Some(reader) = reader.filter(|reader| reader.needs_conversion(&slices)) {
+            slices = vec![reader.convert(&slices, 0)?];
         }
+
+        let header = PopMessageReply {
+            start_offset_info: None,
+            msg_offset_info: None,
+            revive_qid: 0,
+            ..header
+        };
+        let mut chunk = Chunk::default();
+        write_frame(&mut chunk, to, code, &header, &slices);
+        Ok(chunk)
+    };
+    out.later(async move {
+        threads.run(peek, Chunk::len).await.unwrap_or_else(|refusal| Chunk::refusal(to, &refusal))
     });
 }
 

@@ -1,7 +1,7 @@
 //! Handles READ_KEY: returns the newest message of a key in a compacted topic.
 
 use broker_state::compaction::key_of;
-use broker_state::error::{defect, invalid, unreadable};
+use broker_state::error::{invalid, unreadable};
 use bytes::Bytes;
 use protocol::attributes::KEY_PARTITIONER;
 use protocol::frame::Command;
@@ -12,7 +12,6 @@ use protocol::kafka::placement::ANY_QUEUE;
 use protocol::perm;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
-use remoting::blocking::spawn_blocking;
 use remoting::outbox::Outbox;
 use store::{Access, QueueRef, ReadError};
 
@@ -38,12 +37,10 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         let find = move |access| newest(&reader, &queues, &request.key, access);
         let found = match find(Access::Cached) {
             Err(ReadError::Cold) => {
-                let _permit = threads.acquire().await.expect("it is never closed");
-                spawn_blocking(move || find(Access::Blocking)).await.map_err(|_| defect())?
+                threads.run(move || find(Access::Blocking).map_err(unreadable), Bytes::len).await?
             }
-            found => found,
+            found => found.map_err(unreadable)?,
         };
-        let found = found.map_err(unreadable)?;
 
         let reply = Command::reply(&Empty {});
         let Ok((record, size)) = Record::decode(&found) else { return Ok(reply) };

@@ -27,6 +27,7 @@ use super::{Body, Found, Health, Refused, Reply, Request, Router, StatusCode, pa
 use crate::oversized;
 use crate::process::{DropGuard, Shutdown};
 use crate::socket::{self, Watched};
+use crate::unread::Unread;
 
 /// The limit on concurrent connections of the dedicated port. Further connections are closed at once.
 const CONNECTIONS_MAX: usize = 1000;
@@ -131,25 +132,30 @@ async fn serve(
     shutdown: Shutdown,
     drain_max: Duration,
 ) {
+    let unread = Unread::new(peer);
     let answer = hyper::service::service_fn(|request| {
         let router = router();
+        let unread = unread.clone();
         async move {
             let mut response = router.answer(peer, local, request).await;
             if response.status() == StatusCode::PAYLOAD_TOO_LARGE {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok::<_, Infallible>(response)
+            Ok::<_, Infallible>(response.map(|body| body.counted(unread)))
         }
     });
     let mut builder = http1::Builder::new();
     builder
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIME_MAX)
+        // Otherwise `hyper` may copy a body into its own buffer, where it would not count as unread.
+        .writev(true)
         .max_buf_size(HEAD_BYTES_MAX);
     let ended = {
         let mut serving = pin!(builder.serve_connection(TokioIo::new(&mut stream), answer));
         tokio::select! {
             ended = serving.as_mut() => ended,
+            () = unread.evicted() => return,
             () = shutdown.cancelled() => {
                 serving.as_mut().graceful_shutdown();
                 tokio::time::timeout(drain_max, serving).await.unwrap_or(Ok(()))

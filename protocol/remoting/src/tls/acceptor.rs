@@ -35,6 +35,7 @@ pub struct Acceptor {
 
 impl Acceptor {
     /// Loads the configured files. In test mode, a certificate is generated for the first handshake instead.
+    /// A limit on unread responses in `settings` applies to the whole process.
     pub fn new(settings: Settings, offers: &[&[u8]]) -> Result<Arc<Self>, TlsError> {
         const NEEDED: &str = "tls.server.certPath, tls.server.trustCertPath and tls.server.need.client.auth, \
                               without tls.server.authClient=false and tls.test.mode.enable=true";
@@ -54,6 +55,9 @@ impl Acceptor {
             if settings.client_auth != ClientAuth::None {
                 warn!("client certificates are not checked; checking them requires {NEEDED}");
             }
+        }
+        if let Some(bytes_max) = settings.admission.unread_bytes_max {
+            crate::unread::set_limit(bytes_max);
         }
         let acceptor = Self {
             admission: Admission::new(settings.admission.clone()),

@@ -8,6 +8,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use protocol::grpc::*;
 use remoting::clock;
+use remoting::unread::CONNECTION_BYTES_MAX;
 
 use super::access;
 use super::context::{Connection, Context};
@@ -23,6 +24,11 @@ use crate::reading::Counted;
 /// A response that the client has not read after this time is given up, even if the call has a
 /// later deadline or none.
 const READ_WITHIN: Duration = Duration::from_secs(600);
+/// Limit (gRPC): Wait of a receive or pull call on a connection that is at its limit of unread
+/// responses. The call then fails with `TOO_MANY_REQUESTS`.
+///
+/// The client may be waiting for this call before it reads the others.
+const ROOM_WITHIN: Duration = Duration::from_secs(1);
 
 /// The state that all calls of a connection share.
 #[derive(Debug)]
@@ -86,9 +92,20 @@ impl Call {
     ) -> Result<(), Gone> {
         let Some(request) = self.request::<Q>().await? else { return Ok(()) };
         let begun = clock::instant();
-        let context = self.admit(&request).await?;
+        let mut context = self.admit(&request).await?;
         // Thousands of these calls may wait for messages.
         self.headers = HeaderMap::new();
+
+        let timeout = context.as_ref().ok().and_then(|context| context.timeout);
+        if !self.responder.unread.has_room() {
+            let room = self.responder.unread.clone().room();
+            let mut room = Box::pin(tokio::time::timeout(ROOM_WITHIN, room));
+            if self.responder.await_work(room.as_mut()).await?.is_err() {
+                context = Err(too_much_unread());
+            } else if let Ok(context) = &mut context {
+                context.timeout = timeout.map(|timeout| timeout.saturating_sub(begun.elapsed()));
+            }
+        }
 
         let parts = match &context {
             Ok(context) => {
@@ -99,10 +116,16 @@ impl Call {
             Err(failure) => failed(failure.clone()),
         };
 
-        let mut writer = Writer::begin(&mut self.responder, HeaderMap::new())?;
+        // Calls that were waiting for a broker can all find messages at once. Dropping the parts releases them.
         let mut parts = parts.into_iter();
+        if !self.responder.unread.has_room() && parts.bytes() > 0 {
+            parts.take_back(Unsent(0));
+            parts = failed(too_much_unread()).into_iter();
+        }
+        let _held = self.responder.unread.hold(parts.bytes());
+
+        let mut writer = Writer::begin(&mut self.responder, HeaderMap::new())?;
         let latest = begun.elapsed() + READ_WITHIN;
-        let timeout = context.as_ref().ok().and_then(|context| context.timeout);
         let deadline = begun + timeout.map_or(latest, |timeout| timeout.min(latest));
 
         // One message at a time, so that only one decompressed body is in memory.
@@ -149,6 +172,13 @@ impl Call {
     }
 }
 
+fn too_much_unread() -> Failure {
+    let message = format!(
+        "the connection has {CONNECTION_BYTES_MAX} bytes of unread responses; read them, and try again"
+    );
+    Failure::new(Code::TooManyRequests, message)
+}
+
 /// A response message that has a status.
 pub(super) trait Reply: prost::Message + Default {
     /// The name of the type, which labels the metrics.
@@ -179,6 +209,9 @@ replies! {
 
 /// The response messages of a stream. Those that the client did not get remain in this iterator.
 pub(super) trait Parts: Iterator {
+    /// The total size of the messages, before the iteration.
+    fn bytes(&self) -> usize;
+
     /// Counts the last messages as not yet returned. The iteration ends with this call.
     fn take_back(&mut self, unsent: Unsent) -> Gone;
 
@@ -190,9 +223,23 @@ pub(super) trait Parts: Iterator {
 
 /// A pull hides no messages, so there is nothing to undo.
 impl Parts for std::vec::IntoIter<PullMessageResponse> {
+    fn bytes(&self) -> usize {
+        let bytes = |part: &PullMessageResponse| match &part.content {
+            Some(pull_message_response::Content::Message(message)) => message_bytes(message),
+            _ => 0,
+        };
+        self.as_slice().iter().map(bytes).sum()
+    }
+
     fn take_back(&mut self, _: Unsent) -> Gone {
         Gone
     }
+}
+
+/// Estimates the memory of a message, which is cheaper than computing its encoded length.
+pub(super) fn message_bytes(message: &Message) -> usize {
+    let properties = message.user_properties.iter().map(|(name, value)| name.len() + value.len());
+    size_of::<Message>() + message.body.len() + properties.sum::<usize>()
 }
 
 /// One response message of a stream, which may carry a stored message.

@@ -112,7 +112,7 @@ impl Writer {
         if self.buffer.len() < PIECE_BYTES {
             return Ok(());
         }
-        let piece = Bytes::from(std::mem::take(&mut self.buffer));
+        let piece = self.body.unread.attach(std::mem::take(&mut self.buffer));
         let mut rest = piece.clone();
         let messages = std::mem::take(&mut self.buffered);
         if let Ok(Ok(())) =
@@ -126,7 +126,8 @@ impl Writer {
     pub(super) fn end(self) -> Result<(), Unsent> {
         let mut trailers = HeaderMap::new();
         trailers.insert(Status::GRPC_STATUS, const { HeaderValue::from_static("0") });
-        self.body.end(self.buffer.into(), trailers).map_err(|Gone| Unsent(self.buffered))
+        let last = self.body.unread.attach(self.buffer);
+        self.body.end(last, trailers).map_err(|Gone| Unsent(self.buffered))
     }
 }
 

@@ -21,7 +21,7 @@ use protocol::header::pop::PopMessage;
 use remoting::clock;
 use remoting::process::Shutdown;
 
-use super::call::Parts;
+use super::call::{Parts, message_bytes};
 use super::context::Context;
 use super::framing::Unsent;
 use super::status::{Failure, ok};
@@ -555,6 +555,10 @@ impl Iterator for Answers {
 }
 
 impl Parts for Answers {
+    fn bytes(&self) -> usize {
+        self.taken.iter().map(|taken| message_bytes(&taken.message)).sum()
+    }
+
     fn take_back(&mut self, Unsent(count): Unsent) -> Gone {
         self.handed_over -= count;
         // Most clients discard the messages of a response that is incomplete.

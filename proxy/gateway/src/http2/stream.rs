@@ -13,12 +13,16 @@ use http::header::{CONTENT_LENGTH, DATE};
 use http::{HeaderMap, Response};
 use hyper::body::{Body, Frame, SizeHint};
 use remoting::clock;
+use remoting::unread::Unread;
 
 use super::arrivals::{Arrival, Arrivals};
 
 /// These headers describe a connection of HTTP/1.1, and HTTP/2 forbids them.
 const CONNECTION_HEADERS: [&str; 6] =
     ["connection", "keep-alive", "proxy-connection", "te", "transfer-encoding", "upgrade"];
+
+/// A larger end of a body is sent as the window allows, which shows that the client is reading.
+const LAST_BYTES_MAX: usize = 256 * 1024;
 
 /// The body of a request, without its trailers.
 #[derive(Debug)]
@@ -70,6 +74,8 @@ pub(crate) struct Responder {
     pub(super) is_head: bool,
     /// While this is present, the call counts as open.
     pub(super) arrivals: Option<Arc<Arrivals>>,
+    /// The count of the connection. It includes the data in the queues of `h2`.
+    pub(crate) unread: Unread,
 }
 
 impl Responder {
@@ -92,9 +98,10 @@ impl Responder {
         .await
     }
 
-    /// Sends the head of a response that has a body.
+    /// Sends the head of a response that has a body. The body takes over `unread`.
     pub(crate) fn begin(&mut self, head: Response<()>) -> Result<ResponseBody, Gone> {
-        Ok(ResponseBody(self.stream.send_response(head, false)?))
+        let stream = self.stream.send_response(head, false)?;
+        Ok(ResponseBody { stream, unread: std::mem::take(&mut self.unread) })
     }
 
     /// Sends a response without a body.
@@ -125,19 +132,23 @@ impl Responder {
 
 /// The rest of a response whose head has been sent.
 #[derive(Debug)]
-pub(crate) struct ResponseBody(SendStream<Bytes>);
+pub(crate) struct ResponseBody {
+    stream: SendStream<Bytes>,
+    pub(crate) unread: Unread,
+}
 
 impl ResponseBody {
     /// Sends as fast as the client's window allows, because `h2` buffers any amount of data. After an error, `bytes` has the
     /// part that was not sent.
     pub(crate) async fn send(&mut self, bytes: &mut Bytes) -> Result<(), Gone> {
         while !bytes.is_empty() {
-            self.0.reserve_capacity(bytes.len());
-            while self.0.capacity() == 0 {
-                poll_fn(|cx| self.0.poll_capacity(cx)).await.ok_or(Gone)??;
+            self.stream.reserve_capacity(bytes.len());
+            while self.stream.capacity() == 0 {
+                poll_fn(|cx| self.stream.poll_capacity(cx)).await.ok_or(Gone)??;
+                self.unread.progressed();
             }
-            let count = self.0.capacity().min(bytes.len());
-            self.0.send_data(bytes.slice(..count), false)?;
+            let count = self.stream.capacity().min(bytes.len());
+            self.stream.send_data(bytes.slice(..count), false)?;
             bytes.advance(count);
         }
         Ok(())
@@ -146,31 +157,34 @@ impl ResponseBody {
     /// Sends the last bytes and the trailers. The stream counts towards the connection's limit until they are written.
     pub(crate) fn end(mut self, bytes: Bytes, trailers: HeaderMap) -> Result<(), Gone> {
         if !bytes.is_empty() {
-            self.0.send_data(bytes, false)?;
+            self.stream.send_data(bytes, false)?;
         }
-        Ok(self.0.send_trailers(trailers)?)
+        Ok(self.stream.send_trailers(trailers)?)
     }
 
     async fn copy(mut self, mut body: Pin<&mut impl Body<Data = Bytes>>) -> Result<(), Gone> {
         loop {
-            let next = poll_fn(|cx| match self.0.poll_reset(cx) {
+            let next = poll_fn(|cx| match self.stream.poll_reset(cx) {
                 Poll::Ready(_) => Poll::Ready(Err(Gone)),
                 Poll::Pending => body.as_mut().poll_frame(cx).map_err(drop).map(Ok),
             });
             match next.await?.map(|frame| frame.map(Frame::into_data)) {
-                Some(Ok(Ok(bytes))) if body.is_end_stream() => {
-                    return Ok(self.0.send_data(bytes, true)?);
+                Some(Ok(Ok(bytes))) => {
+                    let mut bytes = self.unread.attach(bytes);
+                    if body.is_end_stream() && bytes.len() <= LAST_BYTES_MAX {
+                        return Ok(self.stream.send_data(bytes, true)?);
+                    }
+                    self.send(&mut bytes).await?;
                 }
-                Some(Ok(Ok(mut bytes))) => self.send(&mut bytes).await?,
                 Some(Ok(Err(trailers))) => {
                     return self.end(Bytes::new(), trailers.into_trailers().unwrap_or_default());
                 }
                 // The client must not take a part of the body for the whole.
                 Some(Err(())) => {
-                    self.0.send_reset(Reason::INTERNAL_ERROR);
+                    self.stream.send_reset(Reason::INTERNAL_ERROR);
                     return Ok(());
                 }
-                None => return Ok(self.0.send_data(Bytes::new(), true)?),
+                None => return Ok(self.stream.send_data(Bytes::new(), true)?),
             }
         }
     }

@@ -24,7 +24,7 @@ fn server(timeouts: Timeouts) -> (Server, DuplexStream) {
     let shutdown = Shutdown::new();
     let (accepted, responders) = mpsc::unbounded_channel();
     let start = move |_, responder| accepted.send(responder).unwrap();
-    let ended = tokio::spawn(serve(far, start, shutdown.clone(), timeouts));
+    let ended = tokio::spawn(serve(far, start, Unread::default(), shutdown.clone(), timeouts));
     (Server { responders, shutdown, ended }, near)
 }
 

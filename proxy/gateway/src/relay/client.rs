@@ -459,6 +459,7 @@ impl Client {
         let peer = link.await.map_err(|_| {
             failed(format!("cannot connect to the broker within {CONNECT_MAX:?}"))
         })??;
+        peer.forward_to(&self.peer);
         // Send the latest heartbeat first, so that the broker knows the client before any request.
         let registration: Vec<_> = {
             let heard = self.heard.lock();
@@ -543,7 +544,12 @@ impl connection::Session for Asking {
         });
     }
 
-    fn flush(&mut self, _: &mut Outbox) {}
+    /// Stops reading responses while the client is behind. The broker then stops producing them.
+    fn flush(&mut self, out: &mut Outbox) {
+        if !self.client.unread.has_room() {
+            out.pause(self.client.unread.clone().room());
+        }
+    }
 
     fn closed(&mut self) {}
 }

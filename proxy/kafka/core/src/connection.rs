@@ -15,6 +15,7 @@ use remoting::clock;
 use remoting::detect::{Prefixed, Stream};
 use remoting::process::Shutdown;
 use remoting::socket::Watched;
+use remoting::unread::Unread;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tracing::{debug, warn};
@@ -87,8 +88,9 @@ pub fn serve(
     server.clients.insert(remote, &session);
 
     let input = BytesMut::new();
+    let unread = Unread::new(remote);
     let mut connection =
-        Connection { server, session, handlers, remote, stream, input, reserve, shutdown };
+        Connection { server, session, handlers, remote, stream, input, reserve, unread, shutdown };
 
     Box::pin(async move {
         let shutdown = connection.shutdown.clone();
@@ -116,6 +118,7 @@ struct Connection {
     stream: Io,
     input: BytesMut,
     reserve: Reserve,
+    unread: Unread,
     shutdown: Shutdown,
 }
 
@@ -156,18 +159,36 @@ impl Connection {
         Ok(())
     }
 
+    /// Writes a response. It counts as unread if the socket does not accept it at once.
     async fn write_frame(&mut self, parts: &[Bytes]) -> io::Result<()> {
-        let length = (parts.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes();
+        let Self { stream, unread, .. } = self;
+        let bytes = parts.iter().map(Bytes::len).sum::<usize>();
+        let length = (bytes as u32).to_be_bytes();
         let parts = std::iter::once(&length[..]).chain(parts.iter().map(Bytes::as_ref));
         let mut slices = Vec::from_iter(parts.map(IoSlice::new));
         let mut rest = &mut slices[..];
-        while !rest.is_empty() {
-            match self.stream.write_vectored(rest).await? {
-                0 => return Err(io::ErrorKind::WriteZero.into()),
-                written => IoSlice::advance_slices(&mut rest, written),
+
+        let writing = async {
+            loop {
+                match stream.write_vectored(rest).await? {
+                    0 => return Err(io::ErrorKind::WriteZero.into()),
+                    written => IoSlice::advance_slices(&mut rest, written),
+                }
+                if rest.is_empty() {
+                    return stream.flush().await;
+                }
+                unread.progressed();
             }
+        };
+        let evicted = async {
+            let _held = unread.hold(bytes);
+            unread.evicted().await;
+        };
+        tokio::select! {
+            biased;
+            written = writing => written,
+            () = evicted => Err(io::ErrorKind::OutOfMemory.into()),
         }
-        self.stream.flush().await
     }
 
     async fn read_frame(&mut self) -> io::Result<Bytes> {
