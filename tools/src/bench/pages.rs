@@ -1,4 +1,4 @@
-//! Keeps the first use of a virtual machine's pages out of a measurement.
+//! Keeps the exchange of pages between a virtual machine and its host out of a measurement.
 //!
 //! The host supplies a page when the guest first uses it, which costs more than storing a message in it. A server in
 //! production reuses the pages of its cache, but a short benchmark never writes enough for that.
@@ -6,8 +6,10 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use remoting::clock;
 
 /// The memory that a message of 1 KiB takes in the log and the indexes, with a margin.
 const MESSAGE_BYTES: u64 = 1536;
@@ -44,6 +46,30 @@ impl WarmPages {
     fn new(bytes: u64) -> Result<Self> {
         Ok(Self { _anchors: touch(bytes).context("cannot prepare memory for the benchmark")? })
     }
+}
+
+/// Waits until the machine has returned its free pages to the host. Returns false if it still stalls after a minute.
+///
+/// A guest with free page reporting begins two seconds after memory was freed. Each return can stop every process for tens
+/// of milliseconds, and gigabytes take many seconds.
+pub(super) fn wait_until_returned() -> bool {
+    const STALL: Duration = Duration::from_millis(10);
+    const WITHOUT_STALL: Duration = Duration::from_secs(3);
+    const WAIT_MAX: Duration = Duration::from_secs(60);
+
+    let started = clock::instant();
+    let mut stalled = started;
+    while stalled.elapsed() < WITHOUT_STALL {
+        if started.elapsed() > WAIT_MAX {
+            return false;
+        }
+        let asleep = clock::instant();
+        std::thread::sleep(Duration::from_millis(1));
+        if asleep.elapsed() > STALL {
+            stalled = clock::instant();
+        }
+    }
+    true
 }
 
 /// Fills memory, and frees all but one page of each MiB. A guest with free page reporting returns free blocks of 2 MiB

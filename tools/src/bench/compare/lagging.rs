@@ -10,8 +10,9 @@ use anyhow::{Context, Result, anyhow, ensure};
 use super::rows::{load, pulls};
 use super::servers::{Kind, Server, Setting};
 use super::table::median;
-use super::{Comparison, fill, target};
+use super::{Comparison, fill, say, target};
 use crate::bench::figures::Figures;
+use crate::bench::pages::{self, WarmPages};
 use crate::bench::target::Header;
 use crate::bench::{disk, pull, send};
 
@@ -63,6 +64,7 @@ impl Comparison {
         drop(server);
         let server = self.ground.start(kind, setting)?;
         self.warm_up(&server)?;
+        let _pages = WarmPages::for_messages(self.effort.backlog)?;
         self.evict_log(kind)?;
         let paged_in = paged_in_mib()?;
         let old = read_once(&server, "old-0")?;
@@ -142,11 +144,16 @@ impl Comparison {
         Ok(files)
     }
 
+    /// Evicts the log from the page cache, and waits until the freed memory no longer disturbs a measurement.
     fn evict_log(&self, kind: Kind) -> Result<()> {
         disk::write_back(&self.ground.dir)?;
         for entry in fs::read_dir(self.ground.commit_log(kind))? {
             let file = File::open(entry?.path())?;
             machine::file::evict(&file, 0..file.metadata()?.len());
+        }
+
+        if !pages::wait_until_returned() {
+            say("this machine stalls even without a load, so the latencies are too high");
         }
         Ok(())
     }
