@@ -232,7 +232,8 @@ pub(crate) struct Digest([u8; 32]);
 impl Digest {
     fn of(bytes: &[u8]) -> Self {
         let mut digest = ring::digest::Context::new(&ring::digest::SHA256);
-        for step in bytes.chunks(machine::STEP_BYTES) {
+        // Without instructions for SHA-256, hashing is several times slower than copying.
+        for step in bytes.chunks(machine::STEP_BYTES / 4) {
             digest.update(step);
             machine::give_way();
         }

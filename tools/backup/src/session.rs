@@ -18,9 +18,9 @@ use crate::error::Error;
 /// Allows a read of 4 MiB over a slow connection, or from the broker's object store.
 const TIMEOUT: Duration = Duration::from_secs(45);
 const END_TIMEOUT: Duration = Duration::from_secs(2);
-const LOG_READ_BYTES_MIN: u64 = 256 << 10;
-/// The size of a read for each microsecond of the round trip. The round trips then cost at most half a second per gigabyte.
-const LOG_READ_BYTES_PER_US: u64 = 2048;
+const LOG_READ_BYTES_MIN: u64 = 128 << 10;
+/// The size of a read for each microsecond of the round trip. The round trips then cost at most two seconds per gigabyte.
+const LOG_READ_BYTES_PER_US: u64 = 512;
 
 /// An open backup session. Dropping it lets the broker delete old log files again.
 #[derive(Debug)]
@@ -151,7 +151,7 @@ mod tests {
         let object = BackupPart::ArchivedObject("name".to_owned());
         for (part, micros, bytes) in [
             (&BackupPart::Log, 100, LOG_READ_BYTES_MIN),
-            (&BackupPart::Log, 512, 1 << 20),
+            (&BackupPart::Log, 2048, 1 << 20),
             (&BackupPart::Log, 30_000, READ_BYTES_MAX),
             (&object, 100, READ_BYTES_MAX),
         ] {
