@@ -137,6 +137,7 @@ impl<S: Session> Serving<S> {
                 self.waiting.insert(request.opaque, answer);
             }
             self.session.request(*request, &mut self.out);
+            give_way_in_bulk(self.out.now.len());
             count += 1;
             next = if count < GROUP_MAX && self.out.pause.is_none() {
                 asked.try_recv().ok()
