@@ -19,7 +19,9 @@ use rustix::io::{Errno, retry_on_intr};
 use linux as system;
 #[cfg(target_os = "macos")]
 use macos as system;
-pub use system::{allocate, evict, read_ahead, read_cached, send, set_direct, sync_tree};
+pub use system::{
+    allocate, evict, read_ahead, read_cached, send, set_direct, start_write_back, sync_tree,
+};
 
 /// Extends the file to `bytes`, and preallocates its blocks if the file system supports that.
 pub fn reserve(file: &File, bytes: u64) -> io::Result<()> {

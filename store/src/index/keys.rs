@@ -23,6 +23,8 @@ use buffer::KeyBuffer;
 const WINDOW: u64 = 1024;
 /// A key file is sorted in partitions. This many leading bits of a key's hash select its partition.
 const PART_BITS: u32 = 4;
+/// The next bits select a bucket of the partition. Workers can take the core after each bucket is sorted.
+const BUCKET_BITS: u32 = 4;
 /// The size of the write buffer for a key file.
 const WRITE_BYTES: usize = 64 << 10;
 /// A query examines at most this many candidate positions for each requested message.
@@ -192,16 +194,18 @@ impl Keys {
         };
         let mut file = BufWriter::with_capacity(WRITE_BYTES, File::create(self.path(info.number))?);
         // Sort one hash partition at a time. Hashes are evenly distributed, so this needs little extra memory.
-        let mut part: Vec<KeyItem> = Vec::new();
-        for top_bits in 0..1 << PART_BITS {
-            part.clear();
-            part.extend(writing.iter().filter(|item| item.hash >> (32 - PART_BITS) == top_bits));
-            part.sort_unstable();
-            for item in &part {
-                info.min_seconds = info.min_seconds.min(item.store_seconds);
-                info.max_seconds = info.max_seconds.max(item.store_seconds);
-                info.end = info.end.max(item.position + 1);
-                file.write_all(&item.encode())?;
+        let mut buckets = vec![Vec::new(); 1 << BUCKET_BITS];
+        for part in 0..1 << PART_BITS {
+            fill_buckets(&mut buckets, writing.iter(), part);
+            for bucket in &mut buckets {
+                bucket.sort_unstable();
+                for item in bucket.drain(..) {
+                    info.min_seconds = info.min_seconds.min(item.store_seconds);
+                    info.max_seconds = info.max_seconds.max(item.store_seconds);
+                    info.end = info.end.max(item.position + 1);
+                    file.write_all(&item.encode())?;
+                }
+                machine::give_way();
             }
         }
         file.into_inner()?.sync_data()?;
@@ -288,6 +292,25 @@ impl Keys {
         found.dedup();
         found.truncate(max);
         Ok(found)
+    }
+}
+
+/// Distributes the entries of one partition among its buckets, which are in the order of their hashes.
+fn fill_buckets<'a>(
+    buckets: &mut [Vec<KeyItem>],
+    items: impl Iterator<Item = &'a KeyItem>,
+    part: u32,
+) {
+    const STEP_ITEMS: usize = machine::STEP_BYTES / KeyItem::BYTES;
+
+    for (index, item) in items.enumerate() {
+        if index.is_multiple_of(STEP_ITEMS) {
+            machine::give_way();
+        }
+        if item.hash >> (32 - PART_BITS) == part {
+            let bucket = item.hash << PART_BITS >> (32 - BUCKET_BITS);
+            buckets[bucket as usize].push(*item);
+        }
     }
 }
 

@@ -21,6 +21,11 @@ use crate::shared::{Core, Store};
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 /// The log is evicted from the page cache in steps of at least this many bytes.
 const EVICTION_BYTES: u64 = 16 << 20;
+/// The kernel needs about one turn of [`machine::give_way`] to start writing this many bytes.
+const WRITE_BACK_BYTES: u64 = 256 << 10;
+/// On a busy core or a slow disk, the steps of a write-back end after this time, and the flush
+/// writes the rest.
+const WRITE_BACK_NS_MAX: u64 = 50_000_000;
 
 impl Store {
     /// Resolves when the log is durable up to `position`, or with an error if it cannot become
@@ -48,10 +53,16 @@ impl Core {
             ticks_ns: self.config.clock.ticks_ns(),
         };
 
+        if !self.durable.is_sync() {
+            machine::time_slice::lengthen();
+        }
+
         loop {
             let is_open = self.durable.wait_for_work();
             if self.durable.is_sync() {
                 flush_yield.before_flush(count, std::thread::yield_now);
+            } else {
+                self.write_back_in_steps();
             }
 
             let flushed = self.flush_once();
@@ -63,6 +74,27 @@ impl Core {
             if lacks_room {
                 std::thread::sleep(DISK_FULL_PAUSE);
             }
+        }
+    }
+
+    /// Starts writing the unflushed bytes, and lets workers take the core in between. The flush
+    /// alone would keep the core in one system call for milliseconds.
+    fn write_back_in_steps(&self) {
+        let clock = &self.config.clock;
+        let started = clock.ticks_ns();
+        let first = self.durable.position() / WRITE_BACK_BYTES;
+        // The step with the end of the log is left to the flush, because appends still change it.
+        let last = self.durable.appended() / WRITE_BACK_BYTES;
+
+        for from in (first..last).map(|step| step * WRITE_BACK_BYTES) {
+            if clock.ticks_ns().saturating_sub(started) > WRITE_BACK_NS_MAX {
+                return;
+            }
+            if let Some(segment) = self.segments.find(from) {
+                let start = from - segment.base;
+                machine::file::start_write_back(&segment.file, start..start + WRITE_BACK_BYTES);
+            }
+            machine::give_way();
         }
     }
 

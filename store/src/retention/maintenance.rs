@@ -20,6 +20,8 @@ const UNMAPPING_PERIOD_MS: u64 = 2_000;
 impl Core {
     /// The maintenance thread.
     pub(crate) fn run_maintenance(&self) {
+        // Checkpoints take the locks of queues, so this thread keeps its priority.
+        machine::time_slice::lengthen();
         let mut can_map = true;
         let mut last_checkpoint_ms = self.config.clock.now_ms();
         let mut last_unmapping_ms = last_checkpoint_ms;

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{AsRawFd as _, BorrowedFd};
 use std::path::Path;
 
 use rustix::fs::{Advice, FallocateFlags, OFlags, StatFs, fallocate};
@@ -24,6 +24,20 @@ pub fn evict(file: &File, range: Range<u64>) {
     if let Some(length) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
         // Ignore errors: this is only a hint, and cached pages do no harm.
         let _ = rustix::fs::fadvise(file, range.start, Some(length), Advice::DontNeed);
+    }
+}
+
+/// Starts writing the dirty pages of a range to the disk. They stay in the page cache, and only a sync makes them durable.
+#[expect(unsafe_code, reason = "no library of ours wraps sync_file_range")]
+pub fn start_write_back(file: &File, range: Range<u64>) {
+    if let Some(length) = NonZeroU64::new(range.end.saturating_sub(range.start)) {
+        let start = range.start.cast_signed();
+        let length = length.get().cast_signed();
+        // Ignore errors. Without a flag that waits, the call leaves failed writes for the sync to report.
+        // SAFETY: the call takes no pointer, and the descriptor stays open until it returns.
+        unsafe {
+            libc::sync_file_range(file.as_raw_fd(), start, length, libc::SYNC_FILE_RANGE_WRITE)
+        };
     }
 }
 

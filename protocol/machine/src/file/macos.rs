@@ -16,6 +16,9 @@ pub fn allocate(_file: &File, _range: Range<u64>) -> io::Result<()> {
 /// Does nothing, because macOS has no `posix_fadvise`. The kernel evicts the pages when it needs the memory.
 pub fn evict(_file: &File, _range: Range<u64>) {}
 
+/// Does nothing, because macOS has no `sync_file_range`.
+pub fn start_write_back(_file: &File, _range: Range<u64>) {}
+
 /// Does nothing, because macOS has no `posix_fadvise`.
 pub fn read_ahead(_file: &File, _range: Range<u64>) {}
 

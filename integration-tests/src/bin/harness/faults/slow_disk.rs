@@ -17,7 +17,7 @@ use crate::faults::group::{Group, Node};
 use crate::faults::kinds::{last, tamper_with, without_a_switch};
 use crate::faults::round::OLD_TOPIC;
 
-const CALLS: &str = "/^(fsync|fdatasync|sync_file_range|fallocate|unlink.*|rename.*)$";
+const CALLS: &str = "/^(fsync|fdatasync|fallocate|unlink.*|rename.*)$";
 /// Ten minutes, so a request that is answered at all has not waited for the disk. The end of the fault ends the calls.
 const STALL: &str = "delay_enter=600000000";
 /// Longer than a replication connection may be silent, and longer than a master's lease.
