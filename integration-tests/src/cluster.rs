@@ -456,7 +456,8 @@ pub fn ferromq() -> Command {
     program(BUILT.get_or_init(|| build().expect("the tests cannot run without the binary")))
 }
 
-fn program(path: impl AsRef<std::ffi::OsStr>) -> Command {
+/// A `ferromq` binary, such as that of an earlier release.
+pub fn program(path: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(path);
     // What it logs is read here.
     command.env("NO_COLOR", "1");

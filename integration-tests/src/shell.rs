@@ -3,7 +3,7 @@
 
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::process::{Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -39,7 +39,11 @@ pub fn printed(output: &Output) -> String {
 impl Shell {
     /// Runs a command whose arguments are separated by spaces.
     pub fn run(&self, line: &str, input: &str) -> Output {
-        let mut command = ferromq();
+        self.run_with(ferromq(), line, input)
+    }
+
+    /// Like [`Self::run`], with another `ferromq` binary.
+    pub fn run_with(&self, mut command: Command, line: &str, input: &str) -> Output {
         command.args(line.split(' ')).env("FERROMQ_CONTEXTS", "/nonexistent");
         command.env("NAMESRV_ADDR", self.nameserver.to_string());
         let with_proxy = [

@@ -2,6 +2,8 @@
 
 Each value is the offset that its record must get. The program prints `progress` whenever all
 clients have completed new work in all partitions, and at the end the number of committed records.
+
+The arguments are the servers, and optionally a prefix for all names and settings as `KEY=VALUE`.
 """
 
 import os
@@ -21,10 +23,14 @@ COMMON: dict[str, object] = {
     "socket.connection.setup.timeout.ms": 2000,
     "reconnect.backoff.max.ms": 500,
     "topic.metadata.refresh.interval.ms": 3000,
+    **dict(it.split("=", 1) for it in sys.argv[3:]),
 }
+PREFIX = sys.argv[2] if len(sys.argv) > 2 else ""
+PLAIN = PREFIX + "plain"
+ATOMIC = PREFIX + "atomic"
 PARTITIONS = range(2)
 stopping = threading.Event()
-sent = {"plain": 0, "atomic": 0}
+sent = {PLAIN: 0, ATOMIC: 0}
 
 
 def fail(reason: object) -> None:
@@ -42,8 +48,8 @@ def produce() -> None:
     producer = Producer({**COMMON, "enable.idempotence": True, "linger.ms": 0})
     while not stopping.wait(0.02):
         for partition in PARTITIONS:
-            producer.produce("plain", str(sent["plain"]), partition=partition, on_delivery=confirm)
-        sent["plain"] += 1
+            producer.produce(PLAIN, str(sent[PLAIN]), partition=partition, on_delivery=confirm)
+        sent[PLAIN] += 1
         producer.poll(0)
     producer.flush()
 
@@ -59,23 +65,25 @@ def retry(call: Callable[[], object]) -> None:
 
 
 def transact() -> None:
-    producer = Producer({**COMMON, "transactional.id": "t", "transaction.timeout.ms": 300_000})
+    transactions = {"transactional.id": PREFIX + "t", "transaction.timeout.ms": 300_000}
+    producer = Producer({**COMMON, **transactions})
     retry(producer.init_transactions)
     while not stopping.is_set():
         for commits in (False, True, True):
             producer.begin_transaction()
-            for number in range(sent["atomic"], sent["atomic"] + 3):
+            for number in range(sent[ATOMIC], sent[ATOMIC] + 3):
                 for partition in PARTITIONS:
-                    producer.produce("atomic", str(number if commits else -1), partition=partition)
+                    producer.produce(ATOMIC, str(number if commits else -1), partition=partition)
                 time.sleep(0.02)
             producer.flush()
             retry(producer.commit_transaction if commits else producer.abort_transaction)
-            sent["atomic"] += 3 * commits
+            sent[ATOMIC] += 3 * commits
 
 
 def consume(producers: list[threading.Thread]) -> None:
-    group = {"group.id": "g", "session.timeout.ms": 120_000, "auto.offset.reset": "earliest"}
-    consumer = Consumer({**COMMON, **group, "enable.auto.commit": False})
+    group = {"group.id": PREFIX + "g", "session.timeout.ms": 120_000}
+    reading = {"auto.offset.reset": "earliest", "isolation.level": "read_committed"}
+    consumer = Consumer({**COMMON, **group, **reading, "enable.auto.commit": False})
     assignments: list[object] = []
     consumer.subscribe(list(sent), on_assign=lambda _, partitions: assignments.append(partitions))
     read = {(topic, partition): 0 for topic in sent for partition in PARTITIONS}

@@ -17,7 +17,7 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 
 use crate::soak::ledger::Stamp;
-use crate::soak::paths::{ARCHIVE_LAG_MS, Body, PRODUCERS, Path, Run};
+use crate::soak::paths::{Body, PRODUCERS, Path, Run};
 use crate::soak::site::{APPLICATION, GUEST, MIRROR_NAMESERVER, NAMESERVERS, address};
 
 /// Longer than `slaveTimeout`.
@@ -124,7 +124,7 @@ fn read(run: &Run, path: Path, queue: usize) {
     loop {
         while path == Path::Archive
             && run.is_sending()
-            && clock::now_ms() < last_stored_ms + ARCHIVE_LAG_MS
+            && clock::now_ms() < last_stored_ms + run.archive_lag_ms
         {
             sleep(READ_PAUSE);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use integration_tests::cluster::{until, until_ok};
 use integration_tests::demo::{leading_controller, master_address, switch_master};
 use integration_tests::image::freeze;
@@ -142,15 +142,7 @@ impl Fault {
             Kind::PowerCut => nodes.iter().try_for_each(|node| node.disk.cut_power())?,
             Kind::Terminate => {
                 nodes.iter().try_for_each(|node| node.process.terminate())?;
-                for node in &mut nodes {
-                    let what = format!("the exit of {} after SIGTERM", node.name);
-                    let status = until(&what, || node.process.exit_status().transpose())??;
-                    ensure!(
-                        status.success(),
-                        "{} has ended with {status} after SIGTERM",
-                        node.name
-                    );
-                }
+                nodes.iter_mut().try_for_each(|node| node.await_exit())?;
             }
         }
         for node in nodes {

@@ -1,6 +1,6 @@
 //! The soak test: a cluster with every feature runs under load and random faults. No acknowledged message may be
 //! lost or reordered, and the resources of the processes must stay flat.
-//! `cargo run --release -p integration-tests -- soak`, as root.
+//! `cargo run --release -p integration-tests -- soak`, as root. With `--upgrade-from`, a rolling upgrade replaces the faults.
 
 mod bulk;
 mod direct;
@@ -8,11 +8,14 @@ mod disk;
 mod faults;
 mod kafka;
 pub(crate) mod ledger;
+mod librdkafka;
 mod paths;
 mod retention;
 mod sdk;
 pub(crate) mod site;
+mod upgrade;
 mod usage;
+mod watch;
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
@@ -20,32 +23,24 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Parser, value_parser};
 use integration_tests::access;
 use integration_tests::image::{self, Scratch};
-use rand::SeedableRng as _;
-use rand::rngs::StdRng;
 use remoting::clock;
 
-use crate::soak::bulk::{Bulk, LOG_SECONDS, RECORD_BYTES};
-use crate::soak::faults::Fault;
+use crate::soak::bulk::Bulk;
 use crate::soak::paths::Run;
 use crate::soak::site::{BulkStorage, Site};
+use crate::soak::upgrade::Upgrade;
 use crate::soak::usage::Usage;
+use crate::soak::watch::{RECOVERY_MAX, TICK, Watch};
 
-const TICK: Duration = Duration::from_millis(250);
-/// After a fault, all replicas must be in sync and all producers must succeed again within this time.
-const RECOVERY_MAX: Duration = Duration::from_secs(120);
-const REPORT_INTERVAL: Duration = Duration::from_secs(600);
 /// At the default rate or above, a run of this length must read messages from tiered storage.
 const ARCHIVE_READS_AFTER: Duration = Duration::from_secs(300);
 const DEFAULT_RATE: u32 = 5;
-/// The capacity is measured for this long, after a warm-up.
-const CAPACITY_WARM_UP: Duration = Duration::from_secs(3);
-const CAPACITY_DURATION: Duration = Duration::from_secs(15);
 /// The manifests in tiered storage grow with the square of the duration.
 const BULK_MINUTES_MAX: u64 = 120;
 
@@ -74,6 +69,12 @@ struct Arguments {
     /// If the disks are too small for half of the capacity, lower the rate instead of stopping
     #[arg(long, requires = "half_capacity")]
     fit_disk: bool,
+    /// Start with this binary of an earlier release, and upgrade one process at a time instead of injecting faults
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["minutes", "fault_interval", "half_capacity"])]
+    upgrade_from: Option<PathBuf>,
+    /// Upgrade brokers without tiered storage, whose replicas need kept files
+    #[arg(long, requires = "upgrade_from")]
+    no_tiered_storage: bool,
     /// Folder in which the run creates the folder for its logs [default: the temporary folder]
     #[arg(long, value_name = "DIR")]
     logs: Option<PathBuf>,
@@ -88,6 +89,7 @@ pub(crate) fn main(arguments: &[String]) -> Result<ExitCode> {
         !arguments.half_capacity || arguments.minutes <= BULK_MINUTES_MAX,
         "with --half-capacity, --minutes must be at most {BULK_MINUTES_MAX}"
     );
+    arguments.upgrade_from.as_deref().map_or(Ok(()), upgrade::check_requirements)?;
     // Controllers answer only requests with the credentials of the cluster.
     let user = access::members();
     let variables = [
@@ -105,13 +107,15 @@ fn run(arguments: &Arguments, scratch: &Scratch) -> Result<bool> {
         .and_then(|()| tempfile::TempDir::with_prefix_in("soak-", &parent));
     let logs =
         logs.with_context(|| format!("cannot create a folder in {}", parent.display()))?.keep();
-    println!(
-        "soak of {} minutes, seed {seed}; the logs are in {}",
-        arguments.minutes,
-        logs.display()
-    );
+    let title = match &arguments.upgrade_from {
+        Some(earlier) => format!("upgrade from {}", earlier.display()),
+        None => format!("soak of {} minutes", arguments.minutes),
+    };
+    println!("{title}, seed {seed}; the logs are in {}", logs.display());
     let storage = arguments.half_capacity.then(|| BulkStorage::new(&parent, arguments.disk << 30));
     let mut site = Site::new(scratch, &logs, storage.transpose()?);
+    site.earlier.clone_from(&arguments.upgrade_from);
+    site.has_tiered_storage = !arguments.no_tiered_storage;
     let outcome = site.start().and_then(|()| soak(arguments, seed, &mut site, &logs));
     site.nodes.iter_mut().for_each(|node| node.process.kill());
     if let Err(error) = outcome {
@@ -135,10 +139,18 @@ fn run(arguments: &Arguments, scratch: &Scratch) -> Result<bool> {
 }
 
 fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> Result<()> {
-    let duration = Duration::from_secs(60 * arguments.minutes);
+    let mut upgrade = site.earlier.is_some().then(|| Upgrade::prepare(site, logs)).transpose()?;
+    let is_upgrade = upgrade.is_some();
+    let duration = if is_upgrade {
+        upgrade::DURATION_MAX
+    } else {
+        Duration::from_secs(60 * arguments.minutes)
+    };
     let errors = File::options().create(true).append(true).open(logs.join("clients.log"))?;
-    let end_ms = clock::now_ms() + duration.as_millis() as i64;
-    let run = Arc::new(Run::new(errors, Duration::from_secs(1) / arguments.rate, end_ms));
+    let last_due = if is_upgrade { upgrade::DURATION_MIN } else { duration };
+    let end_ms = clock::now_ms() + last_due.as_millis() as i64;
+    let pause = Duration::from_secs(1) / arguments.rate;
+    let run = Arc::new(Run::new(errors, pause, end_ms, site.has_tiered_storage));
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let tasks =
@@ -149,17 +161,14 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
     threads.extend(producers.into_iter().flatten());
     let bulk = bulk.as_deref();
     let usage = Usage::new(site, duration, &logs.join("samples.csv"))?;
-    let mut watch = Watch {
-        site,
-        run: &run,
-        bulk,
-        usage,
-        started: clock::instant(),
-        next_report: REPORT_INTERVAL,
-    };
+    let mut watch = Watch::new(site, &run, bulk, usage);
     bulk.map_or(Ok(()), |bulk| watch.halve_rate(bulk, arguments.fit_disk))?;
     let interval = Duration::from_secs(arguments.fault_interval);
-    let outcome = watch.inject_faults(seed, interval, duration).and_then(|()| {
+    let outcome = match &mut upgrade {
+        Some(upgrade) => upgrade.run(&mut watch, seed),
+        None => watch.inject_faults(seed, interval, duration),
+    };
+    let outcome = outcome.and_then(|()| {
         run.is_sending.store(false, Ordering::SeqCst);
         watch.until("the end of the load", RECOVERY_MAX, |_| {
             ensure!(
@@ -182,7 +191,10 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
     outcome?;
     let has_read_archive = run.archive_reads.load(Ordering::Relaxed) > 0;
     ensure!(
-        has_read_archive || duration < ARCHIVE_READS_AFTER || arguments.rate < DEFAULT_RATE,
+        has_read_archive
+            || is_upgrade
+            || duration < ARCHIVE_READS_AFTER
+            || arguments.rate < DEFAULT_RATE,
         "no message was read from tiered storage"
     );
     ensure!(
@@ -195,7 +207,8 @@ fn soak(arguments: &Arguments, seed: u64, site: &mut Site<'_>, logs: &Path) -> R
         "no send was refused for its permission"
     );
     watch.site.nodes.iter().try_for_each(|node| check_log(&node.log))?;
-    watch.usage.check(watch.site)
+    // Restarts hide leaks.
+    if is_upgrade { Ok(()) } else { watch.usage.check(watch.site) }
 }
 
 /// A panic ends only its request, so the process does not show it.
@@ -205,133 +218,4 @@ pub(crate) fn check_log(log: &Path) -> Result<()> {
         ensure!(!line.contains("panicked"), "{}: {line}", log.display());
     }
     Ok(())
-}
-
-/// Checks and samples the cluster while the run waits.
-struct Watch<'a, 'b> {
-    site: &'a mut Site<'b>,
-    run: &'a Run,
-    bulk: Option<&'a Bulk>,
-    usage: Usage,
-    started: Instant,
-    next_report: Duration,
-}
-
-impl Watch<'_, '_> {
-    /// Measures the rate at which bulk messages are stored and read, and limits the producers to half of it.
-    fn halve_rate(&mut self, bulk: &Bulk, fit_disk: bool) -> Result<()> {
-        let arrived = || bulk.total(|it| it.arrived);
-        let room = self.site.limit_bulk_logs(u64::MAX);
-        self.recover()?;
-        self.pause(CAPACITY_WARM_UP)?;
-        let began = clock::instant();
-        let before = arrived();
-        self.pause(TICK)?;
-        while began.elapsed() < CAPACITY_DURATION && arrived() * RECORD_BYTES < room {
-            self.pause(TICK)?;
-        }
-        let capacity = ((arrived() - before) as f64 / began.elapsed().as_secs_f64()) as u64;
-        let rate = bulk::choose_rate(capacity, room, fit_disk)?;
-        let reason = if rate < capacity / 2 { ", the limit of the disks" } else { "" };
-        println!("the capacity is {capacity} messages per second; continuing with {rate}{reason}");
-        self.site.limit_bulk_logs(rate * RECORD_BYTES * LOG_SECONDS);
-        bulk.rate.store(rate, Ordering::Relaxed);
-        Ok(())
-    }
-
-    fn inject_faults(&mut self, seed: u64, interval: Duration, duration: Duration) -> Result<()> {
-        let mut random = StdRng::seed_from_u64(seed);
-        let mut next = interval;
-        for (fault, number) in
-            std::iter::repeat_with(|| faults::round(&mut random)).flatten().zip(1..)
-        {
-            self.pause(next.min(duration).saturating_sub(self.started.elapsed()))?;
-            if self.started.elapsed() >= duration {
-                break;
-            }
-            next = self.started.elapsed() + interval;
-            self.inject(number, &fault).with_context(|| format!("fault {number}"))?;
-            if self.started.elapsed() >= self.next_report {
-                self.next_report += REPORT_INTERVAL;
-                self.report()?;
-            }
-        }
-        self.recover()
-    }
-
-    fn inject(&mut self, number: u32, fault: &Fault) -> Result<()> {
-        self.until("a healthy cluster", RECOVERY_MAX, |site| site.health())?;
-        let victims = fault.victims(self.site)?;
-        let now = clock::rfc3339(clock::now_ms());
-        println!("{now} fault {number}: {}", fault.describe(self.site, &victims));
-        fault.begin(self.site, &victims)?;
-        self.pause(fault.duration)?;
-        fault.end(self.site, &victims)?;
-        let ended = clock::instant();
-        self.recover()?;
-        println!("  recovered after {:.1} s", ended.elapsed().as_secs_f64());
-        Ok(())
-    }
-
-    fn recover(&mut self) -> Result<()> {
-        let run = self.run;
-        let before = self.run.acknowledged();
-        let bulk = self.bulk.map(|bulk| (bulk, bulk.counts(|it| it.acknowledged)));
-        self.until("the recovery", RECOVERY_MAX, |site| {
-            if let Some((bulk, before)) = bulk {
-                let mut counts = bulk.counts(|it| it.acknowledged).into_iter().zip(before);
-                ensure!(
-                    counts.all(|(now, before)| now > before),
-                    "no send to a bulk queue succeeds"
-                );
-            }
-            if let Some(((path, producer), _)) =
-                run.acknowledged().iter().find(|(key, count)| before[*key] == **count)
-            {
-                bail!("no send of producer {producer} of {path:?} succeeds");
-            }
-            site.health()
-        })
-    }
-
-    fn until(
-        &mut self,
-        what: &str,
-        limit: Duration,
-        check: impl Fn(&Site<'_>) -> Result<()>,
-    ) -> Result<()> {
-        let began = clock::instant();
-        while let Err(error) = check(self.site) {
-            ensure!(began.elapsed() < limit, "timed out after {limit:?}: {what}: {error:#}");
-            self.pause(TICK)?;
-        }
-        Ok(())
-    }
-
-    fn pause(&mut self, duration: Duration) -> Result<()> {
-        let began = clock::instant();
-        while let Some(left) = duration.checked_sub(began.elapsed()) {
-            std::thread::sleep(left.min(2 * TICK));
-            self.site.check_processes()?;
-            self.run.check()?;
-            if let Some(bulk) = self.bulk {
-                bulk.check()?;
-                self.site.discard_bulk(bulk.read_position())?;
-            }
-            self.usage.sample(self.site, self.started.elapsed())?;
-            if let Some(position) = self.site.local_log_start() {
-                self.run.local_log_start.store(position, Ordering::Relaxed);
-            }
-        }
-        Ok(())
-    }
-
-    fn report(&self) -> Result<()> {
-        println!("\nAfter {} s:", self.started.elapsed().as_secs());
-        self.run.print();
-        if let Some(bulk) = self.bulk {
-            bulk.print(self.started.elapsed());
-        }
-        self.usage.print(self.site, self.started.elapsed())
-    }
 }

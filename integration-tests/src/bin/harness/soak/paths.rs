@@ -15,8 +15,8 @@ use crate::soak::ledger::{Ledger, Promise, Stamp};
 
 /// Each path has this many producers. A producer of `orders` writes to the queue with its number.
 pub(crate) const PRODUCERS: usize = 2;
-/// The reader of the archive stays this far behind, which is longer than the local retention.
-pub(crate) const ARCHIVE_LAG_MS: i64 = 150_000;
+/// With tiered storage, the reader of the archive stays this far behind, which is longer than the local retention.
+const ARCHIVE_LAG_MS: i64 = 150_000;
 /// An acknowledged message that takes longer is lost.
 pub(crate) const DEADLINE_MS: i64 = 300_000;
 const PADDING_BYTES: usize = 4000;
@@ -124,6 +124,8 @@ pub(crate) struct Run {
     pub(crate) pause: Duration,
     /// No delayed message is due later.
     pub(crate) end_ms: i64,
+    /// The reader of the archive stays this far behind.
+    pub(crate) archive_lag_ms: i64,
     pub(crate) is_sending: AtomicBool,
     /// The log of every replica begins at this position or later.
     pub(crate) local_log_start: AtomicU64,
@@ -133,7 +135,12 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn new(errors: File, pause: Duration, end_ms: i64) -> Self {
+    pub(crate) fn new(
+        errors: File,
+        pause: Duration,
+        end_ms: i64,
+        has_tiered_storage: bool,
+    ) -> Self {
         let paths = Path::OF_ORDERS.into_iter().chain(Path::OF_SDK).chain(Path::OF_KAFKA);
         let ledgers = paths.flat_map(|path| {
             (0..PRODUCERS).map(move |producer| ((path, producer), Ledger::new(path.promise())))
@@ -144,6 +151,7 @@ impl Run {
             errors,
             pause,
             end_ms,
+            archive_lag_ms: if has_tiered_storage { ARCHIVE_LAG_MS } else { 0 },
             is_sending: AtomicBool::new(true),
             local_log_start: AtomicU64::new(0),
             archive_reads: AtomicU64::new(0),

@@ -1,13 +1,13 @@
 //! The processes of the two clusters, their disks, and the topics, users, rule, flow and mirror in them.
 
-use std::net::{SocketAddr, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use auth::Credentials;
 use integration_tests::access;
-use integration_tests::cluster::{self, Process, until_ok};
+use integration_tests::cluster::{self, Process, until, until_ok};
 use integration_tests::demo::{
     GROUP, leading_controller, master_address, master_address_of, replicas,
 };
@@ -27,6 +27,14 @@ const LONE_BROKER: u16 = 10_941;
 pub(crate) const MIRROR_NAMESERVER: u16 = 9976;
 const MIRROR_BROKER: u16 = 11_911;
 const MIRROR_PROXY: u16 = 8181;
+/// The HTTP port of a process is this far above its main port.
+const HTTP_PORT_DISTANCE: u16 = 10_000;
+
+/// The commands for each cluster run as the administrator.
+pub(crate) const MAIN: Shell = shell(NAMESERVERS[0], PROXIES[0]);
+pub(crate) const MIRROR: Shell = shell(MIRROR_NAMESERVER, MIRROR_PROXY);
+/// The attribute that makes the topic `ticks` expire.
+pub(crate) const TICK_RETENTION: &str = "--attribute retention.ms=3000";
 
 pub(crate) const ADMIN: (&str, &str) = ("admin", "the secret of the administrator");
 pub(crate) const APPLICATION: (&str, &str) = ("application", "the secret of the application");
@@ -70,20 +78,43 @@ pub(crate) struct Node {
     /// The room that the ballast leaves for the commit log.
     pub(crate) log_bytes: u64,
     pub(crate) log: PathBuf,
-    arguments: Vec<String>,
+    /// The binary that the next start runs.
+    pub(crate) program: PathBuf,
+    pub(crate) arguments: Vec<String>,
 }
 
 impl Node {
     pub(crate) fn restart(&mut self) -> Result<()> {
-        self.process = spawn(&self.arguments, &self.log)?;
+        self.process = spawn_program(&self.program, &self.arguments, &self.log)?;
         self.is_up = true;
         self.restarts += 1;
         Ok(())
     }
+
+    /// Waits for a clean exit after SIGTERM.
+    pub(crate) fn await_exit(&mut self) -> Result<()> {
+        let what = format!("the exit of {} after SIGTERM", self.name);
+        let status = until(&what, || self.process.exit_status().transpose())??;
+        ensure!(status.success(), "{} has ended with {status} after SIGTERM", self.name);
+        Ok(())
+    }
+
+    pub(crate) fn http_address(&self) -> SocketAddr {
+        address(self.address.port() + HTTP_PORT_DISTANCE)
+    }
+}
+
+/// The binary of this source tree.
+pub(crate) fn current_program() -> PathBuf {
+    cluster::ferromq().get_program().into()
 }
 
 pub(crate) fn spawn(arguments: &[String], log: &Path) -> Result<Process> {
-    let mut command = cluster::ferromq();
+    spawn_program(&current_program(), arguments, log)
+}
+
+fn spawn_program(program: &Path, arguments: &[String], log: &Path) -> Result<Process> {
+    let mut command = cluster::program(program);
     command.args(arguments);
     Process::start_with_log(command, log)
 }
@@ -93,6 +124,9 @@ pub(crate) struct Site<'a> {
     pub(crate) nodes: Vec<Node>,
     /// The network between some of the SDK's clients and each proxy.
     pub(crate) links: Vec<Link>,
+    /// The binary of an earlier release, with which all processes start and the clusters are set up.
+    pub(crate) earlier: Option<PathBuf>,
+    pub(crate) has_tiered_storage: bool,
     scratch: &'a Scratch,
     logs: &'a Path,
     bulk: Option<BulkStorage>,
@@ -119,7 +153,15 @@ impl BulkStorage {
 
 impl<'a> Site<'a> {
     pub(crate) fn new(scratch: &'a Scratch, logs: &'a Path, bulk: Option<BulkStorage>) -> Self {
-        Self { nodes: Vec::new(), links: Vec::new(), scratch, logs, bulk }
+        Self {
+            nodes: Vec::new(),
+            links: Vec::new(),
+            earlier: None,
+            has_tiered_storage: true,
+            scratch,
+            logs,
+            bulk,
+        }
     }
 
     pub(crate) fn start(&mut self) -> Result<()> {
@@ -132,9 +174,9 @@ impl<'a> Site<'a> {
         for proxy in PROXIES {
             self.links.push(Link::transparent(address(proxy), Duration::ZERO)?);
         }
-        let main = shell(NAMESERVERS[0], PROXIES[0]);
-        let mirror = shell(MIRROR_NAMESERVER, MIRROR_PROXY);
-        create_users(&mirror)?;
+        let program = self.first_program();
+        let command = |shell, line: &str, input: &str| command(&program, shell, line, input);
+        create_users(&program, &MIRROR)?;
         // These topics exist before `broker-b`, so each has one order, and the faults of `broker-a` affect it.
         for topic in [
             "orders -q 2",
@@ -143,17 +185,22 @@ impl<'a> Site<'a> {
             "steps -q 2 -k fifo",
             "stages -q 2 -k fifo",
         ] {
-            command(&main, &format!("topic create {topic}"), "")?;
+            command(&MAIN, &format!("topic create {topic}"), "")?;
         }
-        for shell in [&main, &mirror] {
-            command(shell, "topic create journal -q 1 --attribute retention.ms=604800000", "")?;
-            command(shell, "topic create ticks -q 1 --attribute retention.ms=3000", "")?;
+        // Release 0.4.0 has no other retention than this one.
+        let (journal, ticks) = match self.earlier {
+            Some(_) => ("--attribute retention.unlimited=true", ""),
+            None => ("--attribute retention.ms=604800000", TICK_RETENTION),
+        };
+        for shell in [&MAIN, &MIRROR] {
+            command(shell, &format!("topic create journal -q 1 {journal}"), "")?;
+            command(shell, format!("topic create ticks -q 1 {ticks}").trim_end(), "")?;
         }
         if self.bulk.is_some() {
-            command(&main, &format!("topic create {BULK_TOPIC} -q {BULK_QUEUES}"), "")?;
+            command(&MAIN, &format!("topic create {BULK_TOPIC} -q {BULK_QUEUES}"), "")?;
         }
         let definitions = DEFINITIONS.replace("NAMESERVER", &address_list(&[MIRROR_NAMESERVER]));
-        command(&main, "apply -f -", &definitions.replace("SECRET", ADMIN.1))?;
+        command(&MAIN, "apply -f -", &definitions.replace("SECRET", ADMIN.1))?;
         self.add(Role::Broker, &[LONE_BROKER])?;
         until_ok("the start of broker-b", || self.health())?;
         for line in [
@@ -170,9 +217,13 @@ impl<'a> Site<'a> {
             "group create steps --ordered true",
             "group create stages --ordered true",
         ] {
-            command(&main, line, "")?;
+            command(&MAIN, line, "")?;
         }
-        create_users(&main)
+        create_users(&program, &MAIN)
+    }
+
+    pub(crate) fn first_program(&self) -> PathBuf {
+        self.earlier.clone().unwrap_or_else(current_program)
     }
 
     fn add(&mut self, role: Role, ports: &[u16]) -> Result<()> {
@@ -186,20 +237,23 @@ impl<'a> Site<'a> {
                 None => (self.scratch.path(), IMAGE_BYTES, LOG_BYTES),
             };
             let disk = Image::in_folder(self.scratch, folder, &name, FileSystem::Ext4, bytes)?;
-            let arguments = arguments(role, *port, disk.path(), &self.archive(), bulk);
+            let archive = self.has_tiered_storage.then(|| self.archive());
+            let arguments = arguments(role, *port, disk.path(), archive.as_deref(), bulk);
+            let program = self.first_program();
             let log = self.logs.join(format!("{name}.log"));
             self.nodes.push(Node {
                 name,
                 role,
                 is_permanent: index == 0 && role != Role::Standalone,
                 address: address(*port),
-                process: spawn(&arguments, &log)?,
+                process: spawn_program(&program, &arguments, &log)?,
                 is_up: true,
                 restarts: 0,
                 disk,
                 bulk_disk_bytes: bulk.map(|it| it.disk_bytes),
                 log_bytes,
                 log,
+                program,
                 arguments,
             });
         }
@@ -286,8 +340,8 @@ impl<'a> Site<'a> {
     }
 }
 
-pub(crate) fn address(port: u16) -> SocketAddr {
-    ([127, 0, 0, 1], port).into()
+pub(crate) const fn address(port: u16) -> SocketAddr {
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
 
 pub(crate) fn address_list(ports: &[u16]) -> String {
@@ -299,11 +353,10 @@ fn arguments(
     role: Role,
     port: u16,
     disk: &Path,
-    archive: &Path,
+    archive: Option<&Path>,
     bulk: Option<&BulkStorage>,
 ) -> Vec<String> {
     let data = disk.join("data");
-    let archive = archive.display();
     let data = data.display();
     let nameservers = address_list(&NAMESERVERS);
     // Objects with holes must not expire, because the broker would read them to rewrite them. A small cache is full early.
@@ -314,10 +367,13 @@ fn arguments(
     let store = format!(
         "mappedFileSizeCommitLog={file_bytes} diskSpaceCleanForciblyRatio={CLEANING_PERCENT} fileReservedTime=1"
     );
+    let tier = archive.map_or_else(String::new, |archive| {
+        let archive = archive.display();
+        format!("tieredStoreFilePath={archive} {tier} tieredStoreDeleteFileInterval=60000")
+    });
     let broker = format!(
         "{store} listenPort={port} namesrvAddr={nameservers} storePathRootDir={data}/store \
-         transactionCheckInterval=10000 tieredStoreFilePath={archive} {tier} \
-         tieredStoreDeleteFileInterval=60000"
+         transactionCheckInterval=10000 {tier}"
     );
     let (command, settings) = match role {
         Role::Nameserver => (format!("nameserver --data {data}"), format!("listenPort={port}")),
@@ -352,26 +408,27 @@ fn arguments(
         access.extend(access::of_broker(&Credentials::new(ADMIN.0, ADMIN.1)));
     }
     let access = access.into_iter().map(|(key, value)| format!("{key}={value}"));
-    let settings = settings.split(' ').chain(["httpPort=0"]).map(str::to_owned).chain(access);
+    let settings = format!("{settings} httpPort={}", port + HTTP_PORT_DISTANCE);
+    let settings = settings.split_whitespace().map(str::to_owned).chain(access);
     command.split(' ').map(str::to_owned).chain(settings.map(|it| format!("--set={it}"))).collect()
 }
 
-fn shell(nameserver: u16, proxy: u16) -> Shell {
+const fn shell(nameserver: u16, proxy: u16) -> Shell {
     Shell { nameserver: address(nameserver), proxy: address(proxy), user: Some(ADMIN) }
 }
 
-fn create_users(shell: &Shell) -> Result<()> {
+fn create_users(program: &Path, shell: &Shell) -> Result<()> {
     for (name, secret) in [APPLICATION, GUEST] {
-        command(shell, &format!("user create {name}"), secret)?;
+        command(program, shell, &format!("user create {name}"), secret)?;
     }
-    command(shell, &format!("user allow {} Topic:* Group:*", APPLICATION.0), "")?;
-    command(shell, &format!("user allow {} Topic:orders -a Sub", GUEST.0), "")
+    command(program, shell, &format!("user allow {} Topic:* Group:*", APPLICATION.0), "")?;
+    command(program, shell, &format!("user allow {} Topic:orders -a Sub", GUEST.0), "")
 }
 
 /// Repeats a command until it succeeds, because the servers may still be starting.
-fn command(shell: &Shell, line: &str, input: &str) -> Result<()> {
+pub(crate) fn command(program: &Path, shell: &Shell, line: &str, input: &str) -> Result<()> {
     until_ok(line, || {
-        let output = shell.run(line, input);
+        let output = shell.run_with(cluster::program(program), line, input);
         ensure!(output.status.success(), "{}", printed(&output));
         Ok(())
     })
