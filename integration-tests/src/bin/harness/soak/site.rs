@@ -234,6 +234,10 @@ impl<'a> Site<'a> {
                 Some(it) => {
                     (it.folder.path(), it.disk_bytes, it.disk_bytes / 100 * (CLEANING_PERCENT - 5))
                 }
+                // A pop whose response was lost is repeated after a minute, and needs its message then.
+                None if role == Role::Replica && !self.has_tiered_storage => {
+                    (self.scratch.path(), IMAGE_BYTES, 3 * LOG_BYTES)
+                }
                 None => (self.scratch.path(), IMAGE_BYTES, LOG_BYTES),
             };
             let disk = Image::in_folder(self.scratch, folder, &name, FileSystem::Ext4, bytes)?;

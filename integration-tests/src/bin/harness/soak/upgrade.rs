@@ -22,7 +22,7 @@ use remoting::clock;
 
 use crate::kafka::client::record;
 use crate::kafka::{Producer, Proxies, is_temporary};
-use crate::soak::disk::{self, LOG_BYTES};
+use crate::soak::disk;
 use crate::soak::librdkafka::{self, Clients};
 use crate::soak::site::{
     ADMIN, MAIN, MIRROR, Node, PROXIES, Role, Site, TICK_RETENTION, address, command,
@@ -66,10 +66,11 @@ pub(crate) struct Upgrade {
 impl Upgrade {
     /// Stores the data of the earlier release, and starts librdkafka.
     pub(crate) fn prepare(site: &Site<'_>, logs: &Path) -> Result<Self> {
-        for shell in [&MAIN, &MIRROR] {
+        for (shell, role) in [(&MAIN, Role::Replica), (&MIRROR, Role::Standalone)] {
+            let node = site.nodes.iter().find(|node| node.role == role).context("no broker")?;
             let line = format!("topic create {HISTORY} -q 1 --attribute retention.unlimited=true");
             command(&site.first_program(), shell, &line, "")?;
-            write_history(shell)?;
+            write_history(shell, node.log_bytes)?;
         }
 
         let mut proxies = Proxies::new(PROXIES.map(address).to_vec(), Some(ADMIN), REQUEST_TIMEOUT);
@@ -126,6 +127,7 @@ impl Upgrade {
                 let name = watch.site.nodes[*at].name.clone();
                 replace(watch, *at).with_context(|| format!("the upgrade of {name}"))?;
             }
+            operate(&MAIN, "cluster broker replicas")?;
             self.recover(watch)?;
         }
 
@@ -151,7 +153,9 @@ impl Upgrade {
     fn elect(&mut self, watch: &mut Watch<'_, '_>, replica: SocketAddr) -> Result<Duration> {
         println!("{} electing {replica}", clock::rfc3339(clock::now_ms()));
         operate(&MAIN, "cluster broker replicas")?;
-        operate(&MAIN, &format!("cluster broker elect {GROUP} {replica} --yes"))?;
+        // The environment has the credentials of the cluster, which the controllers require.
+        let shell = Shell { user: None, ..MAIN };
+        operate(&shell, &format!("cluster broker elect {GROUP} {replica} --yes"))?;
 
         let elected = clock::instant();
         watch.until("the election", RECOVERY_MAX, |_| {
@@ -243,8 +247,7 @@ fn replace(watch: &mut Watch<'_, '_>, at: usize) -> Result<()> {
         let response = scrape::get(http, "/readyz")?;
         ensure!(response.starts_with("HTTP/1.1 200"), "{response}");
         Ok(())
-    })?;
-    operate(&MAIN, "cluster broker replicas")
+    })
 }
 
 fn operate(shell: &Shell, line: &str) -> Result<()> {
@@ -272,8 +275,8 @@ fn connect(shell: &Shell) -> Result<Wire> {
 }
 
 /// The ticks between the messages are more than the log can hold.
-fn write_history(shell: &Shell) -> Result<()> {
-    let tick = " ".repeat((LOG_BYTES / HISTORY_MESSAGES) as usize);
+fn write_history(shell: &Shell, log_bytes: u64) -> Result<()> {
+    let tick = " ".repeat((log_bytes / HISTORY_MESSAGES) as usize);
     let mut wire = connect(shell)?;
     for number in 0..HISTORY_MESSAGES {
         retention::send(&mut wire, HISTORY, &number.to_string())?;
