@@ -1,6 +1,6 @@
 //! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
 
-pub(crate) mod ahead;
+mod ahead;
 pub(crate) mod conversion;
 mod response;
 mod waiting;
@@ -22,9 +22,9 @@ use tracing::warn;
 
 use crate::context::{ByTopic, Context, Decode, Encode as _, Frame, by_topic, with_topics};
 use crate::error::Refusal;
+use crate::forecast::{Part, Position};
 use crate::reads::Slice;
 use crate::topics::Topic;
-use ahead::Forecast;
 use conversion::{Encoded, Room, cut_batch, encode};
 use response::{Partition, Response};
 use waiting::{KAFKA_GO_VERSION, Wait, can_grow};
@@ -43,20 +43,6 @@ pub struct Fetch {
     bytes_max: u32,
     session: i32,
     topics: ByTopic<Position>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Position {
-    partition: i32,
-    offset: i64,
-    bytes_max: u32,
-}
-
-/// A partition of the request, with the result of reading it.
-#[derive(Debug)]
-struct Part {
-    at: Position,
-    read: Result<(Arc<Topic>, Slice), Refusal>,
 }
 
 /// The outcome of reading each partition once.
@@ -121,25 +107,7 @@ async fn fetch(context: &Arc<Context>, mut request: Fetch) -> Response {
         };
     }
 
-    let forecast = context.session.forecast.lock().take();
-    let forecast = forecast.filter(|forecast| forecast.matches(&request, context.version));
-    let was_foreseen = forecast.is_some();
-    let prepared = match forecast {
-        Some(forecast) => Box::pin(forecast.claim(context, &request)).await,
-        None => None,
-    };
-    let parts = match prepared {
-        Some(parts) => parts,
-        None => answer(context, &mut request).await,
-    };
-
-    if let Some(mut next) = Forecast::after(&request, context.version, &parts) {
-        if was_foreseen {
-            next.prepare(context);
-        }
-        *context.session.forecast.lock() = Some(next);
-    }
-
+    let parts = ahead::answer_ahead(context, &mut request).await;
     let mut answers = parts.into_iter().map(|Part { at, read }| {
         let slice = read.map(|(_, slice)| slice).map_err(Refusal::for_partition);
         let error = context.code(&slice);

@@ -9,6 +9,7 @@ pub mod connection;
 pub mod context;
 pub mod error;
 pub mod fetch;
+mod forecast;
 mod gaps;
 pub mod handlers;
 mod metrics;

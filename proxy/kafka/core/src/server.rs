@@ -12,7 +12,6 @@ use telemetry::Page;
 use tokio::sync::Semaphore;
 
 use crate::clients::Clients;
-use crate::fetch::ahead::AHEAD_BYTES_MAX;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::producers::{Producers, StateSource};
@@ -20,6 +19,8 @@ use crate::topics::{TopicCache, TopicSource};
 
 /// The number of large batches that may be in memory after their decompression.
 const LARGE_BATCHES_MAX: usize = 32;
+/// Limit (Kafka): Memory of a proxy for Fetch responses that it prepares before their requests.
+const AHEAD_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug)]
 pub struct Config {

@@ -4,7 +4,7 @@ use auth::Credentials;
 use kafka_wire::sasl::Mechanism;
 use parking_lot::Mutex;
 
-use crate::fetch::ahead::Forecast;
+use crate::forecast::Forecast;
 use crate::gaps::Gaps;
 use crate::profile::Profile;
 use crate::reads::OpenReads;

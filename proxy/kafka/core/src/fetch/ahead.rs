@@ -3,114 +3,107 @@
 //! Java's consumer sends a fetch only when it has processed the last response. Without this
 //! read-ahead, the client and the server would work in turns.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use auth::Action;
 use remoting::clock;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 
-use super::{Fetch, INLINE_BYTES_MAX, Part, Position, answer, slice_bytes};
+use super::{Fetch, INLINE_BYTES_MAX, answer, slice_bytes};
 use crate::context::{Context, with_topics};
+use crate::forecast::{Forecast, Part, Position, Preparation, VALID_FOR};
 
-/// Limit (Kafka): Memory of a proxy for Fetch responses that it prepares before their requests.
-pub(crate) const AHEAD_BYTES_MAX: usize = 64 << 20;
-/// A prepared response is dropped after this time. A slower client would gain nothing from it.
-const WAIT_MAX: Duration = Duration::from_millis(250);
+/// Like [`answer`], but uses a prepared response, and prepares the next one if this request was
+/// foreseen.
+pub(super) async fn answer_ahead(context: &Arc<Context>, request: &mut Fetch) -> Vec<Part> {
+    let forecast = context.session.forecast.lock().take().filter(|forecast| {
+        (forecast.version, forecast.bytes_max) == (context.version, request.bytes_max)
+            && forecast.made.elapsed() < VALID_FOR
+            && forecast.has_places(request.places())
+    });
+    let was_foreseen = forecast.is_some();
 
-/// The fetch that a client sends next if it continues behind the last response.
-#[derive(Debug)]
-pub(crate) struct Forecast {
-    made: Instant,
-    version: i16,
-    bytes_max: u32,
-    places: Vec<(String, Position)>,
-    preparation: Option<Preparation>,
+    let prepared = match forecast {
+        Some(forecast) => Box::pin(claim(context, request, forecast)).await,
+        None => None,
+    };
+    let parts = match prepared {
+        Some(parts) => parts,
+        None => answer(context, request).await,
+    };
+
+    if let Some(mut next) = foresee(request, context.version, &parts) {
+        if was_foreseen {
+            next.preparation = prepare(context, &next);
+        }
+        *context.session.forecast.lock() = Some(next);
+    }
+    parts
 }
 
-#[derive(Debug)]
-struct Preparation {
-    /// Tells the task that its result is wanted.
-    claim: oneshot::Sender<()>,
-    task: JoinHandle<Option<Vec<Part>>>,
+/// Returns `None` unless the response is large, has no error and leaves a backlog.
+fn foresee(request: &Fetch, version: i16, parts: &[Part]) -> Option<Forecast> {
+    let mut slices = parts.iter().flat_map(|part| &part.read);
+    if slice_bytes(parts) < INLINE_BYTES_MAX || !slices.any(|(_, slice)| slice.next < slice.end) {
+        return None;
+    }
+
+    let mut places = Vec::new();
+    for ((name, _), Part { at, read }) in request.places().zip(parts) {
+        let (_, slice) = read.as_ref().ok()?;
+        let next = Position { offset: slice.next.max(at.offset), ..*at };
+        places.push((next.offset > at.offset, name.to_owned(), next));
+    }
+    // As in a client's own request, the partitions that got nothing come first.
+    places.sort_by_key(|(has_advanced, ..)| *has_advanced);
+
+    Some(Forecast {
+        made: clock::instant(),
+        version,
+        bytes_max: request.bytes_max,
+        places: places.into_iter().map(|(_, name, at)| (name, at)).collect(),
+        preparation: None,
+    })
 }
 
-impl Forecast {
-    /// Returns `None` unless the response is large and leaves a backlog.
-    pub(super) fn after(request: &Fetch, version: i16, parts: &[Part]) -> Option<Self> {
-        let mut slices = parts.iter().flat_map(|part| &part.read);
-        if slice_bytes(parts) < INLINE_BYTES_MAX || !slices.any(|(_, it)| it.next < it.end) {
+/// Begins to read and convert the response, unless the memory for that is used up.
+fn prepare(context: &Arc<Context>, forecast: &Forecast) -> Option<Preparation> {
+    let Forecast { bytes_max, ref places, .. } = *forecast;
+    let sum = places.iter().fold(0, |sum, (_, at)| at.bytes_max.saturating_add(sum));
+    let memory = context.server.ahead_bytes.clone();
+    let permit = memory.try_acquire_many_owned(sum.min(bytes_max)).ok()?;
+
+    let topics = places.iter().map(|(name, at)| (name.clone(), vec![*at])).collect();
+    let mut request = Fetch { wait_ms: 0, bytes_min: 1, bytes_max, session: 0, topics };
+    let context = context.clone();
+    let (claim, claimed) = oneshot::channel();
+    let task = tokio::spawn(async move {
+        let _permit = permit;
+        let parts = answer(&context, &mut request).await;
+        tokio::time::timeout(VALID_FOR, claimed).await.ok()?.ok()?;
+        Some(parts)
+    });
+    Some(Preparation { claim, task })
+}
+
+/// The prepared response, in the order of the request. Returns `None` if there is none, or if it
+/// has an error or too few bytes.
+async fn claim(context: &Context, request: &Fetch, mut forecast: Forecast) -> Option<Vec<Part>> {
+    let Preparation { claim, task } = forecast.preparation.take()?;
+    claim.send(()).ok()?;
+    let prepared = task.await.ok()??;
+    let mut prepared = BTreeMap::from_iter(forecast.places().zip(prepared));
+
+    // The permissions and the topics may have changed since.
+    let topics = with_topics(context, &request.topics, &[Action::Sub]).await;
+    let mut parts = Vec::new();
+    for (place, (topic, _)) in request.places().zip(topics) {
+        let part = prepared.remove(&place)?;
+        if part.read.as_ref().ok()?.0.id != topic.ok()?.id {
             return None;
         }
-
-        let mut places = Vec::new();
-        for ((name, _), Part { at, read }) in request.places().zip(parts) {
-            let (_, slice) = read.as_ref().ok()?;
-            let next = Position { offset: slice.next.max(at.offset), ..*at };
-            places.push((next.offset > at.offset, name.to_owned(), next));
-        }
-        // As in a client's own request, the partitions that got nothing come first.
-        places.sort_by_key(|(has_advanced, ..)| *has_advanced);
-
-        Some(Self {
-            made: clock::instant(),
-            version,
-            bytes_max: request.bytes_max,
-            places: places.into_iter().map(|(_, name, at)| (name, at)).collect(),
-            preparation: None,
-        })
+        parts.push(part);
     }
-
-    /// Whether this is the expected request, in any order of its partitions, and it came in time.
-    pub(super) fn matches(&self, request: &Fetch, version: i16) -> bool {
-        (self.version, self.bytes_max) == (version, request.bytes_max)
-            && self.made.elapsed() < WAIT_MAX
-            && BTreeSet::from_iter(self.places()) == BTreeSet::from_iter(request.places())
-    }
-
-    /// Begins to read and convert the response, unless the memory for that is used up.
-    pub(super) fn prepare(&mut self, context: &Arc<Context>) {
-        let sum = self.places.iter().fold(0, |sum, (_, at)| at.bytes_max.saturating_add(sum));
-        let memory = context.server.ahead_bytes.clone();
-        let Ok(permit) = memory.try_acquire_many_owned(sum.min(self.bytes_max)) else { return };
-
-        let topics = self.places.iter().map(|(name, at)| (name.clone(), vec![*at])).collect();
-        let mut request =
-            Fetch { wait_ms: 0, bytes_min: 1, bytes_max: self.bytes_max, session: 0, topics };
-        let context = context.clone();
-        let (claim, claimed) = oneshot::channel();
-        let task = tokio::spawn(async move {
-            let _permit = permit;
-            let parts = answer(&context, &mut request).await;
-            tokio::time::timeout(WAIT_MAX, claimed).await.ok()?.ok()?;
-            Some(parts)
-        });
-        self.preparation = Some(Preparation { claim, task });
-    }
-
-    /// The prepared response to a request that matches, in the order of that request. Returns
-    /// `None` if there is none, or if it has an error or too few bytes.
-    pub(super) async fn claim(mut self, context: &Context, request: &Fetch) -> Option<Vec<Part>> {
-        let Preparation { claim, task } = self.preparation.take()?;
-        claim.send(()).ok()?;
-        let mut prepared = BTreeMap::from_iter(self.places().zip(task.await.ok()??));
-
-        // The permissions and the topics may have changed since.
-        let topics = with_topics(context, &request.topics, &[Action::Sub]).await;
-        let mut parts = Vec::new();
-        for (place, (topic, _)) in request.places().zip(topics) {
-            let part = prepared.remove(&place)?;
-            if part.read.as_ref().ok()?.0.id != topic.ok()?.id {
-                return None;
-            }
-            parts.push(part);
-        }
-        (slice_bytes(&parts) >= request.bytes_min as usize).then_some(parts)
-    }
-
-    fn places(&self) -> impl Iterator<Item = (&str, Position)> {
-        self.places.iter().map(|(name, at)| (name.as_str(), *at))
-    }
+    (slice_bytes(&parts) >= request.bytes_min as usize).then_some(parts)
 }
