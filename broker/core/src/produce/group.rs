@@ -4,7 +4,7 @@ mod encode;
 mod requests;
 mod statistics;
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use auth::Principal;
@@ -34,6 +34,9 @@ use crate::traces::{self, Steps};
 use encode::{Encoded, Encoder, Pushed};
 pub(crate) use requests::with_exact_code;
 pub use requests::{append, append_inside, load_keys};
+
+/// The address of a proxy in this process, as its connections have it.
+const INSIDE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// Resolves when a group is flushed and replicated, or with the code of the step that is late.
 pub type Commit = BoxFuture<'static, Result<ReplyCode, Refusal>>;
@@ -93,7 +96,7 @@ struct Group<'a> {
 
 impl Group<'_> {
     fn remote(&self) -> SocketAddr {
-        self.context.map_or((Ipv4Addr::LOCALHOST, 0).into(), |context| context.peer.remote)
+        self.context.map_or(INSIDE, |context| context.peer.remote)
     }
 
     fn principal(&self) -> Option<&Principal> {
