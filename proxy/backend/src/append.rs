@@ -63,12 +63,13 @@ pub enum AppendError {
     Unknown(Failed),
 }
 
+fn has_long_field(message: &GroupEntry<'_>) -> bool {
+    message.topic.len().max(message.properties.len()) > PROPERTIES_BYTES_MAX
+}
+
 /// Finds a message that a request cannot encode.
 pub(crate) fn check_lengths(messages: &[GroupEntry<'_>]) -> Result<(), AppendError> {
-    let is_long = |message: &GroupEntry<'_>| {
-        message.topic.len().max(message.properties.len()) > PROPERTIES_BYTES_MAX
-    };
-    let Some(index) = messages.iter().position(is_long) else { return Ok(()) };
+    let Some(index) = messages.iter().position(has_long_field) else { return Ok(()) };
 
     let reason = protocol::append::GroupError::FieldTooLong(index).to_string();
     Err(AppendError::Invalid {
@@ -80,11 +81,8 @@ pub(crate) fn check_lengths(messages: &[GroupEntry<'_>]) -> Result<(), AppendErr
 
 /// Whether a request can encode the copies.
 pub(crate) fn fits(copies: &[CopyEntry<'_>]) -> bool {
-    let is_short = |copy: &CopyEntry<'_>| {
-        copy.message.topic.len().max(copy.message.properties.len()) <= PROPERTIES_BYTES_MAX
-    };
     (1..=GROUP_MESSAGES_MAX).contains(&copies.len())
-        && copies.iter().all(is_short)
+        && !copies.iter().any(|copy| has_long_field(&copy.message))
         && copies.iter().map(CopyEntry::encoded_bytes).sum::<usize>() <= GROUP_BYTES_MAX
 }
 

@@ -165,22 +165,20 @@ impl Group<'_> {
         let limited = topics.filter(|topic| topic.send_limits.is_some());
         let Some(strictest) = limited.max_by_key(|topic| topic.copies()) else { return Ok(1) };
         commit::has_copies(self.broker, strictest)
-            .map_err(|refusal| self.with_exact_code(ReplyCode::NotEnoughReplicas, refusal))?;
+            .map_err(|refusal| self.refusal_with(ReplyCode::NotEnoughReplicas, refusal))?;
         Ok(strictest.copies())
     }
 
     fn not_appended(&self, error: AppendError, batch: &Batch) -> Refusal {
         self.broker.stats.flow.put_failed(&error, batch.len());
         match error {
-            AppendError::DiskFull { .. } => {
-                self.with_exact_code(ReplyCode::DiskFull, refused(error))
-            }
+            AppendError::DiskFull { .. } => self.refusal_with(ReplyCode::DiskFull, refused(error)),
             error => refused(error),
         }
     }
 
-    /// See [`with_exact_code`].
-    fn with_exact_code(&self, code: ReplyCode, refusal: Refusal) -> Refusal {
+    /// Only copies get the exact code; see [`with_exact_code`].
+    fn refusal_with(&self, code: ReplyCode, refusal: Refusal) -> Refusal {
         if self.copies.is_empty() { refusal } else { Refusal { code, ..refusal } }
     }
 }
