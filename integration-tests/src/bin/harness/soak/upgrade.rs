@@ -37,6 +37,8 @@ pub(crate) const DURATION_MAX: Duration = Duration::from_secs(1200);
 /// The wait of step 2.
 const ROUTE_REFRESH: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The newest version that release 0.4.0 has.
+const CREATE_TOPICS_VERSION: i16 = 5;
 
 /// A topic with unlimited retention, whose messages have left the log before the upgrade.
 const HISTORY: &str = "history";
@@ -75,7 +77,11 @@ impl Upgrade {
 
         let mut proxies = Proxies::new(PROXIES.map(address).to_vec(), Some(ADMIN), REQUEST_TIMEOUT);
         for topic in librdkafka::TOPICS.into_iter().chain([PENDING]) {
-            retry(|| Ok(proxies.connect()?.create(topic, 2, &[])?))?;
+            retry(|| {
+                let mut client = proxies.connect()?;
+                client.version = CREATE_TOPICS_VERSION;
+                Ok(client.create(topic, 2, &[])?)
+            })?;
         }
 
         let mut pending = Vec::new();
