@@ -7,6 +7,7 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 mod allocator;
 mod backup;
 mod bench;
+mod broker_name;
 mod config;
 #[cfg(test)]
 mod conventions;

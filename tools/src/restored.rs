@@ -5,11 +5,9 @@ use std::path::PathBuf;
 use anyhow::Result;
 use broker::config::Config;
 
+use crate::broker_name;
 use crate::config::Given;
 use crate::flags::{BrokerSettings, flag_pairs};
-
-/// The name of the broker of `ferromq server standalone`, unless its configuration has one.
-pub(crate) const STANDALONE_NAME: &str = "broker-a";
 
 /// The flags with which the restored broker will be started.
 #[derive(Debug, clap::Args)]
@@ -53,6 +51,6 @@ impl RestoredBroker {
 /// Advice for a store that was restored under a name that its configuration does not set.
 pub(crate) fn name_advice(name: &str) -> String {
     let exception =
-        if name == STANDALONE_NAME { ", or with `ferromq server standalone`" } else { "" };
+        if name == broker_name::STANDALONE { ", or with `ferromq server standalone`" } else { "" };
     format!("start the broker with brokerName={name}{exception}")
 }

@@ -21,7 +21,7 @@ use crate::config::{Given, default_store, is_only_of_proxy};
 use crate::flags::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone, flag_pairs};
 use crate::monitoring::Monitoring;
 use crate::reload::{self, Reloads};
-use crate::{log, monitoring};
+use crate::{broker_name, log, monitoring};
 
 /// How long a role that has ended waits for threads that look up a name, or read from an object store.
 const LEFTOVERS_MAX: Duration = Duration::from_secs(1);
@@ -156,9 +156,7 @@ fn take_proxy_flags(settings: &mut Vec<String>) -> Result<Vec<(String, String)>>
 
 /// The settings of the broker, from what is usual here, the file and the flags.
 fn broker_of(args: &Standalone, file: &Given) -> Result<Vec<(String, String)>> {
-    // A broker alone in its cluster needs no name that tells it from others.
-    let mut given = vec![("brokerName".to_owned(), "broker-a".to_owned())];
-    given.extend(file.pairs.clone());
+    let mut given = file.pairs.clone();
     if !given.iter().any(|(key, _)| key == "storePathRootDir") {
         let store = args.data.join("store");
         given.push(("storePathRootDir".to_owned(), store.display().to_string()));
@@ -167,6 +165,7 @@ fn broker_of(args: &Standalone, file: &Given) -> Result<Vec<(String, String)>> {
         given.push(("listenPort".to_owned(), port.to_string()));
     }
     given.extend(flag_pairs(&args.settings)?);
+    broker_name::choose(&mut given, Some(broker_name::STANDALONE))?;
     Ok(given)
 }
 
@@ -463,6 +462,7 @@ pub(crate) async fn serve_broker(
     started: impl FnOnce(Arc<CurrentBroker>) + Send,
 ) -> Result<()> {
     let BrokerStart { pairs: mut given, file, reloads, proxy } = start;
+    broker_name::choose(&mut given, None)?;
     let binding = monitoring::take_of_broker(&mut given)?;
     let monitoring = Monitoring::start(binding, &monitoring::collector(&given), &shutdown)?;
     let config = Config::new(given).map_err(|error| file.blame(error))?;
@@ -481,6 +481,7 @@ pub(crate) async fn serve_broker(
         // The master can be another process, so this proxy reaches brokers over the network.
         let proxy = proxy.map(|it| proxy::process::start(it, shutdown.clone())).transpose()?;
         proxy.iter().for_each(|proxy| watch_proxy(&monitoring, proxy));
+        let name = broker_name::Pending::of(&config);
         let begun: broker::replica::Begun<'_> = Box::new(|replica, current| {
             if let Some(reloads) = reloads {
                 let of_the_moment = current.clone();
@@ -493,6 +494,7 @@ pub(crate) async fn serve_broker(
                 // It ends with the process.
                 let _ =
                     replica.roles().wait_for(|role| *role != broker::replica::Role::Waiting).await;
+                name.save();
                 health.started();
             });
         });
@@ -528,10 +530,13 @@ async fn start_master(
     config: Config,
     shutdown: process::Shutdown,
 ) -> Result<Option<broker::process::Running>> {
-    match broker::process::start(config, shutdown).await {
-        Err(error) if error.is::<broker::replica::recovery::Stopped>() => Ok(None),
-        started => started.map(Some),
-    }
+    let name = broker_name::Pending::of(&config);
+    let running = match broker::process::start(config, shutdown).await {
+        Err(error) if error.is::<broker::replica::recovery::Stopped>() => return Ok(None),
+        started => started?,
+    };
+    name.save();
+    Ok(Some(running))
 }
 
 /// What the file says, with what was said over it.

@@ -7,7 +7,8 @@ use anyhow::{Context as _, Result, bail};
 use broker::config::Config;
 use store::tier::{Remote, folder_name};
 
-use crate::restored::{RestoredBroker, STANDALONE_NAME};
+use crate::broker_name;
+use crate::restored::RestoredBroker;
 
 /// Returns the broker's configuration and its object store. If `brokerName` is not set, the files are looked for under
 /// the name of this machine, and then under the name that `ferromq server standalone` uses.
@@ -18,7 +19,7 @@ pub(super) fn find(broker: &RestoredBroker) -> Result<(Config, Arc<dyn Remote>)>
         return Ok((config, remote));
     }
     if !broker.sets("brokerName")? {
-        let config = broker.config(Some(STANDALONE_NAME))?;
+        let config = broker.config(Some(broker_name::STANDALONE))?;
         if let (remote, true) = open(&config)? {
             return Ok((config, remote));
         }
