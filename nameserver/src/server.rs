@@ -41,6 +41,7 @@ pub(crate) struct NameServer {
     pub(crate) latencies: Arc<Latencies>,
     /// Who is served without being known.
     pub(crate) unsigned: Unsigned,
+    shutdown: Shutdown,
 }
 
 /// How long clients are kept away while no broker comes: longer than brokers take to come again.
@@ -95,6 +96,7 @@ async fn open_and_serve(
         started: clock::instant(),
         latencies: Arc::default(),
         unsigned: Unsigned::default(),
+        shutdown: shutdown.clone(),
     });
     let metrics = Metrics(nameserver.clone());
     let scanning = scan(nameserver.clone(), shutdown.clone());
@@ -173,7 +175,10 @@ impl NameServer {
 
     pub(crate) fn connection_closed(&self, connection: u64) {
         let departures = self.routes.write().connection_closed(connection);
-        self.lost(departures, "the broker's connection closed");
+        // A nameserver that stops closes the connections of brokers that are still available.
+        if !self.shutdown.is_cancelled() {
+            self.lost(departures, "the broker's connection closed");
+        }
     }
 
     /// Changes the configuration; the inner result is whether the change will survive a restart.

@@ -69,6 +69,47 @@ fn it_stops_at_once_when_nobody_asks_anything() {
 }
 
 #[test]
+fn a_clean_stop_does_not_report_the_broker_as_unavailable() {
+    let data = tempfile::tempdir().unwrap();
+    let mut server = start(data.path());
+
+    server.process.terminate().unwrap();
+    server.process.ended().unwrap();
+
+    let said = server.process.said();
+    assert!(!said.contains("unavailable"), "{said}");
+}
+
+#[test]
+fn a_store_keeps_the_name_of_its_broker_group() {
+    let data = tempfile::tempdir().unwrap();
+    let store = data.path().join("store");
+    let start_as = |name| Standalone::command(data.path(), &[("brokerName", name)]);
+    let server = start(data.path());
+    ask::send_one(&mut Wire::connect(server.broker).unwrap(), "demo", 0).unwrap();
+    stop(server);
+
+    // Without the store, this broker would be named after its host.
+    let (_nameserver, address) = cluster::nameserver(&data.path().join("routes")).unwrap();
+    let namesrv = address.to_string();
+    let broker = cluster::broker(&store, &namesrv, &[]).unwrap();
+    let shown = cluster::wait_until("the route", || {
+        let output = cluster::ferromq().args(["topic", "show", "demo", "-n", &namesrv]).output();
+        Some(output.unwrap()).filter(|it| it.status.success()).map(|it| it.stdout)
+    });
+    assert!(String::from_utf8(shown).unwrap().contains("broker-a"));
+    drop(broker);
+
+    let said = refused(Process::start(start_as("renamed")).unwrap());
+    assert!(said.contains("set brokerName=broker-a"), "{said}");
+
+    std::fs::remove_file(store.join("brokerName")).unwrap();
+    stop(Standalone::ready(Process::start(start_as("renamed")).unwrap()).unwrap());
+    let said = refused(Process::start(start_as("broker-a")).unwrap());
+    assert!(said.contains("set brokerName=renamed"), "{said}");
+}
+
+#[test]
 fn a_second_process_on_the_same_store_is_refused_and_the_first_goes_on() {
     let data = tempfile::tempdir().unwrap();
     let server = start(data.path());
