@@ -267,6 +267,7 @@ impl Group<'_> {
             now_ms,
             tags: if is_sql { Tags::All } else { Tags::parse("TAG", filter).unwrap_or(Tags::All) },
             ordered: request.ordered || lite.is_some(),
+            has_members: self.members.count > 0,
             able_since_ms: is_able.then_some(since_ms),
             // Requests for lite topics are not recorded.
             popped_ms: if lite.is_some() { now_ms } else { request.at_ms },

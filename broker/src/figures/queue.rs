@@ -22,6 +22,7 @@ pub(super) struct Consumers<'a> {
     pub now_ms: i64,
     pub tags: Tags,
     pub ordered: bool,
+    pub has_members: bool,
     /// The time from which the consumers could make progress; `None` if they cannot, or there are none.
     pub able_since_ms: Option<i64>,
     /// When the group last sent a pop request.
@@ -162,6 +163,8 @@ impl Consumers<'_> {
         let since = waits_since.max(self.able_since_ms?);
         let since = match position.holds.map(|it| it.first) {
             None if progress.reset_ms.is_some() => return None,
+            // Kafka's consumers can start at the end, and commit only where they have read something.
+            None if position.committed.is_none() && !self.has_members => return None,
             None => since,
             Some(Some(hold)) if self.ordered && i32::from(hold.attempts) >= STUCK_ATTEMPTS => {
                 return Some(waits_since);

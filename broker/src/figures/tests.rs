@@ -77,6 +77,22 @@ fn a_long_filtered_lag_is_extrapolated_and_marked() {
 }
 
 #[test]
+fn a_queue_without_a_commit_is_not_stuck_after_the_members_have_left() {
+    let (_dir, broker) = start();
+    broker.record(&[Event::Topic(plain("t", 2, 6))]).unwrap();
+    put(&broker, "t", "");
+
+    // A recent commit in the other queue makes the group active.
+    broker.state.offsets.set_time(clock::now_ms() + 2 * STUCK_MS);
+    let other = Event::Offset { group: "g".into(), topic: "t".into(), queue_id: 1, offset: 1 };
+    broker.record(&[other]).unwrap();
+    assert_eq!(queue_after(&broker, 2 * STUCK_MS, 0).stuck_since_ms, None);
+
+    commit(&broker, 0);
+    assert!(queue_after(&broker, 2 * STUCK_MS, 0).stuck_since_ms.is_some());
+}
+
+#[test]
 fn an_unacknowledged_message_blocks_only_an_ordered_queue() {
     for ordered in [true, false] {
         let (_dir, broker) = start();
