@@ -127,7 +127,8 @@ def limit(host: Host, name: str) -> None:
     other = Member(host, name)
     other.expect_nothing(LOCK_SECONDS + 5)
     send(name, 0, "b")
-    expect(other.consume(1, accept), [("b", 1, 1)])
+    # The holder's client may still be fetching in the background, and then has the first delivery.
+    expect([(it.value, it.offset) for it in other.consume(1, accept)], [("b", 1)])
 
 
 def expiry(host: Host, name: str) -> None:
