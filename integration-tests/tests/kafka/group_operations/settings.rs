@@ -1,6 +1,7 @@
 //! The settings of groups.
 
 use integration_tests::cluster::wait_until;
+use integration_tests::shell;
 use kafka_protocol::error::ResponseError as E;
 use kafka_protocol::messages::*;
 use serde_json::json;
@@ -157,8 +158,15 @@ fn members_get_the_heartbeat_interval_and_the_session_timeout_of_their_group() {
     });
     assert_eq!(readers.each_ref().map(|reader| reader.interval_ms), [700, 700]);
 
-    for (_, group, _) in kinds {
-        site.wait_for_text(&format!("group members {group}"), "no member");
+    // The brokers learn of a member a moment after it has joined.
+    let commands = kinds.map(|(_, group, _)| format!("group members {group}"));
+    for command in &commands {
+        wait_until("the member", || {
+            !shell::printed(&site.shell.run(command, "")).contains("no member")
+        });
+    }
+    for command in &commands {
+        site.wait_for_text(command, "no member");
     }
     // The default timeout is 45 seconds.
     assert!((6..45).contains(&started.elapsed().as_secs()));
