@@ -140,7 +140,7 @@ def disturbances(results: Results) -> str:
 
 def lost_messages(results: Results) -> str:
     ours = math.fsum(rounds(results, "failover", "lost", "FerroMQ"))
-    theirs = math.fsum(rounds(results, "failover", "lost", "RocketMQ"))
+    theirs = math.fsum(rounds(results, "failover", "lost", "stock"))
     if ours == theirs == 0:
         return "No acknowledged message was lost."
     return f"FerroMQ lost {ours:.0f} acknowledged messages, and RocketMQ {theirs:.0f}."

@@ -70,7 +70,7 @@ def background(output: Output) -> Iterator[Sample]:
 def failover(output: Output) -> Iterator[Sample]:
     header = "event | client | whose | failed sends | without success, each round | lost"
     for _, client, name, _, pauses, lost in table(output.printed, header):
-        server = name.split()[0]
+        server = "stock" if name.startswith("RocketMQ") else name
         yield Sample("lost", server, float(lost))
         for pause in pauses.split(", "):
             yield Sample(f"{client}: pause_us", server, float(pause.removesuffix(" s")) * 1e6)

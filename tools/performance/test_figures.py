@@ -34,7 +34,7 @@ def invented() -> Results:
                 values[row.theirs] = [100.0] * 3
 
     sections["failover"].samples["through the proxy: pause_us"] = {"FerroMQ": [20000.0]}
-    sections["failover"].samples["lost"] = {"FerroMQ": [0.0], "RocketMQ": [0.0]}
+    sections["failover"].samples["lost"] = {"FerroMQ": [0.0], "stock": [0.0]}
     sections["instructions"].samples["pull"] = {"FerroMQ": [1234.0]}
     return Results(PROGRAM, MACHINE, sections)
 
@@ -134,6 +134,22 @@ class Readers(unittest.TestCase):
         self.assertEqual(samples, {"pull": {"FerroMQ": [1285]}})
         with self.assertRaisesRegex(FiguresError, "no table with the columns"):
             list(readers.instructions(Output(table.replace("message", "batch"), "")))
+
+    def test_the_failover_table_fills_its_row_of_the_page(self) -> None:
+        table = (
+            "| event | client | whose | failed sends | without success, each round | lost |\n"
+            "| --- | --- | --- | --- | --- | --- |\n"
+            "| Killed | asks for routes each second | FerroMQ | 49 | 1.25 s | 0 |\n"
+            "| Killed | through the proxy | FerroMQ | 1 | 0.03 s | 0 |\n"
+            "| Killed | asks for routes each second | RocketMQ 5.5.0 | 46 | 2.50 s | 0 |\n"
+        )
+        results = invented()
+        samples = readers.collect(readers.failover(Output(table, "")))
+        results.sections["failover"] = replace(results.sections["failover"], samples=samples)
+
+        lines = pages.render(results, README)[pages.PAGE].splitlines()
+        row = next(line for line in lines if line.startswith("| a killed master"))
+        self.assertIn(f"0.50{TIMES}", row)
 
     def test_a_run_without_messages_is_refused(self) -> None:
         runs = {"server": "stock", "others_cores": 0, "runs": [{"messages": 0, "errors": {"2": 9}}]}
