@@ -22,7 +22,7 @@ pub(crate) fn choose(given: &mut Vec<(String, String)>, default: Option<&str>) -
     let stored = path.as_deref().map(read).transpose()?.flatten();
 
     let Some(name) = last(KEY) else {
-        let name = stored.or(default.map(str::to_owned));
+        let name = stored.or_else(|| default.map(str::to_owned));
         given.extend(name.map(|name| (KEY.to_owned(), name)));
         return Ok(());
     };
