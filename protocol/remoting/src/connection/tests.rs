@@ -88,7 +88,7 @@ async fn a_peer_that_reads_nothing_is_not_served_further_and_does_not_outlive_th
     assert!(begun <= 1 + WRITE_BYTES_MAX / (1 << 20), "{begun} answers wait in memory");
     shutdown.cancel();
     task.await.unwrap();
-    assert!(served.load(Ordering::SeqCst) >= 1_000_000, "the session is told");
+    assert!(served.load(Ordering::SeqCst) >= 1_000_000, "the session was not closed");
 }
 
 #[tokio::test]
