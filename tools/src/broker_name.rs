@@ -38,7 +38,7 @@ pub(crate) fn choose(given: &mut Vec<(String, String)>, default: Option<&str>) -
     Ok(())
 }
 
-/// The name of a broker that is about to start.
+/// The name of a broker group, before it is written to the store.
 pub(crate) struct Pending {
     path: PathBuf,
     name: String,
@@ -49,14 +49,20 @@ impl Pending {
         Self { path: file(&config.store_root), name: config.name.clone() }
     }
 
-    /// Writes the name. Call it once the broker has locked the store. A broker also starts on a
-    /// full disk, so a failure is only logged.
-    pub(crate) fn save(self) {
+    /// Writes the name, unless the store has one. Call it once the store is restored or locked.
+    pub(crate) fn save(self) -> Result<()> {
         let Self { path, name } = self;
-        if !path.exists()
-            && let Err(error) = machine::atomic_file::write_atomically(&path, name.as_bytes())
-        {
-            warn!(path = %path.display(), %error, "cannot save the name of the broker group");
+        if path.exists() {
+            return Ok(());
+        }
+        machine::atomic_file::write_atomically(&path, name.as_bytes())
+            .with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    /// A broker also starts on a full disk, so it only logs a failure.
+    pub(crate) fn save_or_warn(self) {
+        if let Err(error) = self.save() {
+            warn!(error = format!("{error:#}"), "cannot save the name of the broker group");
         }
     }
 }

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use anyhow::Result;
 use broker::config::Config;
 
-use crate::broker_name;
 use crate::config::Given;
 use crate::flags::{BrokerSettings, flag_pairs};
 
@@ -46,11 +45,4 @@ impl RestoredBroker {
         let namesrv = namesrv.clone();
         crate::roles::broker_config(&BrokerSettings { config, namesrv, settings })
     }
-}
-
-/// Advice for a store that was restored under a name that its configuration does not set.
-pub(crate) fn name_advice(name: &str) -> String {
-    let exception =
-        if name == broker_name::STANDALONE { ", or with `ferromq server standalone`" } else { "" };
-    format!("start the broker with brokerName={name}{exception}")
 }

@@ -494,7 +494,7 @@ pub(crate) async fn serve_broker(
                 // It ends with the process.
                 let _ =
                     replica.roles().wait_for(|role| *role != broker::replica::Role::Waiting).await;
-                name.save();
+                name.save_or_warn();
                 health.started();
             });
         });
@@ -535,7 +535,7 @@ async fn start_master(
         Err(error) if error.is::<broker::replica::recovery::Stopped>() => return Ok(None),
         started => started?,
     };
-    name.save();
+    name.save_or_warn();
     Ok(Some(running))
 }
 

@@ -18,7 +18,8 @@ use clap::{Args as ClapArgs, Subcommand};
 use cli::output::{Format, Table};
 use serde_json::json;
 
-use crate::restored::{RestoredBroker, name_advice};
+use crate::broker_name;
+use crate::restored::RestoredBroker;
 
 const LOG_FILE_BYTES: &str = "mappedFileSizeCommitLog";
 
@@ -225,6 +226,8 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
             }
         },
     )?;
+    broker_name::Pending::of(&config).save()?;
+
     let mut said = format!(
         "{} is ready: {} log files are on the local disk, and {} are readable from {}",
         settings.root.display(),
@@ -232,9 +235,6 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
         done.objects,
         remote.location()
     );
-    if config.name != args.broker.config(None)?.name {
-        said = format!("{said}; {}", name_advice(&config.name));
-    }
     said += &format!(
         "\nwarning: the restored log ends at {}. The object store has no record of later messages and changes of any \
          topic, so they are lost unless a replica has them, and groups repeat the messages that they consumed later",

@@ -15,7 +15,8 @@ use store::tier::{Level, SingleBroker};
 use super::location::LocationFlags;
 use super::terminal::{observed, size, with_status};
 use super::{effects, topic};
-use crate::restored::{RestoredBroker, name_advice};
+use crate::broker_name;
+use crate::restored::RestoredBroker;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -85,11 +86,12 @@ pub(super) async fn run(args: &Args, output: Format, out: &mut dyn Write) -> Res
         output.print_change(false, &message, out).map(|()| effects)?
     } else {
         let effects = observed(|observer| plan.apply(observer))?;
+        broker_name::Pending::of(&config).save()?;
         output.print_change(true, &format!("restored {action}"), out).map(|()| effects)?
     };
     out.flush()?;
     effects::warnings(&plan, &effects).iter().for_each(|text| notice(&format!("warning: {text}")));
-    let advice = name.as_deref().map(name_advice).into_iter().chain(advice(&plan, &config));
+    let advice = advice(&plan, &config).into_iter();
     advice.chain(effects::notes(&plan, &effects)).for_each(|text| notice(&format!("note: {text}")));
     Ok(())
 }

@@ -32,6 +32,11 @@ impl Machine {
         self.folder.path().join(name)
     }
 
+    /// The name that a broker takes from the store in the data directory `name`.
+    fn broker_name(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name).join("store/brokerName")).unwrap()
+    }
+
     fn set(&mut self, variable: &'static str, value: impl ToString) {
         self.variables.push((variable, value.to_string()));
     }
@@ -147,6 +152,7 @@ fn messages_timers_offsets_rules_and_users_come_back_on_another_server() {
     machine.run("backup restore backups --data new --dry-run");
     assert!(!machine.path("new").exists());
     machine.run("backup restore backups --data new");
+    assert_eq!(machine.broker_name("new"), "broker-a");
     let new = machine.serve("new", &settings[..2]);
     sign_in(&mut machine, "root");
     assert_eq!(machine.read("orders"), (0..83).collect());
@@ -271,6 +277,7 @@ fn messages_that_are_only_in_tiered_storage_are_restored_to_a_new_location() {
     let lost_disk = format!("store restore -d third --set tieredStoreFilePath={first}");
     machine.fails(1, &format!("{lost_disk} --set brokerName=x"), "DefaultCluster/broker-a");
     assert!(machine.run(&lost_disk).contains("the restored log ends at 20"));
+    assert_eq!(machine.broker_name("third"), "broker-a");
     let _third = machine.serve("third", &tiered(first.as_str()));
     machine.publish("orders", 200..201);
     let queue = &machine.json("topic show orders")[0];
