@@ -144,6 +144,11 @@ pub fn broker(home: &Path, namesrv: SocketAddr, name: &str) -> Result<(Process, 
     broker_with(home, namesrv, name, &[])
 }
 
+/// Settings with which a stock broker waits for slow sends. By default, it refuses a send after 200 ms, which happens
+/// in a cold JVM and on a busy machine.
+pub const PATIENT: [(&str, &str); 2] =
+    [("waitTimeMillsInSendQueue", "30000"), ("osPageCacheBusyTimeOutMills", "30000")];
+
 /// The stock broker of this name with settings of its own.
 pub fn broker_with(
     home: &Path,

@@ -479,10 +479,8 @@ fn go_clients_see_no_difference() {
 fn clients_of_a_stock_broker_see_no_difference() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, namesrv) = stock::nameserver(&data.path().join("nameserver")).unwrap();
-    // By default, RocketMQ refuses a send that has waited for 200 ms, which happens on a busy machine.
-    let patient = [("waitTimeMillsInSendQueue", "30000"), ("osPageCacheBusyTimeOutMills", "30000")];
     let start =
-        |name| stock::broker_with(&data.path().join(name), namesrv, name, &patient).unwrap();
+        |name| stock::broker_with(&data.path().join(name), namesrv, name, &stock::PATIENT).unwrap();
     let _brokers = ["broker-a", "broker-b"].map(start);
     let (_proxy_process, proxy) = cluster::proxy(namesrv, &[]).unwrap();
     for client in [&["java", "5.5.0"][..], &["java", "4.9.8"], &["go"]] {

@@ -44,10 +44,9 @@ fn a_stock_broker_of_5_5_1_works_with_our_nameserver() {
 fn stock_broker_with_our_nameserver(release: Release) {
     let data = tempfile::tempdir().unwrap();
     let (name_server, namesrv) = cluster::nameserver(&data.path().join("ours")).unwrap();
-    // By default, a cold JVM refuses the sends that have waited for 200 ms.
-    let patient = [("waitTimeMillsInSendQueue", "30000")];
-    let (_broker_process, broker) =
-        release.broker(&data.path().join("stock"), namesrv, "stock-broker", &patient).unwrap();
+    let (_broker_process, broker) = release
+        .broker(&data.path().join("stock"), namesrv, "stock-broker", &stock::PATIENT)
+        .unwrap();
     works(release, namesrv, broker, "stock-broker");
     assert!(!name_server.said().contains("panicked"), "{}", name_server.said());
 }

@@ -38,10 +38,12 @@ impl Site {
     pub(super) fn stock() -> Result<Self> {
         let data = tempfile::tempdir()?;
         let (nameserver_process, nameserver) = stock::nameserver(&data.path().join("nameserver"))?;
-        // A cold JVM would otherwise refuse sends.
-        let settings = [("waitTimeMillsInSendQueue", "30000")];
-        let broker =
-            stock::broker_with(&data.path().join("broker"), nameserver, "broker-a", &settings)?;
+        let broker = stock::broker_with(
+            &data.path().join("broker"),
+            nameserver,
+            "broker-a",
+            &stock::PATIENT,
+        )?;
         Ok(Self { nameserver, proxy: None, broker, nameserver_process, _data: data })
     }
 
