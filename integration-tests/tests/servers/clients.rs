@@ -49,9 +49,7 @@ fn java_clients_are_told_to_reset_their_offsets_and_say_where_they_stand() {
         ask::send_one(&mut wire, topic, 0).expect("a message");
     }
     let consume = ["java-consume", "5.5.0", &name_server, "--topic", topic, "--group", group];
-    let idle = ["--idle-ms", "600000"];
-    let command = stock::client(&[&consume[..], &idle].concat());
-    let consumer = Process::start(command).expect("a consumer starts");
+    let consumer = Process::start(stock::client(&consume)).expect("a consumer starts");
     let received = |count: usize| {
         let started = clock::instant();
         while consumer.said().lines().filter(|line| line.ends_with(" hello")).count() < count {

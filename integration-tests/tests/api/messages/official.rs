@@ -19,7 +19,7 @@ fn the_java_remoting_client_receives_a_redriven_dead_letter() {
     let redrive = || api.send("POST", "/v1/groups/billing/redrive", &json!({})).ok();
     wait_until("the dead letter", || redrive()["count"] == 1);
     let nameserver = server.nameserver.to_string();
-    let flags = ["--topic", "orders", "--group", "billing", "--idle-ms", "600000"];
+    let flags = ["--topic", "orders", "--group", "billing"];
     let command = stock::client(&[&["java-consume", "5.5.0", &nameserver], &flags[..]].concat());
     let consumer = Process::start(command).unwrap();
     wait_until("the copy to be consumed", || {

@@ -103,7 +103,7 @@ fn curl_exchanges_messages_with_the_official_remoting_client() {
     let steps = server.publish_steps();
     let id = server.curl("POST", "topics/later/publish?delay=1s", "step-late")["id"].clone();
     for (topic, expected) in [("steps", steps), ("later", vec!["step-late".to_owned()])] {
-        let flags = ["--topic", topic, "--group", topic, "--idle-ms", "600000"];
+        let flags = ["--topic", topic, "--group", topic];
         let consumer = Process::start(java("java-consume", &flags)).unwrap();
         let last = &expected[expected.len() - 1];
         consumer.line(|line| line.ends_with(last).then_some(())).unwrap();

@@ -166,7 +166,7 @@ fn start_at_0(client: &str, group: &str, wire: &mut Wire) -> Process {
 }
 
 fn remoting_client(nameserver: SocketAddr) -> String {
-    format!("java-consume 4.9.8 {nameserver} --idle-ms 25000")
+    format!("java-consume 4.9.8 {nameserver}")
 }
 
 fn remoting_number(line: &str) -> Option<i64> {
