@@ -99,7 +99,8 @@ final class ConsumeCases {
             second = stage.collect(two, topic, "*");
             share(one, two, topic, 8);
             int before = second.size();
-            Check.eventually(10, "the second consumer gets messages", () -> second.size() > before);
+            // If a rebalance skips its heartbeat, brokers refuse the consumer's pulls until the next one, 30 s later.
+            Check.eventually(Stage.PATIENCE_SECONDS, "the second consumer gets messages", () -> second.size() > before);
             two.shutdown();
             Check.eventually(NOTICE_SECONDS, "the first consumer owns all again",
                 () -> Stage.owned(one, topic).size() == 8);
