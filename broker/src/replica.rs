@@ -3,7 +3,6 @@
 
 mod announce;
 pub(crate) mod commits;
-mod controllers;
 pub(crate) mod epochs;
 mod find_master;
 pub(crate) mod log_range;
@@ -92,9 +91,8 @@ async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<
             info!("waiting for the controller to name a master");
             let tls = Connector::new(&host.config.tls)?;
             let current = host.ports.current.clone();
-            let leaves = controllers::after_election(told, current.clone());
             let listening =
-                controlled::run(by_controller(&host.config), replica.clone(), tls, leaves);
+                controlled::run(by_controller(&host.config), replica.clone(), tls, told);
             tokio::spawn(async move {
                 if listening.await {
                     forward_the_rest(&current).await;

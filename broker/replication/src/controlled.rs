@@ -85,7 +85,7 @@ pub async fn run(
     };
     let late = async {
         told.cancelled().await;
-        tokio::time::sleep(leaving::LEAVE_MAX).await;
+        tokio::time::sleep(leaving::ELECTION_MAX + leaving::LEAVE_MAX).await;
     };
     let all = async {
         tokio::select! {
@@ -169,6 +169,20 @@ struct NoMaster {
     next_log: Instant,
 }
 
+/// What the leading controller knows of the group, or why it refuses this broker.
+type Known = Result<HeartbeatToControllerReply, Failed>;
+
+/// The controllers' answer to a heartbeat.
+enum Answer {
+    Leader {
+        address: String,
+        known: Known,
+    },
+    /// Some controllers have answered, but none of them leads.
+    NoLeader,
+    Unreachable,
+}
+
 impl Task {
     async fn run(&mut self, told: &Shutdown) -> bool {
         loop {
@@ -208,8 +222,15 @@ impl Task {
                 .is_some_and(|leader| leader.has_failed() && leader.has_successor())
     }
 
-    /// Tells every controller that this broker is alive. Each keeps its own account, so that a new leader knows.
+    /// Sends a heartbeat, and follows what the leading controller answers.
     async fn beat(&mut self, now: Instant) {
+        if let Answer::Leader { address, known } = self.send_heartbeat().await {
+            self.follow_leader(address, known, now).await;
+        }
+    }
+
+    /// Tells every controller that this broker is alive. Each keeps its own account, so that a new leader knows.
+    async fn send_heartbeat(&self) -> Answer {
         let Status { epoch, end, confirmed, is_verified, is_intact, is_idle, lacks_kept, .. } =
             self.replica.status();
         // An election after restarts chooses the longest log, so such a store reports what an empty one does.
@@ -246,13 +267,25 @@ impl Task {
             let answers = answers.clone();
             tokio::spawn(async move {
                 let reply = pool.call(&address, command, ANSWER).await.ok()?;
-                answers.send((address, of_the_leader(reply)?)).ok()
+                answers.send((address, reply)).ok()
             });
         }
         drop(answers);
-        let Some((leader, known)) = answered.recv().await else { return };
+
+        let mut answer = Answer::Unreachable;
+        while let Some((address, reply)) = answered.recv().await {
+            if let Some(known) = of_the_leader(reply) {
+                return Answer::Leader { address, known };
+            }
+            answer = Answer::NoLeader;
+        }
+        answer
+    }
+
+    /// Acts on the leading controller's answer to a heartbeat that was sent at `now`.
+    async fn follow_leader(&mut self, address: String, known: Known, now: Instant) {
         // Asking one controller after the other would wait for those that hang.
-        self.links.leader = Some(leader);
+        self.links.leader = Some(address);
         self.note_failover(known.as_ref().err());
         let known = match known {
             Ok(known) => known,
@@ -333,10 +366,13 @@ impl Task {
 
     /// Asks what the controllers have agreed on, and sees to it that this broker is that.
     async fn learn(&mut self) {
-        let Some(GroupInfo { replicas: group, elected_another_process }) = self.links.group().await
-        else {
-            return;
-        };
+        if let Some(group) = self.links.group().await {
+            self.follow_group(group).await;
+        }
+    }
+
+    async fn follow_group(&mut self, agreed: GroupInfo) {
+        let GroupInfo { replicas: group, elected_another_process } = agreed;
         if !lists(&group, self.id) {
             self.must_register = true;
             return;
@@ -482,7 +518,7 @@ impl Task {
 }
 
 /// The leading controller's answer to a heartbeat; nothing for the answers of the others.
-fn of_the_leader(reply: Command<'static>) -> Option<Result<HeartbeatToControllerReply, Failed>> {
+fn of_the_leader(reply: Command<'static>) -> Option<Known> {
     let about_the_id = [
         ReplyCode::ControllerBrokerIdInvalid,
         ReplyCode::ControllerBrokerNeedToBeRegistered,

@@ -16,6 +16,12 @@ fn a_master_that_is_cut_off_acknowledges_and_shows_nothing_that_is_lost() {
 }
 
 #[test]
+#[ignore = "needs `ip`, and user and network namespaces"]
+fn a_master_that_stops_during_an_election_of_the_controllers_hands_over() {
+    survives(&["ended-with-controller"]);
+}
+
+#[test]
 #[ignore = "needs `ip`, `strace`, and user and network namespaces"]
 fn consumers_and_heartbeats_do_not_wait_for_a_stalled_disk() {
     survives(&["slow-disk"]);

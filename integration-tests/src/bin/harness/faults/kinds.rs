@@ -18,11 +18,12 @@ use crate::faults::hosts::{self, run};
 
 pub(crate) type Fault = fn(&mut Group, usize) -> Result<()>;
 
-pub(crate) const ALL: [(&str, Fault); 22] = [
+pub(crate) const ALL: [(&str, Fault); 23] = [
     ("killed", killed),
     ("hangs", hangs),
     ("switched", |group, _| switch_master(&group.controller_addresses())),
     ("ended", ended),
+    ("ended-with-controller", ended_with_controller),
     ("cut", |group, master| cut(group, &[master], Lost::Both)),
     ("cut-outgoing", |group, master| cut(group, &[master], Lost::Outgoing)),
     ("cut-incoming", |group, master| cut(group, &[master], Lost::Incoming)),
@@ -77,6 +78,25 @@ fn ended(group: &mut Group, master: usize) -> Result<()> {
     // It would pass on for half a minute what the producer with the old route sends.
     last(2);
     group.brokers[master].restart()
+}
+
+/// The master is stopped while the controllers elect their leader, and must still hand over.
+fn ended_with_controller(group: &mut Group, master: usize) -> Result<()> {
+    let leader = leading_controller_of(group)?;
+    group.controllers[leader].process.kill();
+    let broker = &group.brokers[master].process;
+    broker.terminate()?;
+    broker.line(|line| line.contains("another broker is serving as the master").then_some(()))?;
+
+    goes_on_without(group, master)?;
+    last(2);
+    group.controllers[leader].restart()?;
+    group.brokers[master].restart()
+}
+
+fn leading_controller_of(group: &Group) -> Result<usize> {
+    let leads = |node: &Node| leading_controller(&[node.address]).is_ok();
+    until("a controller", || group.controllers.iter().position(leads))
 }
 
 fn hangs(group: &mut Group, master: usize) -> Result<()> {
@@ -265,8 +285,7 @@ fn controllers_away(group: &mut Group, master: usize) -> Result<()> {
 
 fn controller_killed(group: &mut Group, _: usize) -> Result<()> {
     without_a_switch(group, |group| {
-        let leads = |node: &Node| leading_controller(&[node.address]).is_ok();
-        let at = until("a controller", || group.controllers.iter().position(leads))?;
+        let at = leading_controller_of(group)?;
         group.controllers[at].process.kill();
         group.agreed("another controller", |_| true)?;
         group.controllers[at].restart()
