@@ -89,6 +89,8 @@ public final class Suite {
     private static void createTopics(String namesrv, String cluster, Set<String> names) throws Exception {
         DefaultMQProducer producer = new DefaultMQProducer("topics-" + RUN);
         producer.setNamesrvAddr(namesrv);
+        // On a busy machine, the first request spends the default of three seconds on loading classes.
+        producer.setMqClientApiTimeout(10_000);
         producer.start();
         long brokers = producer.fetchPublishMessageQueues(cluster).stream().map(it -> it.getBrokerName()).distinct().count();
         for (String name : names) {
