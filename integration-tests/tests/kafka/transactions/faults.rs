@@ -6,7 +6,7 @@ use integration_tests::image::freeze;
 use integration_tests::wire::Wire;
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::offset::GetMinOffset;
+use protocol::header::offset::{GetMaxOffset, GetMinOffset};
 use protocol::request::RequestCode;
 use rustix::process::{Signal, kill_process};
 use serde_json::{Value, json};
@@ -167,16 +167,19 @@ fn replaced_state_is_purged_and_a_restart_finds_exactly_the_current_values() {
         busy.end(true).unwrap();
     }
     idle[0].send("t", 1, "open");
-    for (topic, queues) in
-        [("KAFKA_COORDINATOR", 1), ("KAFKA_PRODUCERS_broker-0", 8), ("KAFKA_STAGED_broker-0", 8)]
-    {
+    // An idle value is written again only when more than 1,024 messages follow it, so that many may remain.
+    for (topic, queues, remaining_max) in [
+        ("KAFKA_COORDINATOR", 1, 1500),
+        ("KAFKA_PRODUCERS_broker-0", 8, 1500),
+        ("KAFKA_STAGED_broker-0", 8, 100),
+    ] {
         wait_until(topic, || {
             (0..queues).any(|queue_id| {
-                let header = GetMinOffset { topic: topic.to_owned(), queue_id };
-                let reply = wire
-                    .call(Command::request(RequestCode::GetMinOffset.to_wire(), &header))
-                    .unwrap();
-                reply.fields.get("offset").unwrap().parse::<i64>().unwrap() > 1500
+                let first = GetMinOffset { topic: topic.to_owned(), queue_id };
+                let last = GetMaxOffset { topic: topic.to_owned(), queue_id, committed: true };
+                let start = wire.ask(&first).unwrap().0.offset;
+                let end = wire.ask(&last).unwrap().0.offset;
+                end > 1500 && end - start < remaining_max
             })
         });
     }
