@@ -64,8 +64,9 @@ final class RequestCases {
 
     private static void withoutReply(Stage stage) throws Exception {
         String topic = stage.topic(1);
+        // The timeout also covers the send, which throws another exception if it is too slow.
         Check.refused(RequestTimeoutException.class, "a request nobody answers",
-            () -> stage.producer.request(Stage.message(topic, "anyone?"), 1500));
+            () -> stage.producer.request(Stage.message(topic, "anyone?"), 8000));
         Check.equal(1, stage.stored(topic).size(), "the request is stored");
     }
 }
