@@ -271,11 +271,20 @@ fn typescript(project: &Project) -> Programs {
 fn rust(project: &Project) -> Programs {
     project.add_round_trip("examples/round_trip.rs");
     project.run(r#"printf '[lints.rust]\nwarnings = "deny"\n[workspace]\n' >>Cargo.toml"#, "");
+
+    // The tests share a build folder, in which Cargo takes their packages for one and rebuilds only newer sources.
+    let lock = fs::File::create(sources().join("target/rust.lock")).unwrap();
+    lock.lock().unwrap();
+    project.run("find . -name '*.rs' -exec touch {} +", "");
+
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // The TLS library would double the time of the build.
     cargo.args(["build", "--examples", "--no-default-features"]);
     cargo.arg("--manifest-path").arg(project.folder.join("Cargo.toml"));
     let output = cargo.arg("--target-dir").arg(sources().join("target/rust")).output().unwrap();
     assert!(output.status.success(), "{}", printed(&output));
-    ["round_trip", "producer", "consumer"].map(|name| format!("_tools/rust/debug/examples/{name}"))
+
+    let copy = "for it in examples/*.rs; do cp _tools/rust/debug/${it%.rs} . || exit; done";
+    project.run(copy, "");
+    ["round_trip", "producer", "consumer"].map(|name| format!("./{name}"))
 }
