@@ -95,8 +95,10 @@ final class RetryCases {
         });
         consumer.start();
         // The queue of a new retry topic is taken at the next rebalance only, up to 20 s later.
-        Check.eventually(Stage.PATIENCE_SECONDS, "the consumer owns its retry queue",
-            () -> !Stage.owned(consumer, topic).isEmpty() && !Stage.owned(consumer, "%RETRY%" + group).isEmpty());
+        // Each broker has one, and the first route may lack some of them for another 30 s.
+        long brokers = stage.queues(topic).stream().map(it -> it.getBrokerName()).distinct().count();
+        Check.eventually(Stage.PATIENCE_SECONDS, "the consumer owns its retry queues",
+            () -> !Stage.owned(consumer, topic).isEmpty() && Stage.owned(consumer, "%RETRY%" + group).size() == brokers);
         stage.producer.send(Stage.message(topic, "once more"));
         Check.eventually(90, "the message comes back", () -> attempts.size() >= 2);
         List<Attempt> seen = List.copyOf(attempts);
