@@ -180,11 +180,15 @@ final class ConsumeCases {
         String topic = stage.topic(1);
         DefaultMQPushConsumer consumer = stage.push(stage.group());
         Queue<MessageExt> received = stage.collect(consumer, topic, "*");
-        stage.producer.send(Stage.message(topic, "warm"));
-        Check.eventually(Stage.PATIENCE_SECONDS, "the consumer is running", () -> received.size() == 1);
+        // Each broker has a queue, and the consumer may begin to read one of them much later than another.
+        List<MessageQueue> queues = stage.queues(topic);
+        for (MessageQueue queue : queues) {
+            stage.producer.send(Stage.message(topic, "warm"), queue);
+        }
+        Check.eventually(Stage.PATIENCE_SECONDS, "the consumer is running", () -> received.size() == queues.size());
         Thread.sleep(1500);
-        for (int i = 2; i <= 6; i++) {
-            int count = i;
+        for (int i = 1; i <= 5; i++) {
+            int count = queues.size() + i;
             stage.producer.send(Stage.message(topic, "now-" + i));
             Check.eventually(2, "a message reaches a waiting consumer", () -> received.size() == count);
         }
