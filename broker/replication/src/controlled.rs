@@ -169,7 +169,7 @@ struct NoMaster {
     next_log: Instant,
 }
 
-/// What the leading controller knows of the group, or why it refuses this broker.
+/// The state of the group from the leading controller, or the error with which it rejected the heartbeat.
 type Known = Result<HeartbeatToControllerReply, Failed>;
 
 /// The controllers' answer to a heartbeat.
