@@ -4,6 +4,7 @@ pub mod access;
 pub mod ask;
 pub mod cluster;
 pub mod demo;
+pub mod faketime;
 pub mod foreign;
 pub mod groups;
 pub mod image;

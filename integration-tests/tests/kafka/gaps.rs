@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use integration_tests::cluster::{Process, Standalone};
+use integration_tests::faketime;
 use kafka_protocol::messages::FetchRequest;
 use kafka_wire::batch::{Batch, Record};
 use remoting::clock;
@@ -25,15 +26,11 @@ fn fetch(client: &mut Client, request: &FetchRequest) -> Vec<(Vec<i64>, Option<i
 #[test]
 #[ignore = "needs libfaketime"]
 fn a_fetch_passes_more_replaced_values_than_a_broker_examines_at_once() {
-    let library =
-        format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    assert!(std::path::Path::new(&library).exists(), "{library} does not exist");
     let data = tempfile::tempdir().unwrap();
 
     // Kafka's clients read a replaced value for an hour.
     let mut command = Standalone::command(data.path(), &[]);
-    command.env("LD_PRELOAD", library).env("FAKETIME", "-2h");
-    command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    faketime::preload(&mut command).unwrap().env("FAKETIME", "-2h");
     let mut earlier = Standalone::ready(Process::start(command).unwrap()).unwrap();
     let mut client = Client::connect(earlier.proxy);
     retry(|| client.create("t", 1, COMPACT));

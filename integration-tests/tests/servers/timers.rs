@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use integration_tests::ask::{self, Consumed};
 use integration_tests::cluster::{PATIENCE, Process, Standalone, a_moment};
+use integration_tests::faketime;
 use integration_tests::wire::Wire;
 use protocol::body::TimerList;
 use protocol::fields::Sink;
@@ -266,20 +267,16 @@ fn a_message_that_was_taken_back_does_not_come_and_the_others_do() {
     assert_eq!(keys, "023568");
 }
 
-/// Shifts the clock of a process that is started with it; where Debian's package `libfaketime` puts it.
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
-
 #[test]
 #[ignore = "needs libfaketime"]
 fn a_clock_that_leaps_brings_nothing_early_and_stops_nothing() {
-    assert!(std::path::Path::new(FAKETIME).exists(), "{FAKETIME} does not exist");
     let data = tempfile::tempdir().unwrap();
     let shift = data.path().join("shift");
     let set = |seconds: i64| std::fs::write(&shift, format!("{seconds:+}")).unwrap();
     set(0);
     let mut command = Standalone::command(&data.path().join("data"), &[]);
-    command.env("LD_PRELOAD", FAKETIME).env("FAKETIME_TIMESTAMP_FILE", &shift);
-    command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    faketime::preload(&mut command).unwrap().env("FAKETIME_TIMESTAMP_FILE", &shift);
+    command.env("FAKETIME_NO_CACHE", "1");
     let server = Standalone::ready(Process::start(command).unwrap()).unwrap();
     let mut wire = Wire::connect(server.broker).unwrap();
     wire.ask(&ask::topic(TOPIC, 1)).unwrap();

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use integration_tests::cluster::{self, Process, Standalone};
 use integration_tests::demo::{self, Demo};
+use integration_tests::faketime;
 use integration_tests::image::freeze;
 use integration_tests::{ask, queues, stock};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -223,8 +224,6 @@ fn doctor_reports_a_loopback_address_and_messages_that_are_not_flushed() {
 #[test]
 #[ignore = "needs libfaketime"]
 fn a_late_clock_and_a_flow_that_is_behind_are_findings() {
-    const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
-    assert!(std::path::Path::new(FAKETIME).exists(), "{FAKETIME} does not exist");
     let data = tempfile::tempdir().unwrap();
     let shift = data.path().join("shift");
     std::fs::write(&shift, "-120").unwrap();
@@ -243,8 +242,8 @@ fn a_late_clock_and_a_flow_that_is_behind_are_findings() {
     for (key, value) in SETTINGS {
         command.arg("--set").arg(format!("{key}={value}"));
     }
-    command.env("LD_PRELOAD", FAKETIME).env("FAKETIME_TIMESTAMP_FILE", &shift);
-    command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    faketime::preload(&mut command).unwrap().env("FAKETIME_TIMESTAMP_FILE", &shift);
+    command.env("FAKETIME_NO_CACHE", "1");
     let mut late = Process::start(command).unwrap();
     let broker = late.line(|line| cluster::logged_address(line, "broker ready")).unwrap();
     let site = Site { api: Api::new(proxy), broker };

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use integration_tests::ask;
 use integration_tests::cluster::{PATIENCE, Process, Standalone, wait_until};
+use integration_tests::faketime;
 use integration_tests::shell::Shell;
 use integration_tests::wire::{Wire, success};
 use protocol::header::send::Send;
@@ -16,7 +17,6 @@ use reqwest::blocking::Client;
 use serde_json::{Value, json};
 
 pub(super) const PAID: &str = r#"{"type":["paid"]}"#;
-const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
 #[derive(Debug, Clone)]
 pub(super) struct Site {
@@ -163,9 +163,7 @@ pub(super) fn start(data: &Path, days: Option<i64>, more: &[(&str, &str)]) -> (S
     ];
     let mut command = Standalone::command(&data.join("data"), &[&usual[..], more].concat());
     if let Some(days) = days {
-        assert!(Path::new(FAKETIME).exists(), "{FAKETIME} does not exist");
-        command.env("LD_PRELOAD", FAKETIME).env("FAKETIME", format!("{days:+}d"));
-        command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+        faketime::preload(&mut command).unwrap().env("FAKETIME", format!("{days:+}d"));
     }
     let server = Standalone::ready(Process::start(command).unwrap()).unwrap();
     let site = Site::new(Shell { nameserver: server.nameserver, proxy: server.proxy, user: None });

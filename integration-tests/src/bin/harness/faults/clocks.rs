@@ -1,7 +1,6 @@
 //! A fault in which the clocks of brokers, proxies and a nameserver differ. libfaketime shifts them, each in its process.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use client::{Delivery, Filter, Message, Options, Producer, PushConsumer, SimpleC
 use futures_util::StreamExt as _;
 use integration_tests::ask;
 use integration_tests::cluster::{Process, ferromq, logged_address, until, until_ok};
+use integration_tests::faketime;
 use protocol::header::topic::CreateTopic;
 use remoting::clock;
 use tokio::runtime::Runtime;
@@ -74,11 +74,7 @@ pub(crate) fn differ(group: &mut Group, master: usize) -> Result<()> {
 
 /// Starts a process whose wall clock is ahead by `seconds`.
 fn start(mut command: Command, seconds: i64) -> Result<Process> {
-    let folders = std::fs::read_dir("/usr/lib")?.flatten();
-    let mut libraries = folders.map(|it| it.path().join("faketime/libfaketimeMT.so.1"));
-    let library: PathBuf = libraries.find(|it| it.exists()).context("this needs libfaketime")?;
-    command.env("LD_PRELOAD", library).env("FAKETIME", format!("{seconds:+}"));
-    command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    faketime::preload(&mut command)?.env("FAKETIME", format!("{seconds:+}"));
     Process::start(command)
 }
 
