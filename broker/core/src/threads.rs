@@ -27,7 +27,7 @@ impl Threads {
         Arc::new(Self { permits: Arc::new(Semaphore::new(THREADS_PER_CONNECTION_MAX)), unread })
     }
 
-    /// Waits for a permit, for work that [`Self::run`] cannot do.
+    /// Waits for a permit, for work that `run` cannot do.
     pub async fn permit(&self) -> SemaphorePermit<'_> {
         self.permits.acquire().await.expect("it is never closed")
     }
