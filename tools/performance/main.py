@@ -106,10 +106,6 @@ def missing(results: Results, *, quick: bool) -> list[Section]:
 
 
 def check(root: Path) -> None:
-    if not (root / RECORDED).exists() and not (root / pages.CHART).exists():
-        say("The figures are not checked, because tools/figures has not measured any yet.")
-        return
-
     for path, expected in documents(root, load_complete(root)).items():
         if not (root / path).exists() or (root / path).read_text(encoding="utf-8") != expected:
             raise FiguresError(

@@ -79,8 +79,7 @@ class Files(unittest.TestCase):
             with self.assertRaisesRegex(FiguresError, f"{path} differs"):
                 main.check(self.root)
 
-    def test_the_check_needs_results_once_there_is_a_chart(self) -> None:
-        main.check(self.root)
+    def test_the_check_needs_results(self) -> None:
         self.publish()
         self.file.unlink()
         with self.assertRaisesRegex(FiguresError, "is missing"):
