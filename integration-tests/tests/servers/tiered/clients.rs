@@ -27,13 +27,15 @@ fn reads_everything(client: impl Fn(&Standalone) -> String, number: Number) {
     send(&mut wire, COUNT / 2..COUNT);
     wait_for_uploads(&mut wire);
 
-    let mut client = start_at_0(&client(&server), "readers", &mut wire);
+    let client = start_at_0(&client(&server), "readers", &mut wire);
     // It may be built first.
     client.line_within(10 * PATIENCE, number).unwrap();
     wait_until_moved(&server, &mut wire, &log);
     let is_last = |line: &str| number(line).filter(|it| *it == COUNT - 1);
     client.line_within(4 * PATIENCE, is_last).unwrap();
-    assert!(client.ended().unwrap().success(), "{}", client.condition());
+    // No message can come again once the group has committed all of them.
+    let committed = ask::query_offset(&("readers".to_owned(), TOPIC.to_owned(), 0));
+    wait_until("the last commit", || wire.ask(&committed).unwrap().0.offset == COUNT);
     let got: Vec<_> = client.said().lines().filter_map(number).collect();
     assert!(got.iter().copied().eq(0..COUNT), "{got:?}");
     assert!(status(&mut wire, "tieredStoreMessagesOut").unwrap() > COUNT.unsigned_abs() / 4);
