@@ -2,6 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use integration_tests::shell::printed;
 use serde_json::{Value, json};
 
 use super::server::{Database, Flavor};
@@ -32,7 +33,11 @@ pub(super) fn run(flavor: Flavor, concurrent: &[Scenario], exclusive: &[Scenario
         cluster.ok(&format!("topic create {name} --queues 1"), "");
         let has_failed =
             catch_unwind(AssertUnwindSafe(|| scenario(&Case { name, database, cluster }))).is_err();
-        cluster.run(&format!("flow delete {name} --yes"), "");
+        let deletion = cluster.run(&format!("flow delete {name} --yes"), "");
+        if !deletion.status.success() {
+            // A flow that remains keeps reading the binlog, which can make a later scenario fail.
+            print!("{}", printed(&deletion));
+        }
         println!(
             "{flavor:?}: {name} {} after {:.1?}",
             if has_failed { "FAILED" } else { "passed" },

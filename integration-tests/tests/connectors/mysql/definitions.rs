@@ -69,14 +69,16 @@ pub(super) fn rows_are_never_read_with_another_definition(case: &Case<'_>) {
     case.sql("INSERT INTO t VALUES (1, 1, 2)");
     case.save(&case.topic_flow(&json!({})));
     case.expect("r1");
-    // The running source has the old definition.
+    // The source reads the definition after the snapshot, and certainly has it once a change has arrived.
+    case.sql("UPDATE t SET a = 0");
+    case.expect("r1 u1");
     case.sql("INSERT INTO t VALUES (2, 3, 4); ALTER TABLE t MODIFY a int AFTER b");
     case.expect_row(&json!({"id": 2, "a": 3, "b": 4}));
     case.while_paused("INSERT INTO t VALUES (3, 6, 5); ALTER TABLE t ADD c int, ADD INDEX (a)");
     case.expect_row(&json!({"id": 3, "a": 5, "b": 6}));
     case.while_paused("INSERT INTO t VALUES (4, 8, 7, 0); DELETE FROM t WHERE id = 1; ALTER TABLE t MODIFY b int AFTER a");
     case.cluster.wait_for_reason(case.name, "no column names");
-    case.expect("r1 c2 c3");
+    case.expect("r1 u1 c2 c3");
     case.sql(
         "ALTER TABLE nameless_copy.t ADD c int; INSERT INTO nameless_copy.t VALUES (1, 1, 2, NULL)",
     );
