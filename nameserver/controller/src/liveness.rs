@@ -174,6 +174,12 @@ impl Liveness {
         }
     }
 
+    /// Whether the broker may be running, although this controller has just started and has not
+    /// heard it yet.
+    pub fn is_expected(&self, group: &str, id: BrokerId, now: i64) -> bool {
+        self.heard_at(group, id).is_none() && !self.is_gone(group, id, 0, now)
+    }
+
     /// Marks the brokers of a closed connection as gone, and returns them.
     pub fn closed(&mut self, connection: u64) -> Vec<(String, BrokerId)> {
         let mut gone = Vec::new();
@@ -282,5 +288,7 @@ mod tests {
         let liveness = Liveness::default();
         assert!(!liveness.is_gone("g", 1, 5000, 5000 + TIMEOUT_MS));
         assert!(liveness.is_gone("g", 1, 5000, 5001 + TIMEOUT_MS));
+        assert!(liveness.is_expected("g", 1, TIMEOUT_MS));
+        assert!(!liveness.is_expected("g", 1, TIMEOUT_MS + 1));
     }
 }

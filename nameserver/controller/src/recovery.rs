@@ -15,8 +15,7 @@ use crate::liveness::{Heartbeat, Position};
 /// Chooses after [`crate::election::choose`] has found no candidate.
 ///
 /// `limit` gives a position that the log of an absent replica cannot exceed. With `is_timed_out`,
-/// absent replicas are no longer awaited, but those that are still opening their stores are. An
-/// operator's designation also ends the wait.
+/// only replicas that are still starting are awaited. An operator's designation also ends the wait.
 pub fn choose<'b>(
     group: &Group,
     alive: impl Fn(BrokerId) -> Option<&'b Heartbeat>,
@@ -53,11 +52,13 @@ pub fn choose<'b>(
     let awaited: BTreeSet<BrokerId> =
         group.replicas.keys().copied().filter(may_have_more).collect();
 
+    // A replica that has kept running may never report: a deposed master and its followers are not idle.
+    let is_starting = |id: &BrokerId| alive(*id).is_some_and(|beat| beat.unverified);
     let chosen = match goal {
         Goal::Designated(wanted) => (reported.iter().find(|(id, _)| *id == wanted))
             .filter(|designated| is_member(&wanted) || Some(*designated) == longest),
         Goal::Anybody | Goal::Asked(_) => {
-            longest.filter(|_| awaited.iter().all(|id| is_timed_out && alive(*id).is_none()))
+            longest.filter(|_| awaited.iter().all(|id| is_timed_out && !is_starting(id)))
         }
     };
     let Some((id, beat)) = chosen else { return Choice::Awaits(awaited) };
@@ -223,7 +224,18 @@ mod tests {
         assert_eq!(chosen, awaits(&[3]));
         let chosen =
             choose(&group(&[1, 2, 3]), |id| living.get(&id), |_| None, Goal::Anybody, true);
-        assert_eq!(chosen, awaits(&[3]), "a running replica is awaited after the timeout too");
+        assert_eq!(chosen, awaits(&[3]), "a starting replica is awaited after the timeout too");
+    }
+
+    #[test]
+    fn a_deposed_master_and_its_follower_are_awaited_only_until_the_timeout() {
+        let running = Heartbeat { unverified: false, reported_in: None, ..restarted(90) };
+        let living = BTreeMap::from([(1, running.clone()), (2, running), (3, restarted(80))]);
+        for (is_timed_out, expected) in [(false, awaits(&[1, 2])), (true, new(3, &[3], false))] {
+            let chosen =
+                choose(&group(&[3]), |id| living.get(&id), |_| None, Goal::Anybody, is_timed_out);
+            assert_eq!(chosen, expected);
+        }
     }
 
     #[test]

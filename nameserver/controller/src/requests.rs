@@ -438,7 +438,7 @@ async fn register(controller: &Controller, request: &Command<'_>) -> Answer {
     if request.fields.get(KEEPS_IN_SYNC) == Some("true") && group.master == Some(id) && !was_elected
     {
         controller.living.lock().beats.restarted(&name, id);
-        controller.elect(&name, Goal::Anybody).await.map_err(need)?;
+        controller.elect(&name, Goal::Asked(id)).await.map_err(need)?;
     }
     let group = known().unwrap_or(group);
     let master = group.master.filter(|master| controller.is_alive(&name, *master));

@@ -398,6 +398,14 @@ impl Controller {
         let config = self.config.load();
         let now = self.agreement.now();
         let Living { beats, acknowledged, waits, .. } = &mut *self.living.lock();
+        // The request of a follower is no reason to replace a master that is yet to be heard.
+        if let Some(master) = group.master
+            && beats.is_expected(name, master, now)
+            && !matches!(wish, Goal::Designated(_))
+            && wish != Goal::Asked(master)
+        {
+            return Ok((group, Choice::Stays(master), None));
+        }
         let alive = |id| beats.alive(name, id, now);
         let choice = election::choose(&group, alive, wish, config.elect_unclean);
         if choice != Choice::Nobody {

@@ -10,7 +10,7 @@ use protocol::body::{BrokerReplicasInfo, SyncStateSet};
 use protocol::frame::Command;
 use protocol::header::controller::{
     AlterSyncStateSet, ApplyBrokerId, ElectMaster, ElectMasterReply, GetMetaDataReply,
-    GetNextBrokerId, HeartbeatToControllerReply, KEEPS_IN_SYNC, RegisterBrokerToController,
+    GetNextBrokerId, HeartbeatToControllerReply, KEEPS_IN_SYNC, LEAVES, RegisterBrokerToController,
 };
 use protocol::header::route::BrokerHeartbeat;
 use protocol::json::{self, Dialect};
@@ -358,6 +358,49 @@ async fn one_controller_alone_keeps_what_it_knows() {
         controllers.stop_one(0).await;
         controllers.start_one(0).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_controller_keeps_a_master_that_it_has_not_heard_yet() {
+    let mut controllers = Controllers::start(1).await;
+    let address = controllers.addresses[0].clone();
+    let pool = Pool::new(Shutdown::new());
+    controllers.leader(&pool).await;
+    let master = Broker::join(1, &address).await;
+    let follower = Broker::join(2, &address).await;
+    let elected = master.elect(&address, 1, false).await.unwrap();
+    let alter = AlterSyncStateSet {
+        broker_name: named("g"),
+        master_broker_id: Some(1),
+        master_epoch: elected.master_epoch,
+        invoke_time: 0,
+    };
+    let set = SyncStateSet {
+        sync_state_set: [1, 2].into(),
+        sync_state_set_epoch: elected.sync_state_set_epoch.unwrap(),
+    };
+    pool.ask(&address, &alter, json::write(&set, Dialect::Fastjson), TIMEOUT).await.unwrap();
+
+    controllers.stop_one(0).await;
+    controllers.start_one(0).await;
+    controllers.leader(&pool).await;
+    follower.beat(&address).await;
+    // The follower asks for an election, and then announces its shutdown.
+    for leaves in [false, true] {
+        let header = ElectMaster {
+            cluster_name: "c".into(),
+            broker_name: "g".into(),
+            broker_id: 2,
+            designate_elect: false,
+            invoke_time: None,
+        };
+        let mut command = Command::request(Code::ControllerElectMaster.to_wire(), &header);
+        command.fields = command.fields.with(LEAVES, leaves.to_string());
+        let reply = follower.pool.call(&address, command, TIMEOUT).await.unwrap();
+        assert_eq!(reply.code, ReplyCode::ControllerMasterStillExist.to_wire(), "{leaves}");
+    }
+    let known = master.beat(&address).await;
+    assert_eq!((known.master_broker_id, known.master_epoch), (Some(1), elected.master_epoch));
 }
 
 #[tokio::test(flavor = "multi_thread")]
