@@ -34,9 +34,15 @@ pub(crate) fn answer<T>(code: i16, value: T) -> Answer<T> {
 
 /// Repeats a request while its error is temporary, as clients do.
 #[track_caller]
-pub(crate) fn retry<T>(mut request: impl FnMut() -> Answer<T>) -> T {
+pub(crate) fn final_answer<T>(mut request: impl FnMut() -> Answer<T>) -> Answer<T> {
     let last = || Some(request()).filter(|it| !it.as_ref().is_err_and(|it| it.is_retriable()));
-    wait_until("a final answer", last).unwrap()
+    wait_until("a final answer", last)
+}
+
+/// Like [`final_answer`], for a request that must succeed.
+#[track_caller]
+pub(crate) fn retry<T>(request: impl FnMut() -> Answer<T>) -> T {
+    final_answer(request).unwrap()
 }
 
 pub(crate) fn record(value: impl ToString) -> Record {

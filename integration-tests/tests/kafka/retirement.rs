@@ -21,7 +21,7 @@ use rustix::process::{Signal, kill_process};
 use serde_json::json;
 
 use crate::changes::{COMPACT, RETIRE, UNLIMITED};
-use crate::client::{Client, numbered, plain, record, retry};
+use crate::client::{Client, final_answer, numbered, plain, record, retry};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
 use crate::transactions::producer::Producer;
@@ -89,14 +89,18 @@ fn assert_continues(client: &mut Client, topic: &str, id: i64, end: i32) {
     );
     send(client, topic, id, end - 1);
     assert_eq!(
-        client.produce(topic, 0, numbered(id, end + 1)),
+        final_answer(|| client.produce(topic, 0, numbered(id, end + 1))),
         Err(E::OutOfOrderSequenceNumber),
         "{topic}"
     );
     send(client, topic, id, end);
     match TOPICS[3..].contains(&topic) {
         true => assert_eq!(client.values(topic, 0), numbers(end + 1), "{topic}"),
-        false => assert_eq!(client.read(topic, 0, 0), Err(E::OffsetOutOfRange), "{topic}"),
+        false => assert_eq!(
+            final_answer(|| client.read(topic, 0, 0)),
+            Err(E::OffsetOutOfRange),
+            "{topic}"
+        ),
     }
 }
 
