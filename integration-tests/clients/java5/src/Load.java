@@ -22,8 +22,8 @@ public final class Load {
     /** How long nothing may come before everything has come. */
     private static final long IDLE_MILLIS = 14_000;
 
-    private static final AtomicBoolean SENDING = new AtomicBoolean(true);
-    private static final AtomicLong LAST_RECEIVED = new AtomicLong(System.currentTimeMillis());
+    private static final AtomicBoolean SENDING = new AtomicBoolean();
+    private static final AtomicLong LAST_RECEIVED = new AtomicLong();
 
     private Load() {}
 
@@ -36,13 +36,16 @@ public final class Load {
         SimpleConsumer consumer = CLIENT.newSimpleConsumerBuilder().setClientConfiguration(where)
             .setConsumerGroup(flags.need("group")).setAwaitDuration(Duration.ofSeconds(5))
             .setSubscriptionExpressions(Map.of(topic, FilterExpression.SUB_ALL)).build();
+        long seconds = Long.parseLong(flags.need("seconds"));
+        SENDING.set(seconds > 0);
+        LAST_RECEIVED.set(System.currentTimeMillis());
         ExecutorService pool = Executors.newCachedThreadPool();
         for (int i = 0; i < count; i++) {
             String prefix = "p" + i + "-";
             pool.execute(() -> produce(producer, topic, prefix));
             pool.execute(() -> consume(consumer));
         }
-        Thread.sleep(1000 * Long.parseLong(flags.need("seconds")));
+        Thread.sleep(1000 * seconds);
         SENDING.set(false);
         LAST_RECEIVED.set(System.currentTimeMillis());
         pool.shutdown();
