@@ -100,6 +100,10 @@ final class RetryCases {
         Check.eventually(Stage.PATIENCE_SECONDS, "the consumer owns its retry queues",
             () -> !Stage.owned(consumer, topic).isEmpty() && Stage.owned(consumer, "%RETRY%" + group).size() == brokers);
         stage.producer.send(Stage.message(topic, "once more"));
+        // A rebalance renews the subscription, but skips its heartbeat if another is under way.
+        // The brokers then refuse the pulls until the next heartbeat, which is due after 30 s.
+        Thread.sleep(2000);
+        consumer.getDefaultMQPushConsumerImpl().getmQClientFactory().sendHeartbeatToAllBrokerWithLock();
         Check.eventually(90, "the message comes back", () -> attempts.size() >= 2);
         List<Attempt> seen = List.copyOf(attempts);
         Check.equal(1, seen.get(1).reconsumeTimes, "reconsume times");
