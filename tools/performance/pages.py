@@ -111,10 +111,14 @@ def losses(results: Results) -> str:
                 by_rival.setdefault(table.rival, []).append(f"{row.label} ({', '.join(worse)})")
 
     lines = [f"- Compared with {rival}: {'; '.join(loads)}." for rival, loads in by_rival.items()]
-    separate = [row.compare(results, rows.KAFKA_RATE) for row in TABLES["separate"].rows]
-    if count := sum(rate.is_worse for rate in separate):
-        loads = f"{count} of {len(separate)} loads"
-        lines.append(f"- With a separate proxy, its throughput is below Kafka's in {loads}.")
+    separate = TABLES["separate"].rows
+    slower = sum(row.compare(results, rows.KAFKA_RATE).is_worse for row in separate)
+    costlier = sum(row.compare(results, rows.KAFKA_CPU).is_worse for row in separate)
+    if slower or costlier:
+        lines.append(
+            "- With the proxy in a separate process, it is slower than Kafka in "
+            f"{slower} of {len(separate)} loads, and needs more CPU time in {costlier}."
+        )
 
     if not lines:
         return ""
@@ -134,7 +138,7 @@ def disturbances(results: Results) -> str:
         if others > OTHERS_CORES_MAX:
             sentences.append(f"In `{name}`, other processes used up to {others:.2f} cores.")
 
-    quiet = "In these loads, no request failed, and other processes used at most 0.1 cores."
+    quiet = "In the sections with RocketMQ, no request failed, and the machine was otherwise idle."
     return " ".join(sentences) or quiet
 
 
