@@ -138,7 +138,7 @@ def disturbances(results: Results) -> str:
         if others > OTHERS_CORES_MAX:
             sentences.append(f"In `{name}`, other processes used up to {others:.2f} cores.")
 
-    quiet = "In the sections with RocketMQ, no request failed, and the machine was otherwise idle."
+    quiet = "Beside RocketMQ, no request failed, and other processes used at most 0.1 cores."
     return " ".join(sentences) or quiet
 
 
