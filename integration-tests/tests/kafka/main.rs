@@ -11,6 +11,7 @@ mod commands;
 mod consumer_protocol;
 mod decoding;
 mod definitions;
+mod earlier_release;
 mod engines;
 mod expiry;
 mod faults;
