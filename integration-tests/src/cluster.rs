@@ -384,6 +384,9 @@ static HAS_SMALL_LOG_FILES: AtomicBool = AtomicBool::new(true);
 /// The size that [`broker`] gives its log files. A stock broker needs the same setting to open that store.
 pub const SMALL_LOG_FILES: (&str, &str) = ("mappedFileSizeCommitLog", "67108864");
 
+/// The setting of a benchmark. The peers do not wait for their disks either.
+pub const ASYNC_FLUSH: (&str, &str) = ("flushDiskType", "ASYNC_FLUSH");
+
 /// Lets [`broker`] keep the default size of log files, as a measurement needs.
 pub fn use_default_log_files() {
     HAS_SMALL_LOG_FILES.store(false, Ordering::Relaxed);

@@ -4,7 +4,7 @@
 
 use std::any::Any;
 
-use integration_tests::cluster::{Standalone, use_default_log_files, workspace};
+use integration_tests::cluster::{ASYNC_FLUSH, Standalone, use_default_log_files, workspace};
 use integration_tests::kafka::{Broker, java};
 
 use crate::setup::Site;
@@ -31,12 +31,14 @@ fn figures() {
                 running.push(Box::new(kafka));
             }
             "standalone" => {
-                let alone = Standalone::start(&data.path().join(name), &[]).unwrap();
+                let alone = Standalone::start(&data.path().join(name), &[ASYNC_FLUSH]).unwrap();
                 client.arg(format!("{name},{},{}", alone.proxy, alone.process.id()));
                 running.push(Box::new(alone));
             }
             "separate" => {
-                let site = Site::cluster(1, 1);
+                let mut site = Site::cluster(1, 1);
+                site.brokers[0].kill();
+                site.brokers[0] = site.start_broker_with(0, &[ASYNC_FLUSH]);
                 let broker = site.brokers[0].id();
                 let proxy = site.proxies[0].0.id();
                 client.arg(format!(

@@ -53,7 +53,10 @@ pub(crate) fn main(arguments: &[String]) -> Result<()> {
     let Arguments { work, messages, rounds } = crate::parse(arguments);
     let data = tempfile::tempdir()?;
     let messages = messages.next_multiple_of(BATCH);
-    let server = Standalone::start(data.path(), &[("httpPort", "off")])?;
+    let server = Standalone::start(
+        data.path(),
+        &[("httpPort", "off"), integration_tests::cluster::ASYNC_FLUSH],
+    )?;
     fill(&server, messages)?;
     let wires = (0..CONNECTIONS).map(|_| Wire::connect(server.broker));
     let mut wires = wires.collect::<Result<Vec<_>>>()?;

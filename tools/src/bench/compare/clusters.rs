@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use remoting::clock;
 
-use super::servers::{Ground, Process, first_send};
+use super::servers::{Flush, Ground, Process, first_send};
 use crate::bench::grpc;
 use crate::bench::wire::Wire;
 
@@ -96,6 +96,7 @@ impl Cluster {
     pub(super) fn start(
         ground: &Ground,
         shape: Shape,
+        flush: Flush,
         proxy_heap: Option<&str>,
         pretouch: bool,
     ) -> Result<Self> {
@@ -114,7 +115,7 @@ impl Cluster {
         let proxy = address(ports.proxy);
         ensure!(Wire::connect(&broker).is_err(), "the broker address {broker} is in use");
         ensure!(Wire::connect(&proxy).is_err(), "the proxy address {proxy} is in use");
-        write_configuration(&dir, ports)?;
+        write_configuration(&dir, ports, flush)?;
         let start = clock::instant();
         let nameserver = address(ports.nameserver);
         let started_in = Duration::ZERO;
@@ -201,15 +202,16 @@ fn clear(dir: &Path) -> Result<()> {
 }
 
 /// The same files for all, in the stock server's forms.
-fn write_configuration(dir: &Path, ports: Ports) -> Result<()> {
+fn write_configuration(dir: &Path, ports: Ports, flush: Flush) -> Result<()> {
     let Ports { nameserver, broker, proxy, proxy_remoting } = ports;
     let store = dir.join("store");
     let broker = format!(
         "brokerClusterName=DefaultCluster\nbrokerName=bench\nbrokerId=0\nbrokerIP1=127.0.0.1\n\
          bindAddress=127.0.0.1\nlistenPort={broker}\nnamesrvAddr=127.0.0.1:{nameserver}\nautoCreateTopicEnable=true\n\
-         storePathRootDir={}\nstorePathCommitLog={}\nflushDiskType=ASYNC_FLUSH\n",
+         storePathRootDir={}\nstorePathCommitLog={}\n{}\n",
         store.display(),
         store.join("commitlog").display(),
+        flush.setting(),
     );
     fs::write(dir.join("broker.conf"), broker)?;
     fs::write(

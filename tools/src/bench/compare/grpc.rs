@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use remoting::clock;
 
 use super::clusters::{Cluster, PROXY_HEAP, Shape};
-use super::servers::{self, Ground};
+use super::servers::{self, Flush, Ground};
 use super::table::{self, Runs, State};
 use super::{NATIVE_WARMUP_MAX, PAUSE_AFTER_SYNC, say};
 use crate::bench::figures::Figures;
@@ -208,7 +208,8 @@ impl Comparison {
         let mut all = Vec::new();
         for &shape in &self.shapes {
             clusters.iter().try_for_each(Cluster::freeze)?;
-            let cluster = Cluster::start(&self.ground, shape, Some(&self.proxy_heap), true)?;
+            let cluster =
+                Cluster::start(&self.ground, shape, Flush::Async, Some(&self.proxy_heap), true)?;
             let warmup = match shape {
                 Shape::Stock => self.warmup,
                 _ => self.warmup.min(NATIVE_WARMUP_MAX),
@@ -344,7 +345,13 @@ impl Comparison {
         for &shape in &self.shapes {
             let rounds = if name == "start" { self.pairs } else { 1 };
             for _ in 0..rounds {
-                let cluster = Cluster::start(&self.ground, shape, Some(&self.proxy_heap), false)?;
+                let cluster = Cluster::start(
+                    &self.ground,
+                    shape,
+                    Flush::Async,
+                    Some(&self.proxy_heap),
+                    false,
+                )?;
                 let measured = match name {
                     "log-bytes" => self.log_bytes(&cluster),
                     "consumers" => self.idle_consumers(&cluster),

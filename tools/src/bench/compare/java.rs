@@ -29,8 +29,8 @@ pub(super) fn row(comparison: &Comparison, library: &Library) -> Result<Vec<Runs
             Kind::Stock => Shape::Stock,
             Kind::StockPwrite => continue,
         };
-        let cluster =
-            Cluster::start(ground, shape, library.uses_proxy.then_some(PROXY_HEAP), true)?;
+        let proxy_heap = library.uses_proxy.then_some(PROXY_HEAP);
+        let cluster = Cluster::start(ground, shape, library.flush, proxy_heap, true)?;
         target::create_topics(&mut Wire::connect(&cluster.broker)?, &[TOPIC.to_owned()], 8)?;
         let address = if library.uses_proxy { &cluster.proxy } else { &cluster.nameserver };
         let client = Client::start(ground, library, address)?;

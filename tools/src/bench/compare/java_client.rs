@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use remoting::clock;
 
-use super::servers::{self, Ground, Process};
+use super::servers::{self, Flush, Ground, Process};
 use crate::bench::figures::{self, Figures};
 use crate::bench::process;
 
@@ -20,24 +20,31 @@ const MESSAGE_BYTES: u64 = 1024;
 pub(super) struct Library {
     pub(super) row: &'static str,
     pub(super) uses_proxy: bool,
+    pub(super) flush: Flush,
     artifact: &'static str,
     version: &'static str,
     class: &'static str,
     source: &'static str,
 }
 
+const REMOTING: Library = Library {
+    row: "java",
+    uses_proxy: false,
+    flush: Flush::Async,
+    artifact: "rocketmq-client",
+    version: servers::STOCK,
+    class: "RemotingLoad",
+    source: include_str!("../../../stock/clients/RemotingLoad.java"),
+};
+
 pub(super) const LIBRARIES: &[Library] = &[
-    Library {
-        row: "java",
-        uses_proxy: false,
-        artifact: "rocketmq-client",
-        version: servers::STOCK,
-        class: "RemotingLoad",
-        source: include_str!("../../../stock/clients/RemotingLoad.java"),
-    },
+    REMOTING,
+    Library { row: "java-sync", flush: Flush::Sync, ..REMOTING },
+    Library { row: "java-default", flush: Flush::Default, ..REMOTING },
     Library {
         row: "java-grpc",
         uses_proxy: true,
+        flush: Flush::Async,
         artifact: "rocketmq-client-java",
         version: "5.2.0",
         class: "GrpcLoad",

@@ -44,6 +44,19 @@ pub(crate) enum Kind {
 pub(super) enum Flush {
     Async,
     Sync,
+    /// No key: FerroMQ waits for the flush, and RocketMQ does not.
+    Default,
+}
+
+impl Flush {
+    /// The line in `broker.conf`.
+    pub(super) fn setting(self) -> &'static str {
+        match self {
+            Self::Async => "flushDiskType=ASYNC_FLUSH",
+            Self::Sync => "flushDiskType=SYNC_FLUSH",
+            Self::Default => "",
+        }
+    }
 }
 
 /// Where the servers live.
@@ -210,17 +223,14 @@ impl Ground {
     fn broker_conf(&self, kind: Kind, flush: Flush, dir: &Path) -> String {
         let port = self.port + kind.port();
         let namesrv = self.port + kind.nameserver_port();
-        let flush = match flush {
-            Flush::Async => "ASYNC_FLUSH",
-            Flush::Sync => "SYNC_FLUSH",
-        };
+        let flush = flush.setting();
         let store = dir.join("store");
         let store = store.display();
         let log = self.commit_log(kind);
         let mut conf = format!(
             "brokerClusterName=DefaultCluster\nbrokerName={}\nbrokerId=0\nbrokerIP1=127.0.0.1\n\
              bindAddress=127.0.0.1\nlistenPort={port}\nnamesrvAddr=127.0.0.1:{namesrv}\nautoCreateTopicEnable=true\n\
-             storePathRootDir={store}\nstorePathCommitLog={}\nflushDiskType={flush}\n",
+             storePathRootDir={store}\nstorePathCommitLog={}\n{flush}\n",
             kind.folder(),
             log.display(),
         );

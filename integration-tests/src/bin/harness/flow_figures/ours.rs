@@ -61,8 +61,9 @@ impl Ours {
         let without_http = [("httpPort", "off")];
         let (_nameserver, nameserver) =
             cluster::nameserver_with(&data.path().join("nameserver"), &without_http)?;
+        let settings = [without_http[0], cluster::ASYNC_FLUSH];
         let broker =
-            cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &without_http)?;
+            cluster::broker(&data.path().join("broker"), &nameserver.to_string(), &settings)?;
         let proxies = (0..proxies).map(|_| cluster::proxy(nameserver, &[("httpPort", "0")]));
         let proxies = proxies.collect::<Result<_>>()?;
         let mut wire = Wire::connect(broker.1)?;
