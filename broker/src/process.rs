@@ -143,9 +143,6 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
         );
     }
     warn_of_keys(&config);
-    if let Some(warning) = config.replicas.single_copy_warning() {
-        warn!("{warning}");
-    }
     let tls = Acceptor::new(config.tls.clone(), &[])?;
     let port = HeldPort::take(SocketAddr::new(config.bind_ip, config.port))?;
     config.port = port.address.port();

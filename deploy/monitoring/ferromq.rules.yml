@@ -42,7 +42,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Flushes of {{ $labels.node_id }} take more than half a second"
-          description: "With flushDiskType=SYNC_FLUSH every send waits for a flush."
+          description: "Every send waits for a flush on a broker without replicas, and with flushDiskType=SYNC_FLUSH."
       - alert: FerroMQConsumerLags
         expr: max by (cluster, consumer_group, topic) (rocketmq_consumer_lag_latency_milliseconds{is_system="false"}) > 600000
         for: 10m

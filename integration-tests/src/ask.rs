@@ -94,11 +94,15 @@ pub fn request<R: Request>(header: &R) -> Command<'static> {
 
 /// A number of what `mqadmin brokerStatus` shows.
 pub fn status(wire: &mut Wire, key: &str) -> Result<u64> {
+    Ok(status_text(wire, key)?.parse()?)
+}
+
+/// The same for a value that is not a number.
+pub fn status_text(wire: &mut Wire, key: &str) -> Result<String> {
     let status = wire.ask_plain(RequestCode::GetBrokerRuntimeInfo, Vec::new())?;
     let status: serde_json::Value = serde_json::from_slice(&status)?;
-    let number =
-        status["table"][key].as_str().with_context(|| format!("the status lacks {key}"))?;
-    Ok(number.parse()?)
+    let text = status["table"][key].as_str().with_context(|| format!("the status lacks {key}"))?;
+    Ok(text.to_owned())
 }
 
 /// The heartbeat of a consumer that subscribes to all messages of one topic.

@@ -1,12 +1,14 @@
 //! Decides when a change is committed, so that its request may be answered with success.
 
 pub mod flush_waiters;
+pub mod promise;
 
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use broker_state::config::FlushMode;
 use broker_state::topics::Topic;
 use protocol::reply::{Refusal, ReplyCode};
 use replication::leader::Leader;
@@ -21,6 +23,8 @@ use flush_waiters::{Durable, FlushWaiters};
 pub struct Committed {
     disk: Option<Durable>,
     replicas: Option<WaitSafe>,
+    /// The flush that is needed if `replicas` resolves without a second replica.
+    disk_unless_replicated: Option<Durable>,
     /// The replicas that a topic demands.
     copies: Option<WaitSafe>,
     /// Set if senders wait for replicas.
@@ -77,6 +81,7 @@ pub(crate) fn with_copies(
     let nothing = Committed {
         disk: None,
         replicas: None,
+        disk_unless_replicated: None,
         copies: None,
         leader: None,
         disk_timeout: config.sync_flush_timeout,
@@ -88,9 +93,9 @@ pub(crate) fn with_copies(
 
 /// Waits until the log is committed up to `end`. Returns `None` if it already is.
 ///
-/// Committed means on disk with `SYNC_FLUSH`, and in the log without it. The same must hold at as
-/// many replicas as the configuration or the controller requires. With `flushes`, this broker's
-/// copy is on disk in either mode.
+/// Committed means on disk with `SYNC_FLUSH`, and in the log with `ASYNC_FLUSH`. The same must hold
+/// at as many replicas as the configuration or the controller requires. With `AUTO`, a change that
+/// no second replica has must be on disk. With `flushes`, this broker's copy is on disk in any mode.
 pub fn wait(
     broker: &Broker,
     waiters: &Arc<FlushWaiters>,
@@ -98,18 +103,25 @@ pub fn wait(
     flushes: bool,
 ) -> Option<Committed> {
     let config = broker.config.load();
-    let on_disk = !(config.sync_flush || flushes) || broker.store.durable_position() >= end;
-    let leader = broker.leader.get().filter(|leader| leader.waits());
+    let leader = broker.leader.get().filter(|leader| leader.waits() || leader.awaits_slave());
     let replicas = leader.map(|leader| leader.until_committed(end));
-    let is_safe = |leader: &Arc<Leader>| leader.is_committed(end) && leader.lacks().is_none();
-    if on_disk && leader.is_none_or(is_safe) {
+    let is_safe = leader.is_none_or(|leader| leader.is_committed(end) && leader.lacks().is_none());
+
+    let is_durable = broker.store.durable_position() >= end;
+    let needs_disk = !is_durable && (flushes || config.flush == FlushMode::Sync);
+    let may_need_disk = !is_durable
+        && !needs_disk
+        && config.flush == FlushMode::Auto
+        && leader.is_some_and(|leader| !leader.is_replicated(end));
+    if is_safe && !needs_disk && !may_need_disk {
         return None;
     }
 
-    let disk = (!on_disk).then(|| waiters.durable(&broker.store, end));
+    let flush = || waiters.durable(&broker.store, end);
     Some(Committed {
-        disk,
+        disk: needs_disk.then(flush),
         replicas,
+        disk_unless_replicated: may_need_disk.then(flush),
         copies: None,
         leader: leader.cloned(),
         disk_timeout: config.sync_flush_timeout,
@@ -154,6 +166,13 @@ impl Future for Committed {
             ready!(Pin::new(replicas).poll(context))?;
             self.replicas = None;
         }
+        // The in-sync set may have shrunk to the master during the wait, so this is decided last.
+        if let Some(disk) = self.disk_unless_replicated.take()
+            && !self.leader.as_ref().is_some_and(|leader| leader.is_replicated(disk.position()))
+        {
+            self.disk = Some(disk);
+            return self.poll(context);
+        }
         if let Some(copies) = &mut self.copies {
             ready!(Pin::new(copies).poll(context))?;
             self.copies = None;
@@ -188,6 +207,7 @@ mod tests {
             epoch: None,
             goes_on: false,
             copies_for_senders: None,
+            waits_for_slave: false,
             rule: Rule::InSync { min: Some(2) },
             synced: false,
             limits: Limits::default(),
@@ -198,6 +218,7 @@ mod tests {
         let committed = || Committed {
             disk: None,
             replicas: None,
+            disk_unless_replicated: None,
             copies: None,
             leader: Some(leader.clone()),
             disk_timeout: Duration::ZERO,

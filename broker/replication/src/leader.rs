@@ -30,6 +30,7 @@ use crate::authentication::Entry;
 use crate::replica_set::{InSync, Limits, Progress, ReplicaSet, Rule};
 use crate::roster::Roster;
 use crate::safe::{Safe, WaitSafe};
+use crate::slave_wait::SlaveWait;
 use crate::transfer::Transfer;
 use crate::wire::LeaderError;
 use crate::{history, intact};
@@ -55,6 +56,8 @@ pub struct Settings {
     pub rule: Rule,
     /// Senders wait for only this number of copies, while readers wait for the rule.
     pub copies_for_senders: Option<usize>,
+    /// With [`Rule::Own`], senders also wait for a slave while one keeps up.
+    pub waits_for_slave: bool,
     /// A copy counts only when it is on disk.
     pub synced: bool,
     pub limits: Limits,
@@ -97,8 +100,12 @@ pub struct Leader {
     attendance: Mutex<Attendance>,
     safe: Arc<Safe>,
     /// The position up to which senders are told of success. It equals `safe`, unless
-    /// `Settings::copies_for_senders` is set.
+    /// `Settings::copies_for_senders` is set or a slave is awaited.
     committed: Arc<Safe>,
+    /// The position up to which a second replica has received the log.
+    replicated: AtomicU64,
+    slave_wait: Mutex<SlaveWait>,
+    awaits_slave: AtomicBool,
     /// For each number of copies that a topic has demanded, the position that so many replicas
     /// have.
     copied: OnceLock<Mutex<BTreeMap<usize, Arc<Safe>>>>,
@@ -172,6 +179,9 @@ impl Leader {
             attendance: Mutex::new(Attendance::new(expected)),
             safe: Arc::default(),
             committed: Arc::default(),
+            replicated: AtomicU64::new(0),
+            slave_wait: Mutex::default(),
+            awaits_slave: AtomicBool::new(false),
             copied: OnceLock::new(),
             on_visible: Box::new(on_visible),
             connections: Mutex::default(),
@@ -203,9 +213,23 @@ impl Leader {
         *self.entry.lock() = entry;
     }
 
-    /// Whether senders wait for replicas.
+    /// Whether the rule makes senders and readers wait for replicas.
     pub fn waits(&self) -> bool {
         self.settings.rule != Rule::Own
+    }
+
+    /// Whether senders wait for a slave at the moment, although the rule demands none.
+    pub fn awaits_slave(&self) -> bool {
+        self.awaits_slave.load(Ordering::Acquire)
+    }
+
+    /// Whether a replica that could take this master's place has received the log up to `end`.
+    pub fn is_replicated(&self, end: u64) -> bool {
+        self.replicated.load(Ordering::Acquire) >= end
+    }
+
+    pub fn copies_for_senders(&self) -> Option<usize> {
+        self.settings.copies_for_senders
     }
 
     /// Resolves when the in-sync set has the log with which this master began. From then on, a
@@ -289,15 +313,24 @@ impl Leader {
         let now_ms = self.now_ms();
         let (changed, safe, committed, visible) = {
             let mut set = self.set.lock();
-            set.advanced(self.own());
+            let own = self.own();
+            set.advanced(own);
             let changed = change(&mut set, now_ms);
             self.lacks.store(set.lacks().is_some(), Ordering::Relaxed);
             // With fixed roles nothing is truncated, so readers do not wait for absent followers.
             let alone = self.settings.epoch.is_none() && !set.is_complete();
-            let committed = self
-                .settings
-                .copies_for_senders
-                .map_or_else(|| set.safe(), |copies| set.kept_by(copies));
+            let copied = set.copied();
+            self.replicated.fetch_max(copied.unwrap_or(0), Ordering::AcqRel);
+            let committed = match self.settings.copies_for_senders {
+                Some(copies) => set.kept_by(copies),
+                None if self.settings.waits_for_slave => {
+                    let awaited = self.slave_wait.lock().observe(own.received, copied, now_ms);
+                    self.awaits_slave.store(awaited.is_some(), Ordering::Release);
+                    // The sender waits for this master's disk separately.
+                    awaited.unwrap_or(own.received)
+                }
+                None => set.safe(),
+            };
             (changed, set.safe(), committed, if alone { u64::MAX } else { set.safe() })
         };
 

@@ -14,6 +14,7 @@ pub mod replica;
 pub mod replica_set;
 pub mod roster;
 pub mod safe;
+mod slave_wait;
 mod slow_follower;
 mod stock;
 pub mod transfer;

@@ -377,6 +377,26 @@ impl ReplicaSet {
         copies.checked_sub(2).map_or(u64::MAX, |index| ends.get(index).copied().unwrap_or(0))
     }
 
+    /// The highest position of a connected follower that could take the master's place.
+    pub fn copied(&self) -> Option<u64> {
+        let is_successor = |(id, follower): &(&i64, &Follower)| {
+            follower.connected && !follower.lacks_kept && self.can_succeed(**id)
+        };
+        let successors = self.followers.iter().filter(is_successor);
+        successors.map(|(_, follower)| follower.progress.received).max()
+    }
+
+    /// The number of replicas for which the rule waits at the moment, the master among them.
+    pub fn awaited_count(&self) -> usize {
+        match self.rule {
+            Rule::Own | Rule::Copies(_) => self.required(),
+            Rule::Available { copies, min, gap_max } => {
+                copies.min(self.available(gap_max)).max(min)
+            }
+            Rule::InSync { .. } => self.in_sync.members.len().max(self.required()),
+        }
+    }
+
     /// The number of replicas that can confirm a new message, the master among them.
     pub fn in_sync_count(&self, gap_max: u64) -> usize {
         if !matches!(self.rule, Rule::InSync { .. }) {
@@ -525,10 +545,7 @@ impl ReplicaSet {
         let own = self.counted(self.own);
         let safe = match self.rule {
             Rule::Own => own,
-            Rule::Copies(copies) => self.kept_by(copies),
-            Rule::Available { copies, min, gap_max } => {
-                self.kept_by(copies.min(self.available(gap_max)).max(min))
-            }
+            Rule::Copies(_) | Rule::Available { .. } => self.kept_by(self.awaited_count()),
             Rule::InSync { .. } => {
                 let members = self.in_sync.members.iter().chain(self.asked.iter().flatten());
                 let awaited = self

@@ -59,6 +59,7 @@ impl Master {
             epoch,
             goes_on: false,
             copies_for_senders: None,
+            waits_for_slave: false,
             rule,
             synced: true,
             limits: Limits::default(),

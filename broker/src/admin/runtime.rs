@@ -49,6 +49,9 @@ pub fn info(context: &Context<'_>) -> Outcome {
         put(&mut table, "replicationTrouble", trouble);
     }
     slaves_out_of_sync(broker, &mut table);
+    if let Some(promise) = broker_core::commit::promise::promise(broker) {
+        put(&mut table, "sendsWaitFor", promise);
+    }
     if let Some(state) = broker.leader.get().and_then(|leader| leader.sync_state.lock().clone()) {
         put(&mut table, "syncState", serde_json::json!(state));
     }

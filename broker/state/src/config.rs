@@ -1,6 +1,7 @@
 //! The broker's configuration (`broker.conf`): every key of the stock broker, and the few of them that take effect.
 
 pub mod cold;
+mod durability;
 mod error;
 mod leader;
 mod nameservers;
@@ -27,6 +28,7 @@ use protocol::body::DataVersion;
 use protocol::java_properties;
 
 use cold::ColdLimits;
+pub use durability::FlushMode;
 pub use error::ConfigError;
 use reader::{Reader, TRUE_OR_FALSE, addresses};
 use replicas::{BrokerRole, Replicas};
@@ -65,7 +67,9 @@ pub struct Config {
     pub store_root: PathBuf,
     pub commit_log: Option<PathBuf>,
     pub segment_bytes: u64,
-    pub sync_flush: bool,
+    pub flush: FlushMode,
+    /// Whether the operator has written `brokerRole`. A master without it waits for a slave that keeps up.
+    pub role_is_written: bool,
     pub sync_flush_timeout: Duration,
     pub flush_interval: Duration,
     pub message_bytes_max: usize,
@@ -220,6 +224,8 @@ impl Config {
         let mut bound = false;
         let mut for_replicas = false;
         let mut has_replica_port = false;
+        let mut role_is_written = false;
+        let mut has_copies = false;
         let mut access_is_decided = false;
         let mut one_switch = None;
         for (key, value) in given {
@@ -232,6 +238,8 @@ impl Config {
             bound |= key == "bindAddress";
             for_replicas |= key == "brokerIP2";
             has_replica_port |= key == "haListenPort";
+            role_is_written |= key == "brokerRole";
+            has_copies |= key == "inSyncReplicas";
             values.insert(key, value.trim().to_owned());
         }
         if let Some(value) = one_switch {
@@ -258,11 +266,12 @@ impl Config {
             };
             values.insert("bindAddress".to_owned(), bind.to_string());
         }
+        durability::resolve(&mut values, has_copies)?;
         let config = Self::typed(values, advertised)?.not_idle()?;
         let passed_over = old.into_iter().map(|(key, _)| key).collect();
         let client_enabled = tls.client_enabled || config.tls.client_enabled;
         let tls = tls::Settings { client_enabled, ..tls };
-        Ok(Self { passed_over, tls, access_is_decided, ..config })
+        Ok(Self { passed_over, tls, access_is_decided, role_is_written, ..config })
     }
 
     /// The same with some live keys changed, as UPDATE_BROKER_CONFIG asks.
@@ -325,6 +334,7 @@ impl Config {
             tls: self.tls.clone(),
             id: self.id,
             follows: self.follows,
+            role_is_written: self.role_is_written,
             state_version: self.state_version,
             quotas: self.kept_quotas(&typed),
             ..typed
@@ -362,6 +372,7 @@ impl Config {
             tls: self.tls.clone(),
             id: self.id,
             follows: self.follows,
+            role_is_written: self.role_is_written,
             state_version: self.state_version,
             quotas: self.kept_quotas(&typed),
             ..typed
@@ -492,7 +503,8 @@ impl Config {
                 LOG_FILE_BYTES_MIN.cast_signed(),
                 1 << 40,
             )? as u64,
-            sync_flush: read.one_of("flushDiskType", &["ASYNC_FLUSH", "SYNC_FLUSH"])? == 1,
+            flush: FlushMode::read(&read)?,
+            role_is_written: false,
             sync_flush_timeout: read.millis("syncFlushTimeout")?,
             flush_interval: read.millis("flushIntervalCommitLog")?,
             message_bytes_max: read.number("maxMessageSize", 1, 1 << 30)? as usize,

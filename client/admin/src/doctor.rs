@@ -580,15 +580,6 @@ fn safety(info: &ClusterInfo, reports: &[BrokerReport]) -> Vec<Finding> {
         let alone =
             info.broker_addr_table.get(&it.name).is_some_and(|it| it.broker_addrs.len() < 2);
         let unflushed = it.settings.get("flushDiskType").is_some_and(|it| it == "ASYNC_FLUSH");
-        if waits_for_no_slave(&it.settings) {
-            let message = "the broker is a SYNC_MASTER that does not wait for any slave, because `inSyncReplicas=1` counts the master itself";
-            let finding = Finding::warning(
-                format!("safety of {}", it.name),
-                message,
-                "set `inSyncReplicas=2`",
-            );
-            findings.push(finding.coded(Code::MasterWaitsForNoSlave, json!({"broker": it.name})));
-        }
         if alone && unflushed && it.is_master {
             let message = "the broker acknowledges messages before they are on disk and has no replica, so a power failure can lose messages";
             findings.push(
@@ -605,17 +596,6 @@ fn safety(info: &ClusterInfo, reports: &[BrokerReport]) -> Vec<Finding> {
         }
     }
     findings
-}
-
-fn waits_for_no_slave(settings: &BTreeMap<String, String>) -> bool {
-    let is = |key: &str, value: &str| settings.get(key).is_some_and(|it| it == value);
-    let has_minimum = is("enableAutoInSyncReplicas", "true")
-        && !is("minInSyncReplicas", "0")
-        && !is("minInSyncReplicas", "1");
-    is("brokerRole", "SYNC_MASTER")
-        && is("inSyncReplicas", "1")
-        && !is("enableControllerMode", "true")
-        && !has_minimum
 }
 
 /// Checks the controllers in the brokers' settings. A failed controller would otherwise go unnoticed until a master fails.
@@ -681,14 +661,6 @@ mod tests {
         assert_eq!(severity(&[2, 3]), Some(Severity::Problem));
         assert_eq!(severity(&[0, 2]), Some(Severity::Warning));
         assert_eq!(severity(&[0]), Some(Severity::Warning));
-    }
-
-    #[test]
-    fn a_sync_master_that_waits_for_no_slave_is_a_warning() {
-        for (copies, warnings) in [("1", 1), ("2", 0)] {
-            let reports = [broker(&[("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", copies)])];
-            assert_eq!(safety(&ClusterInfo::default(), &reports).len(), warnings);
-        }
     }
 
     #[test]

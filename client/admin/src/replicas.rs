@@ -56,6 +56,8 @@ pub struct Replica {
     pub electable: bool,
     /// The bytes of the master's log that this replica lacks.
     pub behind_bytes: Option<i64>,
+    /// What a master waits for before it confirms a send, such as `flush` or `3 replicas`.
+    pub sends_wait_for: Option<String>,
     /// The RocketMQ release that the broker reports.
     pub version: Option<String>,
     /// When the broker started or last changed its role.
@@ -255,6 +257,7 @@ impl Replica {
         let log_end = integer("commitLogMaxOffset");
         let log_start = integer("commitLogMinOffset");
         Self {
+            sends_wait_for: text("sendsWaitFor"),
             version: text("brokerVersionDesc"),
             started_ms: integer("bootTimestamp"),
             in_per_second: number("putTps"),

@@ -51,6 +51,8 @@ pub struct BrokerStatus {
     pub in_sync: Option<bool>,
     /// The bytes of the master's log that a replica lacks.
     pub behind_bytes: Option<i64>,
+    /// What a master waits for before it confirms a send.
+    pub sends_wait_for: Option<String>,
     pub version: Option<String>,
     pub in_per_second: Option<f64>,
     pub out_per_second: Option<f64>,
@@ -133,6 +135,7 @@ impl Admin {
                 state: if it.error.is_some() { "dead" } else { state },
                 in_sync: it.in_sync,
                 behind_bytes: it.behind_bytes,
+                sends_wait_for: it.sends_wait_for,
                 version: it.version,
                 in_per_second: round(it.in_per_second),
                 out_per_second: round(it.out_per_second),

@@ -13,8 +13,8 @@ commonLabels: {}
 
 clusterName: DefaultCluster
 clusterDomain: cluster.local
-# ASYNC_FLUSH or SYNC_FLUSH.
-flushDiskType: ASYNC_FLUSH
+# AUTO waits for a second replica, or else for the flush. The others are SYNC_FLUSH and ASYNC_FLUSH.
+flushDiskType: AUTO
 # json or text.
 logFormat: json
 # An existing PriorityClass for all pods.

@@ -71,7 +71,8 @@ fn only_the_topics_of_users_are_visible_and_a_listing_stores_nothing() {
 
 #[test]
 fn a_setting_that_cannot_be_honoured_is_refused() {
-    let site = Site::standalone(&[("autoCreateTopicEnable", "false")]);
+    let settings = [("autoCreateTopicEnable", "false"), ("flushDiskType", "ASYNC_FLUSH")];
+    let site = Site::standalone(&settings);
     let mut client = site.client();
     retry(|| client.create("t", 1, &[]));
     let wrong = [

@@ -1,6 +1,8 @@
-//! With `ASYNC_FLUSH`, an administrative change survives a power cut directly after its answer. Needs root.
+//! A confirmed send survives a power cut with default settings, and an administrative change even with `ASYNC_FLUSH`.
+//! Needs root.
 
 mod retention;
+mod sends;
 
 use std::io::Write as _;
 use std::process::Stdio;

@@ -173,8 +173,7 @@ fn a_slave_reads_its_file_again_and_leaves_the_figures_of_groups_to_its_master()
 fn without_its_slave_a_sync_master_says_that_there_is_no_copy() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
-    let settings =
-        [NAME, ("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "2"), ("slaveTimeout", "100")];
+    let settings = [NAME, ("brokerRole", "SYNC_MASTER"), ("slaveTimeout", "100")];
     let (_master, address) =
         cluster::broker(&data.path().join("a"), &namesrv.to_string(), &settings).unwrap();
     let mut wire = Wire::connect(address).unwrap();
@@ -184,6 +183,33 @@ fn without_its_slave_a_sync_master_says_that_there_is_no_copy() {
     assert_eq!(bodies(&mut wire, "t"), BTreeSet::from(["alone".to_owned()]));
     let unknown = wire.ask_plain(RequestCode::GetBrokerHaStatus, Vec::new());
     assert!(unknown.is_ok(), "{:?}", unknown.map_err(|error| error.downcast::<Refused>()));
+}
+
+#[test]
+fn a_master_without_a_role_waits_for_its_slave_while_that_keeps_up() {
+    let data = tempfile::tempdir().unwrap();
+    let (_name_server, namesrv) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+    let start = |folder: &str, settings: &[(&str, &str)]| {
+        cluster::broker(&data.path().join(folder), &namesrv.to_string(), settings).unwrap()
+    };
+    let (_master, address) = start("a", &[NAME, ("syncFlushTimeout", "20000")]);
+    let mut wire = Wire::connect(address).unwrap();
+    let promise = |wire: &mut Wire| ask::status_text(wire, "sendsWaitFor").unwrap();
+    let end = |wire: &mut Wire| -> u64 { ask::status(wire, "commitLogMaxOffset").unwrap() };
+    assert_eq!(promise(&mut wire), "flush");
+
+    let (slave, copy) = start("b", &[NAME, ("brokerRole", "SLAVE"), ("brokerId", "1")]);
+    let mut at_copy = Wire::connect(copy).unwrap();
+    wait_until("the slave is awaited", || promise(&mut wire) == "flush and slave");
+    for number in 0..50 {
+        let before = end(&mut wire);
+        send(&mut wire, "t", number, number + 1);
+        assert!(end(&mut at_copy) > before + 5000, "message {number} is not at the slave");
+    }
+
+    freeze(&[&slave]).unwrap();
+    send(&mut wire, "t", 50, 51);
+    assert_eq!(promise(&mut wire), "flush", "the send was confirmed while the slave was awaited");
 }
 
 #[test]

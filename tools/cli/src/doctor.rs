@@ -113,8 +113,7 @@ fn of_sync_times(folder: &Path, median: Duration, worst: Duration) -> Finding {
         worst.as_secs_f64() * 1e3
     );
     let subject = format!("disk at {}", folder.display());
-    let advice =
-        "use a faster disk for the commit log; with SYNC_FLUSH, every send waits this long";
+    let advice = "use a faster disk for the commit log; without replicas or with SYNC_FLUSH, every send waits this long";
     if median < SLOW {
         Finding::ok(subject, message)
     } else {

@@ -77,6 +77,10 @@ impl Future for Durable {
 }
 
 impl Durable {
+    pub(super) fn position(&self) -> u64 {
+        self.wait.position()
+    }
+
     /// Unregisters this waiter. If no leader is left, wakes the waiters that are done, and one more
     /// to lead the rest.
     fn leave(&mut self) {

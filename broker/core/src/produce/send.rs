@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use auth::Principal;
 use broker_state::compaction::Condition;
 use broker_state::config::Config;
+use broker_state::config::FlushMode;
 use broker_state::error::{not_durable, refused};
 use parking_lot::Mutex;
 use protocol::frame::Command;
@@ -260,7 +261,7 @@ impl SendBatch {
             broker.state.compaction.append(&broker.store, &mut self.batch, condition, now_ms)?
         } else if out.alone
             && !self.has_consumer
-            && broker.config.load().sync_flush
+            && broker.config.load().flush == FlushMode::Sync
             && let Some(_claim) = remoting::workers::claim_thread()
         {
             broker.store.append_alone(&mut self.batch, now_ms)

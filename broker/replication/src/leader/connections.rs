@@ -59,9 +59,12 @@ impl Leader {
 
             let mut roster_check = tokio::time::interval(ROSTER_PERIOD);
             loop {
+                // A slave that hangs sends nothing that would end the wait for it.
+                let may_await_slave = self.settings.waits_for_slave && followers.len() > 1;
                 tokio::select! {
                     () = shutdown.cancelled() => break,
                     _ = roster_check.tick() => self.forget_absent_slaves(),
+                    () = tokio::time::sleep(BEAT), if may_await_slave => self.refresh(),
                     Some(_) = followers.join_next() => {}
                     accepted = listener.accept() => match accepted {
                         Ok((_, remote)) if followers.len() > FOLLOWERS_MAX => {

@@ -7,7 +7,7 @@ use replication::leader::Settings;
 use replication::replica_set::{Limits, Rule};
 
 use super::Config;
-use super::replicas::{BrokerRole, Replicas};
+use super::durability::FlushMode;
 
 impl Config {
     /// Who may follow a master with this configuration.
@@ -23,25 +23,17 @@ impl Config {
 
     /// How a master with this configuration treats its followers.
     pub fn leader_settings(&self, epoch: Option<i32>, in_sync: InSync) -> Settings {
-        let Replicas { in_sync_replicas: copies, auto_in_sync, gap_max, .. } = self.replicas;
-        let min = self.replicas.min_in_sync_replicas.unwrap_or(1);
-        let rule = match (self.replicas.by_controller, self.replicas.role) {
-            (true, _) => Rule::InSync { min: self.replicas.min_in_sync_replicas },
-            (false, BrokerRole::SyncMaster) if auto_in_sync && copies.max(min) > 1 => {
-                Rule::Available { copies, min, gap_max }
-            }
-            (false, BrokerRole::SyncMaster) if copies > 1 => Rule::Copies(copies),
-            _ => Rule::Own,
-        };
+        let rule = self.replicas.rule();
         Settings {
             group: self.name.clone(),
             id: self.id,
             epoch,
             goes_on: false,
+            waits_for_slave: rule == Rule::Own && !self.role_is_written,
             rule,
             copies_for_senders: (self.replicas.by_controller && !self.replicas.all_acknowledge)
                 .then_some(self.replicas.in_sync_replicas),
-            synced: self.sync_flush,
+            synced: self.flush == FlushMode::Sync,
             limits: Limits { behind_max_ms: self.replicas.behind_max_ms, ..Limits::default() },
             in_sync,
             entry: self.follower_entry(),

@@ -130,12 +130,6 @@ impl Reader<'_> {
         }
     }
 
-    pub(super) fn one_of(&self, key: &'static str, choices: &[&str]) -> Result<usize, ConfigError> {
-        let chosen =
-            choices.iter().position(|choice| self.values[key].eq_ignore_ascii_case(choice));
-        chosen.ok_or_else(|| self.bad(key, "expected ASYNC_FLUSH or SYNC_FLUSH"))
-    }
-
     /// `1s 5s 10m` as milliseconds.
     pub(super) fn levels(&self, key: &'static str) -> Result<Vec<i64>, ConfigError> {
         let level = |text: &str| {

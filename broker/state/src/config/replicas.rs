@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use replication::replica_set::Rule;
+
 use super::error::ConfigError;
 use super::reader::{Reader, addresses};
 
@@ -109,23 +111,17 @@ impl Replicas {
         })
     }
 
-    /// A warning for a `SYNC_MASTER` that can acknowledge a message of which no slave has a copy.
-    pub fn single_copy_warning(&self) -> Option<&'static str> {
-        if self.by_controller || self.role != BrokerRole::SyncMaster {
-            return None;
-        }
-        let min = self.min_in_sync_replicas.filter(|_| self.auto_in_sync).unwrap_or(1);
-        if min > 1 {
-            None
-        } else if self.in_sync_replicas == 1 {
-            Some(
-                "this SYNC_MASTER does not wait for any slave, because inSyncReplicas=1 counts the master itself; set inSyncReplicas=2",
-            )
-        } else {
-            self.auto_in_sync.then_some(
-                "with enableAutoInSyncReplicas=true, this SYNC_MASTER acknowledges unreplicated messages while no \
-                 slave is connected; set minInSyncReplicas=2 to reject them instead",
-            )
+    /// The replicas for which this broker waits as a master.
+    pub(super) fn rule(&self) -> Rule {
+        let Self { in_sync_replicas: copies, auto_in_sync, gap_max, .. } = *self;
+        let min = self.min_in_sync_replicas.unwrap_or(1);
+        match (self.by_controller, self.role) {
+            (true, _) => Rule::InSync { min: self.min_in_sync_replicas },
+            (false, BrokerRole::SyncMaster) if auto_in_sync && copies.max(min) > 1 => {
+                Rule::Available { copies, min, gap_max }
+            }
+            (false, BrokerRole::SyncMaster) if copies > 1 => Rule::Copies(copies),
+            _ => Rule::Own,
         }
     }
 

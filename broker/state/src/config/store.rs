@@ -6,6 +6,7 @@ use remoting::clock;
 use store::{Flush, Retention};
 
 use super::Config;
+use super::durability::FlushMode;
 
 /// A record of the broker's own may have this many bytes, however small messages have to be.
 const OWN_RECORD_BYTES_MAX: usize = 4 << 20;
@@ -23,7 +24,7 @@ impl Config {
             settings.commit_log = PathBuf::from(commit_log);
         }
         settings.segment_bytes = self.segment_bytes;
-        settings.flush = if self.sync_flush {
+        settings.flush = if self.flush == FlushMode::Sync {
             Flush::Sync
         } else {
             let Flush::Async { bytes, .. } = Flush::ASYNC else {

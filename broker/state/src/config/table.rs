@@ -107,7 +107,7 @@ pub(super) const KEPT_PROMISES: [&str; 12] = [
 ];
 
 /// Where our default is not stock's, and the keys that stock does not have.
-pub const OUR_DEFAULTS: [(&str, &str); 28] = [
+pub const OUR_DEFAULTS: &[(&str, &str)] = &[
     // They cost nothing where nobody names one.
     ("enableLmq", "true"),
     ("enableMultiDispatch", "true"),
@@ -134,6 +134,8 @@ pub const OUR_DEFAULTS: [(&str, &str); 28] = [
     ("tieredStoreMaxBytesPerSecond", "null"),
     ("tieredStoreReadBack", "null"),
     ("tieredStoreDropWhenFull", "null"),
+    // A confirmed send survives the loss of power on one machine.
+    ("flushDiskType", "AUTO"),
     // A failover loses nothing that was acknowledged.
     ("allAckInSyncStateSet", "true"),
     // By the number of replicas.

@@ -16,7 +16,7 @@ fn stock_keys_are_taken_and_typed() {
         ("enableLmqStats", "true"),
     ])
     .unwrap();
-    assert!(config.sync_flush);
+    assert_eq!(config.flush, FlushMode::Sync);
     assert_eq!(config.nameservers, ["127.0.0.1:9876", "127.0.0.2:9876"]);
     assert_eq!(config.delay_levels_ms[..3], [1000, 5000, 10_000]);
     assert_eq!(

@@ -131,8 +131,6 @@ pub enum FindingCode {
     /// `broker`, `count`
     FewReplicas,
     /// `broker`
-    MasterWaitsForNoSlave,
-    /// `broker`
     UnflushedWithoutReplica,
     /// `address`
     ControllerUnreachable,

@@ -16,7 +16,7 @@ The file is complete without them, because it is checked alone, and older pods m
   {{- $_ := set $defaults "controllerAddr" (printf "%[1]s0-internal:9878;%[1]s1-internal:9878;%[1]s2-internal:9878" (print $prefix "controller-")) -}}
   {{- $_ := set $defaults "brokerClusterName" $values.clusterName -}}
   {{- $_ := set $defaults "enableControllerMode" true -}}
-  {{- $_ := set $defaults "flushDiskType" $values.flushDiskType -}}
+  {{- if ne $values.flushDiskType "AUTO" }}{{ $_ := set $defaults "flushDiskType" $values.flushDiskType }}{{ end -}}
   {{- $_ := set $defaults "storePathRootDir" "/var/lib/ferromq/store" -}}
 {{- else -}}
   {{- $_ := set $defaults "bindAddress" "0.0.0.0" -}}

@@ -17,11 +17,8 @@ fn the_tables_of_keys_are_those_the_servers_read() {
     let (written_by_hand, _) = text.split_once(GENERATED).expect("the page has its mark");
     let is_live = |key: &str| !START_ONLY.contains(&key) && !PROTECTED.contains(&key);
     let nameserver = table("Nameserver", &rows(KEYS.iter(), is_live), &[]);
-    let broker = table(
-        "Broker",
-        include_str!("../../../../broker/state/src/config/keys.tsv"),
-        &OUR_DEFAULTS,
-    );
+    let broker =
+        table("Broker", include_str!("../../../../broker/state/src/config/keys.tsv"), OUR_DEFAULTS);
     let proxy = table("Proxy", &rows(proxy::config::keys(), |_| false), &[]);
     let wanted = format!("{written_by_hand}{GENERATED}{nameserver}{broker}{proxy}");
     if std::env::var_os("UPDATE_DOCS").is_some() {

@@ -63,10 +63,6 @@ fn findings_about_servers_come_and_go() {
     site.finding("noMaster", "a");
     site.wait_for("overview", |it| it["brokers"][1]["state"] == "outOfSync");
     assert_eq!(site.get("history")["missing"][0]["broker"], "a");
-    let (mut master, _) =
-        start("master", &[("brokerRole", "SYNC_MASTER"), ("inSyncReplicas", "1")]);
-    site.finding("masterWaitsForNoSlave", "a");
-    master.kill();
     let _master = start("master", &[("brokerRole", "SYNC_MASTER")]);
     site.healthy();
 }

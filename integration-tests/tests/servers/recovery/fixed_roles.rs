@@ -166,12 +166,6 @@ fn the_tools_report_that_a_sync_master_has_no_slave() {
 }
 
 #[test]
-fn a_sync_master_that_waits_for_no_slave_warns() {
-    let site = Site::new(&[]);
-    logs(&site.start("a", &[("brokerRole", "SYNC_MASTER")]), "does not wait for any slave");
-}
-
-#[test]
 fn a_group_is_degraded_while_its_slave_is_dead_and_until_that_is_forgotten() {
     let site = Site::new(&[]);
     let is_reported = || site.output(&["doctor"]).to_string().contains("replica 1 is not in sync");

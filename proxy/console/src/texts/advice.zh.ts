@@ -72,7 +72,6 @@ export default new Map([
     "start a third broker; the in-sync set shows which broker is missing",
     "请启动第三个 Broker。同步副本集合会显示缺少哪一个。",
   ],
-  ["set `inSyncReplicas=2`", "请设置 inSyncReplicas=2。"],
   ["set `flushDiskType=SYNC_FLUSH`, or add a replica", "请设置 flushDiskType=SYNC_FLUSH，或增加副本。"],
   [
     "start the controller, because failover needs a majority of the controllers; ignore this warning if only brokers are allowed to reach the controller",

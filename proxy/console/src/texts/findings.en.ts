@@ -58,10 +58,6 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `${v("broker")} has too few replicas`,
     `It has ${plural(n("count"), "registered broker")}, so one failure can end its replication or its service.`,
   ],
-  masterWaitsForNoSlave: (v) => [
-    `The master of ${v("broker")} does not wait for a slave`,
-    "Acknowledged messages can be lost if the master fails.",
-  ],
   unflushedWithoutReplica: (v) => [
     `${v("broker")} has no replica and does not wait for its disk`,
     "A power cut can lose the newest acknowledged messages.",

@@ -49,7 +49,6 @@ const sentences: typeof en = {
     `${v("broker")} 的副本过少`,
     `它只有 ${count(n("count"))} 个副本，一次故障就可能中断复制或服务。`,
   ],
-  masterWaitsForNoSlave: (v) => [`${v("broker")} 的主节点不等待从节点`, "主节点故障时，已确认的消息可能丢失。"],
   unflushedWithoutReplica: (v) => [`${v("broker")} 没有副本，且使用异步刷盘`, "断电可能导致最新的已确认消息丢失。"],
   controllerUnreachable: (v) => [`Controller ${v("address")} 没有响应`, "选举主节点需要多数 Controller 可用。"],
   brokerDrained: (v) => [`${v("broker")} 已排空`, "恢复之前，生产者不会向它发送消息。"],

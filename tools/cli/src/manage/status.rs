@@ -67,7 +67,8 @@ fn print(status: &ClusterStatus, format: Format, out: &mut dyn Write) -> std::io
     let totals = "topics groups inPerSecond outPerSecond lag delayed deadLetters";
     Table::of(totals, &[status]).print(format, out)?;
     writeln!(out)?;
-    let brokers = "name role address state inSync behindBytes diskUsed | version error";
+    let brokers =
+        "name role address state inSync behindBytes diskUsed sendsWaitFor | version error";
     Table::of(brokers, &status.brokers).print(format, out)?;
     writeln!(out)?;
     if !status.lagging.is_empty() {

@@ -112,13 +112,13 @@ impl Group {
                 (Roles::Controller, _) => {
                     format!("enableControllerMode=true controllerAddr={addresses}")
                 }
-                (Roles::Fixed2, 0) => "brokerRole=SYNC_MASTER inSyncReplicas=2".to_owned(),
+                (Roles::Fixed2, 0) => "brokerRole=SYNC_MASTER".to_owned(),
                 (Roles::Fixed3, 0) => "brokerRole=SYNC_MASTER inSyncReplicas=3".to_owned(),
                 _ => format!("brokerRole=SLAVE brokerId={id}"),
             };
             let settings = format!(
                 "{role} brokerName={GROUP} listenPort={port} namesrvAddr={nameserver} \
-                 flushDiskType={} mappedFileSizeCommitLog={LOG_FILE_BYTES}",
+                 {} mappedFileSizeCommitLog={LOG_FILE_BYTES}",
                 setup.flush.setting()
             );
             Node::start("broker", port, disk(port)?, "storePathRootDir", &settings)

@@ -15,7 +15,7 @@ const SUBSETS: usize = 7;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Roles {
-    /// A `SYNC_MASTER` with `inSyncReplicas=2` and two slaves
+    /// A `SYNC_MASTER` with default settings and two slaves
     #[value(name = "fixed-2")]
     Fixed2,
     /// The same with `inSyncReplicas=3`
@@ -27,7 +27,9 @@ pub(crate) enum Roles {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Flush {
-    Async,
+    /// No `flushDiskType`
+    Default,
+    /// `SYNC_FLUSH`
     Sync,
 }
 
@@ -116,8 +118,8 @@ impl Round {
 impl Flush {
     pub(crate) fn setting(self) -> &'static str {
         match self {
-            Self::Async => "ASYNC_FLUSH",
-            Self::Sync => "SYNC_FLUSH",
+            Self::Default => "",
+            Self::Sync => "flushDiskType=SYNC_FLUSH",
         }
     }
 }
@@ -125,11 +127,12 @@ impl Flush {
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let roles = match self.roles {
-            Roles::Fixed2 => "fixed roles, inSyncReplicas=2",
+            Roles::Fixed2 => "fixed roles",
             Roles::Fixed3 => "fixed roles, inSyncReplicas=3",
             Roles::Controller => "controller",
         };
-        write!(f, "{roles}, {}", self.flush.setting())
+        let flush = if self.flush == Flush::Sync { "SYNC_FLUSH" } else { "default flush" };
+        write!(f, "{roles}, {flush}")
     }
 }
 
@@ -162,7 +165,7 @@ mod tests {
     #[test]
     fn consecutive_rounds_cover_every_combination() {
         let setups =
-            [Flush::Async, Flush::Sync].map(|flush| Setup { roles: Roles::Controller, flush });
+            [Flush::Default, Flush::Sync].map(|flush| Setup { roles: Roles::Controller, flush });
         for seed in 0..20 {
             let all = rounds(&setups, 2 * 126, seed);
             let subsets: BTreeSet<_> =
