@@ -7,7 +7,7 @@ use integration_tests::cluster::wait_until;
 use integration_tests::wire::Wire;
 use integration_tests::{ask, scrape, shell};
 use kafka_protocol::error::ResponseError::*;
-use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::{FetchRequest, ProduceRequest};
 use kafka_wire::batch::{self, Record};
 use kafka_wire::codec::Codec;
 use protocol::fields::Sink as _;
@@ -20,7 +20,9 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use remoting::clock;
 
-use crate::client::{Client, decode, fetch_request, plain, produce_request, record, retry};
+use crate::client::{
+    Client, decode, fetch_request, numbered, plain, produce_request, record, retry,
+};
 use crate::setup::Site;
 
 fn field(random: &mut StdRng) -> Option<Bytes> {
@@ -290,4 +292,39 @@ fn a_fetch_waits_for_its_minimum_of_bytes() {
         write(0, 50_000);
         assert_eq!(waiting.join().unwrap(), [22, 20]);
     });
+}
+
+#[test]
+fn pipelined_requests_keep_the_order_of_each_partition_and_of_the_responses() {
+    const PARTITIONS: usize = 20;
+    let seed = rand::random();
+    println!("seed {seed}");
+    let mut random = StdRng::seed_from_u64(seed);
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("t", PARTITIONS as i32, &[]));
+    let producer = retry(|| client.producer_id());
+    for partition in 0..PARTITIONS as i32 {
+        retry(|| client.produce("t", partition, numbered(producer, 0)));
+    }
+
+    let mut ends = [1; PARTITIONS];
+    let mut sent = Vec::new();
+    for _ in 0..500 {
+        let partition = random.random_range(0..PARTITIONS);
+        let batch = numbered(producer, ends[partition]);
+        client.send(9, &produce_request("t", partition as i32, batch));
+        sent.push((partition as i32, 0, i64::from(ends[partition])));
+        ends[partition] += 1;
+    }
+
+    for expected in sent {
+        let response = client.receive::<ProduceRequest>(9);
+        let part = &response.responses[0].partition_responses[0];
+        assert_eq!((part.index, part.error_code, part.base_offset), expected);
+    }
+    for (partition, end) in (0..).zip(ends) {
+        let expected = Vec::from_iter((0..end).map(|sequence| sequence.to_string()));
+        assert_eq!(client.values("t", partition), expected);
+    }
 }

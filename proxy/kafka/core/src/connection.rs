@@ -1,10 +1,10 @@
-//! Recognizes a Kafka client, and serves the requests of its connection one at a time.
+//! Recognizes a Kafka client, and answers the requests of its connection in their order.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use auth::{Access, Asks, Credentials, Principal};
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -20,8 +20,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use crate::context::{Context, Frame};
+use crate::context::{Context, Frame, concurrently};
 use crate::handlers::{Handlers, Request};
+use crate::pipeline;
 use crate::server::Core;
 use crate::session::{Login, Session, Stage};
 
@@ -141,7 +142,14 @@ impl Connection {
                 vec![Bytes::from(answer)]
             } else {
                 let request = self.handlers.read(frame?).map_err(io::Error::other)?;
-                self.answer(request).await?
+                let followers =
+                    pipeline::take_followers(&request, &mut self.input, &*self.handlers);
+                if followers.is_empty() {
+                    self.answer(request).await?
+                } else {
+                    Box::pin(self.answer_together(request, followers)).await?;
+                    Frame::new()
+                }
             };
 
             (self.reserve)(0);
@@ -253,21 +261,39 @@ impl Connection {
         }
     }
 
+    /// Serves Produce requests concurrently, and writes their responses.
+    async fn answer_together(&mut self, first: Request, followers: Vec<Request>) -> io::Result<()> {
+        let with_context = |mut request: Request| {
+            (self.context(request.version, std::mem::take(&mut request.client_id)), request)
+        };
+        let requests = Vec::from_iter(std::iter::once(first).chain(followers).map(with_context));
+
+        let responses = concurrently(requests, |(context, request)| async move {
+            let Request { key, name, correlation, body, .. } = request;
+            let started = clock::instant();
+            let context = admit(context, key, name).await?;
+            let response = context.handlers.serve(context.clone(), key, body, correlation).await;
+            conclude(&context, name, started, response)
+        });
+        for response in responses.await {
+            let response = response?;
+            if !response.is_empty() {
+                timeout(TRANSFER_MAX, self.write_frame(&response)).await??;
+            }
+        }
+        Ok(())
+    }
+
     async fn answer(&mut self, request: Request) -> io::Result<Frame> {
-        use ApiKey::{ApiVersions, Fetch, JoinGroup, SaslAuthenticate, SaslHandshake, SyncGroup};
+        use ApiKey::{Fetch, JoinGroup, SyncGroup};
         if let Some(response) = self.handlers.downgrade(&request) {
             return response.map_err(io::Error::other);
         }
 
         let Request { key, name, version, correlation, client_id, body } = request;
-        let mut context = self.context(version, client_id);
+        let context = self.context(version, client_id);
         let started = clock::instant();
-        if !matches!(key, ApiVersions | SaslHandshake | SaslAuthenticate) {
-            context.caller = identify(&context, name).await?;
-            let user = context.caller.as_ref().map(|(_, principal)| principal.name());
-            self.session.profile.lock().identify(&context.client_id, user);
-        }
-        let context = Arc::new(context);
+        let context = admit(context, key, name).await?;
 
         // Other requests change data, so they continue even if the client has left.
         let is_poll = matches!(key, Fetch | ApiKey::ShareFetch | JoinGroup | SyncGroup);
@@ -291,14 +317,36 @@ impl Connection {
             () = shutdown.cancelled(), if is_poll => return Err(io::ErrorKind::Interrupted.into()),
         };
 
-        let response = response.map_err(|error| io::Error::other(format!("{name}: {error}")))?;
-        let error = context.error.load(Ordering::Relaxed);
-        self.server.metrics.observe(name, error, started.elapsed());
-        match (context.is_silent.load(Ordering::Relaxed), error) {
-            (false, _) => Ok(response),
-            (true, 0) => Ok(Vec::new()),
-            (true, _) => Err(io::Error::other(format!("{name} failed with code {error}"))),
-        }
+        conclude(&context, name, started, response)
+    }
+}
+
+/// Adds the caller to the context of a request that needs one.
+async fn admit(mut context: Context, key: ApiKey, name: &str) -> io::Result<Arc<Context>> {
+    if !matches!(key, ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
+        context.caller = identify(&context, name).await?;
+        let user = context.caller.as_ref().map(|(_, principal)| principal.name());
+        context.session.profile.lock().identify(&context.client_id, user);
+    }
+    Ok(Arc::new(context))
+}
+
+/// Counts a request that was served, and returns its response. That is empty if the client expects
+/// none.
+fn conclude(
+    context: &Context,
+    name: &'static str,
+    started: Instant,
+    response: kafka_wire::Result<Frame>,
+) -> io::Result<Frame> {
+    let response = response.map_err(|error| io::Error::other(format!("{name}: {error}")))?;
+    let error = context.error.load(Ordering::Relaxed);
+    context.server.metrics.observe(name, error, started.elapsed());
+
+    match (context.is_silent.load(Ordering::Relaxed), error) {
+        (false, _) => Ok(response),
+        (true, 0) => Ok(Vec::new()),
+        (true, _) => Err(io::Error::other(format!("{name} failed with code {error}"))),
     }
 }
 

@@ -27,7 +27,7 @@ impl Gaps {
         partition: i32,
         stored: Result<i64, Refusal>,
     ) -> Result<i64, Refusal> {
-        let key = hash(&[topic.as_bytes(), &partition.to_be_bytes()]);
+        let key = partition_hash(topic, partition);
         let followers = self.0.remove(&key).unwrap_or(0);
         let Err(Refusal { code, .. }) = &stored else { return stored };
 
@@ -40,6 +40,10 @@ impl Gaps {
         }
         stored
     }
+}
+
+pub(crate) fn partition_hash(topic: &str, partition: i32) -> u64 {
+    hash(&[topic.as_bytes(), &partition.to_be_bytes()])
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod gaps;
 pub mod handlers;
 mod metrics;
 pub mod outages;
+mod pipeline;
 pub mod produce;
 pub mod producers;
 pub mod profile;

@@ -27,6 +27,7 @@ use crate::context::{
     ByTopic, Context, Decode, Encode as _, Frame, by_topic, concurrently, with_topics,
 };
 use crate::error::{Refusal, message, text};
+use crate::gaps::partition_hash;
 use crate::handlers::StagedBatch;
 use crate::producers::{Sequence, Verdict, confirmed};
 use crate::topics::{Target, Topic, names};
@@ -51,6 +52,14 @@ impl Decode for Produce {
             acks: reader.i16()?,
             timeout_ms: reader.i32()?,
             topics: by_topic(reader, |fields| Ok((fields.i32()?, fields.blob()?)))?,
+        })
+    }
+}
+
+impl Produce {
+    pub(crate) fn partition_hashes(&self) -> impl Iterator<Item = u64> {
+        self.topics.iter().flat_map(|(topic, parts)| {
+            parts.iter().map(move |(partition, _)| partition_hash(topic, *partition))
         })
     }
 }

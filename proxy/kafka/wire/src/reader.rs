@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 /// The maximum number of elements in an array.
 const ELEMENTS_MAX: usize = 1_000_000;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Reader {
     bytes: Bytes,
     /// Whether lengths are compact and structures end with tagged fields.
