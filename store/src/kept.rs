@@ -8,13 +8,14 @@
 //!  wrapped messages ──`unwrap`   `copy`── the master's kept file
 //! ```
 //!
-//! **Invariant.** A message that its topic must keep is in the log, in a file that the manifest lists, or in a readable
+//! **Invariant.** A message that its topic must keep, or that a reader awaits, is in the log, in a file that the manifest lists, or in a readable
 //! object store. A queue's entries for the log begin at or after the end of its kept messages.
 //!
 //! Every change first makes the new file durable, then replaces the manifest, and only then deletes a log file or an
 //! older kept file. A crash therefore leaves either a file that the manifest does not list, which the next start deletes,
 //! or messages that exist twice. The catalog lists each offset once.
 
+pub(crate) mod awaited;
 pub(crate) mod copy;
 mod export;
 pub(crate) mod load;

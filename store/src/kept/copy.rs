@@ -153,7 +153,8 @@ impl Core {
         let default_ms =
             if self.is_short_of_space() { 0 } else { self.retention.lock().reserved_ms };
         let time_ms = self.promised_ms(&run.topic).unwrap_or(0).max(default_ms);
-        let has_expired = run.newest_ms < self.config.clock.now_ms().saturating_sub(time_ms);
+        let has_expired = run.newest_ms < self.config.clock.now_ms().saturating_sub(time_ms)
+            && run.end <= self.awaited_from(&run.topic, run.queue_id);
 
         let catalog = self.kept.tier.catalog.read();
         if has_expired || catalog.manifest.is_deleted(&run.topic, run.position) {

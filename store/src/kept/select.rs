@@ -3,6 +3,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
+use protocol::internal::has_dead_letters;
 use protocol::light;
 use protocol::name::{
     REVIVE_TOPIC_PREFIX, SCHEDULE_TOPIC, TRANSACTION_HALF_TOPIC, TRANSACTION_OP_TOPIC,
@@ -25,7 +26,7 @@ const STEP: usize = 1024;
 /// The messages of a log file that are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// Those of the topics that name their retention. No message of the file is younger than `age_ms`.
+    /// Those of the topics that name their retention, and those that readers await. No message of the file is younger than `age_ms`.
     Promised { age_ms: i64 },
     /// All that have not expired, because the file is deleted before its time.
     Unexpired,
@@ -53,7 +54,7 @@ fn is_at(record: &Record<'_>, topic: &str, queue_id: i32, offset: i64) -> bool {
 }
 
 /// Whether the broker itself writes what it still needs of a topic to the end of the log before a file is deleted.
-fn is_held(topic: &str) -> bool {
+pub(super) fn is_held(topic: &str) -> bool {
     const WITHOUT_HOLD: [&str; 2] = ["rmq_sys_ferromq_history", "rmq_sys_ferromq_catalog"];
 
     is_internal_topic(topic) && !WITHOUT_HOLD.contains(&topic)
@@ -81,7 +82,7 @@ impl Core {
             // A topic may get its retention while a file is written, so the selection is repeated.
             while let Some((places, bytes)) = self.select(segment, scope)? {
                 // Dropping the few other messages before their time would hardly relieve a full disk.
-                let is_forced = matches!(scope, Scope::Promised { age_ms } if age_ms < self.retention.lock().reserved_ms);
+                let is_forced = self.is_forced(scope);
                 let frees_space =
                     is_worth_copying(segment.bytes.saturating_sub(bytes), segment.bytes, true);
                 if is_forced && !frees_space {
@@ -119,7 +120,7 @@ impl Core {
     /// The readable messages of a log file that are in the scope, and their size. Fails while another replica may still
     /// repair one.
     fn select(&self, segment: &Segment, scope: Scope) -> io::Result<Option<(Places, u64)>> {
-        let queues = self.queues_in_scope(segment, scope);
+        let queues = self.queues_in_scope(segment, scope)?;
         if queues.is_empty() {
             return Ok(None);
         }
@@ -136,7 +137,10 @@ impl Core {
 
         let mut found = Found::default();
         segment.with_whole(|log| {
-            queues.iter().try_for_each(|queue| self.select_queue(segment, log, queue, &mut found))
+            let mut queues = queues.iter();
+            queues.try_for_each(|(queue, from)| {
+                self.select_queue(segment, log, queue, *from, &mut found)
+            })
         })?;
         let Found { mut starts, bytes, damaged, unreadable } = found;
         self.repairs.ask_for(damaged.iter().chain(&unreadable).copied())?;
@@ -152,18 +156,49 @@ impl Core {
         Ok((!starts.is_empty()).then_some((Places { starts, are_wrapped: false }, bytes)))
     }
 
-    /// The queues in the scope that may have messages in a log file.
-    fn queues_in_scope(&self, segment: &Segment, scope: Scope) -> Vec<&Queue> {
+    /// Whether a log file is deleted before its time, because the disk is nearly full.
+    fn is_forced(&self, scope: Scope) -> bool {
+        matches!(scope, Scope::Promised { age_ms } if age_ms < self.retention.lock().reserved_ms)
+    }
+
+    /// The queues in the scope that may have messages in a log file, each with the first offset to keep.
+    fn queues_in_scope(&self, segment: &Segment, scope: Scope) -> io::Result<Vec<(&Queue, i64)>> {
         if self.config.owner.is_none() {
-            return Vec::new();
+            return Ok(Vec::new());
         }
 
-        let is_wanted = |queue: &&Queue| {
-            let first = first_position(&queue.state.lock());
-            first.is_some_and(|first| first < segment.end())
-                && self.is_in_scope(&self.queues.topic(queue).name, scope)
+        let is_in_file = |queue: &&Queue| {
+            first_position(&queue.state.lock()).is_some_and(|first| first < segment.end())
         };
-        self.queues.all().map(|(_, queue)| queue).filter(is_wanted).collect()
+        let queues: Vec<&Queue> =
+            self.queues.all().map(|(_, queue)| queue).filter(is_in_file).collect();
+        let is_forced = self.is_forced(scope);
+        let of_lights =
+            self.topics_of_light_readers(segment, if is_forced { &[] } else { &queues })?;
+
+        let mut selected = Vec::new();
+        for queue in queues {
+            let topic = &*self.queues.topic(queue).name;
+            let may_be_awaited = !light::is_light(topic)
+                && !is_held(topic)
+                && (!is_forced || has_dead_letters(topic));
+            if self.is_in_scope(topic, scope)
+                || of_lights.contains(topic)
+                || may_be_awaited && self.has_kept_messages(topic, queue)
+            {
+                selected.push((queue, 0));
+            } else if may_be_awaited {
+                selected.extend(self.awaited_in(segment, queue)?.map(|from| (queue, from)));
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Whether a queue begins in a kept file. Its next messages are kept too, even if its reader has just passed them,
+    /// because a gap would hide the last values of a compacted topic.
+    fn has_kept_messages(&self, topic: &str, queue: &Queue) -> bool {
+        let purged_end = queue.state.lock().purged_end();
+        self.kept.tier.catalog.read().find(topic, queue.queue_id, purged_end).is_some()
     }
 
     fn select_queue(
@@ -171,10 +206,11 @@ impl Core {
         segment: &Segment,
         log: &[u8],
         queue: &Queue,
+        from: i64,
         found: &mut Found,
     ) -> io::Result<()> {
         let topic = &*self.queues.topic(queue).name;
-        let from = queue.state.lock().purged_end();
+        let from = from.max(queue.state.lock().purged_end());
 
         self.each_record(queue, from, &mut |offset, Unit { position, size, .. }| {
             if position >= segment.end() {

@@ -5,9 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use protocol::internal::has_dead_letters;
 use protocol::light;
 use tracing::warn;
 
+use crate::kept::awaited::Awaited;
 use crate::kept::sparse::is_worth_copying;
 use crate::kept::state::Writer;
 use crate::shared::Core;
@@ -39,13 +41,19 @@ impl Core {
         let is_due = sweep.is_due || sweep.is_short || is_first;
         let default_ms = if is_due { self.retention.lock().reserved_ms } else { i64::MAX };
 
+        let owner = self.config.owner.as_deref().filter(|_| is_due);
+        let awaited = owner.map(|owner| Awaited::new(owner, &self.kept.tier.catalog.read()));
+
         self.drop_spans(|topic, queue_id, spans| {
             let time_ms = self.promised_ms(topic).unwrap_or(0).max(default_ms);
             let purged_end = self.purged_end(topic, queue_id);
-            let has_expired = |span: &&Span| {
-                span.end <= purged_end || span.newest_ms < sweep.now_ms.saturating_sub(time_ms)
-            };
-            spans.iter().take_while(has_expired).count()
+            let (purged, rest) =
+                spans.split_at(spans.partition_point(|span| span.end <= purged_end));
+
+            let is_old = |span: &&Span| span.newest_ms < sweep.now_ms.saturating_sub(time_ms);
+            let old = &rest[..rest.iter().take_while(is_old).count()];
+            let expired = awaited.as_ref().map(|awaited| awaited.unawaited(topic, queue_id, old));
+            purged.len() + expired.unwrap_or(0)
         })?;
         self.shrink_files(&mut writer, sweep.is_short)
     }
@@ -58,14 +66,19 @@ impl Core {
             return Ok(false);
         }
 
-        let unpromised = |topic: &str, spans: &[Span]| {
+        let unpromised = |topic: &str, queue_id: i32, spans: &[Span]| {
             let oldest_ms =
                 self.promised_ms(topic).map_or(i64::MAX, |time_ms| now_ms.saturating_sub(time_ms));
-            spans.iter().take_while(|span| span.newest_ms < oldest_ms).count()
+            let pending =
+                if has_dead_letters(topic) { self.awaited_from(topic, queue_id) } else { i64::MAX };
+            spans
+                .iter()
+                .take_while(|span| span.newest_ms < oldest_ms && span.end <= pending)
+                .count()
         };
         let mut bytes_by_file = BTreeMap::<u64, u64>::new();
-        for (topic, _, spans) in self.kept.tier.catalog.read().queues() {
-            for span in &spans[..unpromised(topic, spans)] {
+        for (topic, queue_id, spans) in self.kept.tier.catalog.read().queues() {
+            for span in &spans[..unpromised(topic, queue_id, spans)] {
                 *bytes_by_file.entry(span.object()).or_default() += u64::from(span.bytes);
             }
         }
@@ -87,8 +100,8 @@ impl Core {
             bytes,
             "the disk is nearly full, so the oldest messages of topics without their own retention are deleted"
         );
-        let dropped = self.drop_spans(|topic, _, spans| {
-            spans[..unpromised(topic, spans)]
+        let dropped = self.drop_spans(|topic, queue_id, spans| {
+            spans[..unpromised(topic, queue_id, spans)]
                 .iter()
                 .take_while(|span| span.object() <= last)
                 .count()
@@ -195,7 +208,7 @@ impl Core {
 
 /// Whether the catalog leads to the records of a queue in a file. A message that was sent directly to a light queue is in
 /// a range without offsets, and lives as long as the offsets of that queue.
-fn is_listed(catalog: &Catalog, index: &Index, run: &Run) -> bool {
+pub(crate) fn is_listed(catalog: &Catalog, index: &Index, run: &Run) -> bool {
     let spans = catalog.spans(&run.topic, run.queue_id);
     if run.end == run.first {
         return spans.iter().any(|span| span.object() == index.position);

@@ -1,17 +1,24 @@
-//! The disk space of the topics that name their retention.
+//! The disk space of the topics that name their retention or have awaited messages, and the topics that fill a disk.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use protocol::light;
+
+use crate::kept::select::is_held;
 use crate::queue::{Queue, units};
 use crate::read::types::Access;
 use crate::shared::{Core, Store};
 
 /// The number of a queue's newest messages whose mean size stands for all its messages in the log.
 const SAMPLE: usize = 128;
-/// The number of topics that the error for a full disk names.
+/// The number of topics that the error for a full disk names, and the number of readers for each of them.
 const NAMED_MAX: usize = 3;
+/// For that error, the size in the log is estimated for this many of the longest queues.
+const MEASURED_MAX: usize = 4096;
 
 /// The estimated size of a topic's messages on the local disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,41 +28,83 @@ pub struct TopicBytes {
 }
 
 impl Store {
-    /// The topics whose messages a full disk cannot delete, the largest first. Reads the disk.
+    /// The messages that outlive their log files, by topic, the largest first: all of a topic that names its retention,
+    /// and the kept ones that readers await. Reads the disk.
     pub fn promised_bytes(&self) -> io::Result<Vec<TopicBytes>> {
         self.core.promised_bytes()
     }
+
+    /// While disk space is low, a clause that names the largest topics, their readers and the remedies.
+    pub fn largest_topics(&self) -> Option<Arc<str>> {
+        self.core.kept.largest.lock().clone()
+    }
+}
+
+fn largest_first(by_topic: HashMap<&str, u64>) -> Vec<TopicBytes> {
+    let used = by_topic.into_iter().filter(|(_, bytes)| *bytes > 0);
+    let mut topics: Vec<_> =
+        used.map(|(topic, bytes)| TopicBytes { topic: topic.into(), bytes }).collect();
+    topics.sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| a.topic.cmp(&b.topic)));
+    topics
 }
 
 impl Core {
+    /// The queues that have records of their own, with their topics.
+    fn measurable_queues(&self) -> impl Iterator<Item = (&str, &Queue)> {
+        let queues = self.queues.all().map(|(_, queue)| (&*self.queues.topic(queue).name, queue));
+        queues.filter(|(topic, _)| !light::is_light(topic) && !is_held(topic))
+    }
+
     fn promised_bytes(&self) -> io::Result<Vec<TopicBytes>> {
         let mut by_topic = HashMap::<&str, u64>::new();
-        for (_, queue) in self.queues.all() {
-            let topic = &*self.queues.topic(queue).name;
-            if protocol::light::is_light(topic) || self.promised_ms(topic).is_none() {
-                continue;
+        for (topic, queue) in self.measurable_queues() {
+            if self.promised_ms(topic).is_some() {
+                *by_topic.entry(topic).or_default() +=
+                    self.kept_bytes(topic, queue, 0) + self.bytes_in_log(queue)?;
+            } else if self.kept_bytes(topic, queue, 0) > 0 {
+                let from = self.awaited_from(topic, queue.queue_id);
+                *by_topic.entry(topic).or_default() += self.kept_bytes(topic, queue, from);
+            }
+        }
+        Ok(largest_first(by_topic))
+    }
+
+    /// The size of all topics, the largest first.
+    fn stored_bytes(&self) -> io::Result<Vec<TopicBytes>> {
+        let mut by_topic = HashMap::<&str, u64>::new();
+        let mut in_log = Vec::new();
+        for (topic, queue) in self.measurable_queues() {
+            let kept = self.kept_bytes(topic, queue, 0);
+            if kept > 0 {
+                *by_topic.entry(topic).or_default() += kept;
             }
 
-            let purged_end = queue.state.lock().purged_end();
-            let kept: u64 = {
-                let catalog = self.kept.tier.catalog.read();
-                let spans = catalog.spans(topic, queue.queue_id).iter();
-                spans.filter(|span| span.end > purged_end).map(|span| u64::from(span.bytes)).sum()
-            };
-            // A readable object store takes over the messages of the log.
-            let in_log =
-                if self.readable_remote().is_some() { 0 } else { self.bytes_in_log(queue)? };
-            *by_topic.entry(topic).or_default() += kept + in_log;
+            let state = queue.state.lock();
+            let messages = state.end() - state.min.max(state.purged_end());
+            in_log.extend((messages > 0).then_some((messages, topic, queue)));
         }
 
-        let used = by_topic.into_iter().filter(|(_, bytes)| *bytes > 0);
-        let mut topics: Vec<_> =
-            used.map(|(topic, bytes)| TopicBytes { topic: topic.into(), bytes }).collect();
-        topics.sort_by(|a, b| b.bytes.cmp(&a.bytes).then_with(|| a.topic.cmp(&b.topic)));
-        Ok(topics)
+        in_log.sort_unstable_by_key(|(messages, ..)| Reverse(*messages));
+        for (_, topic, queue) in in_log.into_iter().take(MEASURED_MAX) {
+            *by_topic.entry(topic).or_default() += self.bytes_in_log(queue)?;
+        }
+        Ok(largest_first(by_topic))
+    }
+
+    /// The size of a queue's kept ranges that end after an offset.
+    fn kept_bytes(&self, topic: &str, queue: &Queue, from: i64) -> u64 {
+        let from = from.max(queue.state.lock().purged_end());
+        let catalog = self.kept.tier.catalog.read();
+        let spans = catalog.spans(topic, queue.queue_id).iter();
+        spans.filter(|span| span.end > from).map(|span| u64::from(span.bytes)).sum()
     }
 
     fn bytes_in_log(&self, queue: &Queue) -> io::Result<u64> {
+        // A readable object store takes over the messages of the log.
+        if self.readable_remote().is_some() {
+            return Ok(0);
+        }
+
         let end = queue.max.load(Ordering::Acquire);
         let backlog = {
             let state = queue.state.lock();
@@ -80,17 +129,21 @@ impl Core {
 
     /// Prepares the part of the error for a full disk that names the largest topics. An append cannot measure them.
     pub(crate) fn note_largest(&self, is_short: bool) -> io::Result<()> {
-        let mut topics = if is_short { self.promised_bytes()? } else { Vec::new() };
+        let mut topics = if is_short { self.stored_bytes()? } else { Vec::new() };
         topics.retain(|topic| topic.bytes >> 20 > 0);
 
         let Some(owner) = &self.config.owner else { return Ok(()) };
         let describe = |TopicBytes { topic, bytes }: &TopicBytes| {
-            format!("{} ({} MiB)", owner.shown_name(topic), bytes >> 20)
+            let mut holders = owner.holders(topic);
+            holders.truncate(NAMED_MAX);
+            let waiting = if holders.is_empty() { "" } else { ", waiting for " };
+            let holders = holders.join(" and ");
+            format!("{} ({} MiB{waiting}{holders})", owner.shown_name(topic), bytes >> 20)
         };
         let names: Vec<_> = topics.iter().take(NAMED_MAX).map(describe).collect();
         *self.kept.largest.lock() = (!names.is_empty()).then(|| {
             let names = names.join(", ");
-            format!("; the largest topics with their own retention are {names}. Shorten their retention, purge them, or add disk space").into()
+            format!("; the largest topics are {names}. Purge them, shorten their retention, run or delete the readers for which they wait, or add disk space").into()
         });
         Ok(())
     }

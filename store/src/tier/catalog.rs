@@ -188,14 +188,21 @@ impl Catalog {
     }
 
     /// Removes the offset ranges that are older than their topic's retention time, and returns their number.
-    pub(crate) fn expire(&mut self, now_ms: i64, reserved_ms: impl Fn(&str) -> i64) -> usize {
+    /// `unawaited` says how many of a queue's old ranges may go.
+    pub(crate) fn expire(
+        &mut self,
+        now_ms: i64,
+        reserved_ms: impl Fn(&str) -> i64,
+        unawaited: impl Fn(&str, i32, &[Span]) -> usize,
+    ) -> usize {
         let mut gone = 0;
         self.topics.retain(|topic, queues| {
             let by_ms = reserved_ms(topic);
             let gone_before = gone;
             let before_ms = now_ms.saturating_sub(by_ms);
-            queues.retain(|_, spans| {
+            queues.retain(|queue_id, spans| {
                 let old = spans.iter().take_while(|span| span.newest_ms < before_ms).count();
+                let old = unawaited(topic, *queue_id, &spans[..old]);
                 spans.drain(..old);
                 gone += old;
                 !spans.is_empty()

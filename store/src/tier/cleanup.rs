@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use protocol::light;
 use tracing::debug;
 
+use crate::kept::sweep::is_listed;
 use crate::shared::Core;
 use crate::tier::ends;
 use crate::tier::manifest::{self, Entry, MANIFESTS, Manifest, SEGMENTS, Version};
@@ -170,10 +171,23 @@ impl Core {
             i64::MAX if run.end > run.first => run.end <= self.purged_end(&run.topic, run.queue_id),
             // No purge applies to records without offsets.
             i64::MAX if !light::is_light(&run.topic) => is_older(tier.settings.reserved_ms),
-            reserved_ms => is_older(reserved_ms),
+            reserved_ms => is_older(reserved_ms) && !is_awaited(tier, index, run),
         };
         has_expired || is_deleted(manifest, index, run)
     }
+}
+
+/// Whether a reader awaits records that have passed their time. The catalog lists only those of them, except in a light
+/// queue that is not a lite topic.
+fn is_awaited(tier: &Tier, index: &Index, run: &Run) -> bool {
+    if !light::is_light(&run.topic) || light::lite_topic(&run.topic).is_some() {
+        return is_listed(&tier.catalog.read(), index, run);
+    }
+
+    let from = tier.settings.owner.awaited_from(&run.topic, run.queue_id);
+    let catalog = tier.catalog.read();
+    let mut spans = catalog.spans(&run.topic, run.queue_id).iter();
+    spans.any(|span| span.object() == index.position && span.end > from)
 }
 
 /// Whether all records of a queue in an object were deleted with their topic. Records without offsets, such as messages

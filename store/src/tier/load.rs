@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use protocol::record::Record;
 use tracing::warn;
 
+use crate::kept::awaited::Awaited;
 use crate::queue::State;
 use crate::queue::deletion::{SYSTEM_TOPIC, deleted_topic};
 use crate::read::types::Access;
@@ -126,7 +127,7 @@ impl Core {
         Ok(())
     }
 
-    /// Removes the messages that are older than their topic's retention time from the catalog.
+    /// Removes the messages that are older than their topic's retention time from the catalog, unless a reader awaits them.
     pub(crate) fn expire(&self, tier: &Tier, now_ms: i64) -> io::Result<()> {
         if !tier.settings.delete {
             return Ok(());
@@ -137,7 +138,10 @@ impl Core {
             let manifest = tier.catalog.read().manifest.clone();
             self.load_catalog(tier, Catalog::default(), &manifest)?;
         }
-        let gone = tier.catalog.write().expire(now_ms, reserved_ms);
+        let awaited = Awaited::new(&*tier.settings.owner, &tier.catalog.read());
+        let unawaited =
+            |topic: &str, queue_id: i32, spans: &[Span]| awaited.unawaited(topic, queue_id, spans);
+        let gone = tier.catalog.write().expire(now_ms, reserved_ms, unawaited);
         if gone > 0 {
             self.update_remote_offsets(tier);
         }

@@ -112,6 +112,17 @@ pub trait Owner: Send + Sync {
         None
     }
 
+    /// The first offset of a queue that a reader still awaits, or `i64::MAX`. The messages from there on stay when their
+    /// time is over. Only a purge removes them, or the forced deletion if they are not dead letters.
+    fn awaited_from(&self, _topic: &str, _queue_id: i32) -> i64 {
+        i64::MAX
+    }
+
+    /// Describes the readers that await messages of a topic, such as `the group billing`. The slowest comes first.
+    fn holders(&self, _topic: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The name under which users know a topic.
     fn shown_name(&self, topic: &str) -> String {
         topic.to_owned()

@@ -1,5 +1,6 @@
 //! Messages that outlive their log files, on the store's own disk.
 
+mod awaited;
 mod model;
 mod moving;
 
@@ -31,6 +32,8 @@ struct Topics {
     times_ms: HashMap<String, i64>,
     /// The position of a replica that lags behind.
     followed: Mutex<Option<u64>>,
+    /// The offset of the reader of each topic that has one.
+    readers: Mutex<HashMap<String, i64>>,
 }
 
 impl Owner for Topics {
@@ -40,6 +43,14 @@ impl Owner for Topics {
 
     fn reserved_ms(&self, topic: &str) -> Option<i64> {
         self.times_ms.get(topic).copied()
+    }
+
+    fn awaited_from(&self, topic: &str, _queue_id: i32) -> i64 {
+        self.readers.lock().get(topic).copied().unwrap_or(i64::MAX)
+    }
+
+    fn holders(&self, topic: &str) -> Vec<String> {
+        Vec::from_iter(self.readers.lock().contains_key(topic).then(|| "the group g".to_owned()))
     }
 
     fn followed_position(&self) -> u64 {

@@ -11,7 +11,7 @@ mod replicas;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -355,6 +355,50 @@ fn each_topic_expires_by_its_own_time() {
     hands.set(NOW + 200 * HOUR_MS);
     wait_for(|| store.min_offset(apples) > 0, &store);
     wait_for(|| store.tier_stats().unwrap().objects < objects, &store);
+}
+
+/// Has a reader of pears, at an offset that the test sets.
+#[derive(Debug, Default)]
+struct PearReader(AtomicI64);
+
+impl Owner for PearReader {
+    fn role(&self) -> Role {
+        Role::Writer { term: 0 }
+    }
+
+    fn awaited_from(&self, topic: &str, _queue_id: i32) -> i64 {
+        if topic == "pears" { self.0.load(Ordering::SeqCst) } else { i64::MAX }
+    }
+}
+
+#[test]
+fn an_object_store_keeps_the_messages_that_a_reader_awaits() {
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
+    let hands = Hands::new();
+    let reader = Arc::new(PearReader::default());
+    let settings =
+        Settings { owner: reader.clone(), delete_interval_ms: 1, ..settings(remote.path()) };
+    let store = open_when_free(&Config {
+        clock: hands.clock(),
+        tier: Some(settings),
+        ..config(dir.path())
+    });
+    let sent = fill(&store, 300, NOW);
+    upload(&store);
+    delete_local(&store);
+    let [apples, pears] = ["apples", "pears"].map(|topic| store.queue(topic, 0).unwrap());
+    let before = store.tier_stats().unwrap();
+
+    hands.set(NOW + 200 * HOUR_MS);
+    wait_for(|| store.min_offset(apples) > 0, &store);
+    wait_for(|| store.tier_stats().unwrap().object_bytes < before.object_bytes, &store);
+    assert_eq!(bodies(&store, "pears", 0, 0), sent[&("pears".to_owned(), 0)]);
+
+    reader.0.store(i64::MAX, Ordering::SeqCst);
+    hands.set(NOW + 201 * HOUR_MS);
+    wait_for(|| store.min_offset(pears) > 0, &store);
+    wait_for(|| store.tier_stats().unwrap().objects < before.objects, &store);
 }
 
 #[test]
