@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_core::broker::Broker;
+use broker_core::{deleted_unread, readers};
 use broker_state::events::Event;
 use broker_state::topics::Topic;
 use protocol::reply::Refusal;
@@ -108,6 +109,7 @@ impl Watched {
 
     /// Reads the disk.
     fn round(&mut self, broker: &Broker, now_ms: i64) {
+        deleted_unread::begin(broker);
         let has_clock_gone_back = now_ms < std::mem::replace(&mut self.checked_ms, now_ms);
         for limited in &mut self.topics {
             if broker.shutdown.is_cancelled() {
@@ -117,7 +119,7 @@ impl Watched {
                 limited.queues.values_mut().for_each(|progress| progress.due_ms = now_ms);
             }
 
-            let events = limited.purges(&broker.store, now_ms);
+            let events = limited.purges(broker, now_ms);
             if let Err(error) = record(broker, &limited.topic, &events) {
                 warn!(topic = %limited.topic.name, %error, "cannot purge expired messages");
                 limited.queues.clear();
@@ -127,10 +129,11 @@ impl Watched {
 }
 
 impl Limited {
-    fn purges(&mut self, store: &Store, now_ms: i64) -> Vec<Event> {
+    fn purges(&mut self, broker: &Broker, now_ms: i64) -> Vec<Event> {
+        let store = &broker.store;
         let mut events = Vec::new();
         for (queue_id, queue) in store.queues_of(&self.topic.name) {
-            match self.expired_end(store, queue, now_ms) {
+            match self.expired_end(broker, queue, now_ms) {
                 Ok(Some(offset)) => {
                     let offset = self.within_segment(queue_id, store.first_offset(queue), offset);
                     events.push(Event::Purged {
@@ -154,10 +157,11 @@ impl Limited {
     /// The offset after the last message of a queue that has passed a limit, if one has.
     fn expired_end(
         &mut self,
-        store: &Store,
+        broker: &Broker,
         queue: QueueRef,
         now_ms: i64,
     ) -> io::Result<Option<i64>> {
+        let store = &*broker.store;
         let first = store.first_offset(queue);
         let window = self.topic.retention.bytes.map(|limit| Window::new(limit, first));
         let progress =
@@ -177,6 +181,11 @@ impl Limited {
                 }
                 end => end?,
             };
+            // A topic with only a size has the broker's time, which waits for readers.
+            if end > first {
+                let (topic, queue_id) = store.queue_name(queue);
+                end = end.min(readers::awaited_from(broker, topic, queue_id));
+            }
         }
 
         if let Some(window) = &mut progress.window {

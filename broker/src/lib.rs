@@ -11,6 +11,7 @@ mod known_groups;
 pub mod migration;
 pub mod monitoring;
 pub mod process;
+mod readers;
 pub mod replica;
 pub mod requests;
 pub mod scaling;

@@ -318,6 +318,7 @@ fn spawn_master_tasks(broker: &Arc<Broker>, serving: &mut JoinSet<()>) {
     serving.spawn(delay::save_index::run(broker.clone()).boxed());
     serving.spawn(compaction::run(broker.clone()).boxed());
     serving.spawn(crate::expiry::run(broker.clone()).boxed());
+    serving.spawn(crate::readers::run(broker.clone()).boxed());
     serving.spawn(crate::work::run(broker.clone()).boxed());
     serving.spawn(crate::kafka_groups::run(broker.clone()).boxed());
     serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());

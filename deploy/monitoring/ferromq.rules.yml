@@ -57,6 +57,12 @@ groups:
         annotations:
           summary: "Group {{ $labels.consumer_group }} has unconsumed messages and no connected consumer"
           description: "Start its consumers, or delete the group if it is no longer used."
+      - alert: FerroMQReaderIdle
+        expr: ferromq_consumer_abandoned_in_milliseconds > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.consumer_group }} is idle, and will lose its unread messages in {{ $labels.topic }}"
+          description: "Start or resume the reader, or delete it if it is no longer needed. `ferromq doctor` shows the remaining time."
       - alert: FerroMQUnreadMessagesDeleted
         # The series appears with the first loss, which increase() alone would miss.
         expr: >-
@@ -65,7 +71,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "Messages of {{ $labels.topic }} were deleted before {{ $labels.consumer_group }} consumed them"
-          description: "Consume faster, or raise fileReservedTime and add disk space. Delete the group if it is no longer used."
+          description: "Consume faster, or raise the retention and add disk space. Delete the group if it is no longer used."
       - alert: FerroMQDeadLetters
         expr: increase(rocketmq_send_to_dlq_messages_total[10m]) > 0
         labels: {severity: ticket}

@@ -34,6 +34,20 @@ tests:
               description: "Start its consumers, or delete the group if it is no longer used."
   - interval: 1m
     input_series:
+      - series: 'ferromq_consumer_abandoned_in_milliseconds{consumer_group="g", topic="t"}'
+        values: '600000-60000x10 0x5'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: FerroMQReaderIdle
+        exp_alerts:
+          - exp_labels: {severity: ticket, consumer_group: g, topic: t}
+            exp_annotations:
+              summary: "g is idle, and will lose its unread messages in t"
+              description: "Start or resume the reader, or delete it if it is no longer needed. `ferromq doctor` shows the remaining time."
+      - eval_time: 12m
+        alertname: FerroMQReaderIdle
+  - interval: 1m
+    input_series:
       - series: 'ferromq_consumer_deleted_unread_messages_total{consumer_group="g", topic="t"}'
         values: '_x5 80x60 90x10'
     alert_rule_test:
@@ -43,7 +57,7 @@ tests:
           - exp_labels: {severity: page, consumer_group: g, topic: t}
             exp_annotations:
               summary: "Messages of t were deleted before g consumed them"
-              description: "Consume faster, or raise fileReservedTime and add disk space. Delete the group if it is no longer used."
+              description: "Consume faster, or raise the retention and add disk space. Delete the group if it is no longer used."
       - eval_time: 50m
         alertname: FerroMQUnreadMessagesDeleted
       - eval_time: 70m
@@ -52,7 +66,7 @@ tests:
           - exp_labels: {severity: page, consumer_group: g, topic: t}
             exp_annotations:
               summary: "Messages of t were deleted before g consumed them"
-              description: "Consume faster, or raise fileReservedTime and add disk space. Delete the group if it is no longer used."
+              description: "Consume faster, or raise the retention and add disk space. Delete the group if it is no longer used."
   - interval: 1m
     input_series:
       - series: 'rocketmq_send_to_dlq_messages_total{consumer_group="g", topic="%DLQ%g"}'

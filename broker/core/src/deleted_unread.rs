@@ -1,4 +1,4 @@
-//! Warns when retention deletes messages that a consumer group has not consumed.
+//! Warns when retention deletes messages that a group or a mirror has not read, or pending dead letters.
 //!
 //! The cause does not matter: a scan compares the first offset of each queue with the offsets of its groups. A group that
 //! is consuming may skip the gap before the next scan, so pulls and pops report it themselves when they meet it.
@@ -11,13 +11,15 @@ use std::time::Duration;
 
 use broker_state::pops::Kind;
 use broker_state::pops::ledger::Ledger;
-use protocol::name;
+use broker_state::readers::mirror_id;
+use protocol::{internal, light, name};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use store::QueueRef;
 use tracing::{error, warn};
 
 use crate::broker::Broker;
+use crate::readers;
 
 /// How often the start of the log is looked at.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -25,6 +27,9 @@ const PERIOD: Duration = Duration::from_secs(1);
 const TIERED_PERIOD: Duration = Duration::from_secs(5);
 /// After a scan, the next one waits this many times as long as it took. That bounds the load with many queues and groups.
 const REST_FACTOR: u32 = 50;
+
+/// Stands in place of a group for the dead letters of a bus or a flow.
+const DEAD_LETTERS: &str = "dead letters";
 
 /// Scans after each deletion, until the role of this master ends.
 pub async fn run(broker: Arc<Broker>) {
@@ -53,10 +58,19 @@ pub async fn run(broker: Arc<Broker>) {
     }
 }
 
+/// Notes the first offsets before this master purges anything.
+pub fn begin(broker: &Broker) {
+    if !broker.deleted_unread.lock().has_scanned {
+        scan(broker);
+    }
+}
+
 /// Reads no disk. It visits each queue once and, if one has lost messages, each consumer offset once.
 fn scan(broker: &Broker) {
+    let has_scanned = broker.deleted_unread.lock().has_scanned;
     let mins = moved_queues(broker);
     if mins.is_empty() {
+        broker.deleted_unread.lock().has_scanned = true;
         return;
     }
     let mut lost: BTreeMap<(String, String), i64> = BTreeMap::new();
@@ -85,6 +99,9 @@ fn scan(broker: &Broker) {
             }
         }
     }
+    for (queue, min) in &mins {
+        without_commits(broker, *queue, *min, has_scanned, &mut add);
+    }
     for ((group, topic), count) in lost {
         report(broker, &group, &topic, count);
     }
@@ -94,9 +111,48 @@ fn scan(broker: &Broker) {
         counts.totals.keys().cloned().collect()
     };
     for key in known {
-        if broker.known_group(&key.0).is_none() || broker.state.topics.get(&key.1).is_none() {
+        let is_deleted = name::check_group(&key.0).is_ok() && broker.known_group(&key.0).is_none();
+        if is_deleted || broker.state.topics.get(&key.1).is_none() {
             broker.deleted_unread.lock().totals.remove(&key);
         }
+    }
+}
+
+/// Counts for mirrors, for groups without an offset in the queue, and for dead letters. The last two have no position
+/// that would show older losses, so they count only if the scan knows the earlier first offset.
+fn without_commits(
+    broker: &Broker,
+    queue: QueueRef,
+    min: i64,
+    has_scanned: bool,
+    add: &mut impl FnMut(&str, &str, i64),
+) {
+    let (topic, queue_id) = broker.store.queue_name(queue);
+    if light::is_light(topic) {
+        return;
+    }
+
+    for reader in readers::of_topic(broker, topic) {
+        let position = readers::position(broker, &reader, topic, queue_id);
+        let is_mirror = mirror_id(&reader).is_some();
+        // Connected members without an offset read other queues, or keep their own offsets.
+        let is_waiting = || {
+            broker.state.offsets.committed(&reader, topic, queue_id).is_none()
+                && !readers::is_connected(broker, &reader, topic)
+        };
+        if is_mirror && position.is_started || has_scanned && is_waiting() {
+            let count = uncommitted(broker, &reader, queue, position.offset, min);
+            add(&readers::label(broker, &reader), topic, count);
+        }
+    }
+
+    if has_scanned && internal::has_dead_letters(topic) {
+        let from = broker.deleted_unread.lock().settle(DEAD_LETTERS, queue, min);
+        let pending = readers::pending_dead_letters(broker, topic, queue_id, from..min.max(from));
+        let group = topic.strip_prefix(name::DEAD_LETTER_PREFIX);
+        let group = group.filter(|group| broker.known_group(group).is_some());
+        let count = pending.iter().map(|range| range.end - range.start).sum();
+        add(group.unwrap_or(DEAD_LETTERS), topic, count);
     }
 }
 
@@ -169,11 +225,21 @@ pub fn stored_here(broker: &Broker, queue: QueueRef, from: i64, to: i64) -> i64 
 }
 
 fn report(broker: &Broker, group: &str, topic: &str, messages: i64) {
-    if messages <= 0 || name::is_system_group(group) {
+    let is_bookmark = readers::is_bookmark(group) && !internal::WORK_GROUPS.contains(&group);
+    if messages <= 0
+        || name::is_system_group(group)
+        || is_bookmark
+        || readers::has_ended(broker, group, topic)
+    {
         return;
     }
+
     let key = (group.to_owned(), topic.to_owned());
-    *broker.deleted_unread.lock().totals.entry(key).or_default() += messages;
+    let mut counts = broker.deleted_unread.lock();
+    let total = counts.totals.entry(key).or_default();
+    total.messages += messages;
+    total.last_ms = clock::now_ms();
+    drop(counts);
     warn!(
         group,
         topic,
@@ -211,7 +277,7 @@ mod tests {
 
     fn totals(broker: &Broker) -> Vec<(String, i64)> {
         let counts = broker.deleted_unread.lock();
-        counts.totals.iter().map(|((group, _), count)| (group.clone(), *count)).collect()
+        counts.totals.iter().map(|((group, _), total)| (group.clone(), total.messages)).collect()
     }
 
     #[test]

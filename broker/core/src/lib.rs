@@ -21,6 +21,7 @@ pub mod per_thread;
 pub mod placement;
 pub mod pop;
 pub mod produce;
+pub mod readers;
 pub mod request;
 pub mod session;
 #[cfg(test)]

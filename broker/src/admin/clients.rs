@@ -14,7 +14,8 @@ use broker_state::error::{failed, invalid, unreadable};
 use broker_state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, REPORT_BYTES_MAX, Report};
 use protocol::body::{
     ClientList, ClientQuery, Connection, ConsumerConnection, GetConsumerStatusBody, GroupList,
-    ProducerConnection, ProducerInfo, ProducerTableInfo, QuerySubscriptionResponseBody, TopicList,
+    MessageModel, ProducerConnection, ProducerInfo, ProducerTableInfo,
+    QuerySubscriptionResponseBody, TopicList,
 };
 use protocol::fields::{Fields, Sink};
 use protocol::frame::Command;
@@ -74,6 +75,10 @@ pub fn report_grpc_consumers(context: &Context<'_>) -> Outcome {
     let report = Report { members: context.body()?, bytes, received_ms: clock::now_ms() };
     if report.members.has_kafka_members() {
         crate::kafka_groups::report::ensure_group(context, &group)?;
+    }
+    if report.members.message_model != MessageModel::Broadcasting {
+        let topics = report.members.subscription_table.keys().map(String::as_str);
+        broker_core::readers::record_subscriptions(context.broker, &group, topics);
     }
     let sender =
         context.request.fields.get(FROM_COORDINATOR).map_or(context.peer.id, |_| COORDINATOR);
@@ -162,6 +167,9 @@ pub fn list(context: &Context<'_>) -> Outcome {
 /// Code 300: groups that consume a topic now, or did.
 pub fn groups_of_topic(context: &Context<'_>) -> Outcome {
     let topic = context.header::<QueryTopicConsumeByWho>()?.topic;
+    if context.request.fields.get(crate::readers::OF_RULES).is_some() {
+        return crate::readers::declare(context, &topic);
+    }
     if let Some(wanted) = context.request.fields.get(subscribed::AGE_OF) {
         return body(&subscribed::ages(context.broker, &topic, wanted));
     }

@@ -66,6 +66,7 @@ pub fn info(context: &Context<'_>) -> Outcome {
     put(&mut table, "earliestMessageTimeStamp", earliest.unwrap_or(-1));
     disk(broker, &mut table, &figures);
     kept(broker, &mut table, &figures, now_ms);
+    unread(broker, &mut table, now_ms);
     body(&KVTable { table })
 }
 
@@ -277,6 +278,10 @@ fn kept(broker: &Broker, table: &mut Table, figures: &Stats, now_ms: i64) {
         put(table, "keptBytes", figures.kept_bytes);
     }
 
+    if let Some(clause) = broker.store.largest_topics() {
+        put(table, "largestTopics", clause.trim_start_matches("; "));
+    }
+
     // The other statistics matter most when the disk cannot be read.
     let promised = Promised::measure(broker, now_ms).unwrap_or_default();
     if promised.topics.is_empty() {
@@ -291,9 +296,32 @@ fn kept(broker: &Broker, table: &mut Table, figures: &Stats, now_ms: i64) {
     let largest = promised.topics.iter().take(NAMED_MAX).filter_map(|largest| {
         let topic = broker.state.topics.made(&largest.topic)?;
         let name = Name::of_topic(&topic.name, &topic.config.attributes);
-        Some(format!("{name} ({})", readable_bytes(largest.bytes)))
+        let holder = broker_core::readers::holders(broker, &topic.name).into_iter().next();
+        let waiting = holder.map(|holder| format!(", waiting for {holder}")).unwrap_or_default();
+        Some(format!("{name} ({}{waiting})", readable_bytes(largest.bytes)))
     });
     put(table, "promisedTopics", Vec::from_iter(largest).join(", "));
+}
+
+/// The idle readers, and the unread messages that were deleted lately, if there are any.
+fn unread(broker: &Broker, table: &mut Table, now_ms: i64) {
+    const LISTED_MAX: usize = 100;
+    const REPORTED_MS: i64 = 7 * 24 * 3_600_000;
+
+    let idle = Vec::from_iter(broker.state.readers.idle.lock().iter().take(LISTED_MAX).cloned());
+    if !idle.is_empty() {
+        put(table, "idleReaders", serde_json::json!(idle));
+    }
+
+    let mut totals = Vec::from_iter(broker.deleted_unread.lock().totals.clone());
+    totals.retain(|(_, total)| now_ms - total.last_ms < REPORTED_MS);
+    totals.sort_by_key(|(_, total)| -total.last_ms);
+    let deleted = totals.iter().take(LISTED_MAX).map(|((reader, topic), total)| {
+        serde_json::json!({"reader": reader, "topic": topic, "messages": total.messages})
+    });
+    if !totals.is_empty() {
+        put(table, "deletedUnread", serde_json::Value::from_iter(deleted));
+    }
 }
 
 /// `1536` as `1.5 KiB`.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use broker_core::broker::Broker;
 use broker_core::consume::filter::Tags;
 use broker_core::lite::Rules;
+use broker_core::readers;
 use broker_state::figures::{Budget, GroupMemory};
 use broker_state::groups::FORBIDDEN_READ;
 use broker_state::offsets::Standing;
@@ -243,8 +244,11 @@ impl Group<'_> {
         figures.filter =
             (!filter.is_empty()).then(|| filter.chars().take(FILTER_CHARS_MAX).collect());
         figures.active |= is_active;
-        (figures.compacted, figures.unlimited) =
-            (topic.is_compacted, topic.retention.time == Time::Unlimited);
+        figures.compacted = topic.is_compacted;
+        // `crate::readers` announces the end of the time for which unread messages are kept.
+        figures.unlimited = topic.retention.time == Time::Unlimited
+            || readers::keeps_unread(broker, &topic.name)
+            || readers::has_ended(broker, self.name, &topic.name);
         if topic.retention.is_named() || broker.store.is_tiered() {
             figures.retention_ms = topic.retention.time_ms(broker.store.default_retention_ms());
         }

@@ -12,7 +12,7 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// The growth of a topic is extrapolated over at most this time.
 const HORIZON_MS: i64 = 7 * 24 * HOUR_MS;
 
-/// The messages that a full disk cannot delete.
+/// The messages that outlive their log files.
 #[derive(Debug, Default)]
 pub struct Promised {
     pub bytes: u64,

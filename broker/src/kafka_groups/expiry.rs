@@ -36,6 +36,7 @@ use broker_core::answer::{Context, Outcome, body, later};
 use broker_core::broker::Broker;
 use broker_core::group_usage::restart_idle_time;
 use broker_core::moved::peers;
+use broker_core::readers;
 use broker_state::error::{defect, failed, invalid};
 use broker_state::events::Event;
 use protocol::attributes::MIRROR_READ_ONLY;
@@ -306,6 +307,29 @@ fn may_delete(broker: &Broker, group: &str, retention: Duration) -> bool {
     usage.used.is_none_or(|used| broker.running().saturating_sub(used) >= retention)
         && broker.grpc_consumers.of_group(group).is_empty()
         && !state.offsets.topics_of(group).iter().any(is_standby)
+        && !has_unread_messages(broker, group)
+}
+
+/// Whether the broker keeps messages for a group. The group then stays until it is abandoned and has lost them, so that
+/// the loss is announced and counted.
+fn has_unread_messages(broker: &Broker, group: &str) -> bool {
+    let Broker { state, store, .. } = broker;
+    if broker.config.load().is_written("kafkaGroupRetentionMs") {
+        return false;
+    }
+
+    let mut topics = state.offsets.of_group(group).into_iter();
+    topics.any(|(topic, queues)| {
+        let is_kept = !readers::is_abandoned(broker, group, &topic, true);
+        let has_unread = queues.iter().any(|standing| {
+            store.find_queue(&topic, standing.queue_id).is_some_and(|queue| {
+                let min = store.min_offset(queue);
+                let first = if is_kept { min.max(standing.committed) } else { standing.committed };
+                (min..store.max_offset(queue)).contains(&first)
+            })
+        });
+        has_unread && readers::keeps_unread(broker, &topic)
+    })
 }
 
 /// Also deletes the empty retry topic that was created with the group.

@@ -6,6 +6,7 @@ use broker_core::answer::Context;
 use broker_core::broker::Broker;
 use broker_core::group_usage;
 use broker_core::moved::peers;
+use broker_core::readers;
 use broker_state::error::invalid;
 use broker_state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, Report};
 use coordinator::{Description, Kind, consumer};
@@ -54,6 +55,8 @@ pub(super) async fn round(broker: &Broker) {
     let mut requests = Vec::new();
     for (name, group) in due {
         let members = members(broker, group);
+        let topics = members.subscription_table.keys().map(String::as_str);
+        readers::record_subscriptions(broker, &name, topics);
         let header = ReportGrpcConsumers { consumer_group: name.clone() };
         let body = json::write(&members, Dialect::Standard);
         let report = Report { members, bytes: body.len(), received_ms: clock::now_ms() };

@@ -80,6 +80,7 @@ impl Metrics {
             // Only the master reports these, so that a sum over all replicas counts each value once.
             dead_letters(broker, page);
             deleted_unread(broker, page);
+            idle_readers(broker, page);
             let mut samples = self.samples.lock();
             let mut lag = TagLag::start(broker, std::mem::take(&mut samples), now_ms);
             groups::write(broker, &mut self.times.lock(), &mut lag, page, now_ms);
@@ -166,8 +167,23 @@ fn dead_letters(broker: &Broker, page: &mut Page) {
 fn deleted_unread(broker: &Broker, page: &mut Page) {
     let totals = broker.deleted_unread.lock().totals.clone();
     let mut series = page.metric(&broker_state::metrics::names::DELETED_UNREAD);
-    for ((group, topic), count) in &totals {
-        series.add(&[(labels::GROUP, group.as_str()), (labels::TOPIC, topic.as_str())], *count);
+    for ((group, topic), total) in &totals {
+        let labels = [(labels::GROUP, group.as_str()), (labels::TOPIC, topic.as_str())];
+        series.add(&labels, total.messages);
+    }
+}
+
+fn idle_readers(broker: &Broker, page: &mut Page) {
+    // A reader can have two entries in a topic, of which the first is more urgent.
+    let mut remaining = BTreeMap::new();
+    for idle in broker.state.readers.idle.lock().iter() {
+        remaining.entry((idle.reader.clone(), idle.topic.clone())).or_insert(idle.remaining_ms);
+    }
+
+    let mut series = page.metric(&broker_state::metrics::names::ABANDONED_IN);
+    for ((reader, topic), remaining_ms) in &remaining {
+        let labels = [(labels::GROUP, reader.as_str()), (labels::TOPIC, topic.as_str())];
+        series.add(&labels, *remaining_ms);
     }
 }
 

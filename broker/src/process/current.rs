@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use broker_core::broker::Broker;
+use broker_core::readers;
 use broker_state::metrics::tiered::Counts;
 use parking_lot::Mutex;
 use protocol::naming::Name;
@@ -97,6 +98,22 @@ impl Owner for CurrentBroker {
         }
     }
 
+    fn awaited_from(&self, topic: &str, queue_id: i32) -> i64 {
+        let Some(broker) = self.broker() else { return 0 };
+
+        // Tables that are outdated, or were handed to the next role, may lack a reader.
+        let is_current =
+            !broker.changes_role() && (!broker.follows || self.may_expire.load(Ordering::Acquire));
+        if !is_current && readers::keeps_unread(&broker, topic) {
+            return 0;
+        }
+        readers::awaited_from(&broker, topic, queue_id)
+    }
+
+    fn holders(&self, topic: &str) -> Vec<String> {
+        self.broker().map(|broker| readers::holders(&broker, topic)).unwrap_or_default()
+    }
+
     fn shown_name(&self, topic: &str) -> String {
         let known = self.broker().and_then(|broker| broker.state.topics.made(topic));
         let name = known.map(|known| Name::of_topic(topic, &known.config.attributes));
@@ -119,5 +136,6 @@ mod tests {
     #[test]
     fn nothing_expires_while_no_broker_tells_the_times_of_topics() {
         assert_eq!(CurrentBroker::default().reserved_ms("orders"), Some(i64::MAX));
+        assert_eq!(CurrentBroker::default().awaited_from("orders", 0), 0);
     }
 }

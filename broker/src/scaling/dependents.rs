@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::broker::Broker;
+use broker_core::readers::is_bookmark;
 use broker_state::topics::{self, Topic};
 use protocol::body::scaling::{
     DEPENDENTS_MAX, Dependents, RELEASED_TIMERS_TOPIC, StoredRange, StoredTopic, Unread,
@@ -133,7 +134,6 @@ pub(super) fn released_timers(broker: &Broker) -> StoredRange {
 }
 
 fn unread(broker: &Broker, group: &GroupFigures) -> Vec<Unread> {
-    // These groups only record positions: of redrives, and a second copy of those of a flow.
     if is_bookmark(&group.name) {
         return Vec::new();
     }
@@ -181,20 +181,6 @@ fn is_in_use(broker: &Broker, topic: &str, now_ms: i64) -> bool {
         || subscriptions.iter().any(|it| {
             it.wait_queues.waiting() > 0 || now_ms - it.last_request.lock().at_ms < STUCK_MS
         })
-}
-
-fn is_bookmark(group: &str) -> bool {
-    let is_private = |rest: &str| {
-        rest.split_once('_').is_some_and(|(id, resets)| {
-            id.len() == 16 && u64::from_str_radix(id, 16).is_ok() && resets.parse::<u32>().is_ok()
-        })
-    };
-    group.starts_with("EVENTBRIDGE%%REDRIVEN%")
-        || group.starts_with("FLOW_REDRIVE_")
-        || protocol::mirrors::is_of_mirrors(group)
-        || group == protocol::kafka::GROUP
-        || group == flows::GROUP
-        || group.strip_prefix("FLOW_GROUP_").is_some_and(is_private)
 }
 
 /// Whether a topic holds messages for consumers that only a copy can move. Compacted and static topics move as a whole.

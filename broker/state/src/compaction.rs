@@ -40,14 +40,36 @@ pub struct Compaction {
     pub hold: Hold,
 }
 
-/// The messages that a read returns: the last one of each key, and all that were stored at or after a time.
+/// The messages that a read returns: the last one of each key, all that were stored at or after a time, and all that a
+/// reader has yet to see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct View {
     pub all_since_ms: i64,
+    pub unread: Option<Unread>,
+}
+
+/// The messages from an offset on that were stored at or after a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unread {
+    pub from: i64,
+    pub since_ms: i64,
 }
 
 impl View {
-    pub const NEWEST: Self = Self { all_since_ms: i64::MAX };
+    pub const NEWEST: Self = Self { all_since_ms: i64::MAX, unread: None };
+
+    fn has_replaced(self, record: &Record<'_>) -> bool {
+        let is_unread = |Unread { from, since_ms }: Unread| {
+            record.queue_offset >= from && record.store_timestamp >= since_ms
+        };
+        record.store_timestamp >= self.all_since_ms || self.unread.is_some_and(is_unread)
+    }
+
+    /// Like [`log_start`]. The unread messages may also be in an object store.
+    fn start(self, store: &Store, queue: QueueRef) -> i64 {
+        let unread = self.unread.map(|unread| unread.from.max(store.min_offset(queue)));
+        log_start(store, queue).min(unread.unwrap_or(i64::MAX))
+    }
 }
 
 /// The offset before which only the messages that were written again are read.
@@ -125,7 +147,7 @@ impl Compaction {
             catch_up(store, queue, &keys, || true)?;
         }
         let mut keys = keys.lock();
-        let min = log_start(store, queue);
+        let min = view.start(store, queue);
         let max = store.max_offset(queue);
         let cold = Read {
             status: Status::Cold,
@@ -152,10 +174,10 @@ impl Compaction {
             }
         }
         let from = if offset < min { min } else { offset };
-        let newest = Newest { filter, keys: &keys, all_since_ms: view.all_since_ms };
+        let newest = Newest { filter, keys: &keys, view };
         let read = store.read(queue, from, limits, access, newest)?;
         // The log file was deleted during the read, so the next read finds its messages among the kept ones.
-        if log_start(store, queue) > from {
+        if view.start(store, queue) > from {
             let nothing = Read { slices: smallvec![], entries: Vec::new(), bytes: 0, ..read };
             return Ok(Read { status: Status::NoMatch, next_offset: from, min_offset, ..nothing });
         }
@@ -424,7 +446,7 @@ fn read_kept(
 struct Newest<'k, F> {
     filter: F,
     keys: &'k Keys,
-    all_since_ms: i64,
+    view: View,
 }
 
 impl<F: Filter> Filter for Newest<'_, F> {
@@ -443,7 +465,7 @@ impl<F: Filter> Filter for Newest<'_, F> {
             let is_filler = record.body.is_empty() && record.properties.is_empty();
             !is_filler
                 && (record.queue_offset >= self.keys.next()
-                    || record.store_timestamp >= self.all_since_ms
+                    || self.view.has_replaced(&record)
                     || self.keys.is_last(key_of(&record), record.queue_offset))
         });
         is_newest && (!self.filter.wants_records() || self.filter.by_record(bytes))
@@ -480,7 +502,7 @@ mod tests {
         write("a");
         write("b");
 
-        let newest = Newest { filter: store::All, keys: &keys, all_since_ms: i64::MAX };
+        let newest = Newest { filter: store::All, keys: &keys, view: View::NEWEST };
         let read = store.read(queue, 0, LIMITS, Access::Blocking, newest).unwrap();
         assert_eq!(Vec::from_iter(read.entries.iter().map(|it| it.queue_offset)), [1, 2, 3]);
     }

@@ -12,7 +12,7 @@ mod table;
 pub mod tiering;
 mod unsupported;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -44,7 +44,9 @@ pub struct Config {
     pub values: BTreeMap<String, String>,
     /// Those that were changed while running.
     pub changed: BTreeMap<String, String>,
-    /// Counts such changes.
+    /// The keys that the file, the flags or the environment have set.
+    pub given_keys: BTreeSet<String>,
+    /// Counts the changes while running.
     pub version: DataVersion,
     /// Keys of older brokers that were given.
     pub passed_over: Vec<String>,
@@ -134,6 +136,8 @@ pub struct Config {
     pub query_max: i32,
     pub accept_sends_from_ms: i64,
     pub reserved_hours: u64,
+    /// The value of `readerIdleTimeoutMs`; see [`Config::reader_idle_timeout`].
+    pub reader_idle_timeout_ms: Option<i64>,
     pub delete_when: String,
     pub disk_ratios: [u8; 3],
     pub force_cleaning: bool,
@@ -221,6 +225,7 @@ impl Config {
             given.into_iter().partition(|(key, _)| tls::is_key(key));
         let tls = tls::Settings::read(tls)?;
         let (old, given): (Vec<_>, Vec<_>) = given.into_iter().partition(|(key, _)| is_old(key));
+        let given_keys = given.iter().map(|(key, _)| key.clone()).collect();
         let mut bound = false;
         let mut for_replicas = false;
         let mut has_replica_port = false;
@@ -269,6 +274,7 @@ impl Config {
         durability::resolve(&mut values, has_copies)?;
         let config = Self::typed(values, advertised)?.not_idle()?;
         let passed_over = old.into_iter().map(|(key, _)| key).collect();
+        let config = Self { given_keys, ..config };
         let client_enabled = tls.client_enabled || config.tls.client_enabled;
         let tls = tls::Settings { client_enabled, ..tls };
         Ok(Self { passed_over, tls, access_is_decided, role_is_written, ..config })
@@ -328,6 +334,7 @@ impl Config {
         let typed = Self::typed(values, self.advertised_ip)?;
         Ok(Self {
             changed,
+            given_keys: self.given_keys.clone(),
             configured_nameservers: self.configured_nameservers.clone(),
             version: self.version,
             passed_over: self.passed_over.clone(),
@@ -350,6 +357,7 @@ impl Config {
     ) -> Result<(Self, Vec<String>), ConfigError> {
         let mut values = self.values.clone();
         let mut later = Vec::new();
+        let mut given_keys = self.given_keys.clone();
         for (key, value) in changes {
             if is_old(&key) || tls::is_key(&key) || key == ONE_SWITCH {
                 later.push(key);
@@ -360,12 +368,19 @@ impl Config {
             if table::is_start_only(&key) || key == nameservers::KEY {
                 later.push(key);
             } else if !self.changed.contains_key(&key) {
+                // A key that was removed from the file arrives with its default.
+                if keys().any(|known| known.name == key && known.default == value.trim()) {
+                    given_keys.remove(&key);
+                } else {
+                    given_keys.insert(key.clone());
+                }
                 values.insert(key, value.trim().to_owned());
             }
         }
         let typed = Self::typed(values, self.advertised_ip)?;
         let config = Self {
             changed: self.changed.clone(),
+            given_keys,
             configured_nameservers: self.configured_nameservers.clone(),
             version: self.version,
             passed_over: self.passed_over.clone(),
@@ -416,6 +431,11 @@ impl Config {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(self),
             Err(error) => Err(ConfigError::Unreadable(error.to_string())),
         }
+    }
+
+    /// Whether the operator has set a key, if only to its default.
+    pub fn is_written(&self, key: &str) -> bool {
+        self.given_keys.contains(key) || self.changed.contains_key(key)
     }
 
     /// Where clients reach the broker, as nameservers and tools are told.
@@ -581,6 +601,10 @@ impl Config {
             query_max: read.number("defaultQueryMaxNum", 1, 65_535)? as i32,
             accept_sends_from_ms: read.number("startAcceptSendRequestTimeStamp", 0, i64::MAX)?,
             reserved_hours: read.number("fileReservedTime", 0, 1 << 32)? as u64,
+            reader_idle_timeout_ms: match values["readerIdleTimeoutMs"].as_str() {
+                "null" | "" => None,
+                _ => Some(read.number("readerIdleTimeoutMs", 0, 1 << 50)?),
+            },
             delete_when: read.text("deleteWhen"),
             disk_ratios: [
                 ratio("diskMaxUsedSpaceRatio")?,
@@ -617,6 +641,7 @@ impl Config {
             replicas,
             values,
             changed: BTreeMap::new(),
+            given_keys: BTreeSet::new(),
             version: DataVersion::default(),
             passed_over: Vec::new(),
         })

@@ -16,6 +16,7 @@ use protocol::body::{
 use protocol::json::{self, Dialect};
 use timer::Change;
 
+use super::readers::Activity;
 use super::users::StoredUser;
 
 /// A change of the broker's state.
@@ -111,6 +112,15 @@ pub enum Event {
     Imported(ImportCursor),
     /// A mirror that reads this broker group has registered, has advanced, or is gone.
     Mirror(Box<Registration>),
+    /// A reader of a topic is known, idle, abandoned, active again, or has ended.
+    Reader(Box<Activity>),
+    /// The committed offset of a group that pops, for replicas. Unlike `Offset`, it does not move the ledger.
+    Popped {
+        group: String,
+        topic: String,
+        queue_id: i32,
+        offset: i64,
+    },
 }
 
 impl Event {
@@ -131,6 +141,10 @@ impl Event {
             Self::KnownGroups(known) => return json_line(out, "known-groups", known),
             Self::Imported(cursor) => return json_line(out, "imported", cursor),
             Self::Mirror(change) => return json_line(out, "mirror", change),
+            Self::Reader(activity) => return json_line(out, "reader", activity),
+            Self::Popped { group, topic, queue_id, offset } => {
+                format!("popped {group} {topic} {queue_id} {offset}\n")
+            }
             Self::UsersKey(sealed) => format!("users-key {sealed}\n"),
             // A name from `plain_acl.yml` or the configuration may hold any character.
             Self::UserDeleted(name) if name.is_empty() || name.contains(char::is_whitespace) => {
@@ -193,6 +207,13 @@ impl Event {
             "known-groups" => Self::KnownGroups(json::read(rest.as_bytes()).ok()?),
             "imported" => Self::Imported(json::read(rest.as_bytes()).ok()?),
             "mirror" => Self::Mirror(json::read(rest.as_bytes()).ok()?),
+            "reader" => Self::Reader(json::read(rest.as_bytes()).ok()?),
+            "popped" => Self::Popped {
+                group: word()?,
+                topic: word()?,
+                queue_id: word()?.parse().ok()?,
+                offset: word()?.parse().ok()?,
+            },
             "users-key" => Self::UsersKey(word()?),
             "user-deleted" => Self::UserDeleted(rest.to_owned()),
             "user-deleted-quoted" => Self::UserDeleted(json::read(rest.as_bytes()).ok()?),
@@ -303,6 +324,8 @@ mod tests {
                 position: 8,
             },
             Event::Floor { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
+            Event::Popped { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
+            Event::Reader(Box::new(Activity { has_ended: true, ..Activity::new(&group, &topic) })),
             Event::OffsetsRemoved { group: group.clone(), topic: Some(topic) },
             Event::OffsetsRemoved { group, topic: None },
             Event::RequestMode(SetMessageRequestModeRequestBody::default()),

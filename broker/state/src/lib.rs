@@ -26,6 +26,7 @@ pub mod names;
 pub mod offsets;
 pub mod pops;
 mod purges;
+pub mod readers;
 pub mod repeats;
 pub mod request_modes;
 pub mod scaling;
@@ -42,6 +43,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use protocol::body::SubscriptionGroupConfig;
+use protocol::body::mirrors::Registration;
 use protocol::body::scaling::GroupStatus;
 use protocol::name;
 use remoting::clock;
@@ -80,6 +82,7 @@ pub struct State {
     pub offsets: Arc<Offsets>,
     pub subscriptions: Subscriptions,
     pub floors: Floors,
+    pub readers: readers::Readers,
     /// Which groups pop which topics.
     pub request_modes: RequestModes,
     /// How far each delay level has been delivered.
@@ -121,6 +124,7 @@ impl State {
             offsets: Arc::default(),
             subscriptions: Subscriptions::default(),
             floors: Floors::default(),
+            readers: readers::Readers::default(),
             request_modes: RequestModes::default(),
             locks: Locks::default(),
             dead_letters: dead_letters::Settled::default(),
@@ -372,6 +376,7 @@ impl State {
         if found.offsets.replaced {
             self.subscriptions.clear();
             self.floors.clear();
+            self.readers.clear();
             for key in self.offsets.all().keys() {
                 if let Some((topic, group)) = key.split_once('@') {
                     let group = group.to_owned();
@@ -450,6 +455,7 @@ impl State {
                 self.expiring_groups.remove(group);
                 self.groups.remove(group, now_ms);
                 self.request_modes.forget_group(group);
+                self.readers.forget_reader(group, None);
             }
             Event::Forbidden { group, topic, bits } => {
                 self.groups.set_forbidden(group, topic, *bits, now_ms);
@@ -472,7 +478,12 @@ impl State {
                 self.offsets.apply(event);
                 self.subscriptions.forget_group(group, topic.as_deref());
                 self.floors.forget_group(group, topic.as_deref());
+                self.readers.forget_reader(group, topic.as_deref());
             }
+            Event::Popped { group, topic, queue_id, offset } => {
+                self.offsets.popped(group, topic, *queue_id, *offset);
+            }
+            Event::Reader(activity) => self.readers.set(activity),
             Event::User(user) => self.users.put(user),
             Event::UserDeleted(name) => self.users.remove(name),
             Event::UsersKey(sealed) => self.users.take_key(sealed),
@@ -496,12 +507,19 @@ impl State {
             Event::GroupStatus(status) => self.set_group_status(status, now_ms),
             Event::KnownGroups(known) => self.scaling.merge_known_groups(known),
             Event::Imported(cursor) => self.scaling.set_cursor(cursor),
-            Event::Mirror(change) => self.mirrors.apply(change),
+            Event::Mirror(change) => self.change_mirror(change),
             Event::Timers(change) => self.timers.lock().apply(*change),
             Event::Locked(held) => self.locks.put(held, now_ms),
             Event::Unlocked(held) => {
                 self.locks.unlock(&held.consumer_group, &held.client_id, &held.mq_set);
             }
+        }
+    }
+
+    fn change_mirror(&self, change: &Registration) {
+        self.mirrors.apply(change);
+        if change.removed {
+            self.readers.forget_reader(&readers::name_of_mirror(&change.id), None);
         }
     }
 
@@ -513,6 +531,7 @@ impl State {
         self.offsets.apply(&Event::TopicDeleted(topic.to_owned()));
         self.subscriptions.forget_topic(topic);
         self.floors.forget_topic(topic);
+        self.readers.forget_topic(topic);
         self.stats.forget_topic(topic);
         self.dead_letters.forget_topic(topic);
         self.scaling.forget_topic(topic);
@@ -603,6 +622,7 @@ impl State {
             .chain(self.mirrors.events())
             .chain(self.subscriptions.events())
             .chain(self.floors.events())
+            .chain(self.readers.events())
             .chain(purges::events(&self.store))
             .collect()
     }

@@ -32,6 +32,21 @@ impl Mirrors {
         self.0.read().values().map(select).collect()
     }
 
+    /// The ids of the running mirrors that copy a topic, or will find it.
+    pub fn reading(&self, topic: &str) -> Vec<String> {
+        let reads = |known: &&Registration| {
+            let will_find =
+                !protocol::internal::is_of_group(topic) || known.positions.contains_key(topic);
+            known.reader.as_ref().is_some_and(|it| !it.has_ended && will_find && it.covers(topic))
+        };
+        self.0.read().values().filter(reads).map(|known| known.id.clone()).collect()
+    }
+
+    /// The next offset that a mirror copies from a queue, if it has begun.
+    pub fn position(&self, id: &str, topic: &str, queue_id: i32) -> Option<i64> {
+        Some(self.0.read().get(id)?.positions.get(topic)?.get(&queue_id)?.next)
+    }
+
     /// Returns the part of a change that has an effect, if there is one.
     pub fn news(&self, mut change: Registration) -> Option<Registration> {
         let all = self.0.read();

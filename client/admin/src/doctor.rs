@@ -6,6 +6,7 @@ mod events;
 mod finding;
 mod groups;
 mod mirrors;
+mod readers;
 mod replicas;
 mod retention;
 mod transactions;
@@ -212,7 +213,8 @@ async fn brokers(
         let promised = retention::of_disk(&it.name, &it.address, &it.runtime);
         let checks =
             [time, disk_of(it), promised, object_store_of(it), replication_of(it), refusal];
-        for finding in checks.into_iter().flatten() {
+        for finding in checks.into_iter().flatten().chain(readers::of_broker(&it.name, &it.runtime))
+        {
             let code = finding.code;
             findings.push(finding.coded(code, json!({"broker": it.name, "address": it.address})));
         }
@@ -446,15 +448,23 @@ fn disk_percent(report: &BrokerReport) -> Option<f64> {
     Some((report.runtime.get("commitLogDiskRatio")?.parse::<f64>().ok()? * 100.0).round())
 }
 
-/// Warns ten points before the broker deletes unexpired files. The problem begins where it rejects messages.
+/// Warns ten points before `diskSpaceCleanForciblyRatio`. The problem begins where it rejects messages.
 fn disk_of(report: &BrokerReport) -> Option<Finding> {
     let setting = |key: &str| report.settings.get(key).and_then(|it| it.parse::<f64>().ok());
     let limit = setting("diskSpaceWarningLevelRatio").unwrap_or(90.0);
     let forced = setting("diskSpaceCleanForciblyRatio").unwrap_or(85.0).min(limit);
     let percent = disk_percent(report)?;
     let subject = format!("disk of {} ({})", report.name, report.address);
-    let message = format!("{percent} % full");
-    let advice = "enlarge the disk, add a broker group or enable tiered storage; a broker that lacks space can delete unread messages, and rejects new ones when the disk is full";
+    let largest = report.runtime.get("largestTopics").map(|clause| format!("; {clause}"));
+    let message = format!("{percent} % full{}", largest.unwrap_or_default());
+    let advice = match report.settings.get("cleanFileForciblyEnable").map(String::as_str) {
+        Some("false") => {
+            "enlarge the disk, add a broker group or enable tiered storage; the broker rejects new messages when the disk is full"
+        }
+        _ => {
+            "enlarge the disk, add a broker group or enable tiered storage; a broker that lacks space can delete unread messages, and rejects new ones when the disk is full"
+        }
+    };
     let finding = if percent >= limit {
         Finding::problem(subject, message, advice)
     } else if percent >= forced - 10.0 {

@@ -93,7 +93,7 @@ backup:
 #   env, envFrom, volumes, volumeMounts, podLabels, podAnnotations, serviceAccountName,
 #   nodeSelector, tolerations, affinity, topologySpreadConstraints
 # By default, the pods of a role are spread over zones and nodes where possible.
-# `settings` takes any key of the role's configuration, such as `fileReservedTime: 48`.
+# `settings` takes any key of the role's configuration, such as `autoCreateTopicEnable: false`.
 # Write a key with a dot as one key: `kafka.advertise: …`, or `kafka\.advertise=…` after --set.
 
 nameserver:

@@ -189,6 +189,7 @@ impl Bridge {
                     buses.cluster.as_ref()
                 ))),
                 shutdown.run_until_cancelled(Box::pin(deliveries.backlog.run(buses))),
+                shutdown.run_until_cancelled(Box::pin(crate::dispatch::declaration::run(buses))),
                 assignment.run(),
                 deliveries.write_history(shutdown.clone()),
             );

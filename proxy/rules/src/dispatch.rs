@@ -1,6 +1,7 @@
 //! Runs this proxy's share of the readers and schedules. They select the targets of events and
 //! create the deliveries.
 
+pub(crate) mod declaration;
 mod reader;
 mod replays;
 mod schedules;

@@ -6,7 +6,8 @@ use broker_state::clients::{CLIENT_ID_BYTES_MAX, GROUPS_PER_CLIENT_MAX, NAME_BYT
 use broker_state::error::invalid;
 use protocol::body::{
     CheckClientRequestBody, GetConsumerListByGroupResponseBody, HeartbeatData,
-    LockBatchRequestBody, LockBatchResponseBody, MessageQueue, UnlockBatchRequestBody,
+    LockBatchRequestBody, LockBatchResponseBody, MessageModel, MessageQueue,
+    UnlockBatchRequestBody,
 };
 use protocol::fields::Sink;
 use protocol::frame::Command;
@@ -20,6 +21,7 @@ use tracing::{debug, warn};
 
 use crate::answer::{Context, Outcome};
 use crate::consume::filter::MessageFilter;
+use crate::readers;
 
 /// Code 34. Creates the groups that the heartbeat names, and their retry topics.
 pub fn heartbeat(context: &Context<'_>) -> Outcome {
@@ -63,6 +65,11 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
                 continue;
             }
         };
+
+        if consumer.message_model != MessageModel::Broadcasting {
+            let topics = consumer.subscription_data_set.iter().map(|it| it.topic.as_str());
+            readers::record_subscriptions(broker, group, topics);
+        }
 
         // Broadcasting groups send nothing back, but tools find a group by the route of its retry
         // topic.

@@ -11,6 +11,7 @@ use remoting::clock;
 use store::{Access, Boundary, Filter, Limits, QueueRef, Read, Status};
 
 use crate::broker::Broker;
+use crate::readers;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Readable<'b> {
@@ -32,7 +33,7 @@ impl<'b> Readable<'b> {
     }
 
     /// The view that also has the replaced messages of a compacted topic, up to the topic's
-    /// compaction lag.
+    /// compaction lag, and for as long as a reader has yet to see them.
     pub fn with_replaced(self, topic: &Topic) -> Self {
         if !topic.is_compacted {
             return self;
@@ -40,7 +41,9 @@ impl<'b> Readable<'b> {
 
         let lag_ms = attributes::compaction_lag_ms(&topic.config.attributes);
         let all_since_ms = clock::now_ms().saturating_sub(lag_ms);
-        Self { view: Some(View { all_since_ms }), ..self }
+        let (_, queue_id) = self.broker.store.queue_name(self.queue);
+        let unread = readers::unread_changes(self.broker, &topic.name, queue_id);
+        Self { view: Some(View { all_since_ms, unread }), ..self }
     }
 
     pub fn read(

@@ -11,7 +11,16 @@ pub struct Counts {
     /// For groups that were counted since that scan, the offset up to which they were.
     counted: HashMap<(String, QueueRef), i64>,
     /// By group and topic, since this broker became the master.
-    pub totals: BTreeMap<(String, String), i64>,
+    pub totals: BTreeMap<(String, String), Total>,
+    /// Whether `floors` is known, so that a deletion can be told from one before this broker became the master.
+    pub(super) has_scanned: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Total {
+    pub messages: i64,
+    /// When the number last grew.
+    pub last_ms: i64,
 }
 
 impl Counts {
@@ -27,6 +36,7 @@ impl Counts {
 
     /// Ends a scan that has seen these first offsets.
     pub(super) fn scanned(&mut self, mins: HashMap<QueueRef, i64>) {
+        self.has_scanned = true;
         self.counted
             .retain(|(_, queue), to| mins.get(queue).is_none_or(|min| *to > *min && *min > 0));
         for (queue, min) in mins {

@@ -1,6 +1,7 @@
 //! The settings for the store.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use remoting::clock;
 use store::{Flush, Retention};
@@ -10,6 +11,7 @@ use super::durability::FlushMode;
 
 /// A record of the broker's own may have this many bytes, however small messages have to be.
 const OWN_RECORD_BYTES_MAX: usize = 4 << 20;
+const READER_IDLE_TIMEOUT_MS: i64 = 14 * 24 * 3_600_000;
 
 impl Config {
     /// How the store of this broker is opened.
@@ -41,6 +43,17 @@ impl Config {
         settings.check_bodies = self.check_crc_on_recover;
         settings.retention = self.retention();
         settings
+    }
+
+    /// The idle time after which a reader is abandoned, or `None` if unread messages expire like all others. That is the
+    /// default if the operator has set `retention_ms`, the time for which a topic without a setting can be read.
+    pub fn reader_idle_timeout(&self, retention_ms: i64) -> Option<Duration> {
+        let is_local_time = retention_ms <= (self.reserved_hours * 3_600_000).cast_signed();
+        let key = if is_local_time { "fileReservedTime" } else { "tieredStoreFileReservedTime" };
+
+        let default_ms = if self.is_written(key) { 0 } else { READER_IDLE_TIMEOUT_MS };
+        let timeout_ms = self.reader_idle_timeout_ms.unwrap_or(default_ms);
+        (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.cast_unsigned()))
     }
 
     /// How long messages are kept.

@@ -111,6 +111,8 @@ pub const OUR_DEFAULTS: &[(&str, &str)] = &[
     // They cost nothing where nobody names one.
     ("enableLmq", "true"),
     ("enableMultiDispatch", "true"),
+    // A full disk refuses sends instead.
+    ("cleanFileForciblyEnable", "false"),
     // Heartbeats come twice a second.
     ("controllerHeartBeatTimeoutMills", "2500"),
     ("listenPort", "10911"),

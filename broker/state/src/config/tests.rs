@@ -26,6 +26,33 @@ fn stock_keys_are_taken_and_typed() {
 }
 
 #[test]
+fn only_a_time_that_the_operator_has_set_deletes_unread_messages() {
+    const HOUR_MS: i64 = 3_600_000;
+    let local = ("fileReservedTime", "72");
+    let days = |config: &Config, hours: i64| {
+        config.reader_idle_timeout(hours * HOUR_MS).map(|timeout| timeout.as_secs() / 86_400)
+    };
+    for (pairs, readable_hours, expected) in [
+        (&[][..], 72, Some(14)),
+        (&[local], 72, None),
+        (&[local, ("readerIdleTimeoutMs", "604800000")], 72, Some(7)),
+        (&[("readerIdleTimeoutMs", "0")], 72, None),
+        (&[("fileReservedTime", "1")], 72, Some(14)),
+        (&[("tieredStoreFileReservedTime", "720")], 720, None),
+    ] {
+        assert_eq!(days(&config(pairs).unwrap(), readable_hours), expected, "{pairs:?}");
+    }
+
+    let change = |hours: &str| [("fileReservedTime".to_owned(), hours.to_owned())];
+    let default = config(&[]).unwrap();
+    assert_eq!(default.retention().force_ratio, None);
+    assert_eq!(days(&default.updated(change("72")).unwrap(), 72), None);
+    let (written, _) = default.reloaded(change("48")).unwrap();
+    assert_eq!(days(&written, 48), None);
+    assert_eq!(days(&written.reloaded(change("72")).unwrap().0, 72), Some(14));
+}
+
+#[test]
 fn an_unknown_key_is_refused_with_the_nearest_one() {
     let error = config(&[("flushDiscType", "x")]).unwrap_err();
     assert_eq!(error.to_string(), "unknown key `flushDiscType`, did you mean `flushDiskType`?");

@@ -82,6 +82,11 @@ pub const DELETED_UNREAD: Metric = Metric::counter(
     "ferromq_consumer_deleted_unread_messages_total",
     "Messages that retention deleted before a group had consumed them",
 );
+pub const ABANDONED_IN: Metric = Metric::gauge(
+    "ferromq_consumer_abandoned_in",
+    "Time until an idle reader is abandoned and its unread messages can expire; 0 if it is abandoned",
+)
+.in_unit(Unit::Milliseconds);
 pub const COMMITTED: Metric =
     Metric::counter("rocketmq_commit_messages_total", "Transactions that were committed");
 pub const ROLLED_BACK: Metric =
@@ -134,7 +139,7 @@ pub const KEPT_SIZE: Metric =
     Metric::gauge("ferromq_kept_size", "Size of the kept files").in_unit(Unit::Bytes);
 pub const PROMISED_SIZE: Metric = Metric::gauge(
     "ferromq_promised_size",
-    "Size of the messages on the disk whose topics have their own retention",
+    "Size of the messages on the disk whose topics have their own retention, or that are kept for a reader",
 )
 .in_unit(Unit::Bytes);
 pub const PROMISED_LIMIT: Metric = Metric::gauge(
@@ -324,6 +329,7 @@ pub const METRICS: &[Metric] = &[
     QUEUEING_TIME,
     READY,
     DELETED_UNREAD,
+    ABANDONED_IN,
     COMMITTED,
     ROLLED_BACK,
     FINISH_TIME,

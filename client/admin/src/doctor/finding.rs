@@ -155,6 +155,10 @@ pub enum FindingCode {
     GroupCannotRead,
     /// `group`, `topic`, `lag`, `waitMs`
     GroupLosingMessages,
+    /// `broker`, `address`, `reader` (a group, or `mirror NAME`), `topic`, `lag`, `idleMs`, `remainingMs` (0 if it is abandoned)
+    ReaderIdle,
+    /// `broker`, `address`, `reader` (a group, `mirror NAME` or `dead letters`), `topic`, `count`
+    UnreadMessagesDeleted,
     /// `group`
     SubscriptionsDiffer,
     /// `group`

@@ -57,6 +57,15 @@ pub(super) async fn check(admin: &Admin, cluster: &Cluster, stock_time: Duration
         findings.extend(of_group(group, causes.get(&group.name)));
         findings.extend(group.mixes_protocols.then(|| mixed(&group.name)));
     }
+    // A flow has further groups, whose names end with its number of resets.
+    let is_of_flow = |name: &str| {
+        name.starts_with("FLOW_GROUP_")
+            && !name.rsplit_once('_').is_some_and(|(start, resets)| {
+                start.len() == "FLOW_GROUP_".len() + 16 && resets.parse::<u32>().is_ok()
+            })
+    };
+    let of_proxies = figures.groups.iter().filter(|it| is_reader(&it.name) || is_of_flow(&it.name));
+    findings.extend(of_proxies.filter_map(losing));
     let is_complete = figures.limited.is_empty() && figures.missing.is_empty();
     if findings.is_empty() && !groups.is_empty() && is_complete {
         findings.push(Finding::ok(
@@ -178,19 +187,7 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
             Finding::warning(subject(), message, advice).coded(Code::GroupCannotRead, values(it)),
         );
     }
-    // The oldest unread message has reached nine tenths of the retention time.
-    let is_losing = |it: &SubscriptionRow| {
-        it.lag.expires_in_ms.zip(it.lag.wait_ms).is_some_and(|(left, wait)| left <= wait / 9)
-    };
-    if let Some(it) = worst(&is_losing) {
-        let message =
-            format!("retention will soon delete unread messages of {}; {}", it.topic, backlog(it));
-        let advice = "consume the messages, raise the limit with `ferromq topic update --retention` or `--retention-bytes`, or reset the group's offsets if they are not needed";
-        findings.push(
-            Finding::problem(subject(), message, advice)
-                .coded(Code::GroupLosingMessages, values(it)),
-        );
-    }
+    findings.extend(losing(group));
     if group.subscriptions_differ {
         let message =
             "the members have different subscriptions, so they can skip each other's messages";
@@ -202,6 +199,23 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
         );
     }
     findings
+}
+
+/// The problem that the oldest unread message has reached nine tenths of an explicit retention.
+fn losing(group: &GroupRow) -> Option<Finding> {
+    let is_losing = |it: &&SubscriptionRow| {
+        it.lag.expires_in_ms.zip(it.lag.wait_ms).is_some_and(|(left, wait)| left <= wait / 9)
+    };
+    let it = group.subscriptions.iter().filter(is_losing).max_by_key(|it| it.lag.wait_ms)?;
+
+    let name = &group.name;
+    let message =
+        format!("retention will soon delete unread messages of {}; {}", it.topic, backlog(it));
+    let advice = "consume the messages, raise the limit with `ferromq topic update --retention` or `--retention-bytes`, or reset the group's offsets if they are not needed";
+    let values =
+        json!({"group": name, "topic": it.topic, "lag": it.lag.lag, "waitMs": it.lag.wait_ms});
+    let finding = Finding::problem(format!("group {name}"), message, advice);
+    Some(finding.coded(Code::GroupLosingMessages, values))
 }
 
 fn mixed(group: &str) -> Finding {

@@ -42,7 +42,7 @@ pub(super) fn of_disk(
         false => String::new(),
     };
     let message = format!(
-        "topics with their own retention take {}{growth}; the broker refuses sends at {}; the largest will be {topics}",
+        "topics with their own retention or old unread messages take {}{growth}; the broker refuses sends at {}; the largest will be {topics}",
         rounded(bytes),
         rounded(limit),
     );

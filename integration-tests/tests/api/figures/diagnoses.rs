@@ -145,14 +145,17 @@ fn retention_does_not_threaten_a_compacted_or_unlimited_topic() {
     let mut history = ask::topic("history", 1);
     history.attributes = Some("+retention.unlimited=true".to_owned());
     wire.ask(&history).unwrap();
-    for topic in ["orders", "prices", "history"] {
+    let mut limited = ask::topic("limited", 1);
+    limited.attributes = Some("+retention.ms=86400000".to_owned());
+    wire.ask(&limited).unwrap();
+    for topic in ["orders", "prices", "history", "limited"] {
         shop.change("PUT", &format!("groups/{topic}"), json!({}));
         send(&mut wire, topic, 0, "paid", "one");
         wire.ask(&ask::update_offset(&(topic.into(), topic.into(), 0), 0)).unwrap();
         let group = wait_until("the age of the lag", || {
             Some(shop.get(&format!("groups/{topic}"))).filter(|it| it["waitMs"].is_i64())
         });
-        assert_eq!(group["expiresInMs"].is_null(), topic != "orders", "{group}");
+        assert_eq!(group["expiresInMs"].is_null(), topic != "limited", "{group}");
     }
 }
 

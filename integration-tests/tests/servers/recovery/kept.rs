@@ -6,6 +6,7 @@ use integration_tests::ask;
 use integration_tests::cluster::{Process, wait_until};
 use integration_tests::wire::{self, Wire};
 use protocol::header::offset::{GetMinOffset, SearchOffset};
+use protocol::header::pop::PopMessage;
 use protocol::header::pull::PullMessage;
 use protocol::header::query::{QueryMessage, ViewMessage};
 use protocol::header::send::Send;
@@ -170,6 +171,52 @@ fn kept_messages_survive_failovers_to_an_old_and_to_a_new_replica() {
     let (expired, left) = orders.split_at(first_left as usize);
     assert_finds(&mut wire, left);
     assert!(expired.iter().all(|order| query(&mut wire, &order.key).is_empty()));
+}
+
+#[test]
+fn replicas_keep_the_messages_of_a_popping_group_until_it_has_passed_them() {
+    let settings = [("fileReservedTime", "0"), ("readerIdleTimeoutMs", "3600000")];
+    let pop = |wire: &mut Wire, tags: &str| {
+        let exp = Some(tags.to_owned());
+        let exp_type = Some("TAG".to_owned());
+        let pop = PopMessage { init_mode: 0, exp, exp_type, ..PopMessage::plain("billing", TOPIC) };
+        wire.call(ask::request(&pop)).unwrap();
+    };
+    let clean = |wire: &mut Wire| {
+        wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
+    };
+
+    let group = Group::new();
+    let first = group.start_with("1", &settings);
+    let mut wire = master(&first);
+    let second = group.start_with("2", &settings);
+    group.until_in_sync(2);
+    [TOPIC, BUSY].into_iter().for_each(|topic| set_attributes(&mut wire, topic, ""));
+    pop(&mut wire, "*");
+    let orders = Vec::from_iter((0..3).map(|offset| send_order(&mut wire, offset)));
+    send_clicks(&mut wire, 90);
+    for broker in [&first, &second] {
+        let mut wire = connect(broker);
+        wait_until("the deletion of the log files with the orders", || {
+            clean(&mut wire);
+            ask::status(&mut wire, "commitLogMinOffset").unwrap() > orders[2].position as u64
+        });
+    }
+
+    drop(first);
+    let mut wire = master(&second);
+    let third = group.start_with("3", &settings);
+    group.until_in_sync(2);
+    let mut replica = connect(&third);
+    assert_finds(&mut wire, &orders);
+    assert_eq!(min_offset(&mut replica), 0);
+
+    // The filter passes all orders without an acknowledgement.
+    pop(&mut wire, "other");
+    wait_until("the expiry at the replica", || {
+        clean(&mut replica);
+        min_offset(&mut replica) == 3
+    });
 }
 
 #[test]

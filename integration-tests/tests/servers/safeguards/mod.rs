@@ -7,6 +7,7 @@ mod order_keys;
 mod output;
 mod plans;
 mod queues;
+mod readers;
 mod recall;
 mod records;
 mod retention;

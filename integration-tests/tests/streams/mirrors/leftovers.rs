@@ -130,7 +130,9 @@ fn dead_letters_that_have_expired_at_the_target_are_not_copied_again() {
     fail("orders", "expired");
     save(&["orders"]);
     b.wait_for(DEAD, 1);
+    b.ok(&format!("topic update {DEAD} --retention 1s --yes"), "");
     expire(&b, DEAD);
+    b.ok(&format!("topic update {DEAD} --retention default --yes"), "");
     fail("refunds", "added");
     // The promotion compares the queue, first with the same topics and then with another one.
     b.ok("mirror promote m --yes", "");

@@ -107,6 +107,14 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `${v("group")} is about to lose unread messages`,
     `The oldest of ${plural(n("lag"), "message")} in ${v("topic")} is ${duration(n("waitMs"))} old and will soon expire.`,
   ],
+  readerIdle: (v, n) => [
+    `${v("reader")} is idle and has unread messages`,
+    `${plural(n("lag"), "message")} in ${v("topic")} on ${v("broker")} can expire ${n("remainingMs") > 0 ? `in ${duration(n("remainingMs"))}` : "now"}, unless the reader continues.`,
+  ],
+  unreadMessagesDeleted: (v, n) => [
+    `${v("reader")} has lost unread messages`,
+    `Retention or a purge has deleted ${plural(n("count"), "message")} of ${v("topic")} on ${v("broker")}.`,
+  ],
   subscriptionsDiffer: (v) => [
     `The members of ${v("group")} have different subscriptions`,
     "Messages can be skipped unless all members use the same topics and filters.",

@@ -92,6 +92,14 @@ const sentences: typeof en = {
     `${v("group")} 即将丢失未消费的消息`,
     `主题 ${v("topic")} 堆积 ${count(n("lag"))} 条，最早的一条已保存 ${duration(n("waitMs"))}，即将过期。`,
   ],
+  readerIdle: (v, n) => [
+    `${v("reader")} 处于空闲状态且有未消费的消息`,
+    `如果不继续消费，${v("broker")} 上主题 ${v("topic")} 的 ${count(n("lag"))} 条消息${n("remainingMs") > 0 ? `可能在 ${duration(n("remainingMs"))} 后` : "随时可能"}过期。`,
+  ],
+  unreadMessagesDeleted: (v, n) => [
+    `${v("reader")} 丢失了未消费的消息`,
+    `保留策略或清除操作已删除 ${v("broker")} 上主题 ${v("topic")} 的 ${count(n("count"))} 条消息。`,
+  ],
   subscriptionsDiffer: (v) => [
     `${v("group")} 的订阅关系不一致`,
     "所有成员必须使用相同的主题和过滤条件，否则可能漏掉消息。",

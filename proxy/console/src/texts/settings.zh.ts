@@ -12,6 +12,10 @@ export default new Map([
   ["clusterTopicEnable", "是否可以使用与集群同名的主题"],
   ["brokerTopicEnable", "是否可以使用与 Broker 同名的主题"],
   ["autoCreateSubscriptionGroup", "是否在首次使用时自动创建消费者组"],
+  [
+    "readerIdleTimeoutMs",
+    "为空闲的消费者组、规则、流或镜像保留未消费消息的时间；默认 14 天，设置了 fileReservedTime 时默认为 0（不保留）",
+  ],
   ["kafkaGroupRetentionMs", "仅由 Kafka 客户端使用的消费者组在没有成员和提交时的保留时间；-1 表示永久保留"],
   ["messageStorePlugIn", "如果设为 RocketMQ 的 TieredMessageStore，则必须配置分层存储"],
   ["msgTraceTopicName", "traceTopicEnable 创建的消息轨迹主题的名称"],

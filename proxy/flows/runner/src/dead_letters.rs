@@ -103,7 +103,13 @@ pub(crate) async fn settle(
         let outcome = tokio::time::timeout(REDRIVE_TIMEOUT, Box::pin(task::run_once(&task))).await;
         let reason = match outcome {
             Ok(Ok(())) => {
-                let counts = task.stored().await?.unwrap_or_default().work.counts.since(counts);
+                let work = task.stored().await?.unwrap_or_default().work;
+                // The broker keeps the dead letters from this offset on. After a failure, the next redrive moves it.
+                if let Some(position) = work.positions.first() {
+                    let _ =
+                        Box::pin(task.commit_offset(&task.offset_group(), position.offset)).await;
+                }
+                let counts = work.counts.since(counts);
                 total.redriven += letters;
                 total.failed += counts.dead;
                 total.late += counts.late;

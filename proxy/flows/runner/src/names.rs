@@ -33,7 +33,7 @@ pub(crate) fn private_group(identity: &Identity, resets: u32) -> String {
     format!("FLOW_GROUP_{}_{resets}", identity.id)
 }
 
-/// The group that marks dead letters as redriven, on brokers without checkpoints.
+/// The group that marks dead letters as redriven: for their retention, and on brokers without checkpoints.
 pub(crate) fn redrive_group(identity: &Identity) -> String {
     format!("FLOW_REDRIVE_{}", identity.id)
 }

@@ -264,6 +264,12 @@ impl Runner {
         let all: Vec<&String> = topology.brokers().map(|(broker, _)| broker).collect();
         brokers.delete(&all, &names::outbox_topic(&old.identity)).await?;
         brokers.delete(&all, &names::dead_letter_topic(old.plan.name())).await?;
+        let group_name = names::redrive_group(&old.identity);
+        let request = DeleteSubscriptionGroup { group_name, clean_offset: true };
+        for broker in &all {
+            // The group has lost its offsets with the topic, and does no harm.
+            let _ = brokers.backend.ask(broker, &request, Vec::new()).await;
+        }
         let source = &instance.source;
         let identity = &old.identity;
         let mut groups: Vec<String> = (0..=identity.position_resets)

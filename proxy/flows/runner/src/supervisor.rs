@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use backend::Failed;
+use flow::SourceKind;
 use futures_util::future::join;
 use remoting::clock;
 use remoting::process::Shutdown;
@@ -25,7 +27,8 @@ const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
 /// Runs until `stop` is cancelled and the flow's tasks have ended.
 pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Shutdown) {
     if instance.flow.paused {
-        stop.run_until_cancelled(Box::pin(finished::keep(&instance))).await;
+        let keeping = join(Box::pin(finished::keep(&instance)), Box::pin(keep_source(&instance)));
+        stop.run_until_cancelled(keeping).await;
         return stop.cancelled().await;
     }
 
@@ -91,4 +94,33 @@ fn shared_task<'s>(instance: &Instance, spec: &'s Spec) -> SharedTask<'s, Spec> 
         && spec.partition.is_none()
         && !matches!(spec.kind, Kind::Deliver { .. });
     SharedTask { name: spec.key(&instance.flow), home: &spec.home, is_fenced, spec: spec.clone() }
+}
+
+/// Commits the start of a paused flow in each source queue that it has not read since its creation or its last reset.
+/// Brokers keep unread messages only for a reader that they know.
+async fn keep_source(instance: &Arc<Instance>) {
+    let source = &instance.source;
+    let identity = &instance.flow.identity;
+    let attempt = async || -> Result<bool, Failed> {
+        let topology = Topology::discover(instance).await;
+        let mut specs = topology.tasks(&instance.flow);
+        specs.retain(|spec| matches!(spec.kind, Kind::Source { .. }) && spec.partition.is_none());
+
+        let was_reset = identity.position_resets > 0;
+        let group = if was_reset { source.offset_group(identity) } else { source.group.clone() };
+        for queue in specs.iter().map(|spec| &spec.inputs[0]) {
+            if source.cluster.committed(&group, queue).await?.is_none() {
+                let start = source.start(identity, queue).await?;
+                let backend = source.cluster.backend()?;
+                worker::offsets::commit(&backend, &source.group, queue, start.offset).await?;
+            }
+        }
+        Ok(topology.problems.is_empty())
+    };
+
+    // An outside source keeps its own data.
+    let is_outside = matches!(instance.flow.plan.source().kind, SourceKind::Outside);
+    while !is_outside && !Box::pin(attempt()).await.unwrap_or(false) {
+        tokio::time::sleep(DISCOVERY_PERIOD).await;
+    }
 }

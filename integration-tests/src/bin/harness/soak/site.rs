@@ -369,7 +369,7 @@ fn arguments(
         None => (LOG_FILE_BYTES, "tieredStoreFileReservedTime=1"),
     };
     let store = format!(
-        "mappedFileSizeCommitLog={file_bytes} diskSpaceCleanForciblyRatio={CLEANING_PERCENT} fileReservedTime=1"
+        "mappedFileSizeCommitLog={file_bytes} cleanFileForciblyEnable=true diskSpaceCleanForciblyRatio={CLEANING_PERCENT} fileReservedTime=1"
     );
     let tier = archive.map_or_else(String::new, |archive| {
         let archive = archive.display();
