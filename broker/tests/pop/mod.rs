@@ -270,6 +270,8 @@ async fn retention_takes_no_more_of_what_is_held_than_it_deletes() {
     let stage = Stage::new().await;
     stage.topic(2).await;
     let broker = stage.broker.clone();
+    let expiring = [("readerIdleTimeoutMs".to_owned(), "0".to_owned())];
+    broker.config.store(broker.config.load().updated(expiring).unwrap().into());
     let topic = broker.state.topics.get(TOPIC).unwrap();
     stage.send(0, "old", "t").await;
     // The log goes on in another file.
