@@ -209,13 +209,14 @@ fn replicas_keep_the_messages_of_a_popping_group_until_it_has_passed_them() {
     group.until_in_sync(2);
     let mut replica = connect(&third);
     assert_finds(&mut wire, &orders);
-    assert_eq!(min_offset(&mut replica), 0);
+    clean(&mut replica);
+    assert_eq!(ask::status(&mut replica, "keptFiles").unwrap(), 1);
 
     // The filter passes all orders without an acknowledgement.
     pop(&mut wire, "other");
     wait_until("the expiry at the replica", || {
         clean(&mut replica);
-        min_offset(&mut replica) == 3
+        ask::status(&mut replica, "keptFiles").is_err()
     });
 }
 
