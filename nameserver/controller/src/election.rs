@@ -35,6 +35,8 @@
 //!   truncates its log there (`replication::history`).
 //! - A restarted controller has the groups from its Raft log, but no heartbeats. It waits for
 //!   [`crate::liveness::TIMEOUT_MS`] before it takes a master that it has not heard for gone.
+//! - A controller that resumes after a pause has outdated heartbeats. It replaces no master until the
+//!   brokers have had time to send new ones ([`crate::liveness::Liveness::tick`]).
 
 use std::collections::BTreeSet;
 

@@ -10,6 +10,10 @@ pub const TIMEOUT_MS: i64 = 10_000;
 pub const FIXED_EPOCH_MIN: i32 = 1_000_000;
 /// The most brokers whose heartbeats are kept.
 const BEATS_MAX: usize = 100_000;
+/// A controller that has not called [`Liveness::tick`] for longer than this was paused.
+pub const PAUSE_MS: i64 = 1_000;
+/// The longest time for which a controller replaces no master after a pause. It covers a broker's reconnection.
+const CATCH_UP_MS_MAX: i64 = 5_000;
 
 /// The newest epoch and the end of a log. Of two logs of one history, the greater is the more
 /// complete.
@@ -86,9 +90,30 @@ pub struct Liveness {
     heard: BTreeMap<(String, BrokerId), Heard>,
     /// For silent replicas outside the in-sync set: a position that their log cannot exceed.
     limits: HashMap<(String, BrokerId), Position>,
+    /// The time of the last [`Self::tick`].
+    ticked: Option<i64>,
+    /// When the controller will have caught up after its last pause.
+    caught_up: i64,
 }
 
 impl Liveness {
+    /// Notes that the controller runs. Returns the length of the pause that has just ended, if any.
+    pub fn tick(&mut self, now: i64) -> Option<i64> {
+        let pause_ms = now - self.ticked.replace(now)?;
+        if pause_ms <= PAUSE_MS {
+            return None;
+        }
+        // A short pause gets a short time, so that a controller that stalls again and again still replaces a master.
+        self.caught_up = self.caught_up.max(now + (pause_ms / 2).min(CATCH_UP_MS_MAX));
+        Some(pause_ms)
+    }
+
+    /// Whether the controller has just resumed. It then reads old heartbeats, and the ends of connections that brokers
+    /// have given up, in any order. Neither silence nor a closed connection shows that a broker is gone.
+    pub fn is_catching_up(&self, now: i64) -> bool {
+        self.ticked.is_some_and(|ticked| now - ticked > PAUSE_MS || now < self.caught_up)
+    }
+
     /// Records a heartbeat. An id belongs to one process for as long as that process is alive.
     pub fn beat(&mut self, group: &str, id: BrokerId, beat: Heartbeat, now: i64) -> Beat {
         let key = (group.to_owned(), id);
@@ -108,7 +133,7 @@ impl Liveness {
     /// Called after a heartbeat of the group's master. A replica that was silent by then has no
     /// more than the master.
     pub fn note_limits(&mut self, name: &str, group: &Group, now: i64) {
-        let Some(master) = group.master else { return };
+        let Some(master) = group.master.filter(|_| !self.is_catching_up(now)) else { return };
         let leads = |beat: &&Heartbeat| beat.leads(group);
         let Some(position) = self.alive(name, master, now).filter(leads).map(Heartbeat::position)
         else {
@@ -169,15 +194,16 @@ impl Liveness {
     /// `listening_since`.
     pub fn is_gone(&self, group: &str, id: BrokerId, listening_since: i64, now: i64) -> bool {
         match self.heard.get(&(group.to_owned(), id)) {
+            _ if self.is_catching_up(now) => false,
             Some(heard) => !heard.is_alive(now),
             None => now - listening_since > TIMEOUT_MS,
         }
     }
 
-    /// Whether the broker may be running, although this controller has just started and has not
-    /// heard it yet.
+    /// Whether the broker may be running, although this controller has just started or resumed, and has
+    /// not heard it yet.
     pub fn is_expected(&self, group: &str, id: BrokerId, now: i64) -> bool {
-        self.heard_at(group, id).is_none() && !self.is_gone(group, id, 0, now)
+        self.alive(group, id, now).is_none() && !self.is_gone(group, id, 0, now)
     }
 
     /// Marks the brokers of a closed connection as gone, and returns them.
@@ -281,6 +307,57 @@ mod tests {
         liveness.beat("g", 1, beat(8), 6000);
         assert!(liveness.closed(7).is_empty());
         assert!(!liveness.is_gone("g", 1, 0, 6000));
+    }
+
+    #[test]
+    fn after_a_pause_only_a_master_that_stays_silent_is_replaced() {
+        const RESUMED: i64 = 40_000;
+        let group = Group { master: Some(1), epoch: 1, in_sync: [1, 2].into(), ..Group::default() };
+        // The controller reads `m` (an old heartbeat of the master), `x` (the end of its connection) and `s` (a
+        // heartbeat of the slave), and notices the pause at `t`.
+        for backlog in ["t", "st", "ts", "smxt", "tmxs", "mtxsmx", "xstm"] {
+            for is_running in [true, false] {
+                let mut liveness = Liveness::default();
+                liveness.tick(0);
+                liveness.beat("g", 1, beat(1), 0);
+                liveness.beat("g", 2, beat(2), 0);
+
+                for event in backlog.chars() {
+                    match event {
+                        'm' => _ = liveness.beat("g", 1, beat(1), RESUMED),
+                        's' => _ = liveness.beat("g", 2, beat(2), RESUMED),
+                        'x' => _ = liveness.closed(1),
+                        _ => assert_eq!(liveness.tick(RESUMED), Some(RESUMED)),
+                    }
+                    let is_alive = liveness.alive("g", 1, RESUMED).is_some();
+                    assert!(!liveness.lacks_master("g", &group, 0, RESUMED), "{backlog}");
+                    assert!(is_alive || liveness.is_expected("g", 1, RESUMED), "{backlog}");
+                }
+
+                let replaced_at = (RESUMED..RESUMED + 20_000).step_by(500).find(|now| {
+                    liveness.tick(*now);
+                    // The master needs three seconds to connect again.
+                    if is_running && *now >= RESUMED + 3_000 {
+                        liveness.beat("g", 1, beat(9), *now);
+                    }
+                    liveness.lacks_master("g", &group, 0, *now)
+                });
+                let expected = (!is_running).then_some(RESUMED + CATCH_UP_MS_MAX);
+                assert_eq!(replaced_at, expected, "{backlog}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_controller_that_stalls_again_and_again_still_replaces_a_master() {
+        let mut liveness = Liveness::default();
+        liveness.beat("g", 1, beat(1), 0);
+        let mut running = (0..10_000).step_by(100).filter(|now| now % 4_000 < 2_000);
+        let gone_at = running.find(|now| {
+            liveness.tick(*now);
+            liveness.is_gone("g", 1, 0, *now)
+        });
+        assert_eq!(gone_at, Some(5_100));
     }
 
     #[test]

@@ -52,6 +52,8 @@ const A_MOMENT: Duration = Duration::from_millis(5);
 const REPORT_WITHIN_MS: i64 = 2_000;
 /// How often the acknowledged positions are saved while they change.
 const SAVE_PERIOD: Duration = Duration::from_secs(5);
+/// How often the controller notes that it runs. This is well below [`crate::liveness::PAUSE_MS`].
+const TICK_PERIOD: Duration = Duration::from_millis(200);
 
 #[derive(Debug)]
 pub(crate) struct Controller {
@@ -140,6 +142,7 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
     let metrics = Metrics(controller.clone());
     let watching = controller.clone().watch(waiting, shutdown.clone());
     let saving = controller.clone().save_acknowledged(shutdown.clone());
+    let ticking = controller.clone().notice_pauses(shutdown.clone());
     let serving = server.serve(controller, shutdown.clone());
     let of_task = agreement.clone();
     let left = Shutdown::new();
@@ -151,7 +154,7 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
     };
     let task = tokio::spawn(async move {
         let certificates = tls.watch(tls::WATCH_PERIOD, shutdown.clone());
-        tokio::join!(serving, watching, saving, certificates, agreeing);
+        tokio::join!(serving, watching, saving, ticking, certificates, agreeing);
     });
     info!(%address, controllers, "the controller is ready");
     Ok(Running { address, agreement, metrics, task, left })
@@ -227,6 +230,27 @@ impl Controller {
             let since = *led_since.get_or_insert_with(|| self.agreement.now());
             groups.extend(self.without_master(since));
             join_all(groups.iter().map(|group| self.replace(group, since))).await;
+        }
+    }
+
+    async fn notice_pauses(self: Arc<Self>, shutdown: Shutdown) {
+        let mut was_catching_up = false;
+        while !shutdown.is_cancelled() {
+            let (paused, is_catching_up) = {
+                let beats = &mut self.living.lock().beats;
+                let now = self.agreement.now();
+                (beats.tick(now), beats.is_catching_up(now))
+            };
+            if let Some(pause_ms) = paused {
+                warn!(
+                    pause_ms,
+                    "the controller was paused; it replaces no master until it has caught up"
+                );
+            } else if was_catching_up && !is_catching_up {
+                info!("the controller has caught up after its pause");
+            }
+            was_catching_up = is_catching_up;
+            shutdown.run_until_cancelled(tokio::time::sleep(TICK_PERIOD)).await;
         }
     }
 
