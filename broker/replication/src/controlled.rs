@@ -192,6 +192,7 @@ impl Task {
             if !silent {
                 self.beat(now).await;
                 self.report_in_sync().await;
+                self.replace_unlisted_master().await;
             }
             if std::mem::take(&mut self.must_register)
                 && told.run_until_cancelled(self.register()).await.is_none()
@@ -472,6 +473,17 @@ impl Task {
             .inspect_err(|error| warn!(%error, "cannot hand over the master role; this broker remains the master"))
             .ok()?;
         Some(next)
+    }
+
+    /// As a slave whose master has lost the nameservers: asks for a planned switch, which needs this slave to be in sync.
+    async fn replace_unlisted_master(&mut self) {
+        if self.replica.take_unlisted_master() != Some(self.epoch) {
+            return;
+        }
+        warn!("no nameserver lists the master, so clients cannot find it; asking to replace it");
+        if let Err(error) = self.links.designate(self.id).await {
+            info!(%error, "the controllers have not replaced the master");
+        }
     }
 
     /// As master: has the controllers agree on who is in sync, if that has changed.

@@ -117,6 +117,8 @@ struct Now {
     elected: Option<String>,
     /// Why the group has no master, as an explanation for operators.
     waits_for: Option<String>,
+    /// The epoch of a master that no nameserver lists.
+    unlisted_master: Option<i32>,
     /// What it was when the store was open last.
     last: Status,
     /// The last read of the epochs has failed.
@@ -243,6 +245,15 @@ impl Replica {
 
     pub fn set_waits_for(&self, explanation: Option<String>) {
         self.now.lock().waits_for = explanation;
+    }
+
+    /// Reports that clients cannot find the master of this epoch. This replica then asks to replace it.
+    pub fn report_unlisted_master(&self, epoch: i32) {
+        self.now.lock().unlisted_master = Some(epoch);
+    }
+
+    pub(crate) fn take_unlisted_master(&self) -> Option<i32> {
+        self.now.lock().unlisted_master.take()
     }
 
     /// Changes with the role.

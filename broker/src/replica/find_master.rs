@@ -50,7 +50,10 @@ impl MasterFinder {
         let mut stock = StockMaster::default();
         loop {
             let Master { clients, replicas: address } = self.until_found().await;
-            let ended = Box::pin(self.follow(&address, clients, &mut stock, hold, life)).await;
+            let ended = tokio::select! {
+                ended = Box::pin(self.follow(&address, clients, &mut stock, hold, life)) => ended,
+                never = Box::pin(members::watch_master(&self.broker, &self.replica, self.epoch)) => match never {},
+            };
             let role = self.replica.roles().borrow().clone();
             if matches!(role, Role::Follower { connected: true, .. }) {
                 again = AGAIN;

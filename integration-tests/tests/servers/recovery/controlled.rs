@@ -123,6 +123,39 @@ pub(crate) fn master_among(brokers: &[Process]) -> Wire {
 }
 
 #[test]
+fn a_controller_that_resumes_replaces_only_a_master_that_has_died() {
+    let group = Group::new();
+    let mut brokers = group.start_three(&[]);
+    let controller = group.process.as_ref().unwrap();
+    let before = group.until_in_sync(3);
+
+    // The master gives up a connection, whose end the controller reads only later.
+    freeze(&[controller]).unwrap();
+    logs(&brokers[0], "the peer is not responding");
+    controller.resume().unwrap();
+    group.controller_logs("the controller has caught up");
+    assert_eq!(group.until_in_sync(3).master_epoch, before.master_epoch, "{}", controller.said());
+
+    freeze(&[controller]).unwrap();
+    logs(&brokers[1], "the peer is not responding");
+    brokers[0].kill();
+    controller.resume().unwrap();
+    wait_until("a new master", || group.state()?.master_broker_id.filter(|id| *id != 1));
+}
+
+#[test]
+fn a_master_that_no_nameserver_of_its_slave_lists_is_replaced() {
+    let group = Group::new();
+    let settings = [("enableControllerMode", "true"), ("controllerAddr", &group.controller)];
+    let elsewhere = Site::new(&[]);
+    let _first = elsewhere.start("1", &settings);
+    group.until_in_sync(1);
+    let _second = group.start("2");
+    assert_eq!(group.until_in_sync(2).master_broker_id, Some(1));
+    wait_until("a new master", || group.state()?.master_broker_id.filter(|id| *id == 2));
+}
+
+#[test]
 fn a_user_whom_the_controllers_refuse_sees_a_dead_replica() {
     let credentials = access::members().text();
     let signs = ("innerClientAuthenticationCredentials", credentials.as_str());
@@ -140,6 +173,7 @@ fn a_user_whom_the_controllers_refuse_sees_a_dead_replica() {
     group.site.wait_for_states(&["degraded", "dead"]);
     let status = group.site.output(&["status"]);
     assert!(status["findings"].to_string().contains("is not registered"), "{status}");
+    assert!(!status["findings"].to_string().contains("notChecked"), "{status}");
 }
 
 #[test]
