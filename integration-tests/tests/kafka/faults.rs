@@ -1,8 +1,10 @@
 //! Idempotent producers and partition tables while proxies and brokers fail, and while queues move.
 
+use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
 use integration_tests::demo::Demo;
 use integration_tests::image::freeze;
+use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::FetchRequest;
 use rustix::process::{Signal, kill_process};
@@ -40,6 +42,24 @@ fn batches_that_are_repeated_after_the_death_of_a_proxy_are_stored_once() {
         batches.for_each(|it| confirm(&mut client, "t", id, it));
     }
     assert_eq!(client.values("t", 0), numbers(30));
+}
+
+#[test]
+fn a_topic_that_kafka_has_not_used_is_not_unknown_while_its_broker_restarts() {
+    let mut site = Site::cluster(1, 1);
+    let mut client = site.client();
+    retry(|| client.create("used", 1, &[]));
+    let mut holder = site.start_broker(1);
+    site.brokers[0].line(|line| line.find("the list of broker groups has changed")).unwrap();
+    let address = holder.line(|line| cluster::logged_address(line, "broker ready")).unwrap();
+    Wire::connect(address).unwrap().ask(&ask::topic("unused", 1)).unwrap();
+
+    holder.terminate().unwrap();
+    holder.ended().unwrap();
+    assert_eq!(client.leaders("unused"), Err(LeaderNotAvailable));
+
+    site.brokers.push(site.start_broker(1));
+    assert_eq!(retry(|| client.leaders("unused")), [true]);
 }
 
 #[test]

@@ -28,6 +28,7 @@ pub mod tls;
 pub mod unread;
 pub mod unsigned;
 pub mod users;
+pub mod views;
 pub mod workers;
 
 pub use ferromq_socket as socket;

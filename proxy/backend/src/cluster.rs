@@ -27,6 +27,7 @@ use remoting::users::Users;
 use self::connections::Connections;
 pub use self::connections::OtherCluster;
 use self::nameservers::Nameservers;
+pub(crate) use self::nameservers::ask_all;
 use crate::changes::MasterChanges;
 use crate::directory::{BrokerDirectory, Brokers};
 use crate::membership::Membership;

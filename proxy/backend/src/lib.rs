@@ -70,6 +70,14 @@ impl Backend {
         }
     }
 
+    /// Says which brokers are absent. While any are, a topic without a route may still exist.
+    pub async fn outage(&self) -> Option<String> {
+        match self {
+            Self::Cluster(cluster) => Box::pin(cluster.outage()).await,
+            Self::Local(_) => None,
+        }
+    }
+
     /// Returns a topic's configuration from one of its brokers.
     pub async fn topic(&self, topic: &str) -> Result<Option<Arc<TopicConfig>>, Failed> {
         match self {

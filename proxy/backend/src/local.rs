@@ -21,6 +21,7 @@ use remoting::in_process::InProcess;
 use remoting::pool::{Failed, Pool, read_reply, successful};
 use remoting::process::Shutdown;
 use remoting::thread_key::ThreadKey;
+use remoting::views::Views;
 use tokio::sync::mpsc;
 
 use super::append::{self, AppendError, Appended, Condition, CopyEntry};
@@ -28,6 +29,7 @@ use super::calls::{
     ANSWER_TIMEOUT, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
 };
 use super::cancellation::Cancellation;
+use super::cluster::ask_all;
 use super::commands::{popped, popped_lite, pulled, send_command, stored};
 use super::route::Route;
 use crate::handle::Handle;
@@ -86,6 +88,7 @@ pub struct Local {
     /// One connection per sending thread. Waking another thread would cost more than storing the
     /// message.
     senders: Mutex<HashMap<ThreadKey, InProcess>>,
+    views: Views,
     shutdown: Shutdown,
 }
 
@@ -103,10 +106,9 @@ impl Local {
         shutdown: Shutdown,
     ) -> (Self, mpsc::Receiver<Command<'static>>) {
         let (connection, requests) = broker.connect(shutdown.clone());
-        (
-            Self { name: broker.name(), broker, connection, senders: Mutex::default(), shutdown },
-            requests,
-        )
+        let name = broker.name();
+        let views = Views::default();
+        (Self { name, broker, connection, senders: Mutex::default(), views, shutdown }, requests)
     }
 
     /// Returns the current thread's connection. No client registers on it, so the broker sends no
@@ -287,12 +289,16 @@ impl Local {
         self.forward(self.broker.pool().signed(command)).await
     }
 
-    /// Sends a request unchanged to the broker's nameservers, until one responds.
+    /// Sends a request unchanged to the broker's nameservers.
     pub(super) async fn forward(
         &self,
         command: Command<'static>,
     ) -> Result<Command<'static>, Failed> {
         let addresses = self.broker.nameservers();
+        if Views::merges(command.code) && !addresses.is_empty() {
+            return Box::pin(ask_all(&self.views, self.broker.pool(), &addresses, command)).await;
+        }
+
         let mut failure =
             refused(ReplyCode::SystemError, "the broker has no nameserver configured");
 

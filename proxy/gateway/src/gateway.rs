@@ -177,9 +177,18 @@ impl Gateway {
 
     /// The route of a topic. Fails with the client's error code if the topic does not exist.
     pub async fn route(&self, topic: &str) -> Result<Arc<Route>, Failure> {
-        let route = self.backend.route(topic).await?;
-        route.ok_or_else(|| {
-            Failure::new(Code::TopicNotFound, format!("the topic `{topic}` does not exist"))
+        if let Some(route) = self.backend.route(topic).await? {
+            return Ok(route);
+        }
+
+        Err(match Box::pin(self.backend.outage()).await {
+            Some(outage) => {
+                let message = format!("cannot look up the topic `{topic}`: {outage}; try again");
+                Failure::new(Code::InternalServerError, message)
+            }
+            None => {
+                Failure::new(Code::TopicNotFound, format!("the topic `{topic}` does not exist"))
+            }
         })
     }
 

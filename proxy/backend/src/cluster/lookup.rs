@@ -176,6 +176,16 @@ impl Cluster {
             return;
         }
 
+        let known = self.known_groups(table).await;
+        for name in &unlisted {
+            if known.groups.get(name).is_some_and(|group| group.has_left()) {
+                self.directory.lock().remove(name);
+            }
+        }
+    }
+
+    /// The broker groups that the masters in `table` know, whether or not they run.
+    async fn known_groups(&self, table: &Brokers) -> KnownGroups {
         let code = RequestCode::GetKnownGroups.to_wire();
         let mut calls = Vec::new();
         for address in table.values().filter_map(master_of) {
@@ -184,15 +194,31 @@ impl Cluster {
             calls.push(tokio::time::timeout(KNOWN_GROUPS_TIMEOUT, call));
         }
 
+        let mut known = KnownGroups::default();
         for reply in join_all(calls).await.into_iter().flatten().flatten() {
-            let known =
-                successful(reply).and_then(|reply| read::<KnownGroups>(&reply)).unwrap_or_default();
-            for name in &unlisted {
-                if known.groups.get(name).is_some_and(|group| group.has_left()) {
-                    self.directory.lock().remove(name);
-                }
-            }
+            let list = successful(reply).and_then(|reply| read::<KnownGroups>(&reply));
+            known.merge(&list.unwrap_or_default());
         }
+        known
+    }
+
+    /// Says which brokers are absent, and may have a topic that has no route.
+    pub(crate) async fn outage(&self) -> Option<String> {
+        let table = self.listed_brokers().await.ok()??;
+        let own = self.membership.own();
+        if !table.values().any(|group| self.membership.includes(group)) {
+            return Some("no broker is registered with the nameservers".to_owned());
+        }
+
+        let mut known = self.known_groups(&table).await;
+        let broker_addr_table = table.clone();
+        known.add_registered(&ClusterInfo { broker_addr_table, ..ClusterInfo::default() });
+        let (name, _) = known.groups.iter().find(|(name, group)| {
+            !group.has_left()
+                && own.is_none_or(|own| own == group.cluster)
+                && table.get(*name).and_then(master_of).is_none()
+        })?;
+        Some(format!("the broker group {name} has no master"))
     }
 
     /// Returns `None` if the credentials for another cluster allow only the use of topics, or if
@@ -358,8 +384,7 @@ impl Cluster {
         self.forward(self.connections.shared.signed(command)).await
     }
 
-    /// Sends a request unchanged to the nameserver that responded last, then to the others until
-    /// one has the data.
+    /// Sends a request unchanged to the nameservers. It is refused only if none has the data.
     pub(crate) async fn forward(
         &self,
         command: Command<'static>,

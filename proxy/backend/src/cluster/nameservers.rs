@@ -1,4 +1,4 @@
-//! Asks the nameservers of a cluster in turn, beginning with the one that answered last.
+//! Asks the nameservers of a cluster: all of them for routes and brokers, and otherwise one after the other.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -10,7 +10,8 @@ use protocol::json;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::peer::CallError;
-use remoting::pool::{Failed, successful};
+use remoting::pool::{Failed, Pool, successful};
+use remoting::views::{Call, Views};
 
 use super::connections::Connections;
 use crate::calls::{ANSWER_TIMEOUT, refused};
@@ -28,6 +29,7 @@ pub(super) struct Nameservers {
     is_proxied: bool,
     /// Set when a request through one of these proxies has failed.
     is_proxy_doubted: AtomicBool,
+    views: Views,
 }
 
 impl Nameservers {
@@ -37,6 +39,7 @@ impl Nameservers {
             answered: AtomicUsize::new(0),
             is_proxied: false,
             is_proxy_doubted: AtomicBool::new(false),
+            views: Views::default(),
         }
     }
 
@@ -68,7 +71,7 @@ impl Nameservers {
         self.addresses.get(self.answered.load(Ordering::Relaxed)).map(String::as_str)
     }
 
-    /// Sends a request unchanged to one nameserver after the other, until one has the data.
+    /// Sends a request unchanged to the nameservers. It is refused only if none has the data.
     pub(super) async fn forward(
         &self,
         connections: &Connections,
@@ -81,6 +84,11 @@ impl Nameservers {
             Some(_) => self.addresses.clone(),
             None => connections.shared.names.current(&self.addresses),
         };
+
+        // A proxy has merged the views of its nameservers already.
+        if Views::merges(command.code) && !self.is_proxied {
+            return Box::pin(ask_all(&self.views, &connections.shared, &addresses, command)).await;
+        }
 
         let count = addresses.len();
         let mut empty = None;
@@ -106,6 +114,28 @@ impl Nameservers {
         let (index, reply) = empty.ok_or(failure)?;
         self.answered.store(index, Ordering::Relaxed);
         successful(reply)
+    }
+}
+
+/// Sends a request for a route or the broker table unchanged to all nameservers, and merges their
+/// answers.
+pub(crate) async fn ask_all(
+    views: &Views,
+    pool: &Pool,
+    addresses: &[String],
+    command: Command<'static>,
+) -> Result<Command<'static>, Failed> {
+    let mut calls: Vec<Call<'_, CallError>> = Vec::new();
+    for address in addresses {
+        calls.push((address, Box::pin(pool.forward(address, command.clone(), ANSWER_TIMEOUT))));
+    }
+
+    match views.merged(command.code, calls).await {
+        Ok(reply) => successful(reply),
+        Err(mut errors) => Err(match errors.pop() {
+            Some(error) => error.into(),
+            None => refused(ReplyCode::SystemError, "no nameserver is configured"),
+        }),
     }
 }
 

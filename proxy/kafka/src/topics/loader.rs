@@ -110,17 +110,22 @@ impl Loader {
     /// Returns `None` if the topic does not exist, or if Kafka's clients cannot use it.
     pub(crate) async fn load(&self, name: &str) -> Result<Option<Topic>, Refusal> {
         let (first, other) = names::stored(name)?;
+        let mut doubt = None;
         for stored in [Some(first), other].into_iter().flatten() {
             for attempt in 1.. {
                 match Box::pin(self.load_stored(&stored)).await? {
                     Loaded::Topic(topic) => return Ok(Some(*topic)),
                     Loaded::Missing => break,
+                    Loaded::Unknown(refusal) => {
+                        doubt = Some(refusal);
+                        break;
+                    }
                     Loaded::Conflict if attempt < ATTEMPTS_MAX => {}
                     Loaded::Conflict => return Err(PutError::Conflict.into()),
                 }
             }
         }
-        Ok(None)
+        doubt.map_or(Ok(None), Err)
     }
 
     async fn load_stored(&self, stored: &str) -> Result<Loaded, Refusal> {
@@ -292,10 +297,12 @@ impl Loader {
         groups: &Groups,
     ) -> Result<Loaded, Refusal> {
         let Some(record) = record else {
+            let Err(refusal) = require_masters(groups) else { return Ok(Loaded::Missing) };
+            // Without the records, not even the other stored name can be looked up.
             if !self.store.exists().await? {
-                require_masters(groups)?;
+                return Err(refusal);
             }
-            return Ok(Loaded::Missing);
+            return Ok(Loaded::Unknown(refusal));
         };
 
         let config = TopicConfig { topic_name: stored.to_owned(), ..TopicConfig::default() };
@@ -350,6 +357,8 @@ fn holders(record: &TopicRecord) -> impl Iterator<Item = &String> {
 enum Loaded {
     Topic(Box<Topic>),
     Missing,
+    /// No Kafka client has used the topic, and a group that is down may have it.
+    Unknown(Refusal),
     /// Another proxy has changed the record.
     Conflict,
 }
