@@ -100,6 +100,7 @@ pub fn health(context: &Context<'_>) -> Outcome {
         lagging_replicas: broker.leader.get().into_iter().flat_map(|it| it.lagging()).collect(),
         delayed: broker.timers.count(&broker.state.timers),
         proxies: reports.iter().take(FINDINGS_MAX).map(|(report, _)| summary(report)).collect(),
+        silent_proxies: broker.history.proxies.silent(),
     })
 }
 

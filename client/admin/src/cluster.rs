@@ -13,21 +13,27 @@ use protocol::header::route::GetRouteInfo;
 use protocol::perm;
 use protocol::reply::ReplyCode;
 use protocol::request::{Request, RequestCode};
-use protocol::{json, name};
+use protocol::{internal, json, name};
+use remoting::clock;
 use remoting::peer::CallError;
 use remoting::pool::{self, Pool};
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
+use remoting::views::{Call, Views};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, MissingBroker, NO_BROKER};
 use crate::scope::Scope;
+use crate::silence::Silences;
 
 /// The nameserver address to use when none is configured.
 pub const DEFAULT_NAMESERVER: &str = "127.0.0.1:9876";
 /// The default timeout of one request, the same as in the stock tools.
 pub const TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a check of the cluster waits for one server in all. Nameservers and brokers are asked together, and then
+/// controllers and proxies, so servers that hang cost about twice this time.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(2500);
 
 /// A client for the nameservers and brokers of one cluster.
 #[derive(Debug, Clone)]
@@ -40,6 +46,9 @@ pub struct Cluster {
     pub timeout: Duration,
     pub scope: Scope,
     pool: Arc<Pool>,
+    views: Arc<Views>,
+    /// Set for the client of one check; see [`Cluster::for_check`].
+    silences: Option<Arc<Silences>>,
     credentials: Option<Credentials>,
     tls: Option<Connector>,
 }
@@ -131,6 +140,8 @@ impl Cluster {
             timeout,
             scope,
             pool,
+            views: Arc::default(),
+            silences: None,
             credentials,
             tls,
         })
@@ -153,6 +164,17 @@ impl Cluster {
     /// A client with a different timeout for each request.
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         Self { timeout, ..self.clone() }
+    }
+
+    /// A client for one check of the cluster. It and its clones wait for a server that hangs only once.
+    pub fn for_check(&self) -> Self {
+        let silences = self.silences.clone().or_else(|| Some(Arc::new(Silences::new(SILENCE_MAX))));
+        Self { silences, ..self.clone() }
+    }
+
+    /// A client that outlives a check, and gives each request its whole timeout.
+    pub(crate) fn after_check(&self) -> Self {
+        Self { silences: None, ..self.clone() }
     }
 
     /// A client for other clusters of the same nameservers.
@@ -197,10 +219,33 @@ impl Cluster {
         if let Some(credentials) = &self.credentials {
             credentials.sign(&mut request);
         }
-        self.pool.call(address, request, timeout).await.map_err(|error| match error {
+        let result = match &self.silences {
+            Some(silences) => {
+                Box::pin(self.call_briefly(silences, address, request, timeout)).await?
+            }
+            None => self.pool.call(address, request, timeout).await,
+        };
+        result.map_err(|error| match error {
             CallError::Closed(_) if self.tls.is_none() => Error::ClosedWithoutTls(error),
             error => error.into(),
         })
+    }
+
+    /// Fails when the server has been silent for too long, and otherwise returns the result of the call.
+    async fn call_briefly(
+        &self,
+        silences: &Silences,
+        address: &str,
+        request: Command<'static>,
+        timeout: Duration,
+    ) -> Result<Result<Command<'static>, CallError>, Error> {
+        let wait = silences.ask(address, clock::instant());
+        let result = tokio::time::timeout(wait, self.pool.call(address, request, timeout)).await;
+        if matches!(result, Ok(Ok(_))) {
+            silences.answered(address);
+        }
+        let limit = silences.limit;
+        result.map_err(|_| Error::Unavailable(format!("{address} did not answer within {limit:?}")))
     }
 
     /// Sends a typed request. Returns the decoded reply header and the whole reply.
@@ -289,22 +334,72 @@ impl Cluster {
         Err(last.expect("a cluster has a nameserver"))
     }
 
-    /// Like [`Self::ask_nameserver`], for a request that has no header fields.
-    pub async fn plain_nameserver(&self, code: RequestCode) -> Result<Command<'static>, Error> {
-        let mut last = None;
-        for nameserver in self.nameservers.iter().chain(&self.expanded) {
-            match self.plain(nameserver, code, Vec::new()).await {
-                Err(error) if error.kind() == ErrorKind::Unreachable => last = Some(error),
-                answered => return answered,
-            }
+    /// The nameservers that are known without waiting for the resolver.
+    fn current_nameservers(&self) -> Vec<String> {
+        if self.is_resolved {
+            return self.nameservers.clone();
         }
-        Err(last.expect("a cluster has a nameserver"))
+        self.pool.names.current(&self.nameservers)
     }
 
-    /// The clusters and brokers in the scope that are registered with the nameserver.
+    fn calls<'a>(&'a self, to: &'a [String], request: &Command<'static>) -> Vec<Call<'a, Error>> {
+        let mut calls: Vec<Call<'a, Error>> = Vec::new();
+        for address in to {
+            calls.push((address, Box::pin(self.call(address, request.clone()))));
+        }
+        calls
+    }
+
+    /// Asks all nameservers for a route or for the broker table, and merges their answers.
+    async fn merged_view(&self, request: Command<'static>) -> Result<Command<'static>, Error> {
+        let code = request.code;
+        let addresses = self.current_nameservers();
+        let mut merged = self.views.merged(code, self.calls(&addresses, &request)).await;
+        if merged.is_err() && !self.expanded.is_empty() {
+            let again = self.views.merged(code, self.calls(&self.expanded, &request)).await;
+            merged = again.or(merged);
+        }
+
+        let reply = merged.map_err(|errors| match &errors[..] {
+            [only] | [only @ Error::ClosedWithoutTls(_), ..] => only.clone(),
+            all => Error::Unavailable(Vec::from_iter(all.iter().map(Error::to_string)).join("; ")),
+        })?;
+        pool::successful(reply).map_err(|failed| Error::of(&addresses.join(";"), code, failed))
+    }
+
+    /// The nameservers from which all topics can be listed: the one that knows the most masters, and each that knows
+    /// a further one. Returns all nameservers if none lists its brokers.
+    pub(crate) async fn informed_nameservers(&self) -> Vec<String> {
+        let addresses = self.current_nameservers();
+        if addresses.len() < 2 {
+            return addresses;
+        }
+
+        let code = RequestCode::GetBrokerClusterInfo.to_wire();
+        let calls = self.calls(&addresses, &Command::request(code, &Empty {}));
+        let mut views = Vec::new();
+        for (address, result) in addresses.iter().zip(self.views.gather(code, calls).await) {
+            let Some(Ok(reply)) = result else { continue };
+            // A user who may list the topics need not have the permission to list the brokers.
+            let groups = body::<ClusterInfo>(&reply).unwrap_or_default().broker_addr_table;
+            let masters = groups.values().filter_map(Master::of).map(|master| master.name);
+            views.push((address.clone(), BTreeSet::from_iter(masters)));
+        }
+        views.sort_by_key(|(_, masters)| std::cmp::Reverse(masters.len()));
+
+        let mut known = BTreeSet::new();
+        views.retain(|(_, masters)| {
+            let adds = known.is_empty() || !masters.is_subset(&known);
+            known.extend(masters.iter().cloned());
+            adds
+        });
+        if views.is_empty() { addresses } else { views.into_iter().map(|it| it.0).collect() }
+    }
+
+    /// The clusters and brokers in the scope that are registered with any nameserver.
     pub async fn info(&self) -> Result<ClusterInfo, Error> {
-        let mut info: ClusterInfo =
-            body(&self.plain_nameserver(RequestCode::GetBrokerClusterInfo).await?)?;
+        let request = Command::request(RequestCode::GetBrokerClusterInfo.to_wire(), &Empty {});
+        let mut info: ClusterInfo = body(&Box::pin(self.merged_view(request)).await?)?;
         self.scope.observe(info.broker_addr_table.values().map(|it| it.cluster.as_str()));
         if self.scope.is_undecided() {
             Box::pin(self.find_substitute(&info)).await;
@@ -347,17 +442,10 @@ impl Cluster {
         if masters.is_empty() { Err(self.no_master()) } else { Ok(masters) }
     }
 
-    /// The names of the broker groups that have only replicas.
-    pub(crate) async fn groups_without_master(&self) -> Result<Vec<String>, Error> {
-        let mut groups = self.info().await?.broker_addr_table;
-        groups.retain(|_, group| !group.broker_addrs.contains_key(&0));
-        Ok(groups.into_keys().collect())
-    }
-
     pub(crate) fn no_master(&self) -> Error {
         let of_cluster = self.scope.name().map(|it| format!(" of the cluster `{it}`"));
         let of_cluster = of_cluster.unwrap_or_default();
-        Error::NotFound(format!(
+        Error::Unavailable(format!(
             "the nameserver {} knows no broker that is a master{of_cluster}",
             self.nameservers.join(";")
         ))
@@ -365,9 +453,46 @@ impl Cluster {
 
     /// The route of a topic: its brokers in the scope and their queues.
     pub async fn route(&self, topic: &str) -> Result<TopicRouteData, Error> {
-        let request =
+        let route = self.registered_route(topic).await;
+        // The topics that servers create on demand are often absent, and callers expect that.
+        let is_on_demand = topic.starts_with('%')
+            || name::is_system_topic(topic)
+            || internal::is_of_proxies(topic);
+        if !is_on_demand && route.as_ref().is_err_and(|error| error.is(ReplyCode::TopicNotExist)) {
+            self.confirm_absence(topic).await?;
+        }
+        route
+    }
+
+    /// Fails if a topic that has no route may still exist, because nameservers forget the topics of a stopped broker.
+    pub async fn confirm_absence(&self, topic: &str) -> Result<(), Error> {
+        let Some(reason) = self.outage().await? else { return Ok(()) };
+        Err(Error::NoRoute { topic: topic.to_owned(), reason })
+    }
+
+    /// Says which brokers are absent, if any are.
+    pub(crate) async fn outage(&self) -> Result<Option<String>, Error> {
+        let groups = match Box::pin(self.known_info()).await {
+            // A user of a topic need not have the permission to list the brokers.
+            Err(error) if error.kind() != ErrorKind::Unreachable => return Ok(None),
+            info => info?.broker_addr_table,
+        };
+        Ok(match groups.values().find(|group| Master::of(group).is_none()) {
+            Some(group) => Some(Error::from(MissingBroker::without_master(group)).to_string()),
+            None => groups.is_empty().then(|| NO_BROKER.to_owned()),
+        })
+    }
+
+    /// The error for a topic that has no route.
+    pub(crate) async fn missing_topic(&self, topic: &str) -> Error {
+        self.confirm_absence(topic).await.err().unwrap_or_else(|| Error::no_such("topic", topic))
+    }
+
+    async fn registered_route(&self, topic: &str) -> Result<TopicRouteData, Error> {
+        let header =
             GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
-        let mut route: TopicRouteData = body(&self.ask_nameserver(&request).await?.1)?;
+        let request = Command::request(GetRouteInfo::CODE.to_wire(), &header);
+        let mut route: TopicRouteData = body(&Box::pin(self.merged_view(request)).await?)?;
         self.scope.observe(route.broker_datas.iter().map(|it| it.cluster.as_str()));
         if self.scope.is_undecided() {
             Box::pin(self.info()).await?;
@@ -380,9 +505,9 @@ impl Cluster {
         Ok(route)
     }
 
-    /// The route of a topic, or `None` if no broker has the topic.
+    /// The route of a topic, or `None` if no registered broker has the topic.
     pub async fn route_if_any(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
-        match self.route(topic).await {
+        match self.registered_route(topic).await {
             Err(error) if error.is(ReplyCode::TopicNotExist) => Ok(None),
             route => route.map(Some),
         }
@@ -394,15 +519,10 @@ impl Cluster {
         if let Some(route) = self.route_if_any(topic).await? {
             return Ok((route, false));
         }
+        // The topic of a broker that restarts must not be created on the others.
+        self.confirm_absence(topic).await?;
         let template = self.route_if_any(name::DEFAULT_TOPIC).await?;
-        if let Some(template) = template {
-            return Ok((template, true));
-        }
-        let topic = topic.to_owned();
-        Err(match self.groups_without_master().await.unwrap_or_default().into_iter().next() {
-            Some(broker) => Error::NoRoute { topic, broker },
-            None => Error::NoAutoCreation(topic),
-        })
+        Ok((template.ok_or_else(|| Error::NoAutoCreation(topic.to_owned()))?, true))
     }
 }
 

@@ -6,6 +6,9 @@ mod events;
 mod finding;
 mod groups;
 mod mirrors;
+mod nameservers;
+mod proxies;
+mod reach;
 mod readers;
 mod replicas;
 mod retention;
@@ -14,13 +17,11 @@ mod trust;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use protocol::body::{BrokerData, ClusterInfo};
 use protocol::perm;
-use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
 use remoting::pool::host_of;
@@ -28,16 +29,16 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Master};
 use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::masters::{MissingBroker, QUERY_TIMEOUT, ask_each};
-use crate::scope::Scope;
 use crate::text::counted;
 pub use events::flow_finding;
 use finding::FindingCode as Code;
 pub use finding::{Finding, FindingCode, Remedy, Severity};
 pub use mirrors::mirror_finding;
+use reach::{failed, is_local, is_waiting};
 pub use trust::unverified_sides;
 
 /// The result of all checks.
@@ -100,37 +101,61 @@ impl BrokerReport {
 }
 
 impl Admin {
-    /// Checks nameservers, brokers, controllers, consumer groups and event targets. The most severe findings come first.
+    /// Checks the servers, consumer groups and event targets. The most severe findings come first.
     pub async fn doctor(&self) -> Vec<Finding> {
-        Box::pin(self.check(&self.cluster, true)).await.findings
+        Box::pin(self.for_check().check(true)).await.findings
     }
 
-    /// Runs the checks of [`Self::doctor`] with short timeouts, for a page that waits for them.
+    /// Runs the checks of [`Self::doctor`] without the slow ones of stock servers, for a page that waits for them.
     pub async fn checkup(&self) -> Checkup {
-        Box::pin(self.check(&self.cluster.with_timeout(QUERY_TIMEOUT), false)).await
+        Box::pin(self.for_check().check(false)).await
     }
 
     /// Stock servers need a request for each group and a TLS handshake. Only a thorough check makes all of them.
-    async fn check(&self, cluster: &Cluster, is_thorough: bool) -> Checkup {
-        let stock_time = if is_thorough { Duration::MAX } else { QUERY_TIMEOUT };
+    async fn check(&self, is_thorough: bool) -> Checkup {
+        let cluster = self.cluster();
         let reader = certificates::Reader { cluster, shakes_hands: is_thorough };
+        // The checks of the brokers do not wait for a nameserver that hangs.
+        let (mut findings, of_clocks, mut used, (mut checkup, of_others)) = tokio::join!(
+            Box::pin(nameservers::check(cluster)),
+            Box::pin(clocks::of_nameservers(cluster)),
+            Box::pin(reader.of_nameservers()),
+            Box::pin(self.check_brokers(reader, is_thorough))
+        );
+
+        used.extend(of_others);
+        findings.extend(of_clocks.into_iter().chain(checkup.findings));
+        findings.extend(certificates::findings(used, clock::now_ms()));
+        findings.sort_by_key(|it| std::cmp::Reverse(it.severity));
+        checkup.findings = findings;
+        checkup
+    }
+
+    /// Checks the brokers, and the controllers and proxies that they name. Also returns the certificates of all these.
+    async fn check_brokers(
+        &self,
+        reader: certificates::Reader<'_>,
+        is_thorough: bool,
+    ) -> (Checkup, certificates::Used) {
+        let cluster = reader.cluster;
+        let stock_time = if is_thorough { Duration::MAX } else { QUERY_TIMEOUT };
         let mut checkup = Checkup::default();
         let findings = &mut checkup.findings;
-        let (info, mut used, of_clocks) = tokio::join!(
-            Box::pin(nameservers(cluster, findings)),
-            Box::pin(reader.of_nameservers()),
-            Box::pin(clocks::of_nameservers(cluster))
-        );
-        findings.extend(of_clocks);
+        // A failure of the nameservers has its own finding.
+        let info = Box::pin(cluster.info()).await.unwrap_or_default();
         // Without a nameserver, the list of broker groups cannot be read either.
         let info =
             if info.broker_addr_table.is_empty() { info } else { cluster.with_missing(info).await };
-        let health =
-            ask_each(&info, |master| async move { cluster.health_at(&master.address).await });
+        let health = async {
+            let ask = |master: Master| async move { cluster.health_at(&master.address).await };
+            let health = ask_each(&info, ask).await;
+            let of_proxies = Box::pin(proxies::check(cluster, &health.found)).await;
+            (health, of_proxies)
+        };
         let (
             (reports, of_controllers),
             of_brokers,
-            health,
+            (health, of_proxies),
             mut closed,
             rules,
             of_groups,
@@ -168,14 +193,11 @@ impl Admin {
             replicas::add_lagging(broker, it, findings);
         }
         findings.extend(events::failing_targets(&health));
-        findings.extend(clocks::of_proxies(&health));
-        used.extend([of_controllers, of_brokers, certificates::of_proxies(&health)].concat());
-        findings.extend(certificates::findings(used, clock::now_ms()));
+        findings.extend(of_proxies.into_iter().chain(clocks::of_proxies(&health)));
         checkup.bus_dead_letters = events::dead_letters(&health, findings);
-        findings.sort_by_key(|it| std::cmp::Reverse(it.severity));
         checkup.delayed = health.iter().map(|(_, it)| it.delayed).reduce(|sum, it| sum + it);
         checkup.brokers = conditions(&info, &reports, findings);
-        checkup
+        (checkup, [of_controllers, of_brokers, certificates::of_proxies(&health)].concat())
     }
 }
 
@@ -280,104 +302,6 @@ fn conditions(
     all
 }
 
-/// Checks that every nameserver answers, and that all know the same brokers. Returns the longest list of brokers.
-async fn nameservers(cluster: &Cluster, findings: &mut Vec<Finding>) -> ClusterInfo {
-    let mut known = Vec::new();
-    let ask = |address: String| async move {
-        let started = clock::instant();
-        let info = cluster.only(&address).info().await;
-        (address, info, started.elapsed().as_millis())
-    };
-    let calls: Vec<_> = cluster.all_nameservers().await.into_iter().map(ask).collect();
-    for (address, info, ms) in join_all(calls).await {
-        let subject = format!("nameserver {address}");
-        match info {
-            Ok(info) => {
-                let groups = info.broker_addr_table.len();
-                findings.push(Finding::ok(
-                    subject,
-                    format!("the nameserver answers in {ms} ms; number of broker groups it knows: {groups}"),
-                ));
-                known.push((address, info));
-            }
-            Err(error) => {
-                let advice = "start the nameserver, or remove its address from the configuration of clients and brokers";
-                let values = json!({"address": address, "error": error.to_string()});
-                findings.push(
-                    failed(subject, error.to_string(), &error, advice)
-                        .coded(Code::NameserverUnreachable, values),
-                );
-            }
-        }
-    }
-    findings.extend(Box::pin(replicas::two_masters(cluster, &known)).await);
-    // A nameserver that has just started knows no brokers yet.
-    known.sort_by_key(|(_, it)| std::cmp::Reverse(it.broker_addr_table.len()));
-    let Some((first, info)) = known.first().cloned() else { return ClusterInfo::default() };
-    let names =
-        |info: &ClusterInfo| info.broker_addr_table.keys().cloned().collect::<BTreeSet<_>>();
-    for (address, other) in &known[1..] {
-        let missing: Vec<_> = names(&info).symmetric_difference(&names(other)).cloned().collect();
-        if !missing.is_empty() {
-            let advice = "list all nameservers in every broker's `namesrvAddr`";
-            let message = format!(
-                "the nameservers {first} and {address} disagree: only one knows the brokers {}",
-                missing.join(", ")
-            );
-            let values = json!({"address": first, "other": address, "brokers": missing.join(", ")});
-            findings.push(
-                Finding::problem("nameservers", message, advice)
-                    .coded(Code::NameserversDisagree, values),
-            );
-        }
-    }
-    if info.broker_addr_table.is_empty() {
-        findings.push(no_brokers(cluster).await);
-    }
-    info
-}
-
-async fn no_brokers(cluster: &Cluster) -> Finding {
-    if let Some(name) = cluster.scope.name()
-        && let Ok(all) = cluster.with_scope(Scope::All).info().await
-        && !all.broker_addr_table.is_empty()
-    {
-        let others = Vec::from_iter(all.cluster_addr_table.into_keys()).join(", ");
-        let message =
-            format!("no broker of the cluster {name} is registered, only brokers of {others}");
-        let advice = "start the brokers of the cluster, or correct its name; a proxy takes the name from `rocketMQClusterName`";
-        let values = json!({"cluster": name, "others": others});
-        return Finding::problem("cluster", message, advice).coded(Code::NoBrokers, values);
-    }
-    let advice = "start a broker with `namesrvAddr` set to this nameserver";
-    Finding::problem("cluster", "no broker is registered", advice).coded(Code::NoBrokers, json!({}))
-}
-
-/// The finding for a server whose request failed. `fallback` is the advice if the error suggests none.
-fn failed(subject: String, message: String, error: &Error, fallback: &str) -> Finding {
-    let (advice, remedy) = match error {
-        _ if error.kind() == ErrorKind::PermissionDenied => (
-            "use the credentials of an administrator, who may inspect the whole cluster",
-            Some(Remedy::UseAdminCredentials),
-        ),
-        _ if is_waiting(error) => (
-            "start the brokers named in the error message, or follow its instructions to stop waiting for them; until then the group has no master",
-            None,
-        ),
-        _ if error.to_string().contains("certificate expired") => {
-            ("renew the server's certificate; it reloads the file without a restart", None)
-        }
-        Error::ClosedWithoutTls(_) => ("connect with TLS", Some(Remedy::UseTls)),
-        _ => (fallback, None),
-    };
-    Finding { remedy, ..Finding::problem(subject, message, advice) }
-}
-
-/// Whether a broker refused a request because it has no role yet. The error names the replicas that it waits for.
-fn is_waiting(error: &Error) -> bool {
-    error.is(ReplyCode::ServiceNotAvailable)
-}
-
 /// Queries a broker at the address that it advertises to clients.
 async fn dial(cluster: &Cluster, broker: &BrokerData, id: i64) -> (Finding, Option<BrokerReport>) {
     let name = broker.broker_name.clone();
@@ -438,10 +362,6 @@ async fn dial(cluster: &Cluster, broker: &BrokerData, id: i64) -> (Finding, Opti
             (failed(subject, message, &error, advice).coded(Code::BrokerUnreachable, values), None)
         }
     }
-}
-
-fn is_local(host: &str) -> bool {
-    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
 fn disk_percent(report: &BrokerReport) -> Option<f64> {
@@ -620,7 +540,7 @@ async fn controllers(cluster: &Cluster, reports: &[BrokerReport]) -> Vec<Finding
             // A rejection shows that the controller is running; it may accept only the cluster's internal user.
             Ok(Ok(_) | Err(Error::Refused { .. })) => Finding::ok(subject, "answers"),
             _ => {
-                let advice = "start the controller, because failover needs a majority of the controllers; ignore this warning if only brokers are allowed to reach the controller";
+                let advice = "start the controller, because failover needs a majority of the controllers; if only brokers may reach it, run the check on a broker's machine";
                 Finding::warning(subject, "the controller cannot be reached from this machine", advice)
                     .coded(Code::ControllerUnreachable, json!({"address": address}))
             }

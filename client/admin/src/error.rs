@@ -9,6 +9,8 @@ use remoting::pool::Failed;
 use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 
+pub(crate) const NO_BROKER: &str = "no broker is registered with the nameservers";
+
 /// Why an operation failed. It is serialized as its message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -36,8 +38,12 @@ pub enum Error {
     NoSuch { kind: String, name: String },
     #[error("{0}")]
     NotFound(String),
-    #[error("the topic `{topic}` has no route, and the broker group {broker} has no master")]
-    NoRoute { topic: String, broker: String },
+    /// The topic may exist on brokers that are not available.
+    #[error("cannot look up the topic `{topic}`: {reason}")]
+    NoRoute { topic: String, reason: String },
+    /// The servers that an operation needs are not running or do not answer.
+    #[error("{0}")]
+    Unavailable(String),
     #[error("the topic `{0}` does not exist, and no broker creates topics automatically")]
     NoAutoCreation(String),
     #[error("no master broker has the address {0}")]
@@ -76,14 +82,15 @@ impl Error {
                 Some(ReplyCode::GoAway) => ErrorKind::Unreachable,
                 _ => ErrorKind::Other,
             },
-            Self::Call(_) | Self::ClosedWithoutTls(_) | Self::BrokerUnavailable { .. } => {
-                ErrorKind::Unreachable
-            }
+            Self::Call(_)
+            | Self::ClosedWithoutTls(_)
+            | Self::NoRoute { .. }
+            | Self::Unavailable(_)
+            | Self::BrokerUnavailable { .. } => ErrorKind::Unreachable,
             Self::NoNameserver | Self::Invalid(_) | Self::SeveralClusters(_) => ErrorKind::Invalid,
             Self::AlreadyExists { .. } => ErrorKind::AlreadyExists,
             Self::NotFound(_)
             | Self::NoSuch { .. }
-            | Self::NoRoute { .. }
             | Self::NoAutoCreation(_)
             | Self::NotAMaster(_) => ErrorKind::NotFound,
             Self::Unreadable { .. } => ErrorKind::Other,
@@ -94,9 +101,7 @@ impl Error {
     pub fn is_temporary(&self) -> bool {
         let codes =
             [ReplyCode::SystemBusy, ReplyCode::ServiceNotAvailable, ReplyCode::NotLeaderForQueue];
-        self.kind() == ErrorKind::Unreachable
-            || matches!(self, Self::NoRoute { .. })
-            || codes.into_iter().any(|code| self.is(code))
+        self.kind() == ErrorKind::Unreachable || codes.into_iter().any(|code| self.is(code))
     }
 
     /// Whether a request was rejected with this reply code.

@@ -235,7 +235,15 @@ impl Admin {
     }
 
     async fn existing_group(&self, group: &str) -> Result<SubscriptionGroupConfig, Error> {
-        self.find_group(group).await?.ok_or_else(|| Error::no_such("group", group))
+        if let Some(config) = self.find_group(group).await? {
+            return Ok(config);
+        }
+        Err(match self.cluster.outage().await? {
+            Some(reason) => {
+                Error::Unavailable(format!("cannot look up the group `{group}`: {reason}"))
+            }
+            None => Error::no_such("group", group),
+        })
     }
 
     async fn find_group(&self, group: &str) -> Result<Option<SubscriptionGroupConfig>, Error> {

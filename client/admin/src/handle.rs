@@ -45,6 +45,11 @@ impl Admin {
         self.cluster.with_scope(scope).into()
     }
 
+    /// A handle for one check of the cluster; see [`Cluster::for_check`]. It shares the connections and the figures.
+    pub fn for_check(&self) -> Self {
+        Self { cluster: Arc::new(self.cluster.for_check()), figures: self.figures.clone() }
+    }
+
     /// The client for requests to single servers.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster

@@ -2,6 +2,7 @@
 //!
 //! Each request returns `None` for a broker that does not know it: a stock broker or an older release.
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::body::history::{
     BrokerHealth, ChangeRecord, ChangesRequest, HistoryReply, HistoryRequest, ProxyReport,
 };
@@ -9,10 +10,10 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use serde::de::DeserializeOwned;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::handle::Admin;
-use crate::masters::Answers;
+use crate::masters::{self, MissingBroker};
 
 impl Cluster {
     pub async fn history_at(
@@ -57,28 +58,41 @@ impl Cluster {
 impl Admin {
     /// The proxies that report to the cluster's masters, with their gRPC clients, sorted by id.
     pub async fn proxy_reports(&self) -> Result<Vec<ProxyReport>, Error> {
-        let answers = self.proxies_of_masters().await?;
+        Ok(self.proxies().await?.0)
+    }
+
+    /// Like [`Self::proxy_reports`], with the broker groups that did not answer.
+    pub async fn proxies(&self) -> Result<(Vec<ProxyReport>, Vec<MissingBroker>), Error> {
+        let answers =
+            self.ask_masters(|cluster, master| proxies_of(cluster, master.address)).await?;
         let mut reports: Vec<_> = answers.found.into_iter().flat_map(|it| it.1).collect();
         reports.sort_by(|one, other| (&one.id, &one.addresses).cmp(&(&other.id, &other.addresses)));
         reports.dedup_by(|one, other| one.id == other.id && one.addresses == other.addresses);
-        Ok(reports)
+        Ok((reports, answers.missing))
     }
 
     /// Whether a proxy with one of these ids reports to a master. Fails if only a master that does not answer could know.
     pub async fn has_any_proxy(&self, ids: &[String]) -> Result<bool, Error> {
-        let Answers { found, missing } = self.proxies_of_masters().await?;
-        if found.iter().flat_map(|it| &it.1).any(|report| ids.contains(&report.id)) {
-            return Ok(true);
+        let (cluster, info) = self.for_query().await?;
+        let (masters, mut missing) = masters::split(&info);
+        let mut answers = FuturesUnordered::new();
+        for Master { name, address } in masters {
+            let reports = proxies_of(cluster.clone(), address);
+            answers.push(async move { (name, reports.await) });
+        }
+
+        while let Some((name, reports)) = answers.next().await {
+            match reports {
+                Ok(reports) if reports.iter().any(|it| ids.contains(&it.id)) => return Ok(true),
+                Ok(_) => {}
+                Err(error) => missing.push(MissingBroker::new(&name, &error)),
+            }
         }
         missing.into_iter().next().map_or(Ok(false), |broker| Err(broker.into()))
     }
+}
 
-    async fn proxies_of_masters(&self) -> Result<Answers<Vec<ProxyReport>>, Error> {
-        let answers = self.ask_masters(|cluster, master| async move {
-            let code = RequestCode::ListProxies;
-            let reports = cluster.optional_request(&master.address, code, Vec::new()).await?;
-            Ok(reports.unwrap_or_default())
-        });
-        answers.await
-    }
+async fn proxies_of(cluster: Cluster, master: String) -> Result<Vec<ProxyReport>, Error> {
+    let reports = cluster.optional_request(&master, RequestCode::ListProxies, Vec::new()).await?;
+    Ok(reports.unwrap_or_default())
 }

@@ -50,6 +50,7 @@ pub mod send;
 pub mod servers;
 pub mod settings;
 pub mod setup;
+mod silence;
 pub mod static_topics;
 pub mod status;
 pub mod text;

@@ -14,24 +14,25 @@ use protocol::paging::{self, Pager, Table};
 use protocol::request::RequestCode;
 
 use crate::cluster::{Cluster, body};
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 
 impl Cluster {
-    /// The names of all topics, from the first nameserver that is reachable.
+    /// The names of the topics that any nameserver knows. Fails if no nameserver lists its topics.
     pub async fn topic_names(&self) -> Result<BTreeSet<String>, Error> {
         let mut topics = BTreeSet::new();
-        let mut outcome = Ok(());
-        for nameserver in &self.nameservers {
-            topics.clear();
+        let mut outcome = Err(Error::NoNameserver);
+        for nameserver in Box::pin(self.informed_nameservers()).await {
+            let mut listed = BTreeSet::new();
             let add = |page: Command<'static>| {
-                topics.extend(body::<TopicList>(&page)?.topic_list);
+                listed.extend(body::<TopicList>(&page)?.topic_list);
                 Ok(())
             };
-            outcome =
-                self.pages(nameserver, RequestCode::GetAllTopicList, Fields::default(), add).await;
-            if !outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::Unreachable) {
-                break;
+            let result =
+                self.pages(&nameserver, RequestCode::GetAllTopicList, Fields::default(), add).await;
+            if result.is_ok() {
+                topics.append(&mut listed);
             }
+            outcome = outcome.or(result);
         }
         outcome.map(|()| topics)
     }

@@ -6,8 +6,8 @@ use futures_util::future::join_all;
 use protocol::body::ClusterInfo;
 
 use crate::cluster::{Cluster, Master};
-use crate::error::Error;
 pub use crate::error::MissingBroker;
+use crate::error::{Error, NO_BROKER};
 use crate::handle::Admin;
 
 /// The timeout of each request of an interactive query.
@@ -23,6 +23,11 @@ pub struct Answers<T> {
 impl<T> Answers<Option<T>> {
     /// Keeps the masters that have a topic or group (`kind`). Fails if there are none.
     pub(crate) fn existing(self, kind: &str, name: &str) -> Result<Answers<T>, Error> {
+        if self.found.is_empty() && self.missing.is_empty() {
+            return Err(Error::Unavailable(format!(
+                "cannot look up the {kind} `{name}`: {NO_BROKER}"
+            )));
+        }
         let found = self.found.into_iter().filter_map(|(master, it)| Some((master, it?)));
         let answers = Answers { found: found.collect(), missing: self.missing };
         if !answers.found.is_empty() {

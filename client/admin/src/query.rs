@@ -339,7 +339,10 @@ impl Cluster {
     /// Searches all brokers of a topic for messages with a key, a tag or a unique id.
     pub async fn find(&self, query: &MessageQuery<'_>) -> Result<Vec<Message>, Error> {
         let MessageQuery { topic, key, unique, max, begin, end, cluster, kind, last } = *query;
-        let route = self.route(topic).await.map_err(|_| {
+        let route = self.route(topic).await.map_err(|error| {
+            if error.is_temporary() {
+                return error;
+            }
             Error::refusal(
                 ReplyCode::TopicNotExist,
                 format!("The topic[{topic}] not matched route info"),

@@ -147,7 +147,7 @@ async fn read_group(cluster: &Cluster, data: &BrokerData) -> GroupReading {
     };
     let replicas = join_all(data.broker_addrs.clone().into_iter().map(read));
     // Every group has a topic with its own name, which is read-only while the group is drained.
-    let (replicas, route) = join(replicas, cluster.route(&data.broker_name)).await;
+    let (replicas, route) = join(replicas, cluster.route_if_any(&data.broker_name)).await;
     let ((mut replicas, settings), views): ((Vec<Replica>, Vec<_>), Vec<_>) =
         replicas.into_iter().unzip();
     for slaves in views.iter().flat_map(|(out_of_sync, _)| out_of_sync) {
@@ -159,8 +159,10 @@ async fn read_group(cluster: &Cluster, data: &BrokerData) -> GroupReading {
     for replica in replicas.iter_mut().filter(|it| !it.master) {
         replica.behind_bytes = end.zip(replica.log_end).map(|(end, own)| (end - own).max(0));
     }
-    let is_read_only =
-        route.is_ok_and(|it| it.queue_datas.iter().all(|queues| !perm::may_write(queues.perm)));
+    let is_read_only = route
+        .ok()
+        .flatten()
+        .is_some_and(|it| it.queue_datas.iter().all(|queues| !perm::may_write(queues.perm)));
     let group = BrokerGroup {
         name: data.broker_name.clone(),
         cluster: data.cluster.clone(),

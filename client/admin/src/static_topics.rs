@@ -298,7 +298,7 @@ impl Admin {
     async fn existing_mappings(&self, topic: &str) -> Result<Mappings, Error> {
         let mappings = Mappings::read(&self.cluster, topic).await?;
         if mappings.layout.configs.is_empty() {
-            return Err(Error::no_such("topic", topic));
+            return Err(self.cluster.missing_topic(topic).await);
         }
         mappings.check_leaders().map(|()| mappings)
     }

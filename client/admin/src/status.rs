@@ -47,6 +47,10 @@ pub struct LaggingGroup {
 
 impl Admin {
     pub async fn status(&self) -> Result<ClusterStatus, Error> {
+        Box::pin(self.for_check().summary()).await
+    }
+
+    async fn summary(&self) -> Result<ClusterStatus, Error> {
         let checkup = Box::pin(self.checkup());
         let brokers = Box::pin(self.brokers());
         let all = join5(self.figures(), checkup, brokers, self.nameservers(), self.proxy_reports());

@@ -209,7 +209,7 @@ impl Admin {
         match exists {
             true => {}
             false if is_for_dead_letters => return Box::pin(self.plan_create_topic(spec)).await,
-            false => return Err(Error::no_such("topic", &spec.name)),
+            false => return Err(self.cluster.missing_topic(&spec.name).await),
         }
 
         let spec = stored;
@@ -289,8 +289,9 @@ impl Admin {
     /// Plans the deletion of a topic with all its messages.
     pub async fn plan_delete_topic(&self, topic: &str) -> Result<TopicDeletion, Error> {
         self.cluster.require_one_cluster(Some(topic)).await?;
-        let route = self.cluster.route_if_any(topic).await?;
-        let route = route.ok_or_else(|| Error::no_such("topic", topic))?;
+        let Some(route) = self.cluster.route_if_any(topic).await? else {
+            return Err(self.cluster.missing_topic(topic).await);
+        };
         let info = self.cluster.known_info().await?;
         let object = Object::Topic(topic);
         let absent = object.absent_masters(&self.cluster, &info, Some(&route)).await?;

@@ -221,6 +221,9 @@ pub struct BrokerHealth {
     pub delayed: u64,
     /// The reports of the proxies, without their clients and targets.
     pub proxies: Vec<ProxyReport>,
+    /// The names and URLs of the proxies whose reports have expired. They may hang, or may have ended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub silent_proxies: Vec<ProxyReport>,
 }
 
 /// The dead letters of a bus that arrived after its last redrive.

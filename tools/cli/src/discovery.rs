@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
-use admin::Admin;
 use admin::cluster::Cluster;
 use admin::scope::Scope;
-use anyhow::{Result, ensure};
+use admin::{Admin, Error};
+use anyhow::{Result, bail, ensure};
+use remoting::clock;
 use serde_json::Value;
 
 use crate::events::http::{Endpoint, is_loopback};
@@ -16,18 +17,26 @@ use crate::failure::Failure;
 
 /// A proxy reports to its brokers about one second after its start. A command waits for that in these steps.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
-const REPORT_PAUSES_MAX: usize = 25;
+const REPORT_WAIT_MAX: Duration = Duration::from_millis(2500);
+/// How long a command waits for a sign of life from its only proxy.
+pub(crate) const PROXY_SILENCE_MAX: Duration = Duration::from_secs(7);
 
 /// The nameservers of a proxy's cluster, separated by semicolons. `connect` creates a client for such a list.
 pub(crate) fn nameservers(
     proxy: &Endpoint<'_>,
     connect: impl Fn(&str) -> Result<Cluster, Failure> + Sync,
 ) -> Result<String> {
-    let listed = column(proxy, "/v1/nameservers", "address")?;
+    proxy.require_response(PROXY_SILENCE_MAX)?;
+    // Each list waits for the servers that hang.
+    let (listed, ids) = std::thread::scope(|scope| {
+        let ids = scope.spawn(|| proxy_ids(proxy));
+        (page(proxy, "/v1/nameservers"), ids.join())
+    });
+    let listed = column(&listed?, "address");
     let nameservers = Vec::from_iter(listed.iter().map(|it| seen_from_here(it, proxy.address)));
     let nameservers = nameservers.join(";");
 
-    let ids = proxy_ids(proxy)?;
+    let ids = ids.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     ensure!(!ids.is_empty(), "its brokers do not list proxies");
     let is_same = block_on(async || Ok(has_any_proxy(&connect(&nameservers)?, &ids).await?))?;
     ensure!(is_same, "from this machine, {nameservers} leads to another cluster");
@@ -59,14 +68,27 @@ pub(crate) fn require_same_cluster(
 
 /// The ids of the proxies in the cluster of this proxy. The list is empty with RocketMQ's brokers.
 fn proxy_ids(proxy: &Endpoint<'_>) -> Result<Vec<String>> {
-    for _ in 0..REPORT_PAUSES_MAX {
-        let ids = column(proxy, "/v1/proxies", "id")?;
+    let started = clock::instant();
+    loop {
+        let page = page(proxy, "/v1/proxies")?;
+        let ids = column(&page, "id");
         if !ids.is_empty() {
+            return Ok(ids);
+        }
+        if started.elapsed() >= REPORT_WAIT_MAX {
+            let missing = &page["missing"][0];
+            if let (Some(broker), Some(error)) =
+                (missing["broker"].as_str(), missing["error"].as_str())
+            {
+                bail!(Error::BrokerUnavailable {
+                    broker: broker.to_owned(),
+                    reason: error.to_owned()
+                });
+            }
             return Ok(ids);
         }
         std::thread::sleep(REPORT_PAUSE);
     }
-    Ok(Vec::new())
 }
 
 /// Whether one of these proxies uses the nameservers of `cluster`. Clusters that share them also share the event bridge.
@@ -76,10 +98,8 @@ async fn has_any_proxy(cluster: &Cluster, ids: &[String]) -> Result<bool, Failur
 
 /// Gives the proxies of a cluster that has just started the time to report.
 pub(crate) async fn wait_for_proxies(admin: &Admin) -> Result<(), Failure> {
-    for _ in 0..REPORT_PAUSES_MAX {
-        if !admin.proxy_reports().await?.is_empty() {
-            break;
-        }
+    let started = clock::instant();
+    while admin.proxy_reports().await?.is_empty() && started.elapsed() < REPORT_WAIT_MAX {
         tokio::time::sleep(REPORT_PAUSE).await;
     }
     Ok(())
@@ -100,17 +120,20 @@ pub(crate) fn block_on<T: Send>(work: impl AsyncFnOnce() -> Result<T> + Send) ->
     joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-/// One field of all items of a list.
-fn column(proxy: &Endpoint<'_>, path: &str, field: &str) -> Result<Vec<String>> {
+fn page(proxy: &Endpoint<'_>, path: &str) -> Result<Value> {
     let (status, body) = proxy.send("GET", path, "application/json", "")?;
     let page: Value = serde_json::from_slice(&body).unwrap_or_default();
     if status != 200 {
         let said = page["error"].as_str().unwrap_or("the proxy does not list them").to_owned();
         return Err(Failure::Http { status, said }.into());
     }
+    Ok(page)
+}
 
+/// One field of all items of a list.
+fn column(page: &Value, field: &str) -> Vec<String> {
     let items = page["items"].as_array().into_iter().flatten();
-    Ok(items.filter_map(|item| Some(item[field].as_str()?.to_owned())).collect())
+    items.filter_map(|item| Some(item[field].as_str()?.to_owned())).collect()
 }
 
 /// A loopback address in a proxy's response means the machine of that proxy.

@@ -2,16 +2,19 @@
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use admin::Admin;
 use admin::doctor::{Finding, FindingCode as Code, Remedy, Severity};
 use remoting::clock;
 use serde_json::json;
 
+use crate::background::{Background, CHECK_TIME_MAX};
 use crate::events::server::Server;
 use crate::failure::{Exit, Failure};
 use crate::manage::common::Common;
 use crate::output::Table;
+use crate::target::Target;
 
 mod flows;
 mod standby;
@@ -26,16 +29,17 @@ pub struct Args {
     common: Common,
 }
 
-/// Prints the findings. The exit status is 1 if any of them is a problem.
+/// Prints the findings. The exit status is 1 if any of them is a problem, or if a check did not run.
 pub async fn run(
     Args { disk, common }: Args,
     out: &mut dyn Write,
 ) -> Result<Option<Exit>, Failure> {
     let mut rounds = common.watch.rounds();
-    let mut admin = Server::brokers(&common.target)?;
+    let mut started = clock::instant();
+    let mut cluster = common.target.cluster_of_nameservers()?;
     loop {
-        let mut findings = admin.doctor().await;
-        flows::check(&admin, &common.target, &mut findings).await?;
+        let admin = Admin::from(cluster.for_check());
+        let mut findings = Box::pin(check(&admin, &common.target, started)).await?;
         if common.target.accepts_any_server()? {
             let message =
                 "this command connects with TLS, but without `--trust` accepts any server";
@@ -59,15 +63,43 @@ pub async fn run(
         let Some(pause) = rounds.pause() else {
             return Ok(findings
                 .iter()
-                .any(|it| it.severity == Severity::Problem)
+                .any(|it| it.severity == Severity::Problem || it.is_incomplete())
                 .then_some(Exit::Failed));
         };
         out.flush()?;
         tokio::time::sleep(pause).await;
 
         // While a server restarts, the addresses of the last round remain, and the findings report the failure.
-        admin = Server::brokers(&common.target).unwrap_or(admin);
+        started = clock::instant();
+        cluster = common.target.cluster_of_nameservers().unwrap_or(cluster);
     }
+}
+
+/// Runs the checks of the servers and those that need a proxy at the same time.
+async fn check(admin: &Admin, target: &Target, started: Instant) -> Result<Vec<Finding>, Failure> {
+    let named = target.clone();
+    let verdict = Background::start(move || Server::verify_named(&named));
+    let through_proxy = flows::start(admin, target);
+    let mut findings = admin.doctor().await;
+
+    // The lists of a large cluster take long, so only a cluster with a server that does not answer has a deadline.
+    let deadline = started + CHECK_TIME_MAX;
+    let limit = findings.iter().any(Finding::is_incomplete).then_some(deadline);
+    let late = || flows::Checked::failed("flows and mirrors", &"no proxy has listed them in time");
+    let checked = through_proxy.result(limit).await.transpose()?.unwrap_or_else(late);
+    findings.extend(checked.findings);
+
+    let limit = findings.iter().any(Finding::is_incomplete).then_some(deadline);
+    verdict.result(limit).await.transpose()?;
+    if let Some(proxy) = checked.of_mirrors {
+        let mut corrected = findings.clone();
+        let correcting = Background::start(move || {
+            standby::explain(&proxy, &mut corrected);
+            corrected
+        });
+        findings = correcting.result(limit).await.unwrap_or(findings);
+    }
+    Ok(findings)
 }
 
 fn command_for(remedy: &Remedy) -> String {

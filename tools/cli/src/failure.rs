@@ -1,6 +1,7 @@
 //! The errors of a command, with their exit statuses and their advice for the command line.
 
 use std::io;
+use std::time::Duration;
 
 use admin::{Error, ErrorKind};
 
@@ -47,6 +48,11 @@ pub enum Exit {
 }
 
 impl Failure {
+    pub(crate) fn silent_proxy(address: &str, timeout: Duration) -> Self {
+        let reason = format!("it did not answer within {timeout:?}");
+        Self::NoProxy { address: address.to_owned(), reason }
+    }
+
     pub fn exit(&self) -> Exit {
         match self {
             Self::Admin(error) => Exit::of(error),

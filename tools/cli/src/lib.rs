@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
+mod background;
 mod bundle;
 pub mod complete;
 pub mod context;
@@ -107,7 +108,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Dead(args) => dead::run(*args, out).await.map(|()| None),
         Command::Cluster(args) => Ok(manage::cluster::run(args, out).await.map(|()| None)?),
         Command::User(args) => Ok(manage::user::run(args, out).await.map(|()| None)?),
-        Command::Status(args) => Ok(manage::status::run(args, out).await.map(|()| None)?),
+        Command::Status(args) => Ok(manage::status::run(args, out).await?),
         Command::Doctor(args) => Ok(doctor::run(args, out).await?),
         Command::Context(args) => manage::context::run(args, out).await.map(|()| None),
         Command::Export(args) => transfer::export(args, out).await.map(|()| None),

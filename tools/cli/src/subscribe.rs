@@ -138,7 +138,7 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
         let warnings = crate::manage::common::missing_groups(&cluster, &[]).await;
         warnings.iter().for_each(|warning| notice(warning));
     }
-    let (broker_queues, waited) = broker_queues(&cluster, &mut args).await?;
+    let (broker_queues, after_wait) = broker_queues(&cluster, &mut args).await?;
     if args.output == Shape::Csv {
         writeln!(out, "{CSV_HEADER}")?;
     }
@@ -149,7 +149,7 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     }
     let mut printer =
         Printer { out, shape: args.output, viewer: &viewer, left: args.limit.unwrap_or(u64::MAX) };
-    let since = if waited || args.offset.is_some() { Some(From::Start) } else { args.since };
+    let since = if args.offset.is_some() { Some(From::Start) } else { after_wait.or(args.since) };
     // An age must mean the same time in all queues.
     let since = since.map(|since| match since {
         From::At(moment) => From::At(Moment::At(moment.at(clock::now_ms()))),
@@ -243,11 +243,15 @@ fn selected(mut all: Vec<BrokerQueue>, args: &Args) -> Result<Vec<BrokerQueue>> 
     Ok(all)
 }
 
-/// Returns the queues of the topic, and whether the command had to wait for the topic to be created. The topic in `args`
-/// gets its stored name.
-async fn broker_queues(cluster: &Cluster, args: &mut Args) -> Result<(Vec<BrokerQueue>, bool)> {
+/// Returns the queues of the topic, and where to start if the command had to wait for them. The topic in `args` gets its
+/// stored name.
+async fn broker_queues(
+    cluster: &Cluster,
+    args: &mut Args,
+) -> Result<(Vec<BrokerQueue>, Option<From>)> {
     let written = args.topic.clone();
-    let mut waited = false;
+    let started = From::At(Moment::At(clock::now_ms()));
+    let mut is_new = false;
     let mut outage = Outage::default();
     loop {
         // A Kafka name can stand for two topics, and either may be created while the command waits.
@@ -256,22 +260,37 @@ async fn broker_queues(cluster: &Cluster, args: &mut Args) -> Result<(Vec<Broker
             Ok(()) => cluster.route_if_any(&args.topic).await,
             Err(error) => Err(error),
         };
+        let route = match route {
+            Ok(None) if !is_new => cluster.confirm_absence(&args.topic).await.map(|()| None),
+            route => route,
+        };
+
+        let has_waited = is_new || outage.is_reported();
         match route {
-            Ok(Some(route)) => return Ok((queues(&args.topic, &route, perm::READ), waited)),
-            Ok(None) => outage.end("nameserver"),
-            Err(error) if waited && error.is_temporary() => outage.report("nameserver", &error),
+            Ok(Some(route)) => {
+                // A topic that returns with its broker has old messages, and may have new ones by now.
+                let follows = has_waited && matches!(args.since, None | Some(From::End));
+                let since = if is_new { Some(From::Start) } else { follows.then_some(started) };
+                return Ok((queues(&args.topic, &route, perm::READ), since));
+            }
+            Ok(None) if args.no_follow => {
+                bail!(Failure::NotFound(format!("the topic `{}` does not exist", args.topic)));
+            }
+            Ok(None) => {
+                outage.end("nameserver");
+                if !std::mem::replace(&mut is_new, true) {
+                    notice(&format!(
+                        "the topic `{}` does not exist yet, waiting for its first message",
+                        args.topic
+                    ));
+                }
+            }
+            Err(error @ admin::Error::NoRoute { .. }) if !args.no_follow => {
+                outage.report("nameserver", &error);
+            }
+            Err(error) if has_waited && error.is_temporary() => outage.report("nameserver", &error),
             Err(error) => return Err(error.into()),
         }
-        if args.no_follow {
-            bail!(Failure::NotFound(format!("the topic `{}` does not exist", args.topic)));
-        }
-        if !waited {
-            notice(&format!(
-                "the topic `{}` does not exist yet, waiting for its first message",
-                args.topic
-            ));
-        }
-        waited = true;
         tokio::time::sleep(RETRY).await;
     }
 }

@@ -140,21 +140,35 @@ pub(crate) fn set(name: &str) -> Option<String> {
 impl Target {
     /// A client for the selected cluster. A command with `--proxy` never works on another cluster than that proxy's.
     pub fn cluster(&self) -> Result<Cluster, Failure> {
+        self.verify_proxy()?;
+        self.unverified_cluster()
+    }
+
+    /// Like [`Self::cluster`], for a caller that calls [`Self::verify_proxy`] itself.
+    pub(crate) fn unverified_cluster(&self) -> Result<Cluster, Failure> {
+        let context = self.context()?;
+        match self.proxy.as_ref().filter(|_| self.proxy != context.proxy) {
+            // The flag overrides the current context, whose credentials belong to another cluster.
+            Some(proxy) if self.given().is_none() && self.context.is_none() => {
+                let context = Context::default();
+                self.connect(&self.nameservers_of(proxy, &context)?, &context)
+            }
+            _ => self.cluster_of_nameservers(),
+        }
+    }
+
+    /// Fails if `--proxy` and the nameservers that are named belong to different clusters.
+    pub(crate) fn verify_proxy(&self) -> Result<(), Failure> {
         let context = self.context()?;
         let Some(proxy) = self.proxy.as_ref().filter(|_| self.proxy != context.proxy) else {
-            return self.cluster_of_nameservers();
+            return Ok(());
         };
+        if self.given().is_none() && (self.context.is_none() || context.namesrv.is_empty()) {
+            return Ok(());
+        }
 
-        // The flag overrides the current context, whose credentials belong to another cluster.
-        if self.given().is_none() && self.context.is_none() {
-            let context = Context::default();
-            return self.connect(&self.nameservers_of(proxy, &context)?, &context);
-        }
-        if self.given().is_some() || !context.namesrv.is_empty() {
-            let endpoint = self.encryption.endpoint(proxy, &context, &Inherited::default())?;
-            discovery::require_same_cluster(&endpoint, || self.cluster_of_nameservers())?;
-        }
-        self.cluster_of_nameservers()
+        let endpoint = self.encryption.endpoint(proxy, &context, &Inherited::default())?;
+        discovery::require_same_cluster(&endpoint, || self.cluster_of_nameservers())
     }
 
     /// A client whose nameservers come from the flags, the environment or the current context, in this order, or else

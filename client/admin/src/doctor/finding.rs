@@ -90,6 +90,25 @@ impl Finding {
         Self { code, ..self }
     }
 
+    /// Whether some checks did not run, because a request failed or their server is absent.
+    pub fn is_incomplete(&self) -> bool {
+        // A master that hangs becomes such a replica when the controllers have replaced it.
+        let is_unregistered =
+            self.code == FindingCode::ReplicaOutOfSync && self.name("address").is_some();
+        is_unregistered
+            || matches!(
+                self.code,
+                FindingCode::NotChecked
+                    | FindingCode::NameserverUnreachable
+                    | FindingCode::NoBrokers
+                    | FindingCode::BrokerUnreachable
+                    | FindingCode::LoopbackAddress
+                    | FindingCode::NoMaster
+                    | FindingCode::ControllerUnreachable
+                    | FindingCode::ProxyUnreachable
+            )
+    }
+
     /// The value of a key that names something.
     pub fn name(&self, key: &str) -> Option<&str> {
         self.values.get(key)?.as_str()
@@ -102,7 +121,7 @@ impl Finding {
 pub enum FindingCode {
     /// `address`, `error`
     NameserverUnreachable,
-    /// `address`, `other`, `brokers`
+    /// `address` (lacks the masters), `other`, `brokers`
     NameserversDisagree,
     /// `cluster` and `others`, if only other clusters have brokers
     NoBrokers,
@@ -134,6 +153,8 @@ pub enum FindingCode {
     UnflushedWithoutReplica,
     /// `address`
     ControllerUnreachable,
+    /// `proxy`, `address`, `error`
+    ProxyUnreachable,
     /// `broker`
     BrokerDrained,
     /// `broker`, `address`, `error`

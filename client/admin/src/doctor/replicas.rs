@@ -12,6 +12,7 @@ use super::BrokerReport;
 use super::finding::{Finding, FindingCode as Code};
 use crate::cluster::Cluster;
 use crate::controllers::{reported_sync_state, sync_states};
+use crate::error::ErrorKind;
 
 pub(super) const TWO_MASTERS_ADVICE: &str = "stop the master that was replaced and start it as a slave, or give it another `brokerName`; each master accepts messages that the other lacks";
 
@@ -65,11 +66,20 @@ pub(super) async fn unregistered(
     let mut findings = Vec::new();
     let states = sync_states(cluster, controllers, &names).await.unwrap_or_else(|error| {
         // A group without a master, or with one of an earlier release, reports nothing.
-        findings.push(Finding::unchecked("stopped replicas", &error));
         let masters = reports.iter().filter(|report| report.is_master);
-        masters
+        let reported: BTreeMap<_, _> = masters
             .filter_map(|master| Some((master.name.clone(), reported_sync_state(&master.runtime)?)))
-            .collect()
+            .collect();
+
+        // Controllers refuse all users but the cluster's own. The copies of the masters then serve the same purpose.
+        let is_covered = |report: &BrokerReport| {
+            reported.contains_key(&report.name)
+                || report.settings.get("enableControllerMode").is_none_or(|it| it != "true")
+        };
+        if error.kind() != ErrorKind::PermissionDenied || !reports.iter().all(is_covered) {
+            findings.push(Finding::unchecked("stopped replicas", &error));
+        }
+        reported
     });
     for (broker, state) in states {
         let Some(group) = info.broker_addr_table.get(&broker) else { continue };

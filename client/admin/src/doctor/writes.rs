@@ -38,11 +38,11 @@ pub(super) fn refusal(
 pub(super) async fn closed_routes(cluster: &Cluster, info: &ClusterInfo) -> BTreeSet<String> {
     let mut calls = Vec::new();
     for name in info.broker_addr_table.keys() {
-        calls.push(cluster.route(name));
+        calls.push(cluster.route_if_any(name));
     }
     let mut closed = BTreeSet::new();
     for (name, route) in info.broker_addr_table.keys().zip(join_all(calls).await) {
-        if route.is_ok_and(|it| is_closed(&it)) {
+        if route.ok().flatten().is_some_and(|it| is_closed(&it)) {
             closed.insert(name.clone());
         }
     }

@@ -52,7 +52,7 @@ impl Admin {
                 !is_fresh && !std::mem::replace(&mut state.is_requested, true)
             });
             if starts_task {
-                let cluster = self.cluster.with_timeout(QUERY_TIMEOUT);
+                let cluster = self.cluster.after_check().with_timeout(QUERY_TIMEOUT);
                 tokio::spawn(run(Task(self.figures.clone()), cluster));
             }
             if let Some(result) = result {

@@ -8,6 +8,7 @@ mod deployments;
 mod doctor;
 mod limits;
 mod move_queue;
+mod partial_failures;
 mod restarts;
 mod scaling;
 mod shell;

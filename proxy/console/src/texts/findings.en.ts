@@ -8,7 +8,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
   nameserverUnreachable: (v) => [`The nameserver ${v("address")} cannot be queried`, v("error")],
   nameserversDisagree: (v) => [
     "The nameservers list different brokers",
-    `${v("address")} and ${v("other")} differ in ${v("brokers")}.`,
+    `Unlike ${v("other")}, ${v("address")} lacks the master of ${v("brokers")}.`,
   ],
   noBrokers: (v) =>
     v("others")
@@ -66,6 +66,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `The controller ${v("address")} does not answer`,
     "Electing a master needs a majority of the controllers.",
   ],
+  proxyUnreachable: (v) => [`The proxy ${v("address")} does not answer`, `Error: ${v("error")}`],
   brokerDrained: (v) => [`${v("broker")} is drained`, "Producers send nothing to it until it is resumed."],
   sendsRefused: (v) => [`${v("broker")} refuses all messages`, `${v("address")}: ${v("error")}`],
   noWritableBroker: () => ["No broker accepts messages", "Every broker group is drained or read-only."],

@@ -5,7 +5,7 @@ const sentences: typeof en = {
   nameserverUnreachable: (v) => [`无法查询 NameServer ${v("address")}`, `错误：${v("error")}`],
   nameserversDisagree: (v) => [
     "各 NameServer 的 Broker 列表不一致",
-    `${v("address")} 与 ${v("other")} 的差异：${v("brokers")}。`,
+    `与 ${v("other")} 相比，${v("address")} 缺少 ${v("brokers")} 的主节点。`,
   ],
   noBrokers: (v) =>
     v("others")
@@ -51,6 +51,7 @@ const sentences: typeof en = {
   ],
   unflushedWithoutReplica: (v) => [`${v("broker")} 没有副本，且使用异步刷盘`, "断电可能导致最新的已确认消息丢失。"],
   controllerUnreachable: (v) => [`Controller ${v("address")} 没有响应`, "选举主节点需要多数 Controller 可用。"],
+  proxyUnreachable: (v) => [`Proxy ${v("address")} 没有响应`, `错误：${v("error")}`],
   brokerDrained: (v) => [`${v("broker")} 已排空`, "恢复之前，生产者不会向它发送消息。"],
   sendsRefused: (v) => [`${v("broker")} 拒绝所有消息`, `${v("address")} 的错误：${v("error")}`],
   noWritableBroker: () => ["没有 Broker 接收消息", "所有 Broker 组均已排空或为只读。"],

@@ -62,6 +62,7 @@ impl Endpoint<'_> {
         read: impl FnOnce(Response) -> Result<T> + Send,
     ) -> Result<T> {
         let method = Method::from_bytes(method.as_bytes())?;
+        let is_change = method != Method::GET;
         let url = self.url(path)?;
         let exchange = || {
             let tls = self.tls.as_ref().map(Connector::client_config);
@@ -70,11 +71,33 @@ impl Endpoint<'_> {
                 request = request.basic_auth(name, Some(secret));
             }
             let response = request.header(CONTENT_TYPE, content_type).body(body.to_owned()).send();
-            read(response.map_err(|error| self.failure(&error))?)
+            read(response.map_err(|error| {
+                let failure = self.failure(&error);
+                if is_change && error.is_timeout() && !error.is_connect() {
+                    return failure.context("the request was sent, and may still take effect");
+                }
+                failure
+            })?)
         };
         // Commands run inside a Tokio runtime, where reqwest's blocking client must not be used.
         let joined = std::thread::scope(|scope| scope.spawn(exchange).join());
         joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    }
+
+    /// Fails if the proxy does not react within `timeout`. A real request cannot show that, because it may wait for
+    /// a broker. Any other error is left to that request.
+    pub(crate) fn require_response(&self, timeout: Duration) -> Result<(), Failure> {
+        let url = self.url("/livez")?;
+        let hangs = || {
+            let tls = self.tls.as_ref().map(Connector::client_config);
+            let Ok(client) = client(tls, &url) else { return false };
+            client.get(url).timeout(timeout).send().is_err_and(|error| error.is_timeout())
+        };
+        let joined = std::thread::scope(|scope| scope.spawn(hangs).join());
+        if joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+            return Err(Failure::silent_proxy(self.address, timeout));
+        }
+        Ok(())
     }
 
     fn url(&self, path: &str) -> Result<Url, Failure> {

@@ -1,12 +1,14 @@
 //! The client for a proxy's HTTP API.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
 
 use admin::Admin;
 use anyhow::{Context as _, Result, bail};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
+use remoting::clock;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -28,6 +30,10 @@ use crate::terminal;
 
 /// The proxy of a local server. It is used only with the default nameserver.
 const DEFAULT_PROXY: &str = "127.0.0.1:8081";
+/// A proxy that has not answered after this time is no longer preferred to the next one.
+const NEXT_PROXY_AFTER: Duration = Duration::from_millis(500);
+/// The proxy of a context has this long to react before the other proxies of its cluster are tried.
+const SAVED_PROXY_WAIT: Duration = Duration::from_secs(2);
 
 /// A proxy, with the flags that all commands share.
 #[derive(Debug, Clone, Default)]
@@ -37,8 +43,8 @@ pub(crate) struct Server {
     /// True once a request other than GET was sent, so that `--watch` does not repeat a change. Clones share this flag.
     has_sent: Arc<AtomicBool>,
     is_exact: bool,
-    /// The proxy that was found through the nameservers, if none is named. Clones share it.
-    found: Arc<OnceLock<Server>>,
+    /// The proxy that was chosen, if no flag names one. Clones share it.
+    found: Arc<Mutex<Option<Server>>>,
     /// Whether the brokers have named this proxy, so that their credentials apply to it.
     is_reported: bool,
     /// Whether the proxy was found through nameservers for which [`Target::is_own_cluster`] holds.
@@ -100,6 +106,10 @@ pub(crate) fn has_status(error: &anyhow::Error, statuses: &[u16]) -> bool {
     matches!(error.downcast_ref(), Some(Failure::Http { status, .. }) if statuses.contains(status))
 }
 
+fn is_unreachable(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(Failure::NoProxy { .. }))
+}
+
 pub(crate) const JSON: &str = "application/json";
 pub(super) const UNREADABLE: &str = "cannot read the response of the proxy";
 
@@ -120,14 +130,17 @@ impl Server {
     /// The brokers for a command that also uses a proxy. Fails if the named proxy belongs to another cluster.
     pub(crate) fn brokers(target: &Target) -> Result<Admin, Failure> {
         let cluster = target.cluster_of_nameservers()?;
-        if let Some(named) = Self::of(target)?
-            && let Ok(verdict) = named.with_endpoint(|proxy| {
-                Ok(discovery::require_same_cluster(proxy, || target.cluster_of_nameservers()))
-            })
-        {
-            verdict?;
-        }
+        Self::verify_named(target)?;
         Ok(Admin::from(cluster))
+    }
+
+    /// Fails if the proxy of the flag or the context belongs to another cluster than the nameservers.
+    pub(crate) fn verify_named(target: &Target) -> Result<(), Failure> {
+        let Some(named) = Self::of(target)? else { return Ok(()) };
+        let verdict = named.with_endpoint(|proxy| {
+            Ok(discovery::require_same_cluster(proxy, || target.cluster_of_nameservers()))
+        });
+        verdict.unwrap_or(Ok(()))
     }
 
     /// The proxy for a command that otherwise talks to brokers; `None` if neither the flag nor the context names one.
@@ -143,16 +156,22 @@ impl Server {
         Ok(Some(Self { common, ..Self::default() }))
     }
 
-    /// Like [`Self::of`], but otherwise the first reachable one of the proxies that report to the cluster's brokers.
+    /// Like [`Self::of`], but otherwise one of the proxies that report to the cluster's brokers.
     pub(crate) async fn discovered(
         admin: &Admin,
         target: &Target,
     ) -> Result<Option<Self>, Failure> {
-        if let Some(named) = Self::of(target)? {
-            return Ok(Some(named));
+        match Self::of(target)? {
+            Some(named) => Ok(Some(named)),
+            None => Self::reported(admin, target).await,
         }
+    }
+
+    /// The first proxy that reports to the cluster's brokers and answers. Fails if none answers and one hangs.
+    async fn reported(admin: &Admin, target: &Target) -> Result<Option<Self>, Failure> {
         // The credentials for a remote cluster must not be sent to a server on this machine.
         let is_local = admin.cluster().nameservers.iter().any(|it| discovery::is_local(it));
+        let mut candidates = Vec::new();
         // A cluster whose brokers do not list proxies has none to offer.
         for report in admin.proxy_reports().await.unwrap_or_default() {
             for url in report.urls.into_iter().filter(|it| is_local || !discovery::is_local(it)) {
@@ -160,12 +179,40 @@ impl Server {
                 let Some(mut server) = Self::of(&at_url)? else { continue };
                 server.is_reported = true;
                 server.is_of_own_cluster = target.is_own_cluster()?;
-                if server.is_proxy(&report.id) {
-                    return Ok(Some(server));
-                }
+                candidates.push((server, report.id.clone()));
             }
         }
-        Ok(None)
+        Self::first_to_answer(candidates)
+    }
+
+    /// Asks the proxies for their ids in order, without waiting for one that hangs. The choice is made before the
+    /// command's own request is sent, so no change goes to two proxies.
+    fn first_to_answer(candidates: Vec<(Self, String)>) -> Result<Option<Self>, Failure> {
+        let (sender, answers) = mpsc::channel();
+        let mut candidates = candidates.into_iter();
+        let mut silent = Vec::new();
+        let mut deadline = clock::instant();
+        loop {
+            if let Some((server, id)) = candidates.next() {
+                silent.push(server.common.target.proxy.clone().unwrap_or_default());
+                let is_last = candidates.len() == 0;
+                let wait = if is_last { discovery::PROXY_SILENCE_MAX } else { NEXT_PROXY_AFTER };
+                deadline = clock::instant() + wait;
+
+                let sender = sender.clone();
+                std::thread::spawn(move || sender.send((server.is_proxy(&id), server)).is_ok());
+            }
+            let Some(first) = silent.first() else { return Ok(None) };
+
+            match answers.recv_timeout(deadline.saturating_duration_since(clock::instant())) {
+                Ok((true, server)) => return Ok(Some(server)),
+                Ok((false, server)) => {
+                    silent.retain(|url| Some(url) != server.common.target.proxy.as_ref());
+                }
+                Err(_) if candidates.len() > 0 => {}
+                Err(_) => return Err(Failure::silent_proxy(first, discovery::PROXY_SILENCE_MAX)),
+            }
+        }
     }
 
     /// The same proxy, whose responses keep the digits of all numbers; see [`numbers`].
@@ -214,6 +261,11 @@ impl Server {
         self.has_sent.store(true, Ordering::Relaxed);
     }
 
+    /// Fails if the proxy hangs.
+    pub(crate) fn require_response(&self, timeout: Duration) -> Result<()> {
+        self.with_endpoint(|proxy| Ok(proxy.require_response(timeout)?))
+    }
+
     /// Whether this is the proxy with this id. A loopback or private address can lead to a proxy of another cluster.
     fn is_proxy(&self, id: &str) -> bool {
         let page = self.get(&format!("/v1/proxies?q={}", encoded(id))).unwrap_or_default();
@@ -240,15 +292,49 @@ impl Server {
         }
     }
 
+    fn chosen(&self) -> MutexGuard<'_, Option<Self>> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls the proxy that `choose` has returned. After that proxy has failed, the next call chooses again.
+    fn with_chosen<T>(
+        &self,
+        choose: impl FnOnce() -> Result<Self>,
+        call: impl FnOnce(&Endpoint<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let known = self.chosen().clone();
+        let server = known.map_or_else(choose, Ok)?;
+        *self.chosen() = Some(server.clone());
+
+        let address = server.common.target.proxy.clone().unwrap_or_default();
+        let result = server.with_address(&address, call);
+        if result.as_ref().is_err_and(is_unreachable) {
+            *self.chosen() = None;
+        }
+        result
+    }
+
+    /// The proxy of the context, or another one of its cluster if it hangs.
+    fn saved_or_other(&self, address: &str) -> Self {
+        let mut saved = Self { found: Arc::default(), ..self.clone() };
+        saved.common.target.proxy = Some(address.to_owned());
+        let reaction = saved.with_address(address, |it| Ok(it.require_response(SAVED_PROXY_WAIT)?));
+        if !reaction.as_ref().is_err_and(is_unreachable) {
+            return saved;
+        }
+
+        let target = &self.common.target;
+        let other = discovery::block_on(async || {
+            Ok(Self::reported(&Admin::from(target.cluster()?), target).await?)
+        });
+        other.ok().flatten().unwrap_or(saved)
+    }
+
     /// A proxy of the cluster whose nameservers are named.
-    fn found(&self) -> Result<&Self> {
+    fn find(&self) -> Result<Self> {
         const REMEDY: &str = "cannot find a proxy of the cluster; add --proxy HOST:PORT, or save one in the context with \
                               `ferromq context create`";
         const REASON: &str = "its brokers list none that can be used from here, or you lack Get and List on the cluster";
-        if let Some(found) = self.found.get() {
-            return Ok(found);
-        }
-
         let target = &self.common.target;
         let found = discovery::block_on(async || {
             let admin = Admin::from(target.cluster()?);
@@ -257,8 +343,9 @@ impl Server {
             let found = Self::discovered(&admin, target).await?;
             Ok(found.ok_or_else(|| Failure::Wrong(REASON.to_owned()))?)
         });
-        let found = match found {
+        Ok(match found {
             Ok(found) => found,
+            Err(error) if is_unreachable(&error) => return Err(error),
             // The default nameserver and the default proxy belong to the same local server.
             Err(_) if target.has_default_nameserver()? => {
                 let mut local = Self { found: Arc::default(), ..self.clone() };
@@ -267,8 +354,7 @@ impl Server {
                 local
             }
             Err(error) => return Err(error.context(REMEDY)),
-        };
-        Ok(self.found.get_or_init(|| found))
+        })
     }
 
     /// Runs a command. With `--watch`, a read-only command is repeated.
@@ -381,12 +467,23 @@ impl Server {
     ) -> Result<T> {
         let context = self.context()?;
         let target = &self.common.target;
-        let address = match target.proxy.as_deref().or(context.proxy.as_deref()) {
-            Some(address) => address,
-            None if target.is_default()? => DEFAULT_PROXY,
-            None => return self.found()?.with_endpoint(call),
-        };
+        match (&target.proxy, &context.proxy) {
+            (None, Some(saved)) if !context.namesrv.is_empty() => {
+                self.with_chosen(|| Ok(self.saved_or_other(saved)), call)
+            }
+            (Some(address), _) | (None, Some(address)) => self.with_address(address, call),
+            (None, None) if target.is_default()? => self.with_address(DEFAULT_PROXY, call),
+            (None, None) => self.with_chosen(|| self.find(), call),
+        }
+    }
 
+    fn with_address<T>(
+        &self,
+        address: &str,
+        call: impl FnOnce(&Endpoint<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let context = self.context()?;
+        let target = &self.common.target;
         let is_default = target.proxy.is_none() && context.proxy.is_none();
         let inherited = Inherited::read_if(self.is_of_own_cluster || is_default)?;
         let mut endpoint = target.encryption.endpoint(address, &context, &inherited)?;

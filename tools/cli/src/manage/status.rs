@@ -3,18 +3,21 @@
 use std::io::Write;
 
 use admin::Admin;
+use admin::doctor::Finding;
 use admin::status::ClusterStatus;
+use remoting::clock;
 use serde_json::json;
 
 use super::common::print_record;
-use crate::failure::Failure;
+use crate::background::{Background, CHECK_TIME_MAX};
+use crate::failure::{Exit, Failure};
 use crate::names;
 use crate::output::{Format, Table, text, title};
 use crate::printable::one_line;
 use crate::target::Target;
 use crate::watch::Watch;
 
-/// The number of findings on the screen.
+/// The number of findings on the screen. Those about checks that did not run are all shown.
 const FINDINGS_MAX: usize = 5;
 
 #[derive(Debug, clap::Args)]
@@ -28,11 +31,21 @@ pub struct Args {
     watch: Watch,
 }
 
-pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
-    let admin = Admin::from(args.target.cluster()?);
+/// Prints the summary. The exit status is 1 if a check did not run.
+pub async fn run(args: Args, out: &mut dyn Write) -> Result<Option<Exit>, Failure> {
+    let deadline = clock::instant() + CHECK_TIME_MAX;
+    let whole = Admin::from(args.target.unverified_cluster()?);
+    let target = args.target.clone();
+    let mut verdict = Some(Background::start(move || target.verify_proxy()));
+
     let mut rounds = args.watch.rounds();
     loop {
-        let mut status = match Box::pin(admin.status()).await {
+        let admin = whole.for_check();
+        let status = Box::pin(admin.status()).await;
+        if let Some(verdict) = verdict.take() {
+            verdict.result(Some(deadline)).await.transpose()?;
+        }
+        let mut status = match status {
             Ok(status) => status,
             Err(error) => {
                 let pause = rounds.pause_after(&error).ok_or(error)?;
@@ -50,7 +63,9 @@ pub async fn run(args: Args, out: &mut dyn Write) -> Result<(), Failure> {
             print_record(&status, args.output, out)?;
         }
         out.flush()?;
-        let Some(pause) = rounds.pause() else { return Ok(()) };
+        let Some(pause) = rounds.pause() else {
+            return Ok(status.findings.iter().any(Finding::is_incomplete).then_some(Exit::Failed));
+        };
         tokio::time::sleep(pause).await;
     }
 }
@@ -81,7 +96,9 @@ fn print(status: &ClusterStatus, format: Format, out: &mut dyn Write) -> std::io
         Table::of("group state members lag waitSeconds", &rows).print(format, out)?;
         writeln!(out)?;
     }
-    for finding in findings.iter().take(FINDINGS_MAX) {
+    let shown =
+        findings.iter().enumerate().filter(|(at, it)| *at < FINDINGS_MAX || it.is_incomplete());
+    for (_, finding) in shown {
         let severity = format!("{:?}", finding.severity).to_lowercase();
         writeln!(
             out,

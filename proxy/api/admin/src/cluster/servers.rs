@@ -68,7 +68,8 @@ async fn controllers(
 }
 
 async fn proxies(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<ProxyRow>>> {
-    let rows = context.admin()?.proxy_reports().await?.into_iter().map(|it| ProxyRow {
+    let (reports, silent) = context.admin()?.proxies().await?;
+    let rows = reports.into_iter().map(|it| ProxyRow {
         current: it.id == context.proxy_id,
         id: it.id,
         name: it.name,
@@ -77,5 +78,7 @@ async fn proxies(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Pa
         started_ms: it.started_ms,
         clients: it.client_count,
     });
-    call.query.page(rows.collect(), |it| &it.id, &[("clients", |it| it.clients.into())]).map(Json)
+    let page =
+        call.query.page(rows.collect(), |it| &it.id, &[("clients", |it| it.clients.into())])?;
+    Ok(Json(page.with_missing(missing(silent))))
 }
