@@ -1,6 +1,8 @@
 //! Finds the messages that a change of a topic would hide from its consumers.
 
-use protocol::body::{GroupList, TimerList, TopicConfig};
+use std::collections::BTreeMap;
+
+use protocol::body::{GroupList, MessageQueue, TimerList, TopicConfig, TopicOffset};
 use protocol::header::timer::ListTimers;
 use protocol::header::topic::{CountTransactions, CountTransactionsReply, QueryTopicConsumeByWho};
 use protocol::perm;
@@ -33,7 +35,14 @@ pub(crate) async fn messages(
     if queues.is_empty() {
         return Ok(None);
     }
-    let mut found = unread(cluster, address, topic, &queues).await?;
+    let mut stored = cluster.topic_stats_at(address, topic).await?.offset_table;
+    stored.retain(|queue, offsets| queues.contains(&queue.queue_id) && message_count(offsets) > 0);
+    let mut found = unread(cluster, address, topic, &stored).await?;
+    // Broadcast consumers and stream processors keep their positions themselves, so they may still need these.
+    if found.is_empty() && remaining > 0 && !stored.is_empty() {
+        let count: i64 = stored.values().map(message_count).sum();
+        found.push(format!("{} that the known groups have read", counted(count, "message")));
+    }
     // As long as one queue remains, the broker delivers delayed and transactional messages to that queue.
     if remaining == 0 {
         if has_timers(cluster, address, topic).await? {
@@ -51,10 +60,8 @@ async fn unread(
     cluster: &Cluster,
     address: &str,
     topic: &str,
-    queues: &std::ops::Range<i32>,
+    stored: &BTreeMap<MessageQueue, TopicOffset>,
 ) -> Result<Vec<String>, Error> {
-    let mut stored = cluster.topic_stats_at(address, topic).await?.offset_table;
-    stored.retain(|queue, offsets| queues.contains(&queue.queue_id) && message_count(offsets) > 0);
     if stored.is_empty() {
         return Ok(Vec::new());
     }

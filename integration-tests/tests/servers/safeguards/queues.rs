@@ -17,7 +17,8 @@ fn commands_ask_before_they_hide_unread_messages() {
     server.refuses("topic set orders --queues 1", "", "4 messages that no group has consumed");
     commit(&mut wire, "billing", ("orders", 1), 1);
     commit(&mut wire, "billing", ("orders", 2), 2);
-    server.ok("topic set orders --queues 2");
+    server.refuses("topic set orders --queues 2", "", "2 messages that the known groups have read");
+    server.ok("topic set orders --queues 2 --yes");
     let unread = "1 message that the group billing has not consumed";
     server.refuses("topic set orders --queues 1", "", unread);
     assert!(server.ok("topic set orders --queues 1 --dry-run").contains(unread));

@@ -45,7 +45,7 @@ pub enum Command {
     },
     /// Move queues of a static topic to other broker groups, or complete an interrupted move
     Move(super::static_topic::MoveArgs),
-    /// Change a topic; asks for confirmation if the change would shorten its retention, hide unread messages or move order keys
+    /// Change a topic; asks for confirmation if the change would shorten its retention, hide messages or move order keys
     #[command(alias = "set")]
     Update {
         #[command(flatten)]
