@@ -157,6 +157,7 @@ fn an_archive_of_an_earlier_release_is_a_pattern_until_it_gets_a_retention() {
     let describe = || site.amazon("DescribeArchive", &json!({"ArchiveName": "a"}));
     wait_until("the archive", || describe()["EventPattern"] == pattern);
     assert_eq!(describe()["RetentionDays"], 0);
+    assert!(describe()["StateReason"].as_str().unwrap().contains("UpdateArchive"));
     assert_eq!(site.totals("archive('a')"), paid(0..10));
     assert_eq!(site.totals("archive('all')"), json!([[10, 10, 45]]));
     site.start_replay("again", "a", 200_000_000_000..boundary());

@@ -22,7 +22,7 @@ use crate::bus::Buses;
 use crate::control::trial::Trial;
 use crate::names::{CONFIG, QUEUES, Reader};
 use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended};
-use crate::plan::keys::{ARCHIVE, key};
+use crate::plan::keys::{ARCHIVE, archive_days, key};
 
 /// Limit (Archives): Archives with a retention.
 ///
@@ -354,6 +354,7 @@ pub(crate) async fn delete(buses: &Buses, name: &str) -> Result<Effect> {
     }
     let topic = configuration.plan().archive_topic(archive).unwrap_or_default();
     let (managed, others) = hours_on(buses, &topic, name);
+    configuration.delete(&archive_days(name)).await?;
     configuration.delete(&key(ARCHIVE, &[name])).await?;
     let cleaned = match archive.storage() {
         Storage::None => Ok(()),

@@ -24,6 +24,12 @@ pub(crate) fn replay_details(bus: &str, replay: &str) -> String {
     key("replay-details", &[bus, replay])
 }
 
+/// The key of the record that exists if a client of Amazon's API has asked for the longest
+/// retention by its number of days. That API otherwise shows it as unlimited.
+pub(crate) fn archive_days(archive: &str) -> String {
+    key("archive-days", &[archive])
+}
+
 /// Parses the value of a record, unless it was deleted.
 pub(super) fn read<T: serde::de::DeserializeOwned>(
     value: Option<Exact>,

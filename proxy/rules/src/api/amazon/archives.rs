@@ -13,7 +13,7 @@ use crate::archives::definition::{Archive, DAYS_MAX};
 use crate::archives::{changes, status};
 use crate::bridge::Bridge;
 use crate::bus::search;
-use crate::plan::keys::replay_details;
+use crate::plan::keys::{archive_days, replay_details};
 
 /// The fields of `StartReplay` that do not affect the replay.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -36,12 +36,12 @@ pub(super) async fn serve(bridge: &Arc<Bridge>, operation: &str, input: &Input) 
     check_name("ArchiveName", name)?;
     match operation {
         "DescribeArchive" => {
-            let mut described = shown(&bridge.configuration.archive(name)?.archive);
+            let mut described = shown(bridge, &bridge.configuration.archive(name)?.archive);
             add_figures(bridge, &mut described).await?;
             Ok(described)
         }
         "DeleteArchive" => changes::delete(&bridge.buses, name).await.map(|_| json!({})),
-        _ => save(bridge, operation, name, input).await.map(|archive| shown(&archive)),
+        _ => save(bridge, operation, name, input).await.map(|archive| shown(bridge, &archive)),
     }
 }
 
@@ -50,8 +50,8 @@ async fn list(bridge: &Bridge, input: &Input) -> Result<Value> {
     let wants_state = input.one_of("State", &ARCHIVE_STATES)?.is_none_or(|it| it == "ENABLED");
     let all = bridge.all_archives();
     let found = all.iter().filter(|it| wants_state && it.name.starts_with(prefix));
-    let mut page =
-        page(input, "Archives", found.filter(|it| input.wants_source(&it.bus)).map(shown))?;
+    let found = found.filter(|it| input.wants_source(&it.bus));
+    let mut page = page(input, "Archives", found.map(|it| shown(bridge, it)))?;
     for listed in page["Archives"].as_array_mut().into_iter().flatten() {
         add_figures(bridge, listed).await?;
     }
@@ -86,10 +86,19 @@ async fn save(bridge: &Bridge, operation: &str, name: &str, input: &Input) -> Re
             (archive.pattern, archive.dialect) = (Some(pattern.into()), Dialect::Aws);
             archive.expr = None;
         }
-        archive.retention_days = days.unwrap_or(archive.retention_days);
+        // In Amazon's API, 0 days mean that events never expire.
+        archive.retention_days = match days.unwrap_or(archive.retention_days) {
+            0 => DAYS_MAX,
+            days => days,
+        };
         Ok(archive)
     };
-    Ok(changes::save(&bridge.buses, name, &wanted).await?.0)
+    let archive = changes::save(&bridge.buses, name, &wanted).await?.0;
+    if let Some(days) = days {
+        let written = (days == DAYS_MAX).then_some(days);
+        bridge.configuration.update(&archive_days(name), |_| Ok(written)).await?;
+    }
+    Ok(archive)
 }
 
 /// Adds the size of an archive with a retention, unless a pattern selects its events only when they are read.
@@ -242,9 +251,19 @@ fn source_archive(bridge: &Bridge, source: &str, bus: &str) -> Result<Option<Arc
     Ok(Some(archive))
 }
 
-fn shown(archive: &Archive) -> Value {
-    json!({"ArchiveName": archive.name, "ArchiveArn": arn("archive", &archive.name), "State": "ENABLED",
+fn shown(bridge: &Bridge, archive: &Archive) -> Value {
+    let is_written = || bridge.configuration.records.get(&archive_days(&archive.name)).is_some();
+    let is_unlimited = archive.retention_days == DAYS_MAX && !is_written();
+    let days = if is_unlimited { 0 } else { archive.retention_days };
+    let mut shown = json!({"ArchiveName": archive.name, "ArchiveArn": arn("archive", &archive.name), "State": "ENABLED",
         "EventSourceArn": arn("event-bus", &archive.bus), "Description": archive.description,
-        "EventPattern": archive.pattern_text(), "RetentionDays": archive.retention_days,
-        "CreationTime": seconds(archive.created_ms)})
+        "EventPattern": archive.pattern_text(), "RetentionDays": days,
+        "CreationTime": seconds(archive.created_ms)});
+    if archive.retention_days == 0 {
+        shown["StateReason"] = json!(
+            "This archive has only the events that its bus still has. UpdateArchive with RetentionDays=0 makes it \
+             unlimited."
+        );
+    }
+    shown
 }
