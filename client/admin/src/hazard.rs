@@ -167,6 +167,10 @@ pub enum Hazard {
         group: String,
         count: i64,
     },
+    /// Each loss counts the events that wait for one target of a rule.
+    DroppedEvents {
+        losses: Vec<String>,
+    },
     /// A FerroMQ broker gets a value for a key that only RocketMQ uses.
     IgnoredSetting {
         key: String,
@@ -272,6 +276,8 @@ impl Hazard {
                 format!("leave out the queues on {}, where the group does not exist; save the group to create it there", listed(brokers, ", "))),
             Self::DiscardedDeadLetters { group, count } => ("discardsDeadLetters", Warning,
                 format!("discard {} of the group {group}", counted(count, "dead letter"))),
+            Self::DroppedEvents { losses } => ("dropsWaitingEvents", Confirmation,
+                format!("drop {}", listed(losses, ", "))),
             Self::IgnoredSetting { key } => ("hasNoEffect", Warning,
                 format!("have no effect, because FerroMQ ignores the setting `{key}`")),
         };
@@ -310,7 +316,7 @@ impl Hazard {
     }
 
     /// A hazard for these names, unless there are none.
-    pub(crate) fn if_any(
+    pub fn if_any(
         names: impl IntoIterator<Item = String>,
         hazard: impl FnOnce(Vec<String>) -> Self,
     ) -> Option<Self> {

@@ -9,6 +9,7 @@ mod context;
 mod cookie;
 mod error;
 mod gate;
+pub mod guard;
 mod json;
 mod manifest;
 mod names;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use admin::hazard::Hazard;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 use crate::answer::Json;
 use crate::call::Call;
 use crate::error::Result;
+use crate::guard::{self, ForceQuery};
 use crate::manifest::{List, Manifest};
 use crate::permission::Permission;
 use crate::route::{Content, JSON};
@@ -85,9 +87,12 @@ pub struct Plan {
     /// Likely mistakes in the rules and mirrors. The field is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// The archived events that the changes drop. The field is absent if there are none.
+    /// The archived and the waiting events that the changes drop. The field is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<String>,
+    /// The effects that need `force`.
+    #[serde(skip)]
+    pub hazards: Vec<Hazard>,
 }
 
 /// The effect of saving one resource.
@@ -149,7 +154,12 @@ pub fn apply_route<S: Send + Sync + 'static>(
     let handler = move |_, call| apply(table.clone(), call);
     let route = routes.post("/v1/apply", summary, Permission::SuperUser, handler);
     let schema = Arc::new(move |it: &mut SchemaGenerator| manifest_schema(&lists, it));
-    route.id("apply").own_query::<()>().dry_run().bodies.push(Content { media_type: JSON, schema });
+    route
+        .id("apply")
+        .own_query::<ForceQuery>()
+        .dry_run()
+        .bodies
+        .push(Content { media_type: JSON, schema });
     Table::from(routes)
         .amend(move |it| it["components"]["schemas"]["ManifestCounts"] = counts.clone())
 }
@@ -167,7 +177,7 @@ async fn apply(table: Arc<Vec<Resource>>, call: Call) -> Result<Json<AppliedMani
             counts.insert(kind.count.0, count);
         }
         if count > 0 {
-            let Plan { changes, warnings, losses } = (kind.plan)(manifest.clone()).await?;
+            let Plan { changes, warnings, losses, hazards } = (kind.plan)(manifest.clone()).await?;
             for Change { kind, name, .. } in &changes {
                 neighbours.check(kind, name)?;
                 name.split_once('/').map_or(Ok(()), |(bus, _)| neighbours.check("bus", bus))?;
@@ -175,10 +185,12 @@ async fn apply(table: Arc<Vec<Resource>>, call: Call) -> Result<Json<AppliedMani
             whole.changes.extend(changes);
             whole.warnings.extend(warnings);
             whole.losses.extend(losses);
+            whole.hazards.extend(hazards);
             planned.push(kind);
         }
     }
     if !call.dry_run {
+        guard::check(&whole.hazards, call.request.query("force") == Some("true"))?;
         planned.sort_by_key(|kind| kind.is_saved_last);
         for kind in planned {
             (kind.save)(manifest.clone()).await?;

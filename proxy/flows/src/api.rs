@@ -389,6 +389,16 @@ pub struct FlowRedrive {
     /// In a dry run, the data that the redriven events would overwrite.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<String>,
+    /// Names the removed targets whose dead letters stay.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RedriveQuery {
+    /// Delivers the events that have failed at a target to this target of the flow.
+    pub to_target: Option<String>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use crate::bridge::Bridge;
 use crate::control::IfExists;
+use crate::control::waiting::IfWaiting;
 
 /// A kind of resource that a mirror can copy.
 pub trait Adopter: fmt::Debug + Send + Sync {
@@ -22,6 +23,8 @@ impl Adopter for Bridge {
             self.catch_up().await;
             let control = &self.control;
             let replace = IfExists::Replace;
+            // The other cluster has asked its user.
+            let confirmed = IfWaiting::Drop;
             match (&key.split('/').collect::<Vec<_>>()[..], record) {
                 (["bus", _], Some(it)) => control.save_bus(read(&it)?, replace).await.map(drop),
                 (["connection", name], Some(it)) => {
@@ -33,8 +36,10 @@ impl Adopter for Bridge {
                 (["destination", _], Some(it)) => {
                     control.save_destination(read(&it)?, replace).await.map(drop)
                 }
-                (["rule", ..], Some(it)) => control.save_rule(read(&it)?).await.map(drop),
-                (["rule", bus, name], None) => control.delete_rule(bus, name).await,
+                (["rule", ..], Some(it)) => {
+                    control.save_rule(read(&it)?, confirmed).await.map(drop)
+                }
+                (["rule", bus, name], None) => control.delete_rule(bus, name, confirmed).await,
                 _ => Err(Error::invalid("records of this kind are not copied")),
             }
         })

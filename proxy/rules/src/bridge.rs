@@ -127,10 +127,9 @@ impl Bridge {
             cluster,
         ));
         let services = Box::new(SinkServices(buses.clone()));
-        let context =
-            Context::new(backend.clone(), policy, event_files, services, shutdown.clone());
+        let context = Context::new(backend, policy, event_files, services, shutdown.clone());
         let bridge = Arc::new(Self {
-            control: Control::new(backend, configuration.clone()),
+            control: Control::new(buses.clone()),
             deliveries: Arc::new(Deliveries::new(queues, buses.clone(), context, retry_bytes_max)),
             configuration,
             buses,

@@ -24,6 +24,7 @@ use serde_json::Value;
 use tracing::warn;
 use worker::topics;
 
+use crate::bus::Buses;
 use crate::names::QUEUES;
 use crate::plan::Configuration;
 use crate::plan::keys::{key, replay_details};
@@ -51,11 +52,12 @@ impl IfExists {
 pub(crate) struct Control {
     backend: Arc<Backend>,
     configuration: Arc<Configuration>,
+    buses: Arc<Buses>,
 }
 
 impl Control {
-    pub(crate) fn new(backend: Arc<Backend>, configuration: Arc<Configuration>) -> Self {
-        Self { backend, configuration }
+    pub(crate) fn new(buses: Arc<Buses>) -> Self {
+        Self { backend: buses.backend.clone(), configuration: buses.configuration.clone(), buses }
     }
 
     /// Starts the checks for likely mistakes. `buses` are those that the same request saves.

@@ -22,10 +22,11 @@ use remoting::process::Shutdown;
 
 use crate::bus::Buses;
 use backlog::Backlog;
-use history::History;
+use history::{History, HistoryEntry};
 use job::Job;
 use queue::DeliveryQueues;
 use store::DeliveryStore;
+use stored::StoredDelivery;
 
 /// While a rule is paused or disabled, each of its due retries is postponed by this time.
 const INACTIVE_RULE_DELAY_MS: i64 = 30_000;
@@ -57,6 +58,19 @@ impl Deliveries {
     /// Writes the delivery history to its topic until shutdown.
     pub(crate) async fn write_history(&self, shutdown: Shutdown) {
         self.history.run(&self.buses.backend, shutdown).await;
+    }
+
+    /// Turns a stored retry whose target or rule no longer exists into a dead letter.
+    pub(crate) fn dead_letter_orphan(self: &Arc<Self>, retry: StoredDelivery, job: Job) {
+        let error = format!(
+            "the target `{}` of the rule `{}` was removed while the event waited for it",
+            retry.target, retry.rule
+        );
+        let letter = StoredDelivery { error: Some(error), ..retry };
+        self.history.add(HistoryEntry::of_dead_letter(&letter, &job.event));
+
+        let deliveries = self.clone();
+        tokio::spawn(async move { deliveries.store.dead_letter_orphan(&letter, job).await });
     }
 
     /// Resumes a stored retry that is due. If its rule is not enabled, the retry is stored again.

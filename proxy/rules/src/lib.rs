@@ -30,7 +30,7 @@ pub use adoption::Adopter;
 pub use archives::ArchiveContents;
 pub use bridge::{Bridge, Extension, Settings};
 pub use bus::shown::{CloudEvent, sample_event};
-pub use control::dead_letters::Settlement;
+pub use control::dead_letters::{Redirection, Settled, Settlement};
 pub use control::subjects::{may_read_subject, refused, require_subject};
 pub use conversion::{encode_body, subject_encoder};
 pub use enforcement::{Rejection, SendCheck};

@@ -50,6 +50,8 @@ pub(crate) struct Plan {
     pub(crate) source_tokens: SourceTokens,
     pub(crate) standby: Standby,
     pub(crate) registry: Arc<Registry>,
+    /// Whether retries may have outlived their rules.
+    expects_retries: bool,
     /// Incremented on every change, so that callers can cache results derived from the plan.
     pub(crate) generation: u64,
 }
@@ -228,6 +230,7 @@ impl Plan {
 
     fn change_rule(&mut self, bus: &str, name: &str, rule: Option<Rule>) -> Result<(), String> {
         let entry = self.buses.entry(bus.to_owned()).or_default();
+        self.expects_retries |= rule.is_none() && entry.rules.contains_key(name);
         entry.remove(name);
         let Some(rule) = rule else { return Ok(()) };
         let mut compiled =
@@ -324,19 +327,16 @@ impl Plan {
         self.archive_topic(&compiled.archive)
     }
 
-    /// Finds the target of a stored retry, and the state of its rule. Returns `None` if the target
-    /// was deleted or the rule no longer matches the event.
-    pub(crate) fn retry_target(
-        &self,
-        bus: &str,
-        rule: &str,
-        target: &str,
-        event: &Event,
-    ) -> Option<(Arc<CompiledTarget>, State)> {
-        let compiled = self.buses.get(bus)?.rules.get(rule)?;
-        let compiled_target =
-            compiled.targets.iter().find(|compiled| compiled.target.name == target)?;
-        compiled.wants(event).then(|| (compiled_target.clone(), compiled.rule.state))
+    /// Keeps the reader of the retries running while no rule exists. It turns the retries of deleted
+    /// rules into dead letters.
+    pub(crate) fn expect_retries(&mut self) {
+        self.expects_retries = true;
+        self.generation += 1;
+    }
+
+    /// Whether rules exist, or may have left retries.
+    pub(crate) fn reads_retries(&self) -> bool {
+        self.expects_retries || self.buses.values().any(|entry| !entry.rules.is_empty())
     }
 
     /// Whether any enabled rule uses the shared reader of a bus.
@@ -384,7 +384,7 @@ impl Plan {
             readers.insert(Reader::Replay { bus: bus.clone(), replay: name.clone() }, topic);
         }
 
-        if !readers.is_empty() || self.buses.values().any(|entry| !entry.rules.is_empty()) {
+        if !readers.is_empty() || self.reads_retries() {
             readers.insert(Reader::Retries, RETRY_TOPIC.to_owned());
         }
 
@@ -578,8 +578,9 @@ mod tests {
         );
         let alone = plan.rule("default", "alone").unwrap();
         let fired = events::schedule::event(&alone.rule, 86_400_000);
-        let retry_target = |rule| plan.retry_target("default", rule, "t", &fired);
-        assert!(retry_target("alone").is_some() && retry_target("both").is_none());
+        assert!(
+            alone.has_fired(&fired) && !plan.rule("default", "both").unwrap().has_fired(&fired)
+        );
         assert!(
             alone.explain(&fired).matched && !alone.explain(&Event::new("1", "/s", "a")).matched
         );
@@ -642,7 +643,8 @@ mod tests {
         let mut plan = plan(&[rule("one", json!({}))]);
         assert!(plan.has_shared_reader("default"));
         plan.change("rule/default/one", None);
-        assert!(!plan.has_shared_reader("default") && plan.readers().is_empty());
+        assert!(!plan.has_shared_reader("default"));
+        assert_eq!(Vec::from_iter(plan.readers().into_keys()), [Reader::Retries]);
         plan.change("rule/default/bad", Some(json!({"name": "bad", "pattern": "{"}).into()));
         assert!(plan.rules("default").is_empty(), "an invalid rule is skipped");
     }

@@ -6,7 +6,7 @@ use admin::Admin;
 use anyhow::{Result, bail};
 use clap_complete::engine::ArgValueCompleter;
 
-use crate::events::dead::{self, Owner};
+use crate::events::dead::{self, Owner, Redirection};
 use crate::events::server::Server;
 use crate::failure::Failure;
 use crate::manage::common::Common;
@@ -32,7 +32,12 @@ enum Command {
         limit: Limit,
     },
     /// Deliver dead letters again, each to the group, target or step that failed
-    Redrive(Letters),
+    Redrive {
+        #[command(flatten)]
+        letters: Letters,
+        #[command(flatten)]
+        to: Redirection,
+    },
     /// Discard dead letters
     Purge(Letters),
 }
@@ -82,10 +87,10 @@ impl Consumer {
 
 pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
     let Args { common, command } = args;
-    let (Letters { consumer, mut criteria }, action) = match command {
-        Command::List { letters, limit } => (letters, Action::List(limit)),
-        Command::Redrive(letters) => (letters, Action::Redrive),
-        Command::Purge(letters) => (letters, Action::Purge),
+    let (Letters { consumer, mut criteria }, action, to) = match command {
+        Command::List { letters, limit } => (letters, Action::List(limit), Redirection::default()),
+        Command::Redrive { letters, to } => (letters, Action::Redrive, to),
+        Command::Purge(letters) => (letters, Action::Purge, Redirection::default()),
     };
 
     if let Some(group) = &consumer.group {
@@ -97,7 +102,7 @@ pub(crate) async fn run(args: Args, out: &mut dyn Write) -> Result<()> {
 
     let server = Server::with_flags(&common);
     match (consumer.owner(), action) {
-        (Some(owner), _) => dead::run(&server, owner, &criteria, action),
+        (Some(owner), _) => dead::run(&server, owner, &criteria, action, &to),
         (None, Action::List(_)) => dead::overview(&server),
         (None, _) => bail!(Failure::Wrong(
             "add --group, --bus or --flow; `ferromq dead list` shows where dead letters are"

@@ -24,7 +24,6 @@ mod rule;
 mod schema;
 pub(crate) mod server;
 mod sql;
-pub(crate) mod waiting;
 mod webhook;
 
 use anyhow::Result;

@@ -260,7 +260,9 @@ pub async fn import(args: Import, out: &mut dyn Write) -> anyhow::Result<()> {
     if !common.dry_run {
         apply::brokers::apply(&plan).await?;
         proxy.iter().try_for_each(|proxy| {
-            subjects.send(proxy, true).and_then(|_| batch::send(proxy, &changes))
+            subjects
+                .send(proxy, true)
+                .and_then(|_| batch::send(&proxy.accepting(&losses), &changes))
         })?;
     }
     let mut table = Table::new("kind name change");

@@ -63,6 +63,8 @@ fn commands_ask_before_they_drop_waiting_events() {
         ("rule delete orders", ""),
         ("rule disable orders", ""),
         ("rule create orders --replace", ""),
+        ("rule update orders --tags other", ""),
+        ("apply -f - --prune", "rules: []"),
         ("target delete target --rule orders", ""),
         ("apply -f -", "rules: [{name: orders}]"),
         (

@@ -10,7 +10,7 @@ use super::target::{REFUSES, TAKES, ask, ask_with, race};
 
 const BUS: &str = "arn:aws:events:eu-west-1:000000000000:event-bus/b";
 
-fn amazon(proxy: SocketAddr, operation: &str, input: Value) -> Value {
+pub(super) fn amazon(proxy: SocketAddr, operation: &str, input: Value) -> Value {
     let headers = format!(
         "x-amz-target: AWSEvents.{operation}\r\nauthorization: AWS4-HMAC-SHA256 \
          Credential=a/20260131/eu-west-1/events/aws4_request, SignedHeaders=host, Signature=0\r\n"
@@ -111,7 +111,7 @@ fn lists_are_filtered_and_errors_have_their_types() {
     assert_eq!(codes, ["MalformedDetail", "InvalidArgument"]);
 }
 
-/// The first delivery becomes a dead letter, so the rule is matched again when the delivery is redriven.
+/// The first delivery becomes a dead letter, so the event also passes through a redrive.
 #[test]
 fn a_rule_for_replays_on_a_bus_with_a_dot_gets_its_event_after_a_redrive() {
     let (_server, proxy, target) = start(REFUSES);

@@ -8,6 +8,7 @@ mod clusters;
 mod command_line;
 mod completion;
 mod deliveries;
+mod edits;
 mod expressions;
 mod faults;
 mod http;

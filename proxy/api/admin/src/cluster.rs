@@ -4,7 +4,6 @@ mod brokers;
 mod changes;
 mod clients;
 mod groups;
-pub(crate) mod guard;
 mod lists;
 pub(crate) mod partial;
 mod roles;

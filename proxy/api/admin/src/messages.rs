@@ -69,13 +69,13 @@ fn dead_letter_routes(state: Arc<State>) -> Table {
     routes.get("/v1/groups/{group}/dead-letters/export", "Export the pending dead letters of a group", On(Kind::Group, READ), groups::export);
     routes.post("/v1/groups/{group}/redrive", "Deliver dead letters to their group again", On(Kind::Group, UPDATE), groups::redrive).dry_run();
     routes.post("/v1/groups/{group}/purge-dead-letters", "Discard dead letters of a group", On(Kind::Group, UPDATE), groups::purge).dry_run();
-    routes.post("/v1/dead-letters/rules/{bus}/{rule}/redrive", "Deliver dead letters of a rule again", On(Kind::Bus, UPDATE), |state, call| rules::settle(state, call, false))
+    routes.post("/v1/dead-letters/rules/{bus}/{rule}/redrive", "Deliver dead letters of a rule again", On(Kind::Bus, UPDATE), rules::redrive)
         .id("redriveRuleDeadLetters").dry_run();
-    routes.post("/v1/dead-letters/rules/{bus}/{rule}/purge", "Discard dead letters of a rule", On(Kind::Bus, UPDATE), |state, call| rules::settle(state, call, true))
+    routes.post("/v1/dead-letters/rules/{bus}/{rule}/purge", "Discard dead letters of a rule", On(Kind::Bus, UPDATE), rules::purge)
         .id("purgeRuleDeadLetters").dry_run();
-    routes.post("/v1/dead-letters/flows/{flow}/redrive", "Process dead letters of a flow again", On(Kind::Flow, UPDATE), |state, call| flows::settle(state, call, false))
+    routes.post("/v1/dead-letters/flows/{flow}/redrive", "Process dead letters of a flow again", On(Kind::Flow, UPDATE), flows::redrive)
         .id("redriveFlowDeadLetters").dry_run();
-    routes.post("/v1/dead-letters/flows/{flow}/purge", "Discard dead letters of a flow", On(Kind::Flow, UPDATE), |state, call| flows::settle(state, call, true))
+    routes.post("/v1/dead-letters/flows/{flow}/purge", "Discard dead letters of a flow", On(Kind::Flow, UPDATE), flows::purge)
         .id("purgeFlowDeadLetters").dry_run();
     routes.into()
 }

@@ -18,7 +18,7 @@ mod settings;
 mod standby;
 mod tracking;
 
-pub use flow::api::DeadLetter;
+pub use flow::api::{DeadLetter, RedriveQuery};
 pub use flow_runner::Settlement;
 pub use metrics::METRICS;
 pub use resource::{FlowReferences, resource};

@@ -91,11 +91,18 @@ pub(crate) async fn settle(
 ) -> Result<FlowRedrive, Error> {
     let mut total = FlowRedrive::default();
     let request = instance.settlement.get_or_init(|| request);
+    let plan = &instance.flow.plan;
+    if let Some(name) = &request.to_target
+        && plan.targets().iter().all(|target| target.target.name != *name)
+    {
+        return Err(Error::Invalid(format!("the flow `{}` has no target `{name}`", plan.name())));
+    }
+
     let selected = pending(instance, request).await?;
     if request.dry_run {
         return Ok(FlowRedrive { redriven: selected.iter().map(|it| it.letters).sum(), ..total });
     }
-    if instance.flow.plan.stages() > 1 && !request.purges {
+    if plan.stages() > 1 && !request.purges {
         let watermarks = Box::pin(watermarks(instance)).await?;
         instance.watermarks.get_or_init(|| watermarks);
     }
@@ -124,6 +131,14 @@ pub(crate) async fn settle(
             "the {change} is incomplete: {reason}; run it again to continue with the remaining dead letters"
         )));
     }
+
+    let explain = |target: &String| {
+        format!(
+            "kept the dead letters of the target `{target}`, because the flow no longer has it; choose another with \
+             --to-target (over HTTP: `toTarget`)"
+        )
+    };
+    total.warnings = instance.removed_targets.lock().iter().map(explain).collect();
     Ok(total)
 }
 

@@ -9,6 +9,8 @@ use protocol::offsets::Offsets;
 pub struct Settlement {
     /// The offsets of the selected dead letters on each broker. `None` selects all.
     pub only: Option<BTreeMap<String, Offsets>>,
+    /// The target that gets the events which have failed at any target.
+    pub to_target: Option<String>,
     pub purges: bool,
     pub dry_run: bool,
 }

@@ -1,6 +1,6 @@
 //! The resources that the tasks of a proxy share, and those that the tasks of one flow share.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -66,6 +66,8 @@ pub(crate) struct Instance {
     pub(crate) watermarks: OnceLock<Vec<i64>>,
     /// In a redrive or a purge, its request.
     pub(crate) settlement: OnceLock<Settlement>,
+    /// In a redrive, the targets that dead letters name and the flow lacks.
+    pub(crate) removed_targets: Mutex<BTreeSet<String>>,
 }
 
 impl Instance {
@@ -87,6 +89,7 @@ impl Instance {
             clocks: Clocks::default(),
             watermarks: OnceLock::new(),
             settlement: OnceLock::new(),
+            removed_targets: Mutex::default(),
         })
     }
 

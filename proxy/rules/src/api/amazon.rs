@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use super::handler::{Rows, is_amazon_put};
 use super::needs;
 use crate::bridge::Bridge;
+use crate::control::waiting::IfWaiting;
 use input::{Input, if_exists, last, milliseconds, page, seconds};
 
 mod archives;
@@ -141,7 +142,11 @@ async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<
                 Ok(compiled) if !compiled.rule.targets.is_empty() => {
                     Err(Error::invalid("Rule can't be deleted since it has targets."))
                 }
-                Ok(_) => bridge.control.delete_rule(bus, name).await.map(|()| json!({})),
+                Ok(_) => bridge
+                    .control
+                    .delete_rule(bus, name, IfWaiting::Refuse)
+                    .await
+                    .map(|()| json!({})),
                 Err(_) => Ok(json!({})),
             }
         }
@@ -149,7 +154,11 @@ async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<
             let state = if operation == "EnableRule" { State::Enabled } else { State::Disabled };
             let bus = input.bus("EventBusName");
             let name = input.need("Name")?;
-            bridge.control.set_state(bus, name, state, false).await.map(|_| json!({}))
+            bridge
+                .control
+                .set_state(bus, name, state, false, IfWaiting::Refuse)
+                .await
+                .map(|_| json!({}))
         }
         "ListRules" | "ListRuleNamesByTarget" => rules(bridge, operation, input),
         "PutTargets" => targets::put(bridge, input).await,
@@ -337,7 +346,7 @@ async fn put_rule(bridge: &Arc<Bridge>, input: &Input) -> Result<Value> {
         Ok(())
     };
     let saved = if bridge.configuration.rule(bus, name).is_ok() {
-        bridge.control.change_rule(bus, name, set).await?
+        bridge.control.change_rule(bus, name, IfWaiting::Refuse, set).await?
     } else {
         let new = json!({"bus": bus, "name": name, "labels": tags::given(input)?});
         let mut rule =
@@ -346,7 +355,7 @@ async fn put_rule(bridge: &Arc<Bridge>, input: &Input) -> Result<Value> {
         match bridge.control.create_rule(rule).await {
             // Another request has just created the rule, and its targets must be kept.
             Err(Error { status: StatusCode::CONFLICT, .. }) => {
-                bridge.control.change_rule(bus, name, set).await?
+                bridge.control.change_rule(bus, name, IfWaiting::Refuse, set).await?
             }
             created => created?,
         }

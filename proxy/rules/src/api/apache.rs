@@ -13,6 +13,7 @@ use serde_json::{Map, Value, json};
 use super::handler::Rows;
 use crate::bridge::Bridge;
 use crate::control::IfExists;
+use crate::control::waiting::IfWaiting;
 use failure::{Failure, WithCode as _};
 use input::{Input, page};
 use publish::{WEBHOOK_PATH, put, webhook};
@@ -189,7 +190,7 @@ async fn serve_rule(
             let targets: Vec<Value> = compiled.rule.targets.iter().map(target_out).collect();
             return Ok(json!({ "eventTargets": targets }));
         }
-        "deleteEventRule" => bridge.control.delete_rule(bus, name).await?,
+        "deleteEventRule" => bridge.control.delete_rule(bus, name, IfWaiting::Refuse).await?,
         _ => {
             // The shared operation passes on only a `Error`, so the failure with its code is kept here.
             let refused = OnceLock::new();
@@ -198,7 +199,7 @@ async fn serve_rule(
                     Error::invalid(refused.get_or_init(|| failure).message.as_str())
                 })
             };
-            let changed = bridge.control.change_rule(bus, name, change).await;
+            let changed = bridge.control.change_rule(bus, name, IfWaiting::Refuse, change).await;
             changed.map_err(|problem| refused.into_inner().unwrap_or_else(|| problem.into()))?;
         }
     }

@@ -7,6 +7,7 @@ use api::{Error, List, Manifest, Plan, Resource, Result};
 use events::rule::{Bus, Connection, Destination, Rule};
 use events::schema::{Saving, Schema, precision_warning};
 use events::webhook::Source;
+use futures_util::future::try_join_all;
 use registry::{Document, Merge, Operation};
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -21,6 +22,7 @@ use crate::control::IfExists;
 use crate::control::references::References;
 use crate::control::subjects::{compiling, refused};
 use crate::control::trial::Trial;
+use crate::control::waiting::{self, IfWaiting};
 
 const BUSES: &str = "buses";
 const CONNECTIONS: &str = "connections";
@@ -30,6 +32,9 @@ const SCHEMAS: &str = "schemas";
 const RULES: &str = "rules";
 const WEBHOOKS: &str = "webhooks";
 const ARCHIVES: &str = "archives";
+
+/// The number of rules whose waiting events are counted at the same time.
+const COUNTS_MAX: usize = 32;
 
 /// The rows of the event bridge for the table of [`api::apply_route`].
 #[rustfmt::skip]
@@ -203,12 +208,20 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
     let buses = entries(&manifest, BUSES)?;
     let mut plan = Plan::default();
     let mut path = paths(&bridge, &manifest, "rule");
+    let mut saved = Vec::new();
     for rule @ Rule { bus, name, .. } in &rules {
         let trial = bridge.control.try_rule(rule, &references).map_err(|it| it.of("rule", name))?;
+        saved.extend(trial.before.is_some().then(|| trial.after.clone()));
         plan.changes.push(
             trial.change("rule", path(bus, name)?, |rule| bridge.configuration.as_written(rule)),
         );
     }
+    for some in saved.chunks(COUNTS_MAX) {
+        let counts = Vec::from_iter(some.iter().map(|rule| bridge.control.losses(rule)));
+        plan.losses.extend(try_join_all(counts).await?.concat());
+    }
+    plan.hazards.extend(waiting::hazard(plan.losses.clone()));
+
     let checks = bridge.control.warnings(references, &buses);
     for (rule, text) in rules.iter().zip(Vec::from_iter(manifest.entries(RULES))) {
         let given = handler::parse(text)?;
@@ -224,7 +237,8 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
 
 async fn save_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
     for rule in interpreted_rules(&bridge, &manifest)? {
-        bridge.control.save_rule(rule).await?;
+        // The route has checked the hazards of the plan.
+        bridge.control.save_rule(rule, IfWaiting::Drop).await?;
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use super::needs;
 use crate::bridge::Bridge;
 use crate::bus::past::{Selection, StoredEvent};
 use crate::control::IfExists;
-use crate::control::dead_letters::{self, EventDeadLetter};
+use crate::control::dead_letters::{self, EventDeadLetter, Redirection, Settlement};
 use crate::control::trace::{self, EventTrace};
 
 #[rustfmt::skip]
@@ -30,7 +30,7 @@ pub(super) fn routes(rows: &mut Rows) {
         .id("getEvent").own_query::<SourceQuery>();
     rows.add(Method::GET, "/v1/buses/{bus}/dead-letters", "List the events that could not be delivered, with the reason for each", On(Kind::Bus, READ), dead)
         .id("listDeadLetters").own_query::<SelectionQuery>();
-    rows.add(Method::POST, "/v1/buses/{bus}/redrive", "Retry the dead letters that have not been redriven", On(Kind::Bus, UPDATE), redrive)
+    rows.add_with_caller(Method::POST, "/v1/buses/{bus}/redrive", "Retry the dead letters that have not been redriven", On(Kind::Bus, UPDATE), redrive)
         .id("redrive").own_query::<RedriveQuery>().dry_run();
 }
 
@@ -53,6 +53,12 @@ struct EventDeadLetterList {
 #[derive(Serialize, JsonSchema)]
 struct RedrivenEvents {
     redriven: usize,
+    /// The number of selected dead letters that stay. The field is absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kept: Option<usize>,
+    /// The reasons why they stay.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 #[derive(JsonSchema)]
@@ -92,6 +98,8 @@ struct RedriveQuery {
     rule: Option<String>,
     /// Only the dead letters of targets with this name.
     target: Option<String>,
+    #[schemars(flatten)]
+    to: Redirection,
 }
 
 fn selection(request: &Request) -> Result<Selection> {
@@ -146,12 +154,18 @@ async fn dead(bridge: Arc<Bridge>, request: Request) -> Answer<EventDeadLetterLi
     Ok(Json(EventDeadLetterList { dead_letters: listing.await? }))
 }
 
-async fn redrive(bridge: Arc<Bridge>, request: Request) -> Answer<RedrivenEvents> {
+async fn redrive(bridge: Arc<Bridge>, call: Call) -> Answer<RedrivenEvents> {
+    let request = &call.request;
     let bus = request.param("bus");
+    let text = |name: &str| request.query(name).map(str::to_owned);
+    let to = Redirection { to_rule: text("toRule"), to_target: text("toTarget") };
+    to.authorize(&call.caller, bus)?;
+
     let rule = request.query("rule");
     let target = request.query("target");
-    let dry_run = is_dry_run(&request);
-    let settlement = dead_letters::Settlement { rule, target, dry_run, ..Default::default() };
-    let redriving = dead_letters::settle(&bridge.buses, bus, &settlement);
-    Ok(Json(RedrivenEvents { redriven: redriving.await? }))
+    let dry_run = is_dry_run(request);
+    let settlement = Settlement { rule, target, to, dry_run, ..Default::default() };
+    let settled = dead_letters::settle(&bridge.buses, bus, &settlement).await?;
+    let kept = Some(settled.kept()).filter(|count| *count > 0);
+    Ok(Json(RedrivenEvents { redriven: settled.count, kept, warnings: settled.warnings() }))
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::On;
+use api::guard::ForceQuery;
 use api::{Call, DELETE, Deleted, Error, GET, Json, Kind, LIST, ListQuery, READ, Result, UPDATE};
 use events::rule::{Progress, Replay, Rule, State, Target};
 use remoting::http::{Method, Request};
@@ -10,12 +11,14 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::handler::{Answer, Named, Rows, from_fields, is_dry_run, named, named_fields, number};
+use super::handler::{
+    Answer, Named, Rows, flag, from_fields, is_dry_run, named, named_fields, number,
+};
 use super::needs;
 use crate::bridge::Bridge;
 use crate::bus::review::Reviewer;
 use crate::control::references::References;
-use crate::control::waiting::{self, Waiting};
+use crate::control::waiting::{self, Dropped, IfWaiting, Waiting};
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
@@ -26,14 +29,16 @@ pub(super) fn routes(rows: &mut Rows) {
         .id("listRules").own_query::<ListQuery>();
     rows.add(Method::GET, one, "Show a rule", On(Kind::Rule, GET), show).id("getRule");
     rows.add_with_caller(Method::PUT, one, "Create or replace a rule, which applies to all events that are published afterwards", needs::save_rule(connectors), save)
-        .id("putRule").accepts::<Named<Rule>>().dry_run();
-    rows.add(Method::DELETE, one, "Delete a rule; a dry run counts the undelivered events that it drops", On(Kind::Rule, DELETE), delete).id("deleteRule");
+        .id("putRule").own_query::<ForceQuery>().accepts::<Named<Rule>>().dry_run();
+    rows.add(Method::DELETE, one, "Delete a rule; a dry run counts the undelivered events that it drops", On(Kind::Rule, DELETE), delete)
+        .id("deleteRule").own_query::<ForceQuery>();
     rows.add(Method::POST, "/v1/buses/{bus}/rules/{rule}/{state}", "Change the state of a rule: `enable`, `disable`, `pause` or `resume`", On(Kind::Rule, UPDATE), set_state)
         .id("setRuleState").own_query::<StateQuery>().dry_run();
     rows.add(Method::GET, "/v1/buses/{bus}/rules/{rule}/waiting", "Count the undelivered events for each target of a rule", On(Kind::Rule, GET), waiting).id("getRuleWaiting");
     rows.add_with_caller(Method::PUT, target, "Create or replace a target of a rule", needs::save_target(connectors), save_target)
         .id("putTarget").accepts::<Named<Target>>().dry_run();
-    rows.add(Method::DELETE, target, "Remove a target from a rule", On(Kind::Rule, UPDATE), delete_target).id("deleteTarget").dry_run();
+    rows.add(Method::DELETE, target, "Remove a target from a rule", On(Kind::Rule, UPDATE), delete_target)
+        .id("deleteTarget").own_query::<ForceQuery>().dry_run();
 }
 
 #[rustfmt::skip]
@@ -62,6 +67,10 @@ struct SavedRule {
     /// Likely mistakes, such as a connection that does not exist. The field is absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
+    /// In a dry run, the waiting events that the change would drop, so that it needs `force`. The field is absent if
+    /// there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    losses: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -84,6 +93,12 @@ struct StateQuery {
     /// `latest` skips the events that were published while the rule was paused.
     #[schemars(extend("enum" = ["latest"]))]
     from: Option<String>,
+    #[schemars(flatten)]
+    force: ForceQuery,
+}
+
+fn if_waiting(request: &Request) -> Result<IfWaiting> {
+    Ok(if flag(request, "force")? { IfWaiting::Drop } else { IfWaiting::Ask })
 }
 
 fn list(bridge: &Bridge, Call { request, caller, .. }: &Call) -> Answer<RuleList> {
@@ -120,10 +135,11 @@ async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
     let mut given = named_fields(request, &names)?;
     // A program may send back the answer to its last change.
     given.remove("warnings");
+    given.remove("losses");
     let rule = bridge.configuration.interpreted(from_fields(&given)?);
     let rule = match is_dry_run(request) {
         true => try_saving(&bridge, rule)?,
-        false => bridge.control.save_rule(rule).await?.rule.clone(),
+        false => bridge.control.save_rule(rule, if_waiting(request)?).await?.rule.clone(),
     };
     with_warnings(&bridge, rule, &json!(given), &call).await
 }
@@ -138,7 +154,16 @@ async fn with_warnings(
     let mut warnings = checks.of_rule(&rule, given).await;
     warnings.extend(Reviewer::new(&bridge.buses).warnings("rule", &rule).await);
     warnings.extend(bridge.rule_warnings(std::slice::from_ref(&rule), &[], Some(&call.caller)));
-    Ok(Json(SavedRule { rule: bridge.configuration.as_written(&rule), warnings }))
+    Ok(Json(SavedRule { warnings, ..saved(bridge, &rule, &call.request).await? }))
+}
+
+/// The answer to a change of a rule, without warnings.
+async fn saved(bridge: &Bridge, rule: &Rule, request: &Request) -> Result<SavedRule> {
+    let losses = match is_dry_run(request) {
+        true => bridge.control.losses(rule).await?,
+        false => Vec::new(),
+    };
+    Ok(SavedRule { rule: bridge.configuration.as_written(rule), warnings: Vec::new(), losses })
 }
 
 /// Returns the rule if it could be saved now.
@@ -149,15 +174,18 @@ fn try_saving(bridge: &Bridge, rule: Rule) -> Result<Rule> {
     Ok(rule)
 }
 
-async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Waiting>> {
+async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Dropped>> {
+    let bus = request.param("bus");
+    let name = request.param("rule");
     if is_dry_run(&request) {
-        return waiting(bridge, request).await.map(|Json(waiting)| Deleted::DryRun(waiting));
+        let compiled = bridge.configuration.rule(bus, name)?;
+        return Ok(Deleted::DryRun(waiting::dropped(&bridge.buses, &compiled, None).await));
     }
-    bridge.control.delete_rule(request.param("bus"), request.param("rule")).await?;
+    bridge.control.delete_rule(bus, name, if_waiting(&request)?).await?;
     Ok(Deleted::Done)
 }
 
-async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
+async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<SavedRule> {
     let state = match request.param("state") {
         "enable" | "resume" => State::Enabled,
         "disable" => State::Disabled,
@@ -182,9 +210,14 @@ async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
             &bridge,
             Rule { state, ..bridge.configuration.rule(bus, rule)?.rule.clone() },
         )?,
-        false => bridge.control.set_state(bus, rule, state, skip).await?.rule.clone(),
+        false => bridge
+            .control
+            .set_state(bus, rule, state, skip, if_waiting(&request)?)
+            .await?
+            .rule
+            .clone(),
     };
-    Ok(Json(bridge.configuration.as_written(&rule)))
+    saved(&bridge, &rule, &request).await.map(Json)
 }
 
 async fn save_target(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
@@ -199,7 +232,7 @@ async fn save_target(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
     with_warnings(&bridge, rule, &Value::Null, &call).await
 }
 
-async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
+async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer<SavedRule> {
     let name = request.param("rule");
     let target = request.param("target");
     let remove = |rule: &mut Rule| {
@@ -209,7 +242,7 @@ async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
         Ok(())
     };
     let rule = change(&bridge, &request, &remove).await?;
-    Ok(Json(bridge.configuration.as_written(&rule)))
+    saved(&bridge, &rule, &request).await.map(Json)
 }
 
 async fn change(
@@ -224,7 +257,7 @@ async fn change(
         edit(&mut rule)?;
         return try_saving(bridge, rule);
     }
-    Ok(bridge.control.change_rule(bus, name, edit).await?.rule.clone())
+    Ok(bridge.control.change_rule(bus, name, if_waiting(request)?, edit).await?.rule.clone())
 }
 
 async fn replays(bridge: Arc<Bridge>, request: Request) -> Answer<ReplayList> {

@@ -14,6 +14,7 @@ use crate::bus::past::queues_of;
 use crate::bus::search;
 use crate::control::references::References;
 use crate::control::trial::Trial;
+use crate::control::waiting::{self, IfWaiting};
 use crate::control::{Control, IfExists};
 use crate::names::{QUEUES, Reader};
 use crate::plan::compiled::CompiledRule;
@@ -23,9 +24,13 @@ use crate::plan::keys::{CLAIM, key, replay_details};
 
 impl Control {
     /// Creates or replaces a rule. The rule applies to every event published after this call returns.
-    pub(crate) async fn save_rule(&self, rule: Rule) -> Result<Arc<CompiledRule>> {
+    pub(crate) async fn save_rule(
+        &self,
+        rule: Rule,
+        if_waiting: IfWaiting,
+    ) -> Result<Arc<CompiledRule>> {
         check(self.configuration.connectors, &rule)?;
-        self.write_rule(&rule.bus, &rule.name, &|_| Ok(rule.clone())).await
+        self.write_rule(&rule.bus, &rule.name, if_waiting, &|_| Ok(rule.clone())).await
     }
 
     /// Like [`Self::save_rule`], but fails with a conflict if the rule exists.
@@ -34,7 +39,7 @@ impl Control {
         let created = |before: Option<Rule>| {
             IfExists::Fail.check(before.is_some(), "rule", &rule.name).map(|()| rule.clone())
         };
-        self.write_rule(&rule.bus, &rule.name, &created).await
+        self.write_rule(&rule.bus, &rule.name, IfWaiting::Refuse, &created).await
     }
 
     /// Modifies a rule without overwriting concurrent changes: after a conflict, `change` is applied again.
@@ -42,6 +47,7 @@ impl Control {
         &self,
         bus: &str,
         name: &str,
+        if_waiting: IfWaiting,
         change: impl Fn(&mut Rule) -> Result<()> + Send + Sync,
     ) -> Result<Arc<CompiledRule>> {
         let changed = |before: Option<Rule>| {
@@ -49,13 +55,14 @@ impl Control {
             change(&mut rule)?;
             check(self.configuration.connectors, &rule).map(|()| rule)
         };
-        self.write_rule(bus, name, &changed).await
+        self.write_rule(bus, name, if_waiting, &changed).await
     }
 
     async fn write_rule(
         &self,
         bus: &str,
         name: &str,
+        if_waiting: IfWaiting,
         wanted: &(dyn Fn(Option<Rule>) -> Result<Rule> + Sync),
     ) -> Result<Arc<CompiledRule>> {
         let bus = self.configuration.bus(bus)?;
@@ -70,7 +77,17 @@ impl Control {
                 clock::now_ms(),
             )?;
             References::stored(&self.configuration).check_rule(&after)?;
-            self.set_start_offsets(&bus, before.as_ref(), &after).await?;
+            let table = self.configuration.connectors;
+            let old = match before.map(|rule| CompiledRule::new(table, rule)) {
+                // A stored rule that this release cannot run can still be disabled.
+                Some(Err(_)) if after.state == State::Disabled => None,
+                old => old.transpose()?,
+            };
+            let new = CompiledRule::new(table, after.clone())?;
+            if let Some(old) = &old {
+                if_waiting.check(&self.buses, old, Some(&new)).await?;
+            }
+            self.set_start_offsets(&bus, old.as_ref(), &new).await?;
             if self.configuration.replace(&record, Some(after), revision).await? {
                 return self.configuration.rule(&bus.name, name);
             }
@@ -88,21 +105,28 @@ impl Control {
         Ok(Trial { before, after })
     }
 
+    /// Describes the waiting events that saving this result of [`Self::try_rule`] would drop.
+    pub(crate) async fn losses(&self, after: &Rule) -> Result<Vec<String>> {
+        let before = self.configuration.plan().rule(&after.bus, &after.name);
+        let Some(before) = before else { return Ok(Vec::new()) };
+        let after = CompiledRule::new(self.configuration.connectors, after.clone())?;
+        Ok(waiting::dropped(&self.buses, &before, Some(&after)).await.losses)
+    }
+
     /// Commits the start offsets of the readers that this change of a rule adds.
     async fn set_start_offsets(
         &self,
         bus: &Bus,
-        before: Option<&Rule>,
-        after: &Rule,
+        old: Option<&CompiledRule>,
+        new: &CompiledRule,
     ) -> Result<()> {
+        let after = &new.rule;
         if after.state == State::Disabled {
             return Ok(());
         }
         let queues = queues_of(&self.backend, bus.topic()).await?;
-        let table = self.configuration.connectors;
-        let old = before.map(|rule| CompiledRule::new(table, rule.clone())).transpose()?;
-        let active = old.as_ref().filter(|old| old.rule.state != State::Disabled);
-        for reader in CompiledRule::new(table, after.clone())?.readers() {
+        let active = old.filter(|old| old.rule.state != State::Disabled);
+        for reader in new.readers() {
             let origin = match (&reader, active) {
                 (Reader::Bus(name), _) => {
                     if self.configuration.plan().has_shared_reader(name) {
@@ -126,7 +150,7 @@ impl Control {
                 // A re-enabled rule skips the events published while it was disabled, and has already read the earlier
                 // ones.
                 (_, None)
-                    if before.is_some_and(|rule| rule.start == after.start)
+                    if old.is_some_and(|old| old.rule.start == after.start)
                         && self.has_read(&reader, &queues).await? =>
                 {
                     Origin::Start(Start::Latest)
@@ -166,8 +190,14 @@ impl Control {
         offsets::commit(backend, &reader.group(), queue, offset).await
     }
 
-    pub(crate) async fn delete_rule(&self, bus: &str, name: &str) -> Result<()> {
-        self.configuration.rule(bus, name)?;
+    pub(crate) async fn delete_rule(
+        &self,
+        bus: &str,
+        name: &str,
+        if_waiting: IfWaiting,
+    ) -> Result<()> {
+        let compiled = self.configuration.rule(bus, name)?;
+        if_waiting.check(&self.buses, &compiled, None).await?;
         self.configuration.delete(&key("rule", &[bus, name])).await?;
         self.configuration.delete(&key(CLAIM, &[bus, name])).await
     }
@@ -180,6 +210,7 @@ impl Control {
         name: &str,
         state: State,
         skip: bool,
+        if_waiting: IfWaiting,
     ) -> Result<Arc<CompiledRule>> {
         let compiled = self.configuration.rule(bus, name)?;
         if skip {
@@ -196,7 +227,7 @@ impl Control {
             rule.state = state;
             Ok(())
         };
-        self.change_rule(bus, name, set).await
+        self.change_rule(bus, name, if_waiting, set).await
     }
 
     /// Checks that a replay could start now, and returns the topic that it reads.

@@ -23,6 +23,7 @@ use super::deferred::QueuedJob;
 use super::history::{HistoryEntry, Outcome};
 use super::job::Job;
 use super::queue::{DeliveryQueue, TargetState};
+use super::stored::FILTER_FAILED;
 use crate::names::Reader;
 
 /// Limit (Delivery): Deliveries that wait in memory for one busy target. Further deliveries move to
@@ -65,7 +66,7 @@ impl DeliveryQueue {
         job: Job,
         failure: &Failure,
     ) {
-        let error = SinkError::refused(format!("expr: {failure}"));
+        let error = SinkError::refused(format!("{FILTER_FAILED}{failure}"));
         let queue = self.clone();
         let deliveries = deliveries.clone();
         tokio::spawn(async move {

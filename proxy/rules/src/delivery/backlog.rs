@@ -1,4 +1,4 @@
-//! The stored retries of all rules: their limit, and their end when the last rule is deleted.
+//! The stored retries of all rules: their limit, and their reader after the last rule is deleted.
 //!
 //! Brokers keep a retry until the reader of the retry topic has committed an offset after it.
 
@@ -18,7 +18,7 @@ use crate::names::{RETRY_TOPIC, Reader};
 /// The shortest time between two measurements.
 const PERIOD: Duration = Duration::from_secs(2);
 /// How often a proxy without rules looks for retries that have become due.
-const DISCARD_PERIOD: Duration = Duration::from_secs(60);
+const ORPHAN_PERIOD: Duration = Duration::from_secs(15);
 
 /// The reason why deliveries wait in memory.
 pub(crate) const FULL: &str =
@@ -44,14 +44,16 @@ impl Backlog {
     /// Measures the retries while they grow or exceed the limit. Never returns.
     pub(crate) async fn run(&self, buses: &Buses) {
         loop {
-            let is_idle = !self.is_full()
-                && tokio::time::timeout(DISCARD_PERIOD, self.grown.notified()).await.is_err();
-            let outcome = if is_idle { discard(buses).await } else { self.measure(buses).await };
-            if let Err(failed) = outcome {
-                debug!(%failed, "cannot examine the stored retries");
+            tokio::time::sleep(PERIOD).await;
+            if let Err(failed) = find_orphans(buses).await {
+                debug!(%failed, "cannot look for the retries of deleted rules");
             }
 
-            tokio::time::sleep(PERIOD).await;
+            let has_grown = self.is_full()
+                || tokio::time::timeout(ORPHAN_PERIOD, self.grown.notified()).await.is_ok();
+            if has_grown && let Err(failed) = self.measure(buses).await {
+                debug!(%failed, "cannot measure the stored retries");
+            }
         }
     }
 
@@ -74,16 +76,14 @@ impl Backlog {
     }
 }
 
-/// Skips the retries of deleted rules. Their reader does that while any rule is left.
-async fn discard(buses: &Buses) -> Result<(), Failed> {
+/// Starts the reader of the retries in a proxy without rules, if retries of deleted rules are due.
+async fn find_orphans(buses: &Buses) -> Result<(), Failed> {
     let configuration = &buses.configuration;
-    let has_no_reader = || {
+    let has_reader = {
         let plan = configuration.plan();
-        let is_needed =
-            plan.readers().contains_key(&Reader::Retries) || plan.standby.stops(&Reader::Retries);
-        configuration.is_current() && !is_needed
+        plan.reads_retries() || plan.standby.stops(&Reader::Retries)
     };
-    if !has_no_reader() {
+    if has_reader || !configuration.is_current() {
         return Ok(());
     }
 
@@ -91,15 +91,9 @@ async fn discard(buses: &Buses) -> Result<(), Failed> {
     let group = Reader::Retries.group();
     for queue in queues_of(backend, RETRY_TOPIC).await? {
         let Some(committed) = offsets::committed(backend, &group, &queue).await? else { continue };
-        let end = offsets::max(backend, &queue).await?;
-        if committed >= end {
-            continue;
-        }
-
-        // A rule is saved before its first retry is stored.
-        configuration.catch_up().await;
-        if has_no_reader() {
-            offsets::commit(backend, &group, &queue, end).await?;
+        if committed < offsets::max(backend, &queue).await? {
+            configuration.expect_retries();
+            break;
         }
     }
     Ok(())

@@ -22,6 +22,7 @@ use tracing::debug;
 use worker::topics;
 
 use super::job::Job;
+use super::stored::StoredDelivery;
 
 pub(crate) const TOPIC: &str = protocol::internal::EVENT_HISTORY_TOPIC;
 /// The maximum number of entries that wait to be written. Further entries are dropped.
@@ -98,6 +99,25 @@ impl HistoryEntry {
             status: None,
             error: String::new(),
             replay: job.replay.clone(),
+        }
+    }
+
+    /// Describes a delivery that has become a dead letter without an attempt.
+    pub(super) fn of_dead_letter(letter: &StoredDelivery, event: &Event) -> Self {
+        Self {
+            event: event.id.clone(),
+            source: Some(event.source.clone()),
+            bus: letter.bus.clone(),
+            rule: letter.rule.clone(),
+            target: letter.target.clone(),
+            delivery: letter.id.clone(),
+            attempt: letter.failures,
+            outcome: Outcome::Dead,
+            at_ms: clock::now_ms(),
+            took_ms: 0,
+            status: None,
+            error: letter.error.clone().unwrap_or_default(),
+            replay: letter.replay.clone(),
         }
     }
 

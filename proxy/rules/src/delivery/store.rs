@@ -75,6 +75,14 @@ impl DeliveryStore {
         .await;
     }
 
+    /// Stores a job whose target no longer exists in the dead-letter topic of its bus.
+    pub(super) async fn dead_letter_orphan(&self, letter: &StoredDelivery, job: Job) {
+        self.store(&dead_letter_topic(&letter.bus), letter, job, |properties| {
+            properties::append(properties, stored::WHY, b"REMOVED");
+        })
+        .await;
+    }
+
     fn uses_delay_levels(&self) -> bool {
         clock::now_ms() < self.delay_levels_until_ms.load(Ordering::Relaxed)
     }

@@ -41,6 +41,8 @@ const ERROR: &str = "EB_ERROR";
 /// Properties of a dead letter: the reason why delivery was abandoned, and the last HTTP status.
 pub(crate) const WHY: &str = "EB_WHY";
 pub(crate) const STATUS: &str = "EB_STATUS";
+/// Begins the stored error of an event for which a filter has failed.
+pub(super) const FILTER_FAILED: &str = "expr: ";
 /// A longer error message is truncated to this many bytes.
 const ERROR_BYTES_MAX: usize = 1024;
 /// An event that exceeds one of these limits is compressed into the body. The delivery's and the
@@ -78,6 +80,11 @@ impl StoredDelivery {
             version: properties::get_number(stored, VERSION),
             error: text(ERROR),
         })
+    }
+
+    /// Whether this is the dead letter of an event that no filter has accepted or rejected yet.
+    pub(crate) fn is_undecided(&self) -> bool {
+        self.error.as_deref().is_some_and(|error| error.starts_with(FILTER_FAILED))
     }
 
     /// Returns the properties and the body of the message that stores this delivery and its event.

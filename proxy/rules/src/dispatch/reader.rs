@@ -8,6 +8,7 @@ use bytes::Bytes;
 use connector::CompiledTarget;
 use events::event::Event;
 use events::rule::Start;
+use events::standby::rule_path;
 use protocol::properties;
 use protocol::record::Record;
 use remoting::process::Shutdown;
@@ -24,8 +25,8 @@ use crate::delivery::job::{InFlight, Job};
 use crate::delivery::queue::DeliveryQueue;
 use crate::delivery::stored::StoredDelivery;
 use crate::names::{GROUP, Reader};
+use crate::plan::Plan;
 use crate::plan::validator::CHECKED;
-use crate::plan::{Plan, replayed};
 
 /// How far a broker's clock may lag behind the clock of the proxy that created a rule.
 const CLOCK_SKEW_MS: i64 = 60_000;
@@ -222,9 +223,6 @@ impl Router<'_> {
         match (self.share, &self.in_flight.reader) {
             (Some(share), _) => share.targets.contains(&target.path),
             (None, Reader::Replay { .. }) => true,
-            (None, Reader::Retries) => {
-                !rule().is_some_and(|rule| standby.skips_retry(rule, record))
-            }
             _ => {
                 !rule().is_some_and(|rule| standby.skips_event(rule, &self.in_flight.queue, record))
             }
@@ -322,7 +320,7 @@ impl Router<'_> {
     }
 
     /// Resumes the delivery in a record of the retry topic. The broker delays such a record until
-    /// the retry is due.
+    /// the retry is due. The filter has accepted the event before, so it is not applied again.
     fn route_retry(&self, record: &Record<'_>, records: &Bytes) {
         let in_flight = self.in_flight;
         let offset = record.queue_offset;
@@ -338,35 +336,30 @@ impl Router<'_> {
 
         let event = Decoder::new(&self.buses.configuration, &retry.bus).attach(event);
         let plan = self.buses.configuration.plan();
-        // The retry is dropped if its target was deleted, or if the rule no longer matches the
-        // event.
-        let marked = retry.replay.as_deref().map(|replay| replayed(&event, replay));
-        let matched = marked.as_ref().unwrap_or(&event);
-        let found = plan.retry_target(&retry.bus, &retry.rule, &retry.target, matched);
-        let Some((target, state)) = found.filter(|(target, _)| self.is_ours(&plan, target, record))
-        else {
+        let compiled = plan.rule(&retry.bus, &retry.rule);
+        let rule = compiled.as_ref().map(|compiled| &compiled.rule);
+        if plan.standby.skips_retry(&rule_path(&retry.bus, &retry.rule), rule, record) {
             return;
-        };
+        }
 
         in_flight.hold(offset, 1, bytes(record, &event));
         let job = Job {
             event: Arc::new(event),
-            id: retry.id,
-            queue: retry.queue,
+            id: retry.id.clone(),
+            queue: retry.queue.clone(),
             failures: retry.failures,
             first_ms: retry.first_ms,
-            replay: retry.replay,
+            replay: retry.replay.clone(),
             version: retry.version,
             has_own_reader: false,
             in_flight: in_flight.clone(),
             offset,
         };
 
-        match plan.failure(&in_flight.reader, &target, &job.event, job.replay.as_deref()) {
-            Some(failure) => {
-                self.deliveries.queues.get_or_create(&target).reject(self.deliveries, job, &failure)
-            }
-            None => self.deliveries.resume(&target, state, job),
+        let target = compiled.as_ref().and_then(|compiled| compiled.target(&retry.target));
+        match target.zip(rule) {
+            Some((target, rule)) => self.deliveries.resume(target, rule.state, job),
+            None => self.deliveries.dead_letter_orphan(retry, job),
         }
     }
 }

@@ -82,11 +82,17 @@ impl CompiledRule {
         self.filter.matches(event)
     }
 
-    /// Whether a pending retry of this event should still be delivered for this rule.
-    pub(crate) fn wants(&self, event: &Event) -> bool {
-        self.matches(event)
-            || self.has_fired(event)
-            || matches!(&self.filter, Filter::Pattern(pattern) if pattern.is_undecided(event))
+    /// Whether another version of this rule selects the same events of the bus.
+    pub(crate) fn has_filter_of(&self, other: &Self) -> bool {
+        let [old, new] = [&self.rule, &other.rule].map(|rule| {
+            let texts = [&rule.expr, &rule.cesql, &rule.sql, &rule.tags];
+            (&rule.pattern, rule.dialect, texts, rule.sees_events())
+        });
+        old == new
+    }
+
+    pub(crate) fn target(&self, name: &str) -> Option<&Arc<CompiledTarget>> {
+        self.targets.iter().find(|compiled| compiled.target.name == name)
     }
 
     /// Whether this rule's schedule generated the event.

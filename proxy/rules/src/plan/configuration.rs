@@ -136,6 +136,12 @@ impl Configuration {
         self.plan.read()
     }
 
+    /// See [`Plan::expect_retries`].
+    pub(crate) fn expect_retries(&self) {
+        self.plan.write().expect_retries();
+        self.changed.notify_one();
+    }
+
     /// The schema registry. A change copies it while the result is held, so do not keep it for
     /// long.
     pub(crate) fn registry(&self) -> Arc<Registry> {

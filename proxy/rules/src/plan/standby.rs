@@ -68,13 +68,16 @@ impl Standby {
     }
 
     /// Whether a due retry is left to another cluster. Of the source's retries, a follower delivers
-    /// those that a switch has scheduled. The copies of the others were due at the source.
-    pub(crate) fn skips_retry(&self, rule: &Rule, record: &Record<'_>) -> bool {
+    /// those that a switch has scheduled. The copies of the others were due at the source. `rule` is
+    /// `None` if this cluster has no rule with the path `path`.
+    pub(crate) fn skips_retry(&self, path: &str, rule: Option<&Rule>, record: &Record<'_>) -> bool {
         if let Some(Mark { from, .. }) = Mark::of(record) {
-            return from.queue != SCHEDULED_QUEUE || !self.follows(rule, from.site);
+            let follows = rule.is_some_and(|rule| self.follows(rule, from.site));
+            return from.queue != SCHEDULED_QUEUE || !follows;
         }
         let stamp = properties::get_number(record.properties, HANDOVERS).unwrap_or(0);
-        self.handovers_of(rule).any(|handover| stamp < handover.number)
+        let mut handovers = self.handovers.values();
+        handovers.any(|handover| stamp < handover.number && handover.rules.contains(path))
     }
 
     /// Adds the properties by which a mirror and [`Self::skips_retry`] tell which cluster delivers

@@ -22,7 +22,7 @@ use crate::bus::Buses;
 use crate::bus::decoder::Decoder;
 use crate::bus::past::queues_of;
 use crate::bus::stored::read_event;
-use crate::control::dead_letters::{Settlement, redriven, settle};
+use crate::control::dead_letters::{Settled, Settlement, redriven, settle};
 use crate::control::settled;
 use crate::delivery::stored::{StoredDelivery, WHY};
 use crate::names::{GROUP, dead_letter_topic};
@@ -120,8 +120,8 @@ impl DeadLetterIndex {
         Ok((targets.into_iter().map(named).collect(), is_complete))
     }
 
-    /// Redrives or purges dead letters of a bus, and returns their number.
-    pub async fn settle(&self, bus: &str, request: &Settlement<'_>) -> api::Result<usize> {
+    /// Redrives or purges dead letters of a bus.
+    pub async fn settle(&self, bus: &str, request: &Settlement<'_>) -> api::Result<Settled> {
         Box::pin(settle(&self.buses, bus, request)).await
     }
 

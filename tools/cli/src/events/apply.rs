@@ -20,7 +20,6 @@ use serde_json::{Value, json};
 use super::flows::apply::PendingFlows;
 use super::print::{list, say, text};
 use super::server::{DryRun, JSON, Server, encoded, has_status};
-use super::waiting::{self, rule_path};
 use super::{change, diff};
 use crate::discovery;
 use crate::failure::Failure;
@@ -121,6 +120,7 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
         );
     }
     progress.label("applying the files");
+    let server = &server.accepting(&[&pending.losses[..], &pruning.losses].concat());
     server.note_change();
     if let Some(brokers) = &brokers {
         brokers.save().await?;
@@ -253,10 +253,10 @@ impl Pending {
         change::warn(&of_subjects);
         planned["changes"] =
             list(&of_subjects["changes"]).chain(list(&planned["changes"])).cloned().collect();
-        let of_rules = losses_of_rules(server, files)?;
+        warn_of_enabled_rules(server, files)?;
         let losses = match &singly {
             Some(singly) => [flows.losses(), singly.losses.clone()].concat(),
-            None => [flows.losses(), of_rules, super::archive::losses(&planned)].concat(),
+            None => [flows.losses(), super::archive::losses(&planned)].concat(),
         };
         Ok(Self { body, planned, singly, subjects, flows, paused, losses })
     }
@@ -449,10 +449,9 @@ pub(crate) fn confirm(
     Ok(())
 }
 
-/// Returns the undelivered events that the files' rules would drop, and warns about rules that they would enable.
-fn losses_of_rules(server: &Server, files: &Files) -> Result<Vec<String>> {
+/// Warns about the paused and disabled rules that the files would enable.
+fn warn_of_enabled_rules(server: &Server, files: &Files) -> Result<()> {
     let mut by_bus: HashMap<&str, HashMap<String, Value>> = HashMap::new();
-    let mut dropped = Vec::new();
     let mut resumed = Vec::new();
     for rule in files.entries("rules") {
         let bus = rule["bus"].as_str().unwrap_or("default");
@@ -466,7 +465,6 @@ fn losses_of_rules(server: &Server, files: &Files) -> Result<Vec<String>> {
             );
         }
         let Some(before) = by_bus[bus].get(&name) else { continue };
-        dropped.extend(waiting::dropped(server, &rule_path(bus, &name), before, Some(rule))?);
         if before["state"] != "enabled" && rule["state"].is_null() {
             resumed.push(format!("{name} ({})", text(&before["state"])));
         }
@@ -477,7 +475,7 @@ fn losses_of_rules(server: &Server, files: &Files) -> Result<Vec<String>> {
             resumed.join(", ")
         ));
     }
-    Ok(dropped)
+    Ok(())
 }
 
 #[cfg(test)]

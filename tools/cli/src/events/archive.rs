@@ -144,7 +144,7 @@ pub(crate) fn losses(planned: &Value) -> Vec<String> {
     list(&planned["losses"]).map(text).collect()
 }
 
-fn confirm(server: &Server, planned: &Value) -> Result<()> {
+pub(super) fn confirm(server: &Server, planned: &Value) -> Result<()> {
     let losses = losses(planned);
     if losses.is_empty() { Ok(()) } else { server.confirm(&format!("drop {}", losses.join(", "))) }
 }

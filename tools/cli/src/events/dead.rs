@@ -14,7 +14,6 @@ use serde_json::{Map, Value, json};
 use super::flows;
 use super::print::{list, text};
 use super::server::{JSON, Server, encoded};
-use super::waiting::rule_path;
 use super::{change, event};
 use crate::failure::Failure;
 use crate::manage::common::Output;
@@ -50,11 +49,34 @@ impl std::fmt::Display for Owner<'_> {
     }
 }
 
+/// The flags that send redriven events to another target.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct Redirection {
+    /// Deliver the events through this rule of the same bus, whatever its filter is
+    #[arg(long, value_name = "RULE", conflicts_with_all = ["group", "flow"])]
+    to_rule: Option<String>,
+    /// Deliver the events to this target of the rule or flow, instead of the one that failed
+    #[arg(long, value_name = "TARGET", conflicts_with = "group")]
+    to_target: Option<String>,
+}
+
+impl Redirection {
+    /// The parameters of a request, each followed by `&`.
+    fn query(&self) -> String {
+        let mut query = String::new();
+        for (name, value) in [("toRule", &self.to_rule), ("toTarget", &self.to_target)] {
+            query.extend(value.as_ref().map(|value| format!("{name}={}&", encoded(value))));
+        }
+        query
+    }
+}
+
 pub(crate) fn run(
     server: &Server,
     owner: Owner<'_>,
     criteria: &Criteria,
     action: Action,
+    to: &Redirection,
 ) -> Result<()> {
     server.watching(|| {
         let selection = selection(criteria)?;
@@ -63,7 +85,7 @@ pub(crate) fn run(
                 let routes = routes(server, owner)?;
                 letters::print(server, &routes, &selection, limit.limit as usize)
             }
-            Action::Redrive => redrive(server, owner, &selection, &criteria.ids),
+            Action::Redrive => redrive(server, owner, &selection, &criteria.ids, &to.query()),
             Action::Purge => purge(server, owner, &selection, &criteria.ids),
         }
     })
@@ -142,7 +164,7 @@ fn require_names(
 ) -> Result<()> {
     let bus_path = format!("/v1/buses/{}", encoded(bus));
     let rules = match (rule, target) {
-        (Some(rule), _) => json!([server.get(&rule_path(bus, rule))?]),
+        (Some(rule), _) => json!([server.get(&format!("{bus_path}/rules/{}", encoded(rule)))?]),
         (None, Some(_)) => server.get(&format!("{bus_path}/rules"))?["rules"].clone(),
         (None, None) => return server.get(&bus_path).map(drop),
     };
@@ -170,6 +192,7 @@ fn redrive(
     owner: Owner<'_>,
     selection: &Map<String, Value>,
     ids: &[String],
+    to: &str,
 ) -> Result<()> {
     // These requests reach any number of dead letters, while a selection covers only the oldest.
     if selection.is_empty() {
@@ -179,21 +202,29 @@ fn redrive(
                 if rule.or(target).is_some() {
                     routes(server, owner)?;
                 }
-                event::redrive(server, bus, rule, target)
+                event::redrive(server, bus, rule, target, to)
             }
-            Owner::Flow(flow) => flows::redrive(server, flow),
+            Owner::Flow(flow) => flows::redrive(server, flow, to),
         };
     }
 
-    let change = Change::new(server, owner, "redrive", selection)?;
+    let change = Change::new(server, owner, "redrive", selection, to)?;
     let planned = change.plan()?;
-    warn_of_unknown_ids(owner, ids, planned.sum.redriven);
+    warn_of_unknown_ids(owner, ids, planned.sum.redriven + planned.kept);
+    if server.is_dry_run() {
+        change::warn(&json!(planned.sum));
+    }
     flows::confirm_redrive(server, Some(&planned.sum))?;
 
     let done = change.apply(planned.sum.redriven)?;
     match owner {
         Owner::Bus { .. } => {
-            event::tell_redrive(server, &json!({ "redriven": done.sum.redriven }))?
+            let mut answer = json!({ "redriven": done.sum.redriven });
+            if done.kept > 0 {
+                answer["kept"] = done.kept.into();
+                answer["warnings"] = json!(done.sum.warnings);
+            }
+            event::tell_redrive(server, &answer)?;
         }
         Owner::Flow(flow) => flows::tell_redrive(server, flow, &json!(done.sum))?,
     }
@@ -208,7 +239,7 @@ fn purge(
 ) -> Result<()> {
     let common = &server.common;
     let letters = |count: u64| format!("{} of {owner}", counted(count, "dead letter"));
-    let change = Change::new(server, owner, "purge", selection)?;
+    let change = Change::new(server, owner, "purge", selection, "")?;
 
     let count = change.plan()?.sum.redriven;
     warn_of_unknown_ids(owner, ids, count);
@@ -237,6 +268,8 @@ struct Change<'a> {
 #[derive(Default)]
 struct Settled {
     sum: FlowRedrive,
+    /// The number of selected dead letters of rules that stay.
+    kept: u64,
     /// Set if the selection was applied to only this many of the oldest dead letters.
     searched: Option<u64>,
 }
@@ -247,8 +280,10 @@ impl<'a> Change<'a> {
         owner: Owner<'_>,
         verb: &'static str,
         selection: &Map<String, Value>,
+        to: &str,
     ) -> Result<Self> {
-        let path = |route: &Route| format!("{}/{verb}?{}", route.path, route.query(&Map::new()));
+        let path =
+            |route: &Route| format!("{}/{verb}?{to}{}", route.path, route.query(&Map::new()));
         let paths = routes(server, owner)?.iter().map(path).collect();
         Ok(Self { server, verb, paths, body: json!(selection).to_string() })
     }
@@ -256,7 +291,7 @@ impl<'a> Change<'a> {
     fn plan(&self) -> Result<Settled> {
         let mut planned = Settled::default();
         for path in &self.paths {
-            planned.add(&change::dry_run(self.server, "POST", path, JSON, &self.body)?);
+            planned.add(&self.server.validate("POST", path, JSON, &self.body)?.unwrap_or_default());
         }
         Ok(planned)
     }
@@ -293,6 +328,8 @@ impl Settled {
     fn add(&mut self, response: &Value) {
         let number = |name: &str| response[name].as_u64().unwrap_or(0);
         self.sum.redriven += number("count");
+        self.kept += number("kept");
+        self.sum.warnings.extend(list(&response["warnings"]).map(text));
         self.sum.failed += number("failed");
         self.sum.late += number("late");
         self.sum.losses.extend(list(&response["losses"]).map(text));

@@ -183,7 +183,7 @@ pub(super) fn run(command: &EventCommand) -> Result<()> {
             printed.map(|()| note_limit(&found["deadLetters"], limit))
         }
         EventCommand::Redrive { rule, target, .. } => {
-            redrive(server, bus, rule.as_deref(), target.as_deref())
+            redrive(server, bus, rule.as_deref(), target.as_deref(), "")
         }
         EventCommand::Replay { name, archive, rules, pattern, expr, since, until, .. } => {
             let from_ms = since.or_hours_ago(1);
@@ -237,13 +237,15 @@ fn replay_archive(server: &Server, bus: &str, archive: &str, replay: &mut Value)
     Ok(format!("/v1/buses/{}", encoded(&bus)))
 }
 
+/// `to` has the query parameters that choose another target.
 pub(super) fn redrive(
     server: &Server,
     bus: &str,
     rule: Option<&str>,
     target: Option<&str>,
+    to: &str,
 ) -> Result<()> {
-    let mut path = format!("/v1/buses/{}/redrive?", encoded(bus));
+    let mut path = format!("/v1/buses/{}/redrive?{to}", encoded(bus));
     for (name, value) in [("rule", rule), ("target", target)] {
         if let Some(value) = value {
             let _ = write!(path, "{name}={}&", encoded(value));
@@ -260,7 +262,10 @@ pub(super) fn redrive(
 
 pub(super) fn tell_redrive(server: &Server, answer: &Value) -> Result<()> {
     let events = counted(&answer["redriven"], "event");
-    server.out.tell(answer, || say(&format!("{events} queued for redelivery")))
+    server.out.tell(answer, || {
+        say(&format!("{events} queued for redelivery"))?;
+        list(&answer["warnings"]).try_for_each(|reason| say(&text(reason)))
+    })
 }
 
 /// Warns if a list was cut off at the limit, because the newest events are then missing.

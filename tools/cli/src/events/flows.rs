@@ -148,15 +148,16 @@ pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
         Command::Resume { name } => post(server, name, "resume", "resumed"),
         Command::Reset { name, to } => reset(server, name, to),
         Command::Delete { name, force } => delete(server, name, *force),
-        Command::Redrive { name } => redrive(server, name),
+        Command::Redrive { name } => redrive(server, name, ""),
         Command::Skip(args) => copies::skip(server, args),
         Command::Snapshot(args) => copies::snapshot(server, args),
         Command::Verify(args) => copies::verify(server, args),
     }
 }
 
-pub(super) fn redrive(server: &Server, name: &str) -> Result<()> {
-    let path = format!("{}/redrive", flow_path(name));
+/// `to` has the query parameter that chooses another target.
+pub(super) fn redrive(server: &Server, name: &str, to: &str) -> Result<()> {
+    let path = format!("{}/redrive?{to}", flow_path(name));
     let planned: Option<FlowRedrive> = read(&change::dry_run(server, "POST", &path, JSON, "")?)?;
     confirm_redrive(server, planned.as_ref())?;
     tell_redrive(server, name, &server.ask("POST", &path, JSON, "")?)
@@ -176,7 +177,7 @@ pub(super) fn confirm_redrive(server: &Server, planned: Option<&FlowRedrive>) ->
 }
 
 pub(super) fn tell_redrive(server: &Server, name: &str, answer: &Value) -> Result<()> {
-    let FlowRedrive { redriven, failed, late, .. } = read(answer)?;
+    let FlowRedrive { redriven, failed, late, warnings, .. } = read(answer)?;
     let mut text = format!("redrove {}", counted(redriven, "dead letter"));
     if failed > 0 {
         text += &format!("; {failed} failed again and are still dead letters");
@@ -187,7 +188,8 @@ pub(super) fn tell_redrive(server: &Server, name: &str, answer: &Value) -> Resul
              reset {name} --to TIME` with an earlier time, which computes all later results again"
         );
     }
-    server.out.tell(answer, || text.lines().try_for_each(say))
+    let mut lines = text.lines().chain(warnings.iter().map(String::as_str));
+    server.out.tell(answer, || lines.try_for_each(say))
 }
 
 fn post(server: &Server, name: &str, action: &str, done: &str) -> Result<()> {

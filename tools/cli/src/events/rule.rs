@@ -7,12 +7,14 @@ use serde_json::{Map, Value, json};
 use super::change::{self, Resource};
 use super::flags::{OnBus, Since, with_pattern};
 use super::print::{list, say, text};
-use super::server::{Server, encoded, has_status};
-use super::waiting::{self, FILTERS};
-use super::{merge, numbers};
+use super::server::{JSON, Server, encoded, has_status};
+use super::{archive, merge, numbers};
 use crate::failure::Failure;
 use crate::names;
 use crate::terminal::notice;
+
+/// The fields of a rule that hold its filter.
+const FILTERS: [&str; 5] = ["pattern", "expr", "cesql", "sql", "tags"];
 
 #[derive(Debug, Clone, Args)]
 pub struct RuleArgs {
@@ -398,12 +400,12 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
         RuleCommand::Create(args) => save(&rule(&args.name), &args, false),
         RuleCommand::Update(args) => save(&rule(&args.name), &args, true),
         RuleCommand::Delete { name } => {
-            confirm_end(server, &format!("{base}/rules/{name}"))?;
+            preview_losses(server, "DELETE", &format!("{base}/rules/{name}"), "")?;
             rule(&name).delete()
         }
         RuleCommand::Enable { name } => state(&name, "enable"),
         RuleCommand::Disable { name } => {
-            confirm_end(server, &format!("{base}/rules/{name}"))?;
+            preview_losses(server, "POST", &format!("{base}/rules/{name}/disable"), "")?;
             state(&name, "disable")
         }
         RuleCommand::Pause { name } => state(&name, "pause"),
@@ -459,9 +461,7 @@ fn save(resource: &Resource<'_>, args: &CreateArgs, is_update: bool) -> Result<(
         return Ok(());
     };
     let rule = args.applied_to(if args.replace { json!({}) } else { before.clone() })?;
-    let after = numbers::parse(&rule)?;
-    waiting::confirm(server, path, &before, Some(&after))?;
-    waiting::warn_of_new_filter(server, path, &before, &after);
+    preview_losses(server, "PUT", path, &rule)?;
     let saved = resource.save(Some(&before), &rule)?;
     args.receiver.warn_of_missing_topic(server, target_of(&saved, "target"));
     if saved["state"] != "enabled" {
@@ -470,9 +470,13 @@ fn save(resource: &Resource<'_>, args: &CreateArgs, is_update: bool) -> Result<(
     Ok(())
 }
 
-/// Asks for confirmation if events wait for a rule that is about to be deleted or disabled.
-fn confirm_end(server: &Server, path: &str) -> Result<()> {
-    server.existing(path)?.map_or(Ok(()), |rule| waiting::confirm(server, path, &rule, None))
+/// In a dry run, prints the waiting events that a change would drop. The proxy refuses the real change until the user
+/// has confirmed them.
+fn preview_losses(server: &Server, method: &str, path: &str, body: &str) -> Result<()> {
+    if !server.is_dry_run() {
+        return Ok(());
+    }
+    archive::confirm(server, &server.validate(method, path, JSON, body)?.unwrap_or_default())
 }
 
 fn target_of<'r>(rule: &'r Value, name: &str) -> Option<&'r Value> {
@@ -540,12 +544,7 @@ fn run_target(on: &OnBus, args: TargetArgs) -> Result<()> {
         TargetCommand::Create(it) => save_target(&target(&it.name), &rule, it, false),
         TargetCommand::Update(it) => save_target(&target(&it.name), &rule, it, true),
         TargetCommand::Delete { name } => {
-            if let Some(before) = server.existing(&rule)? {
-                let mut after = before.clone();
-                after["targets"] =
-                    list(&before["targets"]).filter(|it| it["name"] != *name).cloned().collect();
-                waiting::confirm(server, &rule, &before, Some(&after))?;
-            }
+            preview_losses(server, "DELETE", &target(&name).path, "")?;
             target(&name).delete()
         }
     }

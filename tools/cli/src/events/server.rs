@@ -16,7 +16,7 @@ use super::computed;
 use super::http::Endpoint;
 pub(crate) use super::http::encoded;
 use super::numbers;
-use super::print::{Output, say};
+use super::print::{Output, say, text};
 use crate::context::{Context, Contexts};
 use crate::discovery;
 use crate::failure::Failure;
@@ -43,6 +43,8 @@ pub(crate) struct Server {
     /// True once a request other than GET was sent, so that `--watch` does not repeat a change. Clones share this flag.
     has_sent: Arc<AtomicBool>,
     is_exact: bool,
+    /// Whether the user has confirmed a plan that drops data.
+    accepts_losses: bool,
     /// The proxy that was chosen, if no flag names one. Clones share it.
     found: Arc<Mutex<Option<Server>>>,
     /// Whether the brokers have named this proxy, so that their credentials apply to it.
@@ -99,6 +101,13 @@ impl DryRun {
         table.row([false.into(), self.to_string().into(), self.details.clone().into()]);
         Ok(table.print(format, &mut Printable(Stdout))?)
     }
+}
+
+/// A proxy makes this change only with `force`.
+#[derive(Debug, thiserror::Error)]
+#[error("the change would {effect}")]
+struct Unconfirmed {
+    effect: String,
 }
 
 /// Whether a proxy answered with one of these statuses.
@@ -218,6 +227,11 @@ impl Server {
     /// The same proxy, whose responses keep the digits of all numbers; see [`numbers`].
     pub(super) fn exact(&self) -> Self {
         Self { is_exact: true, ..self.clone() }
+    }
+
+    /// The same proxy after the user has confirmed a plan with these losses.
+    pub(crate) fn accepting(&self, losses: &[String]) -> Self {
+        Self { accepts_losses: !losses.is_empty(), ..self.clone() }
     }
 
     /// The flags of a command for brokers as those of an event command.
@@ -442,12 +456,20 @@ impl Server {
         }
     }
 
-    /// Sends a request. With `--dry-run`, it refuses every method but GET.
+    /// Sends a request. With `--dry-run`, it refuses every method but GET. If the proxy refuses to drop waiting events,
+    /// the user is asked.
     pub(crate) fn ask(&self, method: &str, path: &str, kind: &str, body: &str) -> Result<Value> {
         if self.common.dry_run && method != "GET" {
             return Err(DryRun::new(format!("send {method} {path}")).into());
         }
-        self.exchange(method, path, kind, body)
+        self.exchange(method, path, kind, body).or_else(|error| {
+            let Unconfirmed { effect } = error.downcast()?;
+            if !self.accepts_losses {
+                self.confirm(&effect)?;
+            }
+            let separator = if path.contains('?') { '&' } else { '?' };
+            self.exchange(method, &format!("{path}{separator}force=true"), kind, body)
+        })
     }
 
     /// Sends one request on a new connection, and returns the status and body of the response.
@@ -511,6 +533,9 @@ impl Server {
             true => numbers::parse(&String::from_utf8_lossy(&body)).unwrap_or_default(),
             false => serde_json::from_slice(&body).unwrap_or_default(),
         };
+        if status == 409 && value["code"] == "dropsWaitingEvents" {
+            bail!(Unconfirmed { effect: text(&value["values"]["hazards"][0]["effect"]) });
+        }
         if status >= 300 || status == 207 {
             return Err(refusal(status, &value));
         }

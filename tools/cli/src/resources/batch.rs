@@ -6,7 +6,6 @@ use anyhow::{Context as _, Result};
 use crate::events::archive::losses;
 use crate::events::change::warn;
 use crate::events::server::{Server, has_status};
-use crate::events::waiting;
 use crate::progress::Progress;
 use crate::resources::change::{Change, concurrently};
 use crate::resources::entry::{Entry, Lists};
@@ -112,13 +111,7 @@ pub(crate) fn validate(
         }
         Ok(losses(&planned))
     };
-    let mut dropped = for_each(changes, "validating", &validate)?;
-    for change @ Change { kind, entry, .. } in changes.iter().filter(|it| it.kind.name == "rule") {
-        let Some(before) = stored.get(kind.list, &change.name()) else { continue };
-        let path = kind.path(&entry.fields);
-        dropped.extend(waiting::dropped(proxy, &path, &before.fields, Some(&entry.fields))?);
-    }
-    Ok(dropped)
+    for_each(changes, "validating", &validate)
 }
 
 pub(crate) fn send(proxy: &Server, changes: &[Change<'_>]) -> Result<()> {

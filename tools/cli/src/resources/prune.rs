@@ -16,7 +16,6 @@ use super::subjects;
 use crate::events::change::warn;
 use crate::events::print::{list, text};
 use crate::events::server::{Server, has_status};
-use crate::events::waiting;
 use crate::terminal::notice;
 
 /// The deletions of a proxy's resources.
@@ -145,10 +144,6 @@ fn stored_names(kind: &str, written: String) -> Vec<String> {
 
 fn losses(server: &Server, deletion: &Change<'_>) -> Result<Vec<String>> {
     let kind = deletion.kind;
-    let stored = &deletion.entry.fields;
-    if kind.name == "rule" {
-        return Ok(Vec::from_iter(waiting::dropped(server, &kind.path(stored), stored, None)?));
-    }
     let planned = match deletion.validate(server) {
         // The resources that still use this one are changed or deleted first.
         Err(error) if kind.is_referred && has_status(&error, &[409]) => Value::Null,

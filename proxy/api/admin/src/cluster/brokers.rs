@@ -6,6 +6,7 @@ use admin::hazard::Hazard;
 use admin::replicas::{BrokerGroup, BrokerGroupState};
 use admin::settings::{BrokerSetting, SettingEffect, SettingValue, is_secret};
 use api::Permission::On;
+use api::guard::{ForceQuery, guard};
 use api::{
     Call, Context, Error, GET, Json, Kind, LIST, ListQuery, Missing, Page, Result, Routes, UPDATE,
 };
@@ -14,7 +15,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::cluster::guard::{ForceQuery, guard};
 use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {

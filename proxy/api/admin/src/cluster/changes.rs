@@ -11,6 +11,7 @@ use admin::reset::{OffsetMove, Target};
 use admin::retention::RetentionChange;
 use admin::topics::TopicSpec;
 use api::Permission::On;
+use api::guard::{ForceQuery, guard, unavailable, warnings};
 use api::{
     Action, Call, Caller, Context, DELETE, Error, Json, Kind, LIST, Result, Routes, SAVE, UPDATE,
 };
@@ -18,7 +19,6 @@ use protocol::attributes::{self, Attribute, CLEANUP_POLICY, MESSAGE_TYPE};
 use protocol::naming::Name;
 use protocol::reply::ReplyCode;
 
-use crate::cluster::guard::{ForceQuery, guard, unavailable, warnings};
 use crate::cluster::types::{
     GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted, TopicForgotten,
     TopicPurged,

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use admin::hazard::Hazard;
 use admin::roles::{RoleChange, RolePlan, RoleSpec, RoleSummary, RoleUpdate};
 use api::Permission::{On, SuperUser};
+use api::guard::guard;
 use api::{Call, Caller, Context, Error, GET, Json, Kind, ListQuery, Page, Result, Routes};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::guard::guard;
 use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {

@@ -7,6 +7,7 @@ use admin::hazard::Hazard;
 use admin::policies::{PermissionDecision, UserAccount, UserPolicyEntry, UserSpec};
 use admin::users::{self, UserList, UserPlan};
 use api::Permission::On;
+use api::guard::guard;
 use api::{
     Action, Call, Context, Error, GET, Json, Kind, ListQuery, Missing, Page, Result, Routes, UPDATE,
 };
@@ -14,7 +15,6 @@ use auth::Secret;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::guard::guard;
 use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {

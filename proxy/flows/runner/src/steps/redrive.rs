@@ -14,6 +14,16 @@ const STEPS_CHANGED: &str = "not redriven, because steps were inserted or moved 
                              that failed; restore their order, and redrive again. The failure \
                              was: ";
 
+/// The same for a dead letter whose target has been renamed or removed.
+const TARGET_REMOVED: &str = "not redriven, because the flow no longer has this target; redrive \
+                              to another target. The failure was: ";
+
+/// The failure with a beginning that explains why it is not redriven, unless it has that already.
+fn explained(failure: Failure, beginning: &str) -> Failure {
+    let reason = failure.reason.strip_prefix(beginning).unwrap_or(&failure.reason);
+    Failure { reason: format!("{beginning}{reason}"), ..failure }
+}
+
 impl Steps {
     /// Redrives or purges a dead letter if it is pending and selected.
     pub(super) async fn settle(&mut self, bytes: &Bytes) -> worker::Result<()> {
@@ -47,10 +57,14 @@ impl Steps {
             self.services.schemas.attach(&topic.unwrap_or_default(), &mut event).await;
         }
 
-        let is_named = |target: &flow::Target| Some(&target.target.name) == failure.target.as_ref();
-        if let Some(index) = plan.targets().iter().position(is_named).filter(|_| !failure.truncated)
-        {
-            return self.emitter.target(index, &event, origin).await;
+        if let Some(failed) = failure.target.as_ref().filter(|_| !failure.truncated) {
+            let chosen = instance.settlement.get().and_then(|request| request.to_target.as_ref());
+            let is_named = |target: &flow::Target| target.target.name == *chosen.unwrap_or(failed);
+            if let Some(index) = plan.targets().iter().position(is_named) {
+                return self.emitter.target(index, &event, origin).await;
+            }
+            instance.removed_targets.lock().insert(failed.clone());
+            return self.emitter.dead_letter(&event, explained(failure, TARGET_REMOVED), origin);
         }
 
         let is_result = [flow_state::TIMER_TYPE, flow_state::FAILED_WINDOW_TYPE]
@@ -59,9 +73,8 @@ impl Steps {
         // Only its task can tell whether an event is late for a table, and the table only gets
         // newer.
         let is_final = failure.partly_counted || failure.kind == "join" && failure.cause == "late";
-        if failure.truncated || is_final || failure.target.is_some() || is_result {
-            // The event stays a dead letter: it is incomplete, too late or not an input, or its
-            // target has been removed.
+        if failure.truncated || is_final || is_result {
+            // The event stays a dead letter: it is incomplete, too late or not an input.
             return self.emitter.dead_letter(&event, failure, origin);
         }
 
@@ -87,9 +100,7 @@ impl Steps {
 
         let outline = failure.outline.as_deref().unwrap_or_default();
         let Some(first_step) = plan.outline().resume(outline, failure.resume) else {
-            let reason = failure.reason.strip_prefix(STEPS_CHANGED).unwrap_or(&failure.reason);
-            let reason = format!("{STEPS_CHANGED}{reason}");
-            return self.emitter.dead_letter(&event, Failure { reason, ..failure }, origin);
+            return self.emitter.dead_letter(&event, explained(failure, STEPS_CHANGED), origin);
         };
 
         let number = plan.stage_of(first_step);

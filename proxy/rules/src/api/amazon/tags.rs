@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::input::Input;
 use crate::bridge::Bridge;
 use crate::control::IfExists;
+use crate::control::waiting::IfWaiting;
 
 type Labels = BTreeMap<String, String>;
 
@@ -72,8 +73,10 @@ pub(super) async fn serve(bridge: &Arc<Bridge>, operation: &str, input: &Input) 
             bridge.control.save_bus(bus, IfExists::Replace).await.map(|_| json!({}))
         }
         Resource::Rule(Rule { bus, name, .. }) => {
-            let changed =
-                bridge.control.change_rule(&bus, &name, |rule| change(&mut rule.labels)).await;
+            let changed = bridge
+                .control
+                .change_rule(&bus, &name, IfWaiting::Refuse, |rule| change(&mut rule.labels))
+                .await;
             changed.map(|_| json!({}))
         }
     }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::input::{Input, last};
 use crate::bridge::Bridge;
+use crate::control::waiting::IfWaiting;
 
 /// The members of `HttpParameters`, each with the prefix of the corresponding target parameters.
 const NAMED: [(&str, &str); 2] =
@@ -40,7 +41,8 @@ pub(super) async fn put(bridge: &Arc<Bridge>, input: &Input) -> Result<Value> {
         targets.iter().for_each(|target| rule.set_target(target.clone()));
         Ok(())
     };
-    bridge.control.change_rule(input.bus("EventBusName"), input.need("Rule")?, set).await?;
+    let bus = input.bus("EventBusName");
+    bridge.control.change_rule(bus, input.need("Rule")?, IfWaiting::Refuse, set).await?;
     Ok(json!({"FailedEntryCount": failed.len(), "FailedEntries": failed}))
 }
 
@@ -255,7 +257,8 @@ pub(super) async fn remove(bridge: &Arc<Bridge>, input: &Input) -> Result<Value>
         rule.targets.retain(|target| input.list("Ids").iter().all(|id| id != target.name.as_str()));
         Ok(())
     };
-    bridge.control.change_rule(input.bus("EventBusName"), input.need("Rule")?, remove).await?;
+    let bus = input.bus("EventBusName");
+    bridge.control.change_rule(bus, input.need("Rule")?, IfWaiting::Refuse, remove).await?;
     Ok(json!({"FailedEntryCount": 0, "FailedEntries": []}))
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use admin::locate::{PATIENCE, Position};
 use api::{Call, Caller, Error, Json, Kind, Lines, Result, SUBSCRIBE, VIEW};
-use flow_api::{DeadLetter, Flows, Settlement};
+use flow_api::{DeadLetter, Flows, RedriveQuery, Settlement};
 use futures_util::future::join_all;
 use futures_util::stream;
 use protocol::offsets::Offsets;
@@ -126,10 +126,26 @@ pub(crate) async fn export(
     Ok(Lines::new(stream::iter(items.chain(cut))).saved_as(file_name))
 }
 
-pub(crate) async fn settle(
+pub(crate) async fn redrive(
+    state: Arc<State>,
+    call: Call<RedriveQuery, DeadLetterSelection>,
+) -> Result<Json<SettledEvents>> {
+    let to_target = call.query.to_target.clone();
+    settle(&state, &call, Settlement { to_target, ..Settlement::default() }).await
+}
+
+pub(crate) async fn purge(
     state: Arc<State>,
     call: Call<(), DeadLetterSelection>,
-    purges: bool,
+) -> Result<Json<SettledEvents>> {
+    settle(&state, &call, Settlement { purges: true, ..Settlement::default() }).await
+}
+
+/// Completes `request` with the selection of the call.
+async fn settle<Q: Sync>(
+    state: &State,
+    call: &Call<Q, DeadLetterSelection>,
+    request: Settlement,
 ) -> Result<Json<SettledEvents>> {
     let flows = state.flows.as_deref().ok_or_else(item::bridge_is_off)?;
     let name = call.param("flow");
@@ -143,7 +159,7 @@ pub(crate) async fn settle(
             call.caller.require(Kind::Flow, name, SUBSCRIBE)?;
         }
 
-        let selection = selected(&state, name, &query, LISTED_MAX).await?;
+        let selection = selected(state, name, &query, LISTED_MAX).await?;
         let letters = selection.letters;
         searched = selection.searched;
         let offsets = only.insert(BTreeMap::<String, Offsets>::new());
@@ -152,9 +168,11 @@ pub(crate) async fn settle(
         }
     }
 
-    let done = flows.settle(name, Settlement { only, purges, dry_run: call.dry_run }).await?;
+    let done = flows.settle(name, Settlement { only, dry_run: call.dry_run, ..request }).await?;
     Ok(Json(SettledEvents {
         count: done.redriven,
+        kept: 0,
+        warnings: done.warnings,
         failed: done.failed,
         late: done.late,
         losses: done.losses,

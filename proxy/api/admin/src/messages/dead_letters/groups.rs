@@ -7,6 +7,7 @@ use admin::dead_letters::{LetterFilter, Selection};
 use admin::locate::{Located, Position};
 use admin::record::Contents;
 use admin::scan::Select;
+use api::guard::guard;
 use api::{Call, Caller, Error, Json, Kind, Lines, Missing, Result, VIEW};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::name::dead_letter_topic;
@@ -16,7 +17,6 @@ use protocol::reply::ReplyCode;
 use remoting::blocking::spawn_blocking;
 
 use super::selection::{export_limit, limited, refuse_empty_fields};
-use crate::cluster::guard::guard;
 use crate::messages::filter::Filter;
 use crate::messages::state::{State, require_readable};
 use crate::messages::types::dead_letters::{

@@ -8,14 +8,14 @@ use api::{Call, Caller, Error, Json, Kind, Lines, READ, Result, VIEW};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::offsets::Offsets;
-use rules::{DeadLetterIndex, Queue, RuleDeadLetter, Settlement, TargetDeadLetters};
+use rules::{DeadLetterIndex, Queue, Redirection, RuleDeadLetter, Settlement, TargetDeadLetters};
 
 use super::item::{self, Sources};
 use super::selection::{EventSelection, export_limit, limited, query_of};
 use crate::messages::state::State;
 use crate::messages::types::dead_letters::{
     DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection, DeadLetterSource,
-    SettledEvents, TargetQuery,
+    RuleRedriveQuery, SettledEvents, TargetQuery,
 };
 use crate::messages::types::trace::{ConsumerKind, ConsumerName};
 use crate::messages::view::{self, PREVIEW_BYTES};
@@ -119,16 +119,34 @@ pub(crate) async fn export(
         .saved_as(format!("{}-dead-letters.jsonl", call.param("rule"))))
 }
 
-pub(crate) async fn settle(
+pub(crate) async fn redrive(
+    state: Arc<State>,
+    call: Call<RuleRedriveQuery, DeadLetterSelection>,
+) -> Result<Json<SettledEvents>> {
+    let RuleRedriveQuery { from, to } = &call.query;
+    to.authorize(&call.caller, call.param("bus"))?;
+    settle(&state, &call, from, Some(to.clone())).await
+}
+
+pub(crate) async fn purge(
     state: Arc<State>,
     call: Call<TargetQuery, DeadLetterSelection>,
-    purges: bool,
+) -> Result<Json<SettledEvents>> {
+    settle(&state, &call, &call.query, None).await
+}
+
+/// Without a redirection, the dead letters are purged.
+async fn settle<Q: Sync>(
+    state: &State,
+    call: &Call<Q, DeadLetterSelection>,
+    from: &TargetQuery,
+    to: Option<Redirection>,
 ) -> Result<Json<SettledEvents>> {
     let (_, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
     let bus = call.param("bus");
     let rule = Some(call.param("rule"));
-    let target = call.query.target.as_deref();
-    let query = DeadLetterQuery { target: call.query.target.clone(), ..query_of(&call.body)? };
+    let target = from.target.as_deref();
+    let query = DeadLetterQuery { target: from.target.clone(), ..query_of(&call.body)? };
     let mut only = None;
     let mut searched = None;
     if !EventSelection::new(&query)?.is_all() {
@@ -137,15 +155,24 @@ pub(crate) async fn settle(
             call.caller.require(Kind::Bus, bus, READ)?;
         }
         let letters;
-        (_, letters, searched) = selected(&state, &call, &query).await?;
+        (_, letters, searched) = selected(state, call, &query).await?;
         let offsets = only.insert(BTreeMap::<Queue, Offsets>::new());
         for (_, queue, offset) in letters {
             offsets.entry(Queue::clone(&queue)).or_default().insert(offset..offset + 1);
         }
     }
-    let request = Settlement { rule, target, only, purges, dry_run: call.dry_run };
-    let count = index.settle(bus, &request).await? as u64;
-    Ok(Json(SettledEvents { count, searched, ..SettledEvents::default() }))
+
+    let purges = to.is_none();
+    let to = to.unwrap_or_default();
+    let request = Settlement { rule, target, only, to, purges, dry_run: call.dry_run };
+    let settled = index.settle(bus, &request).await?;
+    Ok(Json(SettledEvents {
+        count: settled.count as u64,
+        kept: settled.kept() as u64,
+        warnings: settled.warnings(),
+        searched,
+        ..SettledEvents::default()
+    }))
 }
 
 /// The topic of the bus, the selected dead letters from the oldest to the newest, and the number of the searched ones

@@ -173,7 +173,16 @@ pub(crate) struct DeadLetterChange {
     pub(crate) hazards: Vec<admin::hazard::Hazard>,
 }
 
-/// The query of a redrive or a purge for a rule.
+/// The query of a redrive for a rule.
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
+pub(crate) struct RuleRedriveQuery {
+    #[serde(flatten)]
+    pub(crate) from: TargetQuery,
+    #[serde(flatten)]
+    pub(crate) to: rules::Redirection,
+}
+
+/// The query of a purge for a rule.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 pub(crate) struct TargetQuery {
     /// Selects only the dead letters of this target.
@@ -185,6 +194,10 @@ pub(crate) struct TargetQuery {
 pub(crate) struct SettledEvents {
     /// The number of dead letters that were redriven or purged, or that a dry run selects.
     pub(crate) count: u64,
+    /// The number of selected dead letters of a rule that stay, because they cannot be delivered.
+    pub(crate) kept: u64,
+    /// The reasons why dead letters stay.
+    pub(crate) warnings: Vec<String>,
     /// The number of events that a flow has stored as dead letters again. A rule delivers later, so it reports 0.
     pub(crate) failed: u64,
     /// The number of those that are late for their stateful step.

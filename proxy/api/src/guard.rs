@@ -2,14 +2,18 @@
 
 use admin::hazard::{Hazard, Severity, Summary};
 use admin::masters::MissingBroker;
-use api::{Caller, Error, Kind, LIST, Result};
+use auth::Kind;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::json;
 
+use crate::caller::Caller;
+use crate::error::{Error, Result};
+use crate::permission::LIST;
+
 /// The query of a change that can have hazards.
 #[derive(Debug, Deserialize, JsonSchema)]
-pub(crate) struct ForceQuery {
+pub struct ForceQuery {
     /// Accepts the hazards of the severity `confirmation`. Without it, they fail with status 409.
     #[serde(default)]
     pub force: bool,
@@ -17,21 +21,22 @@ pub(crate) struct ForceQuery {
 
 /// Fails unless the hazards allow the change, and returns them without the names that the caller may not list.
 /// `is_confirmed` is true with `force` and in a dry run.
-pub(crate) fn guard(
-    caller: &Caller,
-    hazards: &[Hazard],
-    is_confirmed: bool,
-) -> Result<Vec<Hazard>> {
+pub fn guard(caller: &Caller, hazards: &[Hazard], is_confirmed: bool) -> Result<Vec<Hazard>> {
     let hazards: Vec<_> = hazards.iter().map(|it| visible(caller, it.clone())).collect();
+    check(&hazards, is_confirmed).map(|()| hazards)
+}
+
+/// Like [`guard`], for hazards that name nothing but the changed object.
+pub fn check(hazards: &[Hazard], is_confirmed: bool) -> Result<()> {
     // This comes first, because `force` does not help.
-    for hazard in &hazards {
+    for hazard in hazards {
         if let Hazard::AbsentMasters { brokers } = hazard
             && let Some(first) = brokers.first()
         {
             return Err(unavailable(first).with("hazards", json!(hazards)));
         }
     }
-    for hazard in &hazards {
+    for hazard in hazards {
         let Summary { kind, severity, effect } = hazard.summary();
         let advice = match severity {
             Severity::Confirmation if !is_confirmed => "set `force` to make it anyway",
@@ -47,17 +52,17 @@ pub(crate) fn guard(
             _ => error.with("warnings", warnings(hazard)),
         });
     }
-    Ok(hazards)
+    Ok(())
 }
 
 /// The error for a change that is not made, because a broker group is away.
-pub(crate) fn unavailable(missing: &MissingBroker) -> Error {
+pub fn unavailable(missing: &MissingBroker) -> Error {
     let message = format!("{}; nothing was changed", admin::Error::from(missing.clone()));
     Error::unavailable(message).with("broker", missing.broker.as_str())
 }
 
 /// The sentences of a hazard that needs `force`, in the form that the console translates.
-pub(crate) fn warnings(hazard: &Hazard) -> Vec<String> {
+pub fn warnings(hazard: &Hazard) -> Vec<String> {
     match (hazard, hazard.summary()) {
         (Hazard::HiddenMessages { places, .. }, _) => places.clone(),
         (Hazard::ChangedType { topic, from, to }, _) => vec![format!(
