@@ -131,6 +131,27 @@ test("the dead letters of a rule and a flow show their reasons, and are redriven
   await until("the results", async () => (await cluster.cli(["sub", "names", "--no-follow"])) === "unknown\nunknown\n");
 });
 
+test("the dead letter of a deleted rule stays until another rule is chosen", async (t) => {
+  await cluster.cli(["bus", "create", "moved"]);
+  await cluster.cli(["rule", "create", "former", "-b", "moved", "--stdout", "--body", "$.data.absent"]);
+  await cluster.cli(["event", "put", "-b", "moved", "--type", "paid", "7"]);
+  await dies("former", 1);
+  await cluster.cli(["rule", "delete", "former", "-b", "moved", "--yes"]);
+  await cluster.cli(["rule", "create", "heir", "-b", "moved", "--to-topic", "inherited"]);
+  await cluster.cli(["topic", "create", "inherited"]);
+
+  const tab = await open(t, cluster);
+  await tab.visit("Dead letters");
+  await tab.click(tab.page.getByRole("table", { name: "Consumers" }).getByRole("link", { name: "former" }));
+  await tab.click("Redrive all");
+  await tab.see("because the rule “former” does not exist");
+  await tab.page.getByLabel("Deliver to").selectOption("heir / target");
+  await tab.see("Redrives 1 dead letter.");
+  assert.match(await tab.command(), /--to-rule heir --to-target target/);
+  await tab.click("Redrive");
+  await until("the delivery", async () => (await cluster.cli(["sub", "inherited", "--no-follow"])) === "7\n");
+});
+
 test("dead letters are filtered by topic, time and text, and the selection is exported and redriven", async (t) => {
   await cluster.cli(["group", "create", "billing", "--retries", "0"]);
   const take = async (topic) =>

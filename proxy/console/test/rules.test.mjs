@@ -181,7 +181,7 @@ test("removing a target or deleting a rule first counts the waiting events", asy
   await tab.click("Edit");
   await tab.click("Remove: Target 2");
   await tab.click("Save rule");
-  await tab.see("Discards 1 waiting event for “two”.");
+  await tab.see("Drops 1 event that waits for both/two.");
   await tab.click("Save anyway");
   await tab.see("The rule both has been saved.");
   const saved = await rule("both");
@@ -189,7 +189,7 @@ test("removing a target or deleting a rule first counts the waiting events", asy
 
   await tab.click("More actions");
   await tab.click("Delete");
-  await tab.see("Discards 1 waiting event for “one”.");
+  await tab.see("Drops 1 event that waits for both/one.");
   await cluster.shell(`${await tab.command()} --dry-run`);
   await tab.fill("Type both to confirm", "both");
   await tab.click("Delete");

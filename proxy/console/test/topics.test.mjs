@@ -95,6 +95,7 @@ test("the tabs show groups, queues and traffic, and a change that hides messages
   await tab.click("Edit settings");
   await tab.fill("Queues on each broker", "1");
   await tab.see("Consumers could no longer read these messages of stock");
+  assert.ok(await tab.control("Save").isDisabled(), "hiding messages needs the user's consent");
   await tab.audit("topic-edit");
   await tab.fill("Queues on each broker", "6");
   await tab.gone("Consumers could no longer read these messages");

@@ -1,5 +1,6 @@
 // Redrives or purges dead letters, after showing how many.
 
+import { useState } from "preact/hooks";
 import {
   ActionDialog,
   curl,
@@ -13,6 +14,7 @@ import {
 } from "../kit";
 import { reportText } from "../texts/reports";
 import { type Consumer, flagsOf, listRequest } from "./consumer";
+import { Receiver, type Redirection } from "./Receiver";
 import type { Selection } from "./selection";
 import { t } from "./texts";
 
@@ -27,14 +29,15 @@ interface Props {
 
 type Change = Pick<Schema<"DeadLetterChange">, "count" | "warnings"> & Partial<Schema<"SettledEvents">>;
 
-function request({ consumer, verb, selection }: Props): [string, RequestOptions] {
+function request({ consumer, verb, selection }: Props, to: Redirection): [string, RequestOptions] {
   const [list, options] = listRequest(consumer, {});
   const ofGroup = `/v1/groups/{name}/${verb === "purge" ? "purge-dead-letters" : verb}`;
-  return [consumer.kind === "group" ? ofGroup : `${list}/${verb}`, { ...options, body: selection }];
+  const query = { ...options.query, ...to };
+  return [consumer.kind === "group" ? ofGroup : `${list}/${verb}`, { ...options, query, body: selection }];
 }
 
-async function run(props: Props, dryRun?: boolean): Promise<Change> {
-  const [route, options] = request(props);
+async function run(props: Props, to: Redirection, dryRun?: boolean): Promise<Change> {
+  const [route, options] = request(props, to);
   const answer = await (await send("POST", route, { ...options, query: { ...options.query, dryRun } })).json();
   const { warnings = [], losses, searched } = answer as Partial<Change>;
   if (losses?.length) warnings.push(t.overwritesChanges);
@@ -42,18 +45,20 @@ async function run(props: Props, dryRun?: boolean): Promise<Change> {
   return { ...answer, warnings };
 }
 
-function command(props: Props): string {
+function command(props: Props, to: Redirection): string {
   const { consumer, verb, selection } = props;
   const { ids, topic, q, fromMs, toMs } = selection;
   // The command line searches only for plain text.
-  if (q) return curl("POST", ...request(props));
+  if (q) return curl("POST", ...request(props, to));
   const [since, until] = [fromMs, toMs].map((ms) => (ms === undefined ? ms : new Date(ms).toISOString()));
-  return ferromq(`dead ${verb}`, [], { ...flagsOf(consumer), id: ids, topic, since, until });
+  const receiver = { "to-rule": to.toRule, "to-target": to.toTarget };
+  return ferromq(`dead ${verb}`, [], { ...flagsOf(consumer), id: ids, topic, since, until, ...receiver });
 }
 
 export function ChangeDialog(props: Props) {
   const { consumer, verb, selection } = props;
   const purges = verb === "purge";
+  const [to, setTo] = useState<Redirection>({});
   const show = ({ count, warnings }: Change) => (
     <>
       <p>{(purges ? t.willPurge : t.willRedrive)(count)}</p>
@@ -78,13 +83,14 @@ export function ChangeDialog(props: Props) {
       danger={purges}
       confirmName={purges && !selection.ids ? shownName(consumer.name) : undefined}
       needs={props.needs}
-      dryRun={{ key: [verb, selection], load: () => run(props, true), show }}
-      run={() => run(props)}
-      command={command(props)}
+      dryRun={{ key: [verb, selection, to], load: () => run(props, to, true), show }}
+      run={() => run(props, to)}
+      command={command(props, to)}
       onDone={done}
       onClose={props.onClose}
     >
       <p>{purges ? t.purgeNote : t.redriveNotes[consumer.kind]}</p>
+      {!purges && <Receiver consumer={consumer} value={to} onChange={setTo} />}
     </ActionDialog>
   );
 }

@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { t as shared } from "../editor/texts";
 import { ActionDialog, Checkbox, type DryRun, del, ferromq, get, go, href, post, type Schema, toast } from "../kit";
+import { reportText } from "../texts/reports";
 import { type RuleName, rulePath } from "./model";
 import { t } from "./texts";
 
@@ -12,18 +13,40 @@ type Waiting = Schema<"WaitingEvents">;
 export const ruleCommand = (verb: string, { bus, name }: RuleName) =>
   ferromq(`rule ${verb}`, [name], { bus: bus === "default" ? undefined : bus });
 
-export const setState = (rule: RuleName, state: string, from?: "latest") =>
-  post("/v1/buses/{bus}/rules/{rule}/{state}", { path: { ...rulePath(rule), state }, query: { from } });
+type StateQuery = { from?: "latest"; force?: boolean; dryRun?: boolean };
 
-/** The dry run of a change that affects the waiting events of some targets, or of all. */
-export function waitingEvents(rule: RuleName, targets?: readonly string[]): DryRun<Waiting> {
+export const setState = (rule: RuleName, state: string, query: StateQuery = {}) =>
+  post("/v1/buses/{bus}/rules/{rule}/{state}", { path: { ...rulePath(rule), state }, query });
+
+export const lossList = (losses: readonly string[]) =>
+  losses.map((loss) => (
+    <p key={loss} translate={false}>
+      {t.drops(reportText(loss))}
+    </p>
+  ));
+
+/** The dry run of a change that can drop waiting events. The change is forced only if the user has seen some. */
+function useLosses(rule: RuleName, plan: () => Promise<unknown>) {
+  const [force, setForce] = useState(false);
+  const dryRun: DryRun<string[]> = {
+    key: [rule.bus, rule.name],
+    load: async () => {
+      const { losses = [] } = (await plan()) as { losses?: string[] };
+      setForce(losses.length > 0);
+      return losses;
+    },
+    show: (losses) => (losses.length > 0 ? lossList(losses) : t.nothingWaits),
+  };
+  return { dryRun, force };
+}
+
+/** Counts the events that wait for each target. */
+export function waitingEvents(rule: RuleName): DryRun<Waiting> {
   return {
     key: [rule.bus, rule.name],
     load: (signal) => get("/v1/buses/{bus}/rules/{rule}/waiting", { path: rulePath(rule), signal }),
     show: (waiting) => {
-      const counts = Object.entries(waiting.targets).filter(
-        ([name, count]) => count > 0 && (!targets || targets.includes(name)),
-      );
+      const counts = Object.entries(waiting.targets).filter(([, count]) => count > 0);
       return (
         <>
           {counts.map(([name, count]) => (
@@ -37,13 +60,14 @@ export function waitingEvents(rule: RuleName, targets?: readonly string[]): DryR
 }
 
 export function DisableDialog({ rule, onClose }: Props) {
+  const { dryRun, force } = useLosses(rule, () => setState(rule, "disable", { dryRun: true }));
   return (
     <ActionDialog
       title={t.disableTitle(rule.name)}
       action={t.disable}
       danger
-      dryRun={waitingEvents(rule)}
-      run={() => setState(rule, "disable")}
+      dryRun={dryRun}
+      run={() => setState(rule, "disable", { force })}
       command={ruleCommand("disable", rule)}
       onClose={onClose}
     >
@@ -60,7 +84,7 @@ export function ResumeDialog({ rule, onClose }: Props) {
       action={shared.resume}
       danger={skips}
       dryRun={skips ? waitingEvents(rule) : undefined}
-      run={() => setState(rule, "resume", skips ? "latest" : undefined)}
+      run={() => setState(rule, "resume", skips ? { from: "latest" } : {})}
       command={ruleCommand(skips ? "resume --latest" : "resume", rule)}
       onDone={() => toast(t.ruleResumed(rule.name))}
       onClose={onClose}
@@ -72,6 +96,9 @@ export function ResumeDialog({ rule, onClose }: Props) {
 }
 
 export function DeleteDialog({ rule, onClose }: Props) {
+  const remove = (query: { dryRun?: boolean; force?: boolean }) =>
+    del("/v1/buses/{bus}/rules/{rule}", { path: rulePath(rule), query });
+  const { dryRun, force } = useLosses(rule, () => remove({ dryRun: true }));
   const done = () => {
     toast(t.ruleDeleted(rule.name));
     go(href(["rules"]));
@@ -81,8 +108,8 @@ export function DeleteDialog({ rule, onClose }: Props) {
       title={t.deleteTitle(rule.name)}
       action={shared.delete}
       confirmName={rule.name}
-      dryRun={waitingEvents(rule)}
-      run={() => del("/v1/buses/{bus}/rules/{rule}", { path: rulePath(rule) })}
+      dryRun={dryRun}
+      run={() => remove({ force })}
       command={ruleCommand("delete", rule)}
       onDone={done}
       onClose={onClose}

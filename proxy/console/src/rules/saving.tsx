@@ -8,11 +8,12 @@ import { unfinishedTarget } from "../editor/Target";
 import { t as shared } from "../editor/texts";
 import { ActionDialog, ApiError, format, go, Notice, toast, useAction } from "../kit";
 import { reportText } from "../texts/reports";
-import { waitingEvents } from "./dialogs";
+import { lossList } from "./dialogs";
 import { loadRule, mistakeOf, type Rule, ruleHref, rulePath, writable } from "./model";
 import { t } from "./texts";
 
-type Saved = { warnings?: string[] };
+type Saved = { warnings?: string[]; losses?: string[] };
+type Pending = { json: JsonObject; removed: string[]; losses: string[]; replacesOther: boolean };
 
 /** The first part of a draft that the user has not finished. */
 export function unfinished({ targets, ...rest }: JsonObject): Mistake | undefined {
@@ -28,10 +29,10 @@ const orNothing = (error: unknown) =>
 
 export function useSaving(definition: JsonObject, draft: Draft, saved: Rule | undefined, onMistake: () => void) {
   const [refused, setRefused] = useState<{ of: JsonObject; mistake: Mistake }>();
-  const [pending, setPending] = useState<{ json: JsonObject; removed: string[]; replacesOther: boolean }>();
+  const [pending, setPending] = useState<Pending>();
   const rule = { bus: textOf(definition.bus), name: textOf(definition.name) };
-  const put = (json: JsonObject) =>
-    exactAt<Saved>("PUT", "/v1/buses/{bus}/rules/{rule}", { path: rulePath(rule), json });
+  const put = (json: JsonObject, query: { dryRun?: boolean; force?: boolean } = {}) =>
+    exactAt<Saved>("PUT", "/v1/buses/{bus}/rules/{rule}", { path: rulePath(rule), query, json });
   const finish = ({ warnings = [] }: Saved) => {
     draft.forget();
     toast((saved ? t.ruleSaved : t.ruleCreated)(rule.name));
@@ -56,7 +57,10 @@ export function useSaving(definition: JsonObject, draft: Draft, saved: Rule | un
     const isDisabled = json.state === "disabled" && current?.state !== "disabled";
     const removed = targetNames(current).filter((name) => isDisabled || !targetNames(json).includes(name));
     const replacesOther = Boolean(current && saved && withoutState(current) !== withoutState(saved));
-    if (removed.length > 0 || replacesOther) return setPending({ json, removed, replacesOther });
+    const { losses = [] } = current ? await put(json, { dryRun: true }) : {};
+    if (removed.length > 0 || losses.length > 0 || replacesOther) {
+      return setPending({ json, removed, losses, replacesOther });
+    }
     finish(await put(json));
   };
   const { run, busy, error } = useAction(() =>
@@ -71,14 +75,14 @@ export function useSaving(definition: JsonObject, draft: Draft, saved: Rule | un
       title={t.saveTitle(rule.name)}
       action={shared.saveAnyway}
       danger
-      dryRun={pending.removed.length > 0 ? waitingEvents(rule, pending.removed) : undefined}
-      run={() => put(pending.json)}
+      run={() => put(pending.json, { force: pending.losses.length > 0 })}
       command={applyCommand("rules", pending.json, " --yes")}
       onDone={finish}
       onClose={() => setPending(undefined)}
     >
       {pending.replacesOther && <Notice tone="warn">{shared.changedMeanwhile}</Notice>}
       {pending.removed.length > 0 && <p>{t.removesTargets(pending.removed.join(", "))}</p>}
+      {lossList(pending.losses)}
     </ActionDialog>
   );
   return { save: run, busy, error, mistake: refused?.of === draft.root ? refused.mistake : undefined, dialog };

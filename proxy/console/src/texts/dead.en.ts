@@ -76,6 +76,8 @@ export default {
     rule: "The events are sent to their targets again, with the same delivery ids. An event that fails again becomes a new dead letter.",
     flow: "Each event continues at the step or target that failed, with the current definition. An event that fails again becomes a new dead letter.",
   },
+  deliverTo: "Deliver to",
+  failedTarget: "The target that failed",
   willRedrive: (count: number) => `Redrives ${format.plural(count, "dead letter")}.`,
   redriven: (count: number) => `Redrove ${format.plural(count, "dead letter")}.`,
   failedAgain: (count: number, failed: number) =>

@@ -74,6 +74,8 @@ export default {
     rule: "事件将以相同的投递 ID 再次发往目标。再次失败的事件会成为新的死信。",
     flow: "每个事件将按当前定义，从失败的步骤或目标继续处理。再次失败的事件会成为新的死信。",
   },
+  deliverTo: "投递到",
+  failedTarget: "原先失败的目标",
   willRedrive: (count) => `将重新投递 ${format.count(count)} 条死信。`,
   redriven: (count) => `已重新投递 ${format.count(count)} 条死信。`,
   failedAgain: (count, failed) => `已重新投递 ${format.count(count)} 条死信，但有 ${format.count(failed)} 条再次失败。`,

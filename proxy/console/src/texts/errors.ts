@@ -55,6 +55,7 @@ const zh: Sentences = {
   systemObject: ({ kind, name }) =>
     `${KINDS[String(kind)] ?? "对象"}名称“${name}”由 Broker、事件总线或数据流保留，不能在这里修改。`,
   hidesMessages: () => "此修改会隐藏仍在队列中的消息。确认预览后才能强制执行。",
+  dropsWaitingEvents: () => "此修改会丢弃等待中的事件。确认预览后才能强制执行。",
   importIncomplete: ({ stored, count, reason }) => `${count} 条消息中的前 ${stored} 条已保存，随后导入失败：${reason}`,
   partlyApplied: ({ changed }) => `修改只在 ${[changed].flat().join("、")} 上生效。请在其他 Broker 恢复后重试。`,
   noSuchTimer: ({ topic, key }) => `主题“${topic}”没有 ID 或 Key 为“${key}”的定时消息，它可能已经投递。`,

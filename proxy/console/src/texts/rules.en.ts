@@ -92,6 +92,7 @@ export default {
   saveTitle: (name: string) => `Save the rule ${name}`,
   removesTargets: (names: string) => `These targets get no more events: ${names}.`,
   discards: (count: number, target: string) => `Discards ${format.plural(count, "waiting event")} for “${target}”.`,
+  drops: (events: string) => `Drops ${events}.`,
   nothingWaits: "No event waits for delivery, so none is lost.",
   countIncomplete: "Counting stopped at its limit, so more events may be discarded.",
 

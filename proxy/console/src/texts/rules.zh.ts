@@ -92,6 +92,7 @@ export default {
   saveTitle: (name) => `保存规则 ${name}`,
   removesTargets: (names) => `以下目标将不再收到事件：${names}。`,
   discards: (count, target) => `将丢弃目标“${target}”的 ${format.count(count)} 个等待中的事件。`,
+  drops: (events) => `将丢弃${events}。`,
   nothingWaits: "没有等待投递的事件，不会丢失任何事件。",
   countIncomplete: "统计已达到上限，实际丢弃的事件可能更多。",
 

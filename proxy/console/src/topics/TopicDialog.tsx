@@ -34,7 +34,10 @@ const NAME_BYTES_MAX = 127;
 const canHaveLimits = (topic: Schema<"TopicDetail"> | undefined) =>
   !topic || (topic.retention != null && topic.kind !== "lite");
 
-const deletesMessages = ({ hazards = [] }: Schema<"Saved">) => hazards.some(({ kind }) => kind === "shortensRetention");
+/** The hazards that take messages from their readers, and that the user must accept explicitly. */
+const LOSSES = ["shortensRetention", "hidesMessages", "hidesArchivedEvents", "losesUncopiedMessages"];
+
+const losesMessages = ({ hazards = [] }: Schema<"Saved">) => hazards.some(({ kind }) => LOSSES.includes(kind));
 
 function valuesOf(topic: Schema<"TopicDetail"> | undefined) {
   const { writeQueues = 8, attributes = {} } = topic?.brokers[0] ?? {};
@@ -93,8 +96,8 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
   const dryRun = {
     key: unchanged || limits.problem ? null : body,
     load: preview,
-    show: (plan: Schema<"Saved">) => <Plan plan={plan}>{deletesMessages(plan) && hazards.consent}</Plan>,
-    refuses: (plan: Schema<"Saved">) => deletesMessages(plan) && !hazards.force,
+    show: (plan: Schema<"Saved">) => <Plan plan={plan}>{losesMessages(plan) && hazards.consent}</Plan>,
+    refuses: (plan: Schema<"Saved">) => losesMessages(plan) && !hazards.force,
   };
   const kinds = [...new Set([...KINDS, before.kind])];
   return (
