@@ -216,7 +216,7 @@ impl Router<'_> {
         }
     }
 
-    /// Whether this cluster delivers a record to a target now.
+    /// Whether this cluster delivers an event of a bus to a target now.
     fn is_ours(&self, plan: &Plan, target: &CompiledTarget, record: &Record<'_>) -> bool {
         let standby = &plan.standby;
         let rule = || plan.rule_of(target);
@@ -338,7 +338,12 @@ impl Router<'_> {
         let plan = self.buses.configuration.plan();
         let compiled = plan.rule(&retry.bus, &retry.rule);
         let rule = compiled.as_ref().map(|compiled| &compiled.rule);
-        if plan.standby.skips_retry(&rule_path(&retry.bus, &retry.rule), rule, record) {
+        let path = rule_path(&retry.bus, &retry.rule);
+        let is_ours = match self.share {
+            Some(share) => share.targets.contains(&format!("{path}/{}", retry.target)),
+            None => !plan.standby.skips_retry(&path, rule, record),
+        };
+        if !is_ours {
             return;
         }
 
