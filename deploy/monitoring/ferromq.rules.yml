@@ -112,6 +112,13 @@ groups:
         annotations:
           summary: "A replica of {{ $labels.broker_set }} is not in sync"
           description: "The replica is down or too slow. ferromq_replica_lag_bytes on the master shows its lag."
+      - alert: FerroMQDataDamaged
+        expr: ferromq_damage > 0
+        for: 2m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.node_id }} has damaged data that no replica has repaired"
+          description: "Consumers stop at a damaged message. ferromq doctor names it, and the command that skips it."
       - alert: FerroMQObjectStoreFails
         expr: ferromq_tiered_store_failing == 1
         for: 15m

@@ -6,6 +6,8 @@
 //! log file ──`select`──▶ kept file ──`sweep`──▶ smaller kept file ──`sweep`──▶ deleted
 //!                          ▲     ▲
 //!  wrapped messages ──`unwrap`   `copy`── the master's kept file
+//!
+//! small kept files ──`merge`──▶ one kept file        damaged kept file, another replica ──`repair`──▶ kept file
 //! ```
 //!
 //! **Invariant.** A message that its topic must keep, or that a reader awaits, is in the log, in a file that the manifest lists, or in a readable
@@ -19,6 +21,9 @@ pub(crate) mod awaited;
 pub(crate) mod copy;
 mod export;
 pub(crate) mod load;
+mod merge;
+pub(crate) mod rebuild;
+pub(crate) mod repair;
 pub(crate) mod select;
 pub(crate) mod sparse;
 pub(crate) mod state;

@@ -22,6 +22,8 @@ pub use config::{Clock, Config, Disk, DiskSpace, Flush, Retention, STOCK_DELAY_L
 pub use error::{AppendError, FlushError, OpenError, PushError, TooManyQueues};
 pub use index::keys::{KeyKind, KeyQuery};
 pub use kept::copy::{KeptFiles, ReadKept};
+pub use kept::rebuild::{FetchRecords, Fetched};
+pub use kept::repair::KeptCheck;
 pub use kept::state::FOLDER as KEPT_FOLDER;
 pub use kept::unwrap::{ADOPTED, PRESERVED_TOPIC, WITHOUT_KEY};
 pub use kept::usage::TopicBytes;
@@ -37,7 +39,9 @@ pub use queue::backlog::Backlog;
 pub use queue::deletion::{DeleteError, SYSTEM_TOPIC, deleted_topic};
 pub use queue::sizes::Stretch;
 pub use queue::{QueueRef, UNIT, Unit};
-pub use read::types::{Access, All, Boundary, Entry, Filter, Limits, Read, ReadError, Status};
+pub use read::types::{
+    Access, All, Boundary, Entry, EvenDamaged, Filter, Limits, Read, ReadError, Status,
+};
 pub use retention::hold::{Hold, TrailingHold};
 pub use retention::{Cleaning, CleanupResult};
 pub use shared::Store;

@@ -1,6 +1,7 @@
 //! Reads messages from a queue. Cached data is returned without copying, and a read blocks on the
 //! disk only if the caller allows it.
 
+mod damage;
 mod fetch;
 pub(crate) mod types;
 
@@ -10,9 +11,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use bytes::Bytes;
 use protocol::record::{self, Record, RecordError, at};
 use smallvec::SmallVec;
-use tracing::error;
 
-use crate::log::repairs::is_intact;
+use crate::log::repairs::{Tolerance, is_intact};
 use crate::log::segment::Segment;
 use crate::queue::{Queue, QueueRef, Unit, units};
 use crate::read::fetch::{Run, add_run};
@@ -27,7 +27,7 @@ const PULL_STEP: usize = 256;
 
 impl Store {
     /// Reads the messages from `offset` on that pass the filter, from the log, a kept file or the
-    /// object store.
+    /// object store. A read ends before a damaged message, and one that begins there fails.
     pub fn read(
         &self,
         queue: QueueRef,
@@ -38,13 +38,19 @@ impl Store {
     ) -> io::Result<Read> {
         let mut attempts = 1;
         loop {
-            if self.core.has_objects()
-                && let Some(read) =
-                    self.core.read_remote(queue, offset, limits, access, &mut filter)?
-            {
-                return Ok(read);
-            }
-            match self.core.read(queue, offset, limits, access, &mut filter) {
+            let remote = if self.core.has_objects() {
+                self.core.read_remote(queue, offset, limits, access, &mut filter)
+            } else {
+                Ok(None)
+            };
+            let read = match remote {
+                Ok(Some(read)) => return Ok(read),
+                Ok(None) => self.core.read(queue, offset, limits, access, &mut filter),
+                // The kept file has been replaced during the read.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error),
+                Err(error) => return Err(error),
+            };
+            match read {
                 // Retention may delete a file between the queue lookup and the read. A retry sees
                 // the new minimum offset.
                 Err(_) if attempts < 3 => attempts += 1,
@@ -58,7 +64,8 @@ impl Store {
 
     /// The record that starts at this log position, or `None` if no record starts there.
     pub fn message_at(&self, position: u64, access: Access) -> Result<Option<Bytes>, ReadError> {
-        self.unless_damaged(position, self.core.message_at(position, access)?)
+        let found = self.core.message_at(position, access)?;
+        Ok(self.core.unless_damaged(found, Tolerance::Stops)?)
     }
 
     /// Like [`Store::message_at`], but includes unconfirmed records and may block on the disk. This
@@ -67,17 +74,18 @@ impl Store {
     pub fn appended_message_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
         let found =
             self.core.message_within(position, self.appended_position(), Access::Blocking)?;
-        self.unless_damaged(position, found)
+        Ok(self.core.unless_damaged(found, Tolerance::Stops)?)
     }
 
     /// Like [`Store::appended_message_at`], for a position where a record must start. A missing
-    /// record counts as damage.
+    /// record counts as damage. Returns `None`, and reports the loss, if no replica repairs it.
     pub fn known_message_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
-        let found = self.appended_message_at(position)?;
-        if found.is_none() && (self.min_position()..self.appended_position()).contains(&position) {
-            self.core.repairs.ask_for([position])?;
+        let end = self.appended_position();
+        let found = self.core.message_within(position, end, Access::Blocking)?;
+        if found.is_none() && (self.min_position()..end).contains(&position) {
+            self.core.repairs.meet(position, &"a record of the log", Tolerance::Drops)?;
         }
-        Ok(found)
+        Ok(self.core.unless_damaged(found, Tolerance::Drops)?)
     }
 
     /// The record at an offset below [`Store::next_offset`], even if the replicas have not
@@ -90,7 +98,8 @@ impl Store {
         access: Access,
     ) -> Result<Option<Bytes>, ReadError> {
         if self.core.has_objects() && offset < self.local_min_offset(queue) {
-            return self.core.kept_message(queue, offset, access);
+            let found = self.core.kept_message(queue, offset, access)?;
+            return Ok(self.core.unless_damaged(found, Tolerance::Stops)?);
         }
 
         let queue = self.core.queues.queue(queue);
@@ -99,19 +108,7 @@ impl Store {
         let unit = units(&bytes).next().filter(|unit| first == Some(offset) && !unit.is_hole());
         let Some(Unit { position, .. }) = unit else { return Ok(None) };
         let found = self.core.message_within(position, self.appended_position(), access)?;
-        self.unless_damaged(position, found)
-    }
-
-    /// Requests a repair if the record is damaged. A copy of the record would get a fresh checksum,
-    /// which would hide the damage.
-    fn unless_damaged(
-        &self,
-        position: u64,
-        found: Option<Bytes>,
-    ) -> Result<Option<Bytes>, ReadError> {
-        let damaged_records = found.iter().filter(|record| !is_intact(record, position));
-        self.core.repairs.ask_for(damaged_records.map(|_| position))?;
-        Ok(found)
+        Ok(self.core.unless_damaged(found, Tolerance::Stops)?)
     }
 
     /// The oldest offset that can be read.
@@ -254,21 +251,21 @@ impl Core {
         }
 
         let mut fetched = self.fetch(&runs, access, &mut read.slices);
-        if let Err(error) = &fetched
-            && self.is_damage(error, runs.iter().map(|run| run.position))
-        {
-            fetched = self.fetch_one_by_one(queue, access, &mut read);
+        let has_damage = match &fetched {
+            Ok(()) => {
+                let mut records = read.entries.iter().zip(read.records());
+                records.any(|(entry, (_, record))| !is_intact(record, entry.position))
+            }
+            Err(error) => self.is_damage(error, runs.iter().map(|run| run.position)),
+        };
+        if has_damage {
+            fetched = self.fetch_one_by_one(queue, offset, access, filter, &mut read);
         }
         match fetched {
             Ok(()) => {}
             Err(ReadError::Cold) => return Ok(cold(read, offset)),
             Err(ReadError::Io(error)) => return Err(error),
         }
-
-        let records = read.entries.iter().map(|entry| entry.position).zip(read.records());
-        let damaged_records =
-            records.filter(|(position, (_, record))| !is_intact(record, *position));
-        self.repairs.ask_for(damaged_records.map(|(position, _)| position))?;
 
         if has_moved() {
             return Err(io::ErrorKind::NotFound.into());
@@ -380,9 +377,10 @@ impl Core {
         let run = Run { position: unit.position, bytes: unit.size as usize, messages: 1 };
         let mut slices: SmallVec<[Bytes; 2]> = SmallVec::new();
         match self.fetch(&[run], access, &mut slices) {
-            Ok(()) => Ok(slices.iter().all(|record| filter.by_record(record))),
-            // Treat the damaged record as matching the filter. The later fetch skips it and logs
-            // the error.
+            Ok(()) => Ok(slices
+                .iter()
+                .all(|record| filter.by_record(record) || Record::decode(record).is_err())),
+            // Treat the damaged record as matching the filter, so that the later fetch meets it.
             Err(error) if self.is_damage(&error, [unit.position]) => Ok(true),
             Err(error) => Err(error),
         }
@@ -395,45 +393,6 @@ impl Core {
         let min = self.segments.min_position();
         error.kind() == io::ErrorKind::InvalidData
             && positions.into_iter().all(|position| position >= min)
-    }
-
-    /// Fetches the selected records separately and skips the unreadable ones, so that damage does
-    /// not block the queue.
-    fn fetch_one_by_one(
-        &self,
-        queue: &Queue,
-        access: Access,
-        read: &mut Read,
-    ) -> Result<(), ReadError> {
-        read.slices.clear();
-        read.bytes = 0;
-
-        let mut repair_outcome = Ok(());
-        for entry in std::mem::take(&mut read.entries) {
-            let Entry { position, size, queue_offset, .. } = entry;
-            let run = Run { position, bytes: size as usize, messages: 1 };
-            match self.fetch(&[run], access, &mut read.slices) {
-                Ok(()) => {
-                    read.bytes += run.bytes;
-                    read.entries.push(entry);
-                }
-                Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::InvalidData => {
-                    if let Err(error) = self.repairs.ask_for([position]) {
-                        repair_outcome = Err(ReadError::Io(error));
-                        continue;
-                    }
-
-                    let topic = &self.queues.topic(queue).name;
-                    let queue_id = queue.queue_id;
-                    error!(
-                        %topic, queue_id, queue_offset, position, size, %error,
-                        "skipping a message that cannot be read"
-                    );
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        repair_outcome
     }
 
     pub(crate) fn message_at(

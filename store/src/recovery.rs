@@ -176,6 +176,8 @@ impl Core {
                         progress.end = next_head(segment, end + 1).map_err(io())?;
                         let to = progress.end;
                         error!(from = end, to, %error, "skipping a damaged range of the log");
+                        self.repairs
+                            .note_final(end, &"a range of the log, whose messages are lost");
                     }
                 }
             }

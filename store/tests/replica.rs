@@ -286,31 +286,47 @@ fn readers_see_what_is_confirmed() {
 }
 
 #[test]
-fn a_reader_gets_no_damaged_record_while_it_can_be_repaired() {
+fn a_reader_stops_at_a_damaged_record_until_it_is_repaired_or_skipped() {
     const BODY: u64 = 88;
     const MAGIC: u64 = 4;
     for (byte, hot_bytes_max) in [(BODY, SEGMENT), (MAGIC, SEGMENT), (BODY, 0), (MAGIC, 0)] {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(Config { hot_bytes_max, ..config(dir.path()) }).unwrap();
-        let position = put(&store, "t", 0, b"first");
-        put(&store, "t", 0, b"second");
+        put(&store, "t", 0, b"first");
+        let position = put(&store, "t", 0, b"second");
+        put(&store, "t", 0, b"third");
         let record = store.message_at(position, Access::Blocking).unwrap().unwrap().to_vec();
         let path = dir.path().join("commitlog/00000000000000000000");
         let file = std::fs::File::options().write(true).open(path).unwrap();
         let limits = Limits { messages: 9, bytes: 9999, scan: 9 };
-        let read = || store.read(store.queue("t", 0).unwrap(), 0, limits, Access::Blocking, All);
-        store.repairs().offer(true);
+        let read = |from| {
+            let read =
+                store.read(store.queue("t", 0).unwrap(), from, limits, Access::Blocking, All);
+            let read = read.map_err(|error| error.to_string())?;
+            Ok::<_, String>((Vec::from_iter(read.records().map(|it| it.0)), read.next_offset))
+        };
+        let repairs = store.repairs();
+
         file.write_all_at(b"?", position + byte).unwrap();
-        assert!(read().unwrap_err().to_string().contains("another replica"));
-        assert_eq!(store.repairs().take_wanted(), Some(position));
-        assert!(store.known_message_at(position).is_err());
+        assert_eq!([read(0), read(2)], [Ok((vec![0], 1)), Ok((vec![2], 3))]);
+        assert!(read(1).unwrap_err().contains(&format!("add {position} to")));
         assert_eq!(store.message_at(position, Access::Blocking).is_err(), byte == BODY);
-        store.repairs().give_up(position);
-        assert_eq!(store.known_message_at(position).unwrap().is_some(), byte == BODY);
-        assert_eq!(read().unwrap().next_offset, 2, "a queue does not stop for ever");
-        store.repairs().try_again();
-        store.repair(position, record.clone().into()).unwrap();
-        assert_eq!(read().unwrap().records().next(), Some((0, &record[..])));
+        assert_eq!((repairs.wanted(), repairs.count()), (vec![position], 1));
+
+        repairs.offer(true);
+        assert!(read(1).unwrap_err().contains("another replica"));
+        assert!(store.known_message_at(position).is_err());
+
+        repairs.give_up(position);
+        assert!(read(1).unwrap_err().contains("skipDamagedData"));
+        assert_eq!(store.known_message_at(position).unwrap(), None);
+        assert!(repairs.unresolved()[0].1.contains("offset 1 of queue 0 of `t`"));
+
+        repairs.skip(&[position].into());
+        assert_eq!((read(0), repairs.unresolved()), (Ok((vec![0, 2], 3)), vec![]));
+
+        store.repair(position, record.into()).unwrap();
+        assert_eq!(read(0), Ok((vec![0, 1, 2], 3)));
     }
 }
 

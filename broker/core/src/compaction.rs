@@ -113,7 +113,8 @@ pub(crate) fn keep(
     }
     let mut next = store.local_min_offset(queue);
     loop {
-        let read = store.read(queue, next, LIMITS, Access::Blocking, store::All);
+        // A damaged message is copied with its wrong checksum, so that readers still stop at it.
+        let read = store.read(queue, next, LIMITS, Access::Blocking, store::EvenDamaged);
         let read = read.map_err(unreadable)?;
         // Not for the whole queue: others want the keys meanwhile.
         let mut keys = keys.lock();

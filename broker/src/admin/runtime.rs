@@ -67,6 +67,7 @@ pub fn info(context: &Context<'_>) -> Outcome {
     disk(broker, &mut table, &figures);
     kept(broker, &mut table, &figures, now_ms);
     unread(broker, &mut table, now_ms);
+    damage(broker, &mut table);
     body(&KVTable { table })
 }
 
@@ -235,6 +236,20 @@ fn slaves_out_of_sync(broker: &Broker, table: &mut Table) {
     if !slaves.is_empty() {
         put(table, "slavesOutOfSync", slaves.join(" "));
     }
+}
+
+/// The damage that is neither repaired nor skipped: a description of the first places, and the positions of all.
+fn damage(broker: &Broker, table: &mut Table) {
+    const NAMED_MAX: usize = 3;
+
+    let found = broker.store.repairs().unresolved();
+    if found.is_empty() {
+        return;
+    }
+    let named = found.iter().take(NAMED_MAX).map(|(_, subject)| subject.as_str());
+    let positions = found.iter().map(|(position, _)| position.to_string());
+    put(table, "damagedData", Vec::from_iter(named).join("; "));
+    put(table, "damagedPositions", Vec::from_iter(positions).join(","));
 }
 
 /// How far closed log files have moved to the object store.

@@ -253,6 +253,9 @@ fn log(broker: &Broker, page: &mut Page, now_ms: i64) {
     page.one(&broker_state::metrics::names::DISK_FULL, i64::from(figures.disk_full));
     page.one(&broker_state::metrics::names::KEPT_FILES, bytes(figures.kept_files as u64));
     page.one(&broker_state::metrics::names::KEPT_SIZE, bytes(figures.kept_bytes));
+    let repairs = broker.store.repairs();
+    page.one(&broker_state::metrics::names::DAMAGE, bytes(repairs.unresolved().len() as u64));
+    page.one(&broker_state::metrics::names::DAMAGE_FOUND, repairs.count().cast_signed());
     if let Ok(topics) = broker.store.promised_bytes() {
         let promised = topics.iter().map(|topic| topic.bytes).sum();
         page.one(&broker_state::metrics::names::PROMISED_SIZE, bytes(promised));

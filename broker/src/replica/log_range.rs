@@ -1,7 +1,9 @@
-//! Transfers a part of a slave's log to its master, which has lost that part.
+//! Transfers a part of a slave's log to its master, which has lost that part, and records to a replica that repairs
+//! a kept file.
 
 use std::time::Duration;
 
+use anyhow::Context as _;
 use broker_core::answer::{Context, Outcome};
 use broker_state::error::{failed, invalid, unreadable};
 use bytes::Bytes;
@@ -9,13 +11,18 @@ use protocol::frame::Command;
 use protocol::header::replication::{GetLogRange, GetLogRangeReply};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request as _;
-use remoting::pool::{Failed, Pool, read_reply};
-use store::{Access, CopyError, LogFile, LogRange};
+use remoting::pool::{Failed, Pool, read_reply, successful};
+use store::{Access, CopyError, Fetched, Limits, LogFile, LogRange};
 
 /// Bytes of the log in one answer; one record or group may be larger.
 const BYTES_MAX: usize = 4 << 20;
 /// How long the slave may send nothing.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// With these fields, the request reads a queue instead of the log. The response repeats the last, with the next offset.
+const TOPIC: &str = "topic";
+const QUEUE_ID: &str = "queueId";
+const QUEUE_OFFSET: &str = "queueOffset";
+const QUEUE_LIMITS: Limits = Limits { messages: 1024, bytes: 256 << 10, scan: 1024 };
 
 /// Code 300010. The log holds every topic and the broker's users, so no user may read it.
 pub(crate) fn give(context: &Context<'_>) -> Outcome {
@@ -23,6 +30,9 @@ pub(crate) fn give(context: &Context<'_>) -> Outcome {
     if broker.config.load().authenticates && !context.principal.is_some_and(|it| it.is_member()) {
         let remark = "only a broker with innerClientAuthenticationCredentials may read the log";
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    if let Some(topic) = context.request.fields.get(TOPIC) {
+        return give_queue(context, topic);
     }
     if !broker.follows {
         return Err(failed(
@@ -49,6 +59,47 @@ pub(crate) fn give(context: &Context<'_>) -> Outcome {
         }
         Err(error) => Err(unreadable(error)),
     }
+}
+
+/// The records of a queue as they are stored, from the log, a kept file or the object store.
+fn give_queue(context: &Context<'_>, topic: &str) -> Outcome {
+    let store = &context.broker.store;
+    let field = |name| context.request.fields.get(name).unwrap_or_default();
+    let (Ok(queue_id), Ok(offset)) = (field(QUEUE_ID).parse(), field(QUEUE_OFFSET).parse()) else {
+        return Err(invalid(format!("{QUEUE_ID} and {QUEUE_OFFSET} must be numbers")));
+    };
+    if replication::incomplete::lacks_kept(store.root()) {
+        return Err(failed("this replica has not yet copied the kept files of its master"));
+    }
+
+    let read = |queue| store.read(queue, offset, QUEUE_LIMITS, Access::Blocking, store::All);
+    let read = store.find_queue(topic, queue_id).map(read).transpose().map_err(unreadable)?;
+    let next_offset = read.as_ref().map_or(offset, |read| read.next_offset);
+    let mut reply = Command::reply(&GetLogRangeReply { position: 0, file_base: 0, file_bytes: 0 });
+    reply.fields = reply.fields.with(QUEUE_OFFSET, next_offset.to_string());
+    Ok(reply.with_body(read.map(|read| read.slices.concat()).unwrap_or_default()))
+}
+
+/// The next records of a queue at another replica.
+pub(super) async fn ask_queue(
+    pool: &Pool,
+    replica: &str,
+    (topic, queue_id): (&str, i32),
+    offset: i64,
+) -> anyhow::Result<Fetched> {
+    // A release that ignores the other fields finds no log at this position.
+    let request = GetLogRange { position: i64::MAX };
+    let mut request = Command::request(GetLogRange::CODE.to_wire(), &request);
+    request.fields = request
+        .fields
+        .with(TOPIC, topic)
+        .with(QUEUE_ID, queue_id.to_string())
+        .with(QUEUE_OFFSET, offset.to_string());
+
+    let reply = successful(pool.download(replica, request, TIMEOUT).await?)?;
+    let next_offset = reply.fields.get(QUEUE_OFFSET).and_then(|offset| offset.parse().ok());
+    let next_offset = next_offset.context("its release cannot supply kept messages")?;
+    Ok(Fetched { records: reply.body.into_owned().into(), next_offset })
 }
 
 /// The next records of a slave's log; nothing at its end.

@@ -1,10 +1,11 @@
-//! Looks for damaged records in the log of a replica, and replaces them with those of another.
+//! Looks for damage in the log and the kept files of a replica, and repairs it with the records of another.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use broker_core::broker::Broker;
 use protocol::frame::Command;
 use protocol::header::query::ViewMessage;
@@ -12,11 +13,11 @@ use protocol::request::Request as _;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::pool::successful;
-use store::{Access, CopyError, Damaged, Epochs, Store, damaged_in};
+use store::{Access, CopyError, Damaged, Epochs, Fetched, KeptCheck, Store, damaged_in};
 use tokio::time::sleep;
 use tracing::{error, warn};
 
-use super::{epochs, members};
+use super::{epochs, log_range, members};
 
 /// Bytes that are checked at once, and the pause after them: 8 MiB a second at most.
 const STEP_BYTES: usize = 1 << 20;
@@ -26,17 +27,23 @@ const REST_FACTOR: u32 = 10;
 const REST_MIN: Duration = Duration::from_secs(3);
 /// How often it is looked whether readers wait for a record.
 const READERS_PAUSE: Duration = Duration::from_millis(100);
-/// For how long readers go on without a record that nobody gave. Far more than a client waits after a failure.
-const GIVEN_UP_FOR: Duration = Duration::from_secs(600);
+/// The pause after a failed repair is a quarter of the time since the first attempt, within these limits.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(30);
+/// How long delayed messages, transactions and cleanups wait for a repair. It lets a replica restart.
+const PATIENCE: Duration = Duration::from_secs(30);
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Runs until the broker's role ends. A broker without replicas reads nothing.
-pub(crate) async fn run(broker: Arc<Broker>) {
-    let all = async {
-        tokio::join!(check_all(&broker), check_for_followers(&broker), repair_for_readers(&broker))
-    };
-    broker.shutdown.run_until_cancelled(Box::pin(all)).await;
-    broker.store.repairs().offer(false);
+/// Runs until the broker's role ends. A broker without replicas does not search for damage.
+pub(crate) fn run(broker: Arc<Broker>) -> impl Future<Output = ()> {
+    // The tasks that start after this call must not drop a record that a replica could supply.
+    configure(&broker);
+    async move {
+        let all = async {
+            tokio::join!(check_all(&broker), check_for_followers(&broker), repair_found(&broker))
+        };
+        broker.shutdown.run_until_cancelled(Box::pin(all)).await;
+    }
 }
 
 fn has_replicas(broker: &Broker) -> bool {
@@ -44,39 +51,125 @@ fn has_replicas(broker: &Broker) -> bool {
     broker.follows || leader.is_some_and(|leader| leader.is_followed() || leader.has_successor())
 }
 
-/// What a reader has met cannot wait for a pass.
-async fn repair_for_readers(broker: &Broker) {
+/// Tells the store what its readers may wait for and skip. Returns whether the latter has changed.
+fn configure(broker: &Broker) -> bool {
+    let config = broker.config.load();
+    let expects_slaves = broker.leader.get().is_some_and(|it| !it.expected_slaves().is_empty());
     let repairs = broker.store.repairs();
-    let mut since = clock::instant();
+    // With a controller, followers may join long before the next look.
+    repairs.offer(config.replicas.by_controller || expects_slaves || has_replicas(broker));
+    repairs.skip(&config.replicas.skipped_damage)
+}
+
+/// The times of the first and the next attempt at one repair, counted from the start of the task.
+#[derive(Clone, Copy)]
+struct Attempts {
+    first: Duration,
+    next: Duration,
+}
+
+/// Repairs the damage that readers and checks have found, and keeps trying for as long as it exists.
+async fn repair_found(broker: &Arc<Broker>) {
+    let repairs = broker.store.repairs();
+    let started = clock::instant();
+    let mut attempts = BTreeMap::<u64, Attempts>::new();
     let mut found_sound = BTreeSet::new();
-    repairs.try_again();
     loop {
-        if since.elapsed() > GIVEN_UP_FOR {
-            since = clock::instant();
-            found_sound.clear();
-            repairs.try_again();
+        if configure(broker) {
+            attempts.values_mut().for_each(|attempts| attempts.next = Duration::ZERO);
         }
-        // With a controller, followers may join long before the next look.
-        repairs.offer(broker.config.load().replicas.by_controller || has_replicas(broker));
-        while let Some(position) = repairs.take_wanted() {
-            let store = broker.store.clone();
-            let checked = spawn_blocking(move || check(&store, position)).await;
-            let may_be_read = if checked.is_ok_and(|it| it.damaged == Some(position)) {
-                found_sound.remove(&position);
-                repair(broker, position).await
-            } else {
-                // The first time it may just have been repaired; after that, its queue is wrong.
-                found_sound.insert(position)
+        let wanted = repairs.wanted();
+        attempts.retain(|position, _| wanted.binary_search(position).is_ok());
+
+        for position in wanted {
+            let now = started.elapsed();
+            let Attempts { first, next } =
+                *attempts.entry(position).or_insert(Attempts { first: now, next: now });
+            if now < next {
+                continue;
+            }
+
+            let is_resolved = match repair_any(broker, position).await {
+                Ok(true) => {
+                    found_sound.remove(&position);
+                    true
+                }
+                // The first time it may just have been repaired; after that, the entry of its queue is wrong.
+                Ok(false) => found_sound.insert(position) || position < broker.store.min_position(),
+                Err(error) => {
+                    if first == now {
+                        error!(
+                            position,
+                            error = format!("{error:#}"),
+                            "cannot repair damaged data"
+                        );
+                    }
+                    false
+                }
             };
-            if !may_be_read {
+            if is_resolved {
+                repairs.resolve(position);
+                attempts.remove(&position);
+                continue;
+            }
+
+            let waited = started.elapsed().saturating_sub(first);
+            if waited >= PATIENCE {
                 repairs.give_up(position);
             }
+            let next = started.elapsed() + (waited / 4).clamp(RETRY_MIN, RETRY_MAX);
+            attempts.insert(position, Attempts { first, next });
         }
         sleep(if repairs.are_offered() { READERS_PAUSE } else { REST_MIN }).await;
     }
 }
 
-/// Goes through the whole log, again and again.
+/// Repairs the log or a kept file. Returns false if neither is damaged at this position.
+async fn repair_any(broker: &Arc<Broker>, position: u64) -> Result<bool> {
+    let store = broker.store.clone();
+    let checked = spawn_blocking(move || check(&store, position)).await?;
+
+    // The position of an adopted message is inside a record of the log.
+    let others = members::addresses(broker).await;
+    let broker_of_thread = broker.clone();
+    let repair_kept = move || {
+        let broker = &*broker_of_thread;
+        let mut fetch = |topic: &str, queue_id: i32, offset: i64| {
+            let fetching = fetch_records(broker, &others, (topic, queue_id), offset);
+            tokio::runtime::Handle::current().block_on(fetching)
+        };
+        broker.store.repair_kept(position, &mut fetch)
+    };
+    let in_kept_file = spawn_blocking(repair_kept).await?;
+    if checked.damaged == Some(position) && !matches!(in_kept_file, Ok(true)) {
+        return repair(broker, position).await.map(|()| true);
+    }
+    Ok(in_kept_file?)
+}
+
+/// Reads a queue at the first of the other replicas that has the offset, or else at the one whose messages begin first.
+async fn fetch_records(
+    broker: &Broker,
+    others: &BTreeMap<i64, String>,
+    queue: (&str, i32),
+    offset: i64,
+) -> io::Result<Fetched> {
+    let mut reasons = Vec::new();
+    let mut later = Vec::new();
+    for other in others.values().take_while(|_| !broker.shutdown.is_cancelled()) {
+        match log_range::ask_queue(&broker.pool, other, queue, offset).await {
+            Ok(fetched) if fetched.records.is_empty() => later.push(fetched),
+            Ok(fetched) => return Ok(fetched),
+            Err(error) => reasons.push(format!("{other}: {error:#}")),
+        }
+    }
+
+    let first = later.into_iter().min_by_key(|it| (it.next_offset <= offset, it.next_offset));
+    let first = first.filter(|_| reasons.is_empty());
+    first.ok_or_else(|| io::Error::other(format!("no other replica can supply a copy {reasons:?}")))
+}
+
+/// Goes through the kept files and the whole log, again and again.
 async fn check_all(broker: &Broker) {
     let mut rest = REST_MIN;
     loop {
@@ -85,11 +178,23 @@ async fn check_all(broker: &Broker) {
             continue;
         }
         let begun = clock::instant();
+        let mut kept = Some(KeptCheck::new(&broker.store));
         let end = broker.store.appended_position();
         let mut position = 0;
-        while position < end {
-            position = step(broker, position).await;
-            sleep(STEP_PAUSE).await;
+        // They take turns, so that neither waits for the whole pass of the other.
+        while position < end || kept.is_some() {
+            if let Some(mut check) = kept {
+                let store = broker.store.clone();
+                let step = move || check.step(&store).then_some(check);
+                kept = spawn_blocking(step).await.ok().flatten();
+                if kept.is_some() {
+                    sleep(STEP_PAUSE).await;
+                }
+            }
+            if position < end {
+                position = step(broker, position).await;
+                sleep(STEP_PAUSE).await;
+            }
         }
         rest = REST_MIN.max(begun.elapsed() * REST_FACTOR);
     }
@@ -125,12 +230,13 @@ async fn step(broker: &Broker, from: u64) -> u64 {
         else {
             return u64::MAX;
         };
-        match damaged {
-            Some(position) if damaged != repaired && repair(broker, position).await => {
-                (from, repaired) = (position, damaged);
-            }
-            _ => return next,
+        let Some(position) = damaged.filter(|_| damaged != repaired) else { return next };
+        broker.store.repairs().report(position);
+        if repair(broker, position).await.is_err() {
+            return next;
         }
+        broker.store.repairs().resolve(position);
+        (from, repaired) = (position, damaged);
     }
     from
 }
@@ -166,8 +272,8 @@ fn check(store: &Store, from: u64) -> Checked {
     }
 }
 
-/// Whether another replica had the record.
-async fn repair(broker: &Broker, position: u64) -> bool {
+/// Overwrites a record of the log with that of another replica.
+async fn repair(broker: &Broker, position: u64) -> Result<()> {
     let mut reasons = Vec::new();
     for other in members::addresses(broker).await.values() {
         match copy_record(broker, other, position).await {
@@ -177,13 +283,12 @@ async fn repair(broker: &Broker, position: u64) -> bool {
                     from = other,
                     "repaired a damaged log record from another replica; check this disk"
                 );
-                return true;
+                return Ok(());
             }
             Err(error) => reasons.push(format!("{other}: {error:#}")),
         }
     }
-    error!(position, ?reasons, "a log record is damaged, and no other replica can supply a copy");
-    false
+    bail!("a log record is damaged, and no other replica can supply a copy {reasons:?}")
 }
 
 async fn copy_record(broker: &Broker, other: &str, position: u64) -> Result<()> {

@@ -279,7 +279,7 @@ fn each_kept(
     let Some(kept) = store.find_queue(TOPIC, 0) else { return Ok(()) };
     let mut next = store.min_offset(kept);
     loop {
-        let read = store.read(kept, next, LIMITS, Access::Blocking, store::All)?;
+        let read = store.read(kept, next, LIMITS, Access::Blocking, store::EvenDamaged)?;
         if read.next_offset <= next {
             return Ok(());
         }
@@ -377,7 +377,7 @@ pub fn catch_up(
 fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io::Result<Status> {
     keys.trim(store.purged(queue));
     let next = keys.next().max(store.disk_min_offset(queue));
-    let read = store.read(queue, next, LIMITS, access, store::All)?;
+    let read = store.read(queue, next, LIMITS, access, store::EvenDamaged)?;
     match read.status {
         // Another life of the topic.
         Status::Empty if keys.next() > 0 => *keys = Keys::default(),
@@ -419,11 +419,17 @@ fn read_kept(
             read.next_offset = offset;
             break;
         }
-        let bytes = match store.message_at(location.position, access) {
+        let found = store.message_at(location.position, access);
+        let bytes = match found.and_then(|found| Ok(with_intact_body(store, found)?)) {
             Ok(Some(bytes)) => bytes,
             Ok(None) => continue,
             Err(ReadError::Cold) => return Ok(cold),
-            Err(error) => return Err(error.into()),
+            Err(error) if read.entries.is_empty() => return Err(error.into()),
+            // The next read begins at this message, and reports the error.
+            Err(_) => {
+                read.next_offset = offset;
+                break;
+            }
         };
         let Ok((outer, _)) = Record::decode(&bytes) else { continue };
         let Ok((record, _)) = Record::decode(outer.body) else { continue };
@@ -440,6 +446,14 @@ fn read_kept(
         }
     }
     Ok(read)
+}
+
+/// Verifies the message in the body of a record. It may have been damaged before it was copied there.
+fn with_intact_body(store: &Store, outer: Option<Bytes>) -> io::Result<Option<Bytes>> {
+    let decoded = outer.as_ref().and_then(|outer| Record::decode(outer).ok());
+    let message = decoded.and_then(|(outer, _)| Record::decode(outer.body).ok());
+    let is_intact = message.map_or(Ok(false), |(message, _)| store.check_wrapped(&message))?;
+    Ok(outer.filter(|_| is_intact))
 }
 
 /// Leaves out what is not the last message of its key.

@@ -482,7 +482,7 @@ pub(crate) fn each_record(
     let limits = Limits { messages: MANY, bytes: 4 << 20, scan: MANY };
     let mut offset = from;
     loop {
-        let read = store.read(queue, offset, limits, Access::Blocking, store::All)?;
+        let read = store.read(queue, offset, limits, Access::Blocking, store::EvenDamaged)?;
         if read.status == Status::AtEnd || read.status == Status::Empty {
             return Ok(offset);
         }

@@ -233,8 +233,15 @@ async fn brokers(
         let time =
             clocks::of_broker(&it.name, &it.address, &it.runtime, it.received_ms, it.round_trip);
         let promised = retention::of_disk(&it.name, &it.address, &it.runtime);
-        let checks =
-            [time, disk_of(it), promised, object_store_of(it), replication_of(it), refusal];
+        let checks = [
+            time,
+            disk_of(it),
+            promised,
+            damage_of(it),
+            object_store_of(it),
+            replication_of(it),
+            refusal,
+        ];
         for finding in checks.into_iter().flatten().chain(readers::of_broker(&it.name, &it.runtime))
         {
             let code = finding.code;
@@ -398,6 +405,21 @@ fn disk_of(report: &BrokerReport) -> Option<Finding> {
             json!({"percent": percent as i64, "limitPercent": limit as i64}),
         ),
     )
+}
+
+fn damage_of(report: &BrokerReport) -> Option<Finding> {
+    let positions = report.runtime.get("damagedPositions")?;
+    let named = report.runtime.get("damagedData")?;
+    let places = counted(positions.split(',').count(), "place");
+
+    let skipped = report.settings.get("skipDamagedData").filter(|skipped| !skipped.is_empty());
+    let skipped = skipped.map_or_else(|| positions.clone(), |it| format!("{it},{positions}"));
+    let advice = format!(
+        "check the disk, and start the other brokers of the group, from which this one repairs the damage; consumers stop at a damaged message, and continue without it after `ferromq cluster broker config {} skipDamagedData {skipped}`",
+        report.name
+    );
+    let subject = format!("data of {} ({})", report.name, report.address);
+    Some(Finding::problem(subject, format!("damaged in {places}: {named}"), &advice))
 }
 
 fn object_store_of(report: &BrokerReport) -> Option<Finding> {

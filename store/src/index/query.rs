@@ -8,6 +8,7 @@ use protocol::properties::KEY_SEPARATOR;
 use protocol::record::{Record, key_prefix, sys_flag};
 
 use crate::index::keys::{KeyKind, KeyPage, KeyQuery, mix, seconds, tag_key};
+use crate::log::repairs::Tolerance;
 use crate::read::types::Access;
 use crate::shared::{Core, Store};
 
@@ -62,7 +63,7 @@ impl Core {
                 && Record::decode(&bytes).is_ok_and(|(record, _)| query.is_answered_by(&record))
                 && self.is_current(&bytes, position)?
             {
-                found.push(bytes);
+                found.extend(self.unless_damaged(Some(bytes), Tolerance::Stops)?);
             }
         }
         let stopped_at = self.query_objects(query, hash, before, min_position, &mut found)?;
@@ -94,7 +95,9 @@ impl Core {
             if max > 0 {
                 let before = if overlaps { before } else { before.min(min_position) };
                 let (records, rest) = self.remote_query(tier, query, hash, before, max)?;
-                found.extend(records);
+                for bytes in records {
+                    found.extend(self.unless_damaged(Some(bytes), Tolerance::Stops)?);
+                }
                 stopped_at = stopped_at.max(rest);
             }
         }

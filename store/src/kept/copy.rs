@@ -8,7 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tracing::info;
 
-use crate::kept::state::{FOLDER, write_manifest};
+use crate::kept::rebuild::{Source, without_replicas};
+use crate::kept::state::{FOLDER, Writer, write_manifest};
+use crate::kept::write::File;
 use crate::shared::{Core, Store};
 use crate::tier::archive::{Archive, ArchivedObject};
 use crate::tier::damaged::Damaged;
@@ -74,7 +76,7 @@ impl Store {
         });
 
         let mut copied = 0;
-        for entry in master.0.entries.iter().filter(|entry| entry.end() <= log_start) {
+        for entry in master.0.entries.iter().filter(|entry| entry.position < log_start) {
             copied += usize::from(core.copy_file(&master.0, entry, read)?);
         }
         Ok(copied)
@@ -128,7 +130,14 @@ impl Core {
         let mut without_retention: Vec<_> = topics.filter(|topic| !has_retention(topic)).collect();
         without_retention.dedup();
 
-        let is_needed = index.runs.iter().any(|run| self.lacks(run));
+        // The repair of a damaged file fills its gap, and must not find the position taken.
+        if !self.kept.tier.catalog.read().unindexed.is_empty() {
+            return Err(io::Error::other(
+                "a damaged kept file of this replica must be repaired first",
+            ));
+        }
+
+        let is_needed = index.runs.iter().any(|run| !self.lacking(run).is_empty());
         if is_needed {
             self.check_spare_room(entry.bytes)?;
             let file = self.write_file(&mut writer, entry.position, |out| {
@@ -137,38 +146,52 @@ impl Core {
                 }
                 Ok(ObjectSummary { index, bytes: entry.bytes, crc: entry.crc })
             })?;
-            if self.kept.tier.catalog.read().manifest.find(entry.position).is_some() {
-                // The replaced file may have had messages that the master has in other files.
-                writer.compared.clear();
-            }
-            self.commit(&mut writer, file)?;
+            self.add_copy(&mut writer, file)?;
             info!(file = name, bytes = entry.bytes, "copied a kept file from the master");
         }
         writer.compared.insert(name, without_retention);
         Ok(is_needed)
     }
 
-    /// Whether this store would keep the messages of a range, and has not all of them.
-    fn lacks(&self, run: &Run) -> bool {
+    /// Lists a copied file. Replicas merge their files differently, so it may begin at the position of a file with other
+    /// messages, or reach into this log. It is then rebuilt with that file, and without the messages of the log.
+    fn add_copy(&self, writer: &mut Writer, copy: File) -> io::Result<()> {
+        let (entry, index) = copy.clone();
+        let log_start = self.segments.min_position();
+        let own = self.kept.tier.catalog.read().manifest.find(entry.position).copied();
+        if own.is_none() && entry.end() <= log_start {
+            return self.commit(writer, copy);
+        }
+
+        writer.garbage.push(entry.name());
+        self.check_spare_room(entry.bytes + own.map_or(0, |own| own.bytes))?;
+        let copied = Source::new(&self.kept, entry, index, &|run| self.lacking(run))?;
+        let mut sources = vec![Source { end: entry.end().min(log_start), ..copied }];
+        sources.extend(own.map(|own| self.listed_source(own)).transpose()?);
+        let file = self.rebuild(writer, &sources, &mut without_replicas, false)?;
+        self.commit(writer, file)
+    }
+
+    /// The offsets of a range that this store would keep, and has neither in kept files nor in its log.
+    fn lacking(&self, run: &Run) -> Vec<Range<i64>> {
         let default_ms =
             if self.is_short_of_space() { 0 } else { self.retention.lock().reserved_ms };
         let time_ms = self.promised_ms(&run.topic).unwrap_or(0).max(default_ms);
         let has_expired = run.newest_ms < self.config.clock.now_ms().saturating_sub(time_ms)
             && run.end <= self.awaited_from(&run.topic, run.queue_id);
-
-        let catalog = self.kept.tier.catalog.read();
-        if has_expired || catalog.manifest.is_deleted(&run.topic, run.position) {
-            return false;
+        let is_deleted =
+            self.kept.tier.catalog.read().manifest.is_deleted(&run.topic, run.position);
+        if has_expired || is_deleted || run.position >= self.segments.min_position() {
+            return Vec::new();
         }
 
-        let mut next = run.first.max(self.purged_end(&run.topic, run.queue_id));
-        while next < run.end {
-            match catalog.find(&run.topic, run.queue_id, next) {
-                Some(span) if span.first <= next => next = span.end,
-                _ => return true,
-            }
-        }
-        false
+        let queue = self.queues.find(&run.topic, run.queue_id).map(|it| self.queues.queue(it));
+        let log_start = queue.and_then(|queue| {
+            let state = queue.state.lock();
+            (state.min < state.end()).then_some(state.min)
+        });
+        let end = run.end.min(log_start.unwrap_or(i64::MAX));
+        self.gaps(&run.topic, run.queue_id, run.first..end)
     }
 }
 

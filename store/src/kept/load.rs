@@ -75,14 +75,9 @@ impl Core {
 
         let mut catalog = tier.catalog.write();
         for entry in manifest.entries {
-            let path = self.kept.folder.join(entry.name());
-            if path.exists() {
-                self.load_file(&mut catalog, entry)?;
-            } else {
-                error!(path = %path.display(), "a kept file is missing; its messages are lost, unless another replica has them");
-                writer.unwrapped = writer.unwrapped.min(entry.position);
-            }
+            self.load_file(writer, &mut catalog, entry)?;
         }
+        catalog.shrink_to_fit();
 
         self.forget_recreated_topics(&mut catalog);
         for (topic, queue_id, _) in catalog.queues() {
@@ -92,25 +87,44 @@ impl Core {
         Ok(())
     }
 
-    fn load_file(&self, catalog: &mut Catalog, entry: Entry) -> io::Result<()> {
-        let refusal = |problem: String| {
-            io::Error::other(format!(
-                "{}: {problem}, or delete this file to start without its messages",
-                entry.name()
-            ))
-        };
-
+    /// Lists a file also if it is damaged or missing, so that readers wait for its repair.
+    fn load_file(
+        &self,
+        writer: &mut Writer,
+        catalog: &mut Catalog,
+        entry: Entry,
+    ) -> io::Result<()> {
         let log_end = self.durable.appended();
         if entry.end() > log_end {
-            return Err(refusal(format!(
-                "its messages end at position {}, but the log ends at {log_end}; restore the missing log files",
+            if !self.kept.folder.join(entry.name()).exists() {
+                error!(
+                    file = entry.name(),
+                    "continuing without a kept file that ended after the log"
+                );
+                writer.unwrapped = writer.unwrapped.min(entry.position);
+                return Ok(());
+            }
+            return Err(io::Error::other(format!(
+                "{}: its messages end at position {}, but the log ends at {log_end}; restore the missing log files, \
+                 or delete this file to start without its messages",
+                entry.name(),
                 entry.end()
             )));
         }
 
-        let index = self.kept.tier.index(&entry);
-        let index = index.map_err(|error| refusal(format!("{error}; restore it from a backup")))?;
-        catalog.insert(entry, &index);
+        let tier = &self.kept.tier;
+        let index = tier.read_index(&entry).inspect(|index| self.copy_index(&entry, index));
+        let index = index.ok().or_else(|| {
+            self.note_damaged_file(&entry);
+            tier.copies.index(&entry)
+        });
+        if let Some(index) = index {
+            catalog.insert(entry, &index);
+        } else {
+            catalog.manifest.put(entry);
+            catalog.unindexed.insert(entry.position);
+            self.has_objects.store(true, Ordering::Release);
+        }
         Ok(())
     }
 

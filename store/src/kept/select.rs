@@ -5,9 +5,6 @@ use std::ops::ControlFlow;
 
 use protocol::internal::has_dead_letters;
 use protocol::light;
-use protocol::name::{
-    REVIVE_TOPIC_PREFIX, SCHEDULE_TOPIC, TRANSACTION_HALF_TOPIC, TRANSACTION_OP_TOPIC,
-};
 use protocol::record::{Record, sys_flag};
 use tracing::{error, info};
 
@@ -16,7 +13,7 @@ use crate::log::segment::Segment;
 use crate::queue::{Queue, Unit, units};
 use crate::read::types::Access;
 use crate::shared::Core;
-use crate::tier::catalog::is_internal_topic;
+use crate::tier::catalog::is_read_by_broker;
 use crate::tier::load::first_position;
 use crate::tier::object::Places;
 
@@ -57,9 +54,7 @@ fn is_at(record: &Record<'_>, topic: &str, queue_id: i32, offset: i64) -> bool {
 pub(super) fn is_held(topic: &str) -> bool {
     const WITHOUT_HOLD: [&str; 2] = ["rmq_sys_ferromq_history", "rmq_sys_ferromq_catalog"];
 
-    is_internal_topic(topic) && !WITHOUT_HOLD.contains(&topic)
-        || [SCHEDULE_TOPIC, TRANSACTION_HALF_TOPIC, TRANSACTION_OP_TOPIC].contains(&topic)
-        || topic.starts_with(REVIVE_TOPIC_PREFIX)
+    is_read_by_broker(topic) && !WITHOUT_HOLD.contains(&topic)
 }
 
 impl Core {
@@ -72,6 +67,8 @@ impl Core {
     /// Prepares the deletion of a log file. Returns whether it has written a kept file.
     pub(crate) fn keep_messages(&self, segment: &Segment, mut scope: Scope) -> io::Result<bool> {
         self.unwrap_before(segment.end())?;
+        // A long cleanup writes many files before it ends.
+        self.merge_kept();
 
         let mut writer = self.kept.writer.lock();
         let is_uploaded = |end: u64| segment.end() <= end;
@@ -146,6 +143,7 @@ impl Core {
         self.repairs.ask_for(damaged.iter().chain(&unreadable).copied())?;
         for position in unreadable {
             error!(position, "a message that cannot be read is not kept");
+            self.repairs.note_final(position, &"a record of the log, which is lost");
         }
 
         starts.sort_unstable();
@@ -230,7 +228,7 @@ impl Core {
                 Some((record, _)) => {
                     found.starts.push(start as u32);
                     found.bytes += u64::from(size);
-                    if self.repairs.are_offered() && record.check_body().is_err() {
+                    if record.check_body().is_err() {
                         found.damaged.push(position);
                     }
                 }

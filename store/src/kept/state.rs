@@ -1,16 +1,21 @@
 //! The state of the kept files, and their manifest on the disk.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
 use std::io;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use machine::atomic_file::write_atomically;
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
 use crate::config::Config;
 use crate::queue::QueueRef;
-use crate::tier::manifest::Manifest;
+use crate::tier::copies::LocalCopies;
+use crate::tier::manifest::{Entry, Manifest};
 use crate::tier::remote::Directory;
 use crate::tier::settings::{Settings, SingleBroker};
 use crate::tier::state::Tier;
@@ -51,6 +56,33 @@ pub(super) struct Writer {
     /// The master's files that had nothing that this replica lacks. Each has its topics without a retention, whose old
     /// messages the replica needs if they get one.
     pub(super) compared: HashMap<String, Vec<Arc<str>>>,
+    /// For each damaged file, the topic, queue and offset that no replica could supply in the last attempt.
+    pub(super) unsupplied: HashMap<u64, (Arc<str>, i32, i64)>,
+    /// When a merge has last failed.
+    pub(super) merge_failed_ms: Option<i64>,
+}
+
+/// A kept file that may be damaged, truncated or missing.
+#[derive(Debug)]
+pub(crate) struct OpenFile(Option<File>);
+
+impl OpenFile {
+    /// Reads as much of a range as the disk has.
+    pub(crate) fn read(&self, range: Range<u64>) -> io::Result<Vec<u8>> {
+        let Some(file) = &self.0 else { return Ok(Vec::new()) };
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        let mut filled = 0;
+        while filled < bytes.len() {
+            match file.read_at(&mut bytes[filled..], range.start + filled as u64) {
+                Ok(0) => break,
+                Ok(count) => filled += count,
+                Err(error) if error.raw_os_error() == Some(Errno::IO.raw_os_error()) => break,
+                Err(error) => return Err(error),
+            }
+        }
+        bytes.truncate(filled);
+        Ok(bytes)
+    }
 }
 
 /// The bytes of each log file that belong to expired messages.
@@ -76,15 +108,30 @@ impl Kept {
         let folder = config.root.join(FOLDER);
         let settings = Settings::new(Arc::new(Directory::new(&folder)), Arc::new(SingleBroker));
         let settings = Settings { cache_bytes: CACHE_BYTES, ..settings };
+        let copies = LocalCopies::at(config.root.join("ferromq").join(FOLDER));
 
         Kept {
-            tier: Tier::local(settings, config.clock.clone()),
+            tier: Tier::local(settings, copies, config.clock.clone()),
             folder,
             writer: Mutex::default(),
             expired: Mutex::default(),
             pin: Arc::default(),
             largest: Mutex::default(),
         }
+    }
+
+    /// Opens a file. One that is missing counts as empty, unless it has been replaced.
+    pub(crate) fn open(&self, entry: &Entry) -> io::Result<OpenFile> {
+        match File::open(self.folder.join(entry.name())) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound && self.lists(entry) => {
+                Ok(OpenFile(None))
+            }
+            file => Ok(OpenFile(Some(file?))),
+        }
+    }
+
+    pub(super) fn lists(&self, entry: &Entry) -> bool {
+        self.tier.catalog.read().manifest.find(entry.position) == Some(entry)
     }
 
     pub(super) fn is_pinned(&self) -> bool {

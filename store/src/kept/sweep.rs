@@ -111,14 +111,15 @@ impl Core {
         Ok(dropped)
     }
 
-    /// Deletes the files that were removed from the manifest before this call, and frees unused caches.
+    /// Deletes the files that were removed from the manifest before this call, merges small files, and frees unused caches.
     pub(crate) fn tidy_kept(&self, now_ms: i64) {
         self.delete_garbage_files(&mut self.kept.writer.lock());
+        self.merge_kept();
         self.kept.tier.expire_caches(now_ms);
     }
 
     /// Whether there are kept files, and the reasons to delete messages are known and final.
-    fn may_expire_kept(&self) -> bool {
+    pub(super) fn may_expire_kept(&self) -> bool {
         let settled_end = self.settled_end();
         let is_ready = {
             let catalog = self.kept.tier.catalog.read();

@@ -90,12 +90,24 @@ impl Core {
 
     /// Lists a new file. It replaces the file that begins at the same position, if there is one.
     pub(super) fn commit(&self, writer: &mut Writer, new: File) -> io::Result<()> {
+        let old = self.kept.tier.catalog.read().manifest.find(new.0.position).copied();
+        self.replace(writer, old.as_slice(), &new)
+    }
+
+    /// Lists a new file in place of others, in one step.
+    pub(super) fn replace(&self, writer: &mut Writer, old: &[Entry], new: &File) -> io::Result<()> {
         let tier = &self.kept.tier;
-        let mut manifest = tier.catalog.read().manifest.clone();
-        let old = manifest.find(new.0.position).copied();
-        let old = old.map(|entry| tier.index(&entry).map(|index| (entry, index))).transpose()?;
+        let mut indexed = Vec::new();
+        for entry in old {
+            if !tier.catalog.read().unindexed.contains(&entry.position) {
+                indexed.push((*entry, tier.index(entry)?));
+            }
+        }
+        self.copy_index(&new.0, &new.1);
 
         // After a failure, the manifest on the disk may list the file, so only the next start may delete it.
+        let mut manifest = tier.catalog.read().manifest.clone();
+        manifest.entries.retain(|entry| !old.contains(entry));
         manifest.put(new.0);
         self.save_manifest(writer, manifest)?;
 
@@ -103,15 +115,23 @@ impl Core {
         let _log = self.log.lock();
         let mut catalog = tier.catalog.write();
         self.has_objects.store(true, Ordering::Release);
-        if let Some((entry, index)) = &old {
-            catalog.remove(entry, index);
+        indexed.iter().for_each(|(entry, index)| catalog.remove(entry, index));
+        for entry in old {
+            catalog.unindexed.remove(&entry.position);
             writer.examined.remove(&entry.position);
             writer.garbage.push(entry.name());
         }
         catalog.insert(new.0, &new.1);
 
-        let mut runs = old.iter().chain([&new]).flat_map(|(_, index)| &index.runs);
+        let mut runs = indexed.iter().chain([new]).flat_map(|(_, index)| &index.runs);
         runs.try_for_each(|run| self.fit_queue(&catalog, &run.topic, run.queue_id))
+    }
+
+    /// Saves a copy of a file's index. The file is complete without it.
+    pub(super) fn copy_index(&self, entry: &Entry, index: &Index) {
+        if let Err(error) = self.kept.tier.copies.add_index(entry, index) {
+            warn!(file = entry.name(), %error, "cannot save a copy of the index of a kept file");
+        }
     }
 
     /// Removes the files to which the catalog has no offset range from the manifest.
@@ -121,6 +141,8 @@ impl Core {
         is_used: impl Fn(&Entry) -> bool,
     ) -> io::Result<()> {
         let tier = &self.kept.tier;
+        let unindexed = tier.catalog.read().unindexed.clone();
+        let is_used = |entry: &Entry| is_used(entry) || unindexed.contains(&entry.position);
         let mut manifest = tier.catalog.read().manifest.clone();
         let unused: Vec<Entry> = manifest.entries.extract_if(.., |entry| !is_used(entry)).collect();
         if unused.is_empty() {
@@ -192,10 +214,14 @@ impl Core {
 
     /// Deletes the files that the manifest no longer lists, unless a backup is reading them.
     pub(super) fn delete_garbage_files(&self, writer: &mut Writer) {
-        if self.kept.is_pinned() {
+        if writer.garbage.is_empty() || self.kept.is_pinned() {
             return;
         }
 
+        let listed = self.kept.tier.catalog.read().manifest.entries.clone();
+        if let Err(error) = self.kept.tier.copies.delete_others(&listed) {
+            debug!(%error, "cannot delete the copies of the indexes of deleted kept files");
+        }
         for name in writer.garbage.drain(..) {
             match self.kept.tier.settings.remote.delete(&name) {
                 Ok(()) => debug!(file = name, "deleted a kept file"),

@@ -39,7 +39,7 @@ impl Store {
     }
 
     /// Like [`Store::store_time_at`], without a request to the object store. For a message that is only in the object
-    /// store, this returns the time of the queue's first message in the same log file.
+    /// store or a kept file, this returns the time of the queue's first message in the same file.
     pub fn store_time_near(&self, queue: QueueRef, offset: i64) -> io::Result<Option<i64>> {
         match self.core.remote_before(self.core.queues.queue(queue), offset) {
             Some((_, span)) => Ok(Some(span.first_ms)),

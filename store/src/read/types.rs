@@ -95,6 +95,11 @@ pub trait Filter {
     fn by_record(&mut self, _record: &[u8]) -> bool {
         true
     }
+
+    /// Whether a record with a damaged body is returned as it is, unless a replica is repairing it.
+    fn takes_damaged(&self) -> bool {
+        false
+    }
 }
 
 impl<F: FnMut(i64) -> bool> Filter for F {
@@ -109,6 +114,21 @@ pub struct All;
 
 impl Filter for All {
     fn by_tags(&mut self, _tags_code: i64) -> bool {
+        true
+    }
+}
+
+/// Like [`All`], and includes the records with a damaged body. The caller must not use such a body, except in a copy of
+/// the whole record, which keeps the wrong checksum.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct EvenDamaged;
+
+impl Filter for EvenDamaged {
+    fn by_tags(&mut self, _tags_code: i64) -> bool {
+        true
+    }
+
+    fn takes_damaged(&self) -> bool {
         true
     }
 }

@@ -1,9 +1,11 @@
 //! A cache of the indexes and records that were recently read from the object store.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use protocol::record::Record;
 
 use crate::queue::QueueRef;
 use crate::tier::cursors::{Cursors, PIECES_CACHED};
@@ -53,13 +55,23 @@ fn id(entry: &Entry) -> ObjectId {
 }
 
 /// Records of one queue that were fetched together.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Chunk {
     /// The chunk covers the offsets `first..end`, including any without a message.
     pub(crate) first: i64,
     pub(crate) end: i64,
     pub(crate) data: Bytes,
     pub(crate) records: Vec<CachedRecord>,
+    /// The offsets that must not be delivered, in ascending order.
+    pub(crate) damage: Vec<Damage>,
+}
+
+/// Offsets of a chunk whose records are damaged.
+#[derive(Clone, Debug)]
+pub(crate) struct Damage {
+    pub(crate) offsets: Range<i64>,
+    /// The position of the record, if only its body is damaged. The chunk has such a record, and lacks the others.
+    pub(crate) position: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -77,6 +89,12 @@ impl CachedRecord {
     pub(crate) fn end(&self) -> i64 {
         self.offset + i64::from(self.offsets)
     }
+
+    /// The damage of this record, if its body has a wrong checksum.
+    pub(crate) fn damage(&self, record: &Record<'_>) -> Option<Damage> {
+        let damage = Damage { offsets: self.offset..self.end(), position: Some(self.position) };
+        record.check_body().is_err().then_some(damage)
+    }
 }
 
 impl Chunk {
@@ -87,6 +105,18 @@ impl Chunk {
     /// The records from an offset on.
     pub(crate) fn from(&self, offset: i64) -> &[CachedRecord] {
         &self.records[self.records.partition_point(|cached| cached.end() <= offset)..]
+    }
+
+    /// The first damage at or after an offset.
+    pub(crate) fn damage_from(&self, offset: i64) -> Option<&Damage> {
+        self.damage.iter().find(|damage| damage.offsets.end > offset)
+    }
+
+    /// The first of the damaged offsets that directly precede `offset`, or else `offset`.
+    pub(crate) fn before_damage(&self, offset: i64) -> i64 {
+        self.damage.iter().rfold(offset, |offset, Damage { offsets, position }| {
+            if position.is_none() && offsets.end == offset { offsets.start } else { offset }
+        })
     }
 
     pub(crate) fn bytes(&self) -> u64 {
@@ -307,7 +337,7 @@ mod tests {
     const BYTES_MAX: u64 = 900;
 
     fn chunk(first: i64) -> Arc<Chunk> {
-        Arc::new(Chunk { first, end: first + 1, data: vec![0; 100].into(), records: Vec::new() })
+        Arc::new(Chunk { first, end: first + 1, data: vec![0; 100].into(), ..Chunk::default() })
     }
 
     fn filled(count: i64) -> Chunks {

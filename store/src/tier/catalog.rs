@@ -1,9 +1,12 @@
 //! The catalog, which maps the offsets of each queue to objects, and tracks which of them have expired.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use protocol::light;
+use protocol::name::{
+    REVIVE_TOPIC_PREFIX, SCHEDULE_TOPIC, TRANSACTION_HALF_TOPIC, TRANSACTION_OP_TOPIC,
+};
 
 use crate::tier::manifest::{Entry, Manifest};
 use crate::tier::object::{Index, Run};
@@ -47,12 +50,21 @@ pub(crate) struct Catalog {
     expired_by_ms: HashMap<Arc<str>, i64>,
     /// For each topic, the number of its ranges in kept files, including those that are deleted or have expired.
     stored_runs: HashMap<Arc<str>, usize>,
+    /// The positions of the listed kept files whose index is lost. They may have any offset that no range has.
+    pub(crate) unindexed: BTreeSet<u64>,
 }
 
 /// Whether the topic holds internal broker state. Clients never read such a topic, and the broker reads it only from the
 /// local log.
 pub(crate) fn is_internal_topic(topic: &str) -> bool {
     topic.starts_with("rmq_sys_ferromq_") || topic == "rmq_sys_wheel_timer"
+}
+
+/// Whether the broker itself consumes the topic.
+pub(crate) fn is_read_by_broker(topic: &str) -> bool {
+    is_internal_topic(topic)
+        || [SCHEDULE_TOPIC, TRANSACTION_HALF_TOPIC, TRANSACTION_OP_TOPIC].contains(&topic)
+        || topic.starts_with(REVIVE_TOPIC_PREFIX)
 }
 
 impl Catalog {
@@ -109,6 +121,11 @@ impl Catalog {
         self.manifest.put(entry);
     }
 
+    /// Frees the spare capacity of the lists of ranges, which can be as large as their contents.
+    pub(crate) fn shrink_to_fit(&mut self) {
+        self.topics.values_mut().flat_map(HashMap::values_mut).for_each(Vec::shrink_to_fit);
+    }
+
     /// Removes a kept file with its offsets.
     pub(crate) fn remove(&mut self, entry: &Entry, index: &Index) {
         for run in &index.runs {
@@ -127,6 +144,10 @@ impl Catalog {
 
     /// Forgets the deletions before the start of the log, unless a kept file has records of their topic.
     pub(crate) fn forget_deletions_before(&mut self, log_start: u64) {
+        if !self.unindexed.is_empty() {
+            return;
+        }
+
         self.stored_runs.retain(|_, runs| *runs > 0);
         let stored_runs = &self.stored_runs;
         self.manifest

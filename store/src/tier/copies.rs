@@ -45,6 +45,11 @@ impl LocalCopies {
         Ok(LocalCopies { dir })
     }
 
+    /// The copies in a folder that is created when it is needed.
+    pub(crate) fn at(dir: PathBuf) -> LocalCopies {
+        LocalCopies { dir }
+    }
+
     /// The newest manifest this broker has seen.
     pub(crate) fn manifest(&self) -> Option<LocalManifest> {
         let bytes = std::fs::read(self.dir.join(MANIFEST)).ok()?;
@@ -97,6 +102,17 @@ impl LocalCopies {
 
     pub(crate) fn save_index(&self, entry: &Entry, index: &Index) -> io::Result<()> {
         write_atomically(&self.dir.join(file_name(entry)), &index.encode())
+    }
+
+    /// Saves the index of a kept file, unless it has a copy. The copy has a checksum and only serves if the file is
+    /// damaged, so it is not flushed.
+    pub(crate) fn add_index(&self, entry: &Entry, index: &Index) -> io::Result<()> {
+        let path = self.dir.join(file_name(entry));
+        if path.metadata().is_ok_and(|copy| copy.len() == entry.bytes - entry.index_at) {
+            return Ok(());
+        }
+        std::fs::create_dir_all(&self.dir)?;
+        std::fs::write(path, index.encode())
     }
 
     /// Deletes the local indexes of objects that are not in `entries`.

@@ -61,6 +61,7 @@ impl Core {
             })?);
         }
         let mut data = Vec::new();
+        let mut damage = Vec::new();
         let mut records = Vec::<CachedRecord>::new();
         for (offset, from, at) in found {
             let bytes = &read[&from][at..];
@@ -80,16 +81,12 @@ impl Core {
                 self.index_fields(&topic, record.sys_flag, record.properties, &mut Vec::new());
             let tags_code = index_fields.tags.code(record.store_timestamp);
             let at = data.len() as u32;
-            records.push(CachedRecord {
-                offset,
-                offsets: 1,
-                position,
-                tags_code,
-                at,
-                size: size as u32,
-            });
+            let cached =
+                CachedRecord { offset, offsets: 1, position, tags_code, at, size: size as u32 };
+            damage.extend(cached.damage(&record));
+            records.push(cached);
             data.extend_from_slice(&bytes[..size]);
         }
-        Ok(Chunk { first, end, data: data.into(), records })
+        Ok(Chunk { first, end, data: data.into(), records, damage })
     }
 }

@@ -1,6 +1,7 @@
 //! The object format of a closed log file: its records sorted by topic and queue, and the data needed to find them and to
 //! rebuild the file. Layout: `docs/internals/storage-format.md`.
 
+mod build;
 mod checksum;
 mod index;
 mod keys;
@@ -8,13 +9,16 @@ pub(crate) mod light;
 mod pack;
 mod rewrite;
 mod rows;
+mod salvage;
 mod scan;
 mod unpack;
 
+pub(crate) use build::Builder;
 pub(crate) use checksum::{ObjectSummary, Sink};
 pub(crate) use index::{Block, FOOTER, Index, ROW_BYTES, Run};
 pub(crate) use pack::{pack, pack_places};
 pub(crate) use rewrite::rewrite;
+pub(crate) use salvage::salvage;
 pub(crate) use scan::Places;
 pub(crate) use unpack::unpack;
 

@@ -2,6 +2,7 @@
 //! messages.
 
 use std::io;
+use std::iter::once;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,13 +15,13 @@ use smallvec::SmallVec;
 use crate::queue::{Queue, QueueRef};
 use crate::read::types::{Access, Entry as Found, Filter, Limits, Read, Status};
 use crate::shared::{Core, Store};
-use crate::tier::cache::{CachedRecord, Chunk};
+use crate::tier::cache::{CachedRecord, Chunk, Damage};
 use crate::tier::catalog::Span;
 use crate::tier::cursors::Share;
 use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
-use crate::tier::object::{Index, Run};
-use crate::tier::piece::Piece;
+use crate::tier::object::{Index, Run, salvage};
+use crate::tier::piece::{Part, Piece};
 use crate::tier::settings::Level;
 use crate::tier::state::{Failure, Tier};
 
@@ -132,6 +133,7 @@ impl Core {
         if offset < min {
             tier.check_known()?;
             self.kept.tier.check_known()?;
+            self.check_indexed(queue, offset)?;
         }
 
         let mut read = Read {
@@ -193,9 +195,43 @@ impl Core {
             None => self.load_chunk(tier, queue_ref, &span, from, Purpose::Consume)?,
         };
 
-        choose(&chunk, from, limits, filter, &mut read);
+        let offsets = self
+            .deliverable(tier, queue, &span, &chunk, from, filter)
+            // The next read finds out whether the damage is still there.
+            .inspect_err(|_| tier.chunks.lock().forget(queue_ref))?;
+        choose(&chunk, offsets, limits, filter, &mut read);
         tier.note_read(queue_ref, &chunk, &mut read, self.config.clock.now_ms());
         Ok(Some(read))
+    }
+
+    /// The offsets of a chunk that a read at `from` may return: those up to the next damage. If the damage is at `from`,
+    /// the read fails, or else passes it.
+    fn deliverable(
+        &self,
+        tier: &Tier,
+        queue: &Queue,
+        span: &Span,
+        chunk: &Chunk,
+        from: i64,
+        filter: &dyn Filter,
+    ) -> io::Result<Range<i64>> {
+        let Some(Damage { offsets, position }) = chunk.damage_from(from) else {
+            return Ok(from..chunk.end);
+        };
+        if offsets.start > from {
+            return Ok(from..offsets.start);
+        }
+
+        let is_wanted_as_is = position.is_some() && filter.takes_damaged();
+        let position = position.unwrap_or_else(|| span.object());
+        let place = if tier.is_local { "a kept file" } else { "the object store" };
+        let subject = format!("{} in {place}", self.describe_message(queue, from));
+        if !tier.is_local {
+            // All replicas read the same object store.
+            self.repairs.note_final(position, &subject);
+        }
+        let is_returned = self.meet_in_queue(queue, position, &subject, is_wanted_as_is)?;
+        Ok(if is_returned { from..offsets.end } else { offsets.end..offsets.end })
     }
 
     /// Fetches the records around an offset into the cache. Concurrent readers of the same blocks
@@ -210,7 +246,13 @@ impl Core {
     ) -> io::Result<Arc<Chunk>> {
         let queue = self.queues.queue(queue_ref);
         let topic = &self.queues.topic(queue).name;
-        let entry = tier.catalog.read().entry_of(span);
+        let (span, entry) = {
+            let catalog = tier.catalog.read();
+            // A merge may have moved the messages to another kept file.
+            let current = catalog.find(topic, queue.queue_id, offset);
+            let span = current.filter(|it| tier.is_local && it.first <= offset).unwrap_or(*span);
+            (span, catalog.entry_of(&span))
+        };
         let expired = || {
             io::Error::new(
                 io::ErrorKind::NotFound,
@@ -226,8 +268,7 @@ impl Core {
                 return Err(expired());
             }
             // The object was rewritten without these messages.
-            let (data, records) = Default::default();
-            return Ok(Arc::new(Chunk { first: span.first, end: span.end, data, records }));
+            return Ok(Arc::new(Chunk { first: span.first, end: span.end, ..Chunk::default() }));
         };
 
         let run = &index.runs[number];
@@ -279,6 +320,7 @@ impl Core {
         let loaded = if run.is_light() {
             self.load_light(tier, &entry, &index, run, offset)
                 .map(|chunk| vec![(run.queue_id, chunk)])
+                .inspect_err(|_| self.suspect(tier, &entry))
         } else {
             self.load_piece(tier, &entry, &piece)
         };
@@ -375,7 +417,16 @@ impl Core {
         let fetched = tier.fetch(entry, range, |bytes| piece.is_intact(bytes));
         tier.chunks.lock().arrived(bytes);
 
-        let mut rest = fetched?;
+        let mut rest = match fetched {
+            Ok(bytes) => bytes,
+            Err(error) if tier.is_local || error.kind() == io::ErrorKind::InvalidData => {
+                let parts = piece.parts.iter().filter(|part| !part.offsets().is_empty());
+                return parts
+                    .map(|part| Ok((part.run.queue_id, self.salvage_part(tier, entry, part)?)))
+                    .collect();
+            }
+            Err(error) => return Err(error),
+        };
 
         let mut chunks = Vec::new();
         for part in &piece.parts {
@@ -393,8 +444,46 @@ impl Core {
         Ok(chunks)
     }
 
+    /// Reads the blocks of a queue one by one, so that damage costs only the messages that it touches.
+    fn salvage_part(&self, tier: &Tier, entry: &Entry, part: &Part<'_>) -> io::Result<Chunk> {
+        let file = tier.is_local.then(|| self.kept.open(entry)).transpose()?;
+        let mut data = Vec::new();
+        let mut broken = Vec::new();
+        for block in part.run.placed_blocks().take(part.blocks.end).skip(part.blocks.start) {
+            let bytes = match &file {
+                Some(file) => file.read(block.range.clone())?.into(),
+                None => tier.read(entry, block.range.clone())?,
+            };
+            if block.is_intact(&bytes) {
+                data.extend_from_slice(&bytes);
+            } else {
+                data.extend(salvage(&bytes, part.run, &block));
+                broken.push(block.offsets);
+            }
+        }
+
+        let Range { start, end } = part.offsets();
+        let mut chunk = self.chunk(data.into(), start, end)?;
+        let mut lost = Vec::new();
+        for offsets in broken {
+            let found = chunk.from(offsets.start).iter().take_while(|it| it.offset < offsets.end);
+            let mut next = offsets.start;
+            for present in found.map(|it| it.offset..it.end()).chain(once(offsets.end..offsets.end))
+            {
+                if next < present.start {
+                    lost.push(Damage { offsets: next..present.start, position: None });
+                }
+                next = present.end;
+            }
+        }
+        chunk.damage.extend(lost);
+        chunk.damage.sort_by_key(|damage| damage.offsets.start);
+        Ok(chunk)
+    }
+
     fn chunk(&self, data: Bytes, first: i64, end: i64) -> io::Result<Chunk> {
         let mut records = Vec::new();
+        let mut damage = Vec::new();
         let mut keys = Vec::new();
         let mut topic = None;
         let mut at = 0;
@@ -407,17 +496,20 @@ impl Core {
             keys.clear();
             let index_fields =
                 self.index_fields(topic, record.sys_flag, record.properties, &mut keys);
-            records.push(CachedRecord {
+            let cached = CachedRecord {
                 offset: record.queue_offset,
                 offsets: index_fields.offsets.max(1),
                 position: record.physical_offset.cast_unsigned(),
                 tags_code: index_fields.tags.code(record.store_timestamp),
                 at: at as u32,
                 size: size as u32,
-            });
+            };
+            // The checksum of a block does not show that a body was already damaged in the log.
+            damage.extend(cached.damage(&record));
+            records.push(cached);
             at += size;
         }
-        Ok(Chunk { first, end, data, records })
+        Ok(Chunk { first, end, data, records, damage })
     }
 }
 
@@ -435,13 +527,20 @@ impl Drop for LoadGuard<'_> {
 }
 
 /// Selects the messages of a chunk to return, with the same rules as a read of the local log.
-fn choose(chunk: &Chunk, from: i64, limits: Limits, filter: &mut dyn Filter, read: &mut Read) {
+fn choose(
+    chunk: &Chunk,
+    offsets: Range<i64>,
+    limits: Limits,
+    filter: &mut dyn Filter,
+    read: &mut Read,
+) {
+    let from = offsets.start;
     let mut messages = 0;
     let mut scanned = 0;
     // Adjacent records are collected in one range, which becomes one slice.
     let mut open: Option<Range<usize>> = None;
     read.next_offset = from;
-    for cached in chunk.from(from) {
+    for cached in chunk.from(from).iter().take_while(|cached| cached.offset < offsets.end) {
         if messages >= limits.messages || scanned >= limits.scan {
             return finish(chunk, open, read);
         }
@@ -478,7 +577,7 @@ fn choose(chunk: &Chunk, from: i64, limits: Limits, filter: &mut dyn Filter, rea
         read.next_offset = end;
     }
 
-    read.next_offset = read.next_offset.max(chunk.end);
+    read.next_offset = read.next_offset.max(offsets.end);
     finish(chunk, open, read);
 }
 

@@ -8,12 +8,14 @@ use bytes::Bytes;
 use protocol::record::Record;
 
 use crate::index::keys::{KeyItem, KeyPage, KeyQuery};
+use crate::log::repairs::Tolerance;
 use crate::log::segment::store_timestamp;
 use crate::queue::{Queue, QueueRef, Unit};
 use crate::read::types::{Access, Boundary, ReadError};
 use crate::shared::Core;
 use crate::tier::cache::Chunk;
 use crate::tier::catalog::Span;
+use crate::tier::damaged::Damaged;
 use crate::tier::manifest::Entry;
 use crate::tier::object::ROW_BYTES;
 use crate::tier::parallel::{PARALLEL_REQUESTS, run_parallel};
@@ -135,7 +137,8 @@ impl Core {
         }
 
         for entry in entries {
-            if let Some(bytes) = Self::message_in(tier, entry, position)? {
+            let found = Self::message_in(tier, entry, position);
+            if let Some(bytes) = found.inspect_err(|_| self.suspect(tier, &entry))? {
                 let is_kept = Record::decode(&bytes).is_ok_and(|(record, _)| tier.is_kept(&record));
                 return Ok(is_kept.then_some(bytes));
             }
@@ -159,11 +162,22 @@ impl Core {
         }
 
         let chunk = self.load_chunk(tier, queue_ref, &span, offset, Purpose::Search)?;
+        if chunk
+            .damage_from(offset)
+            .is_some_and(|it| it.offsets.start <= offset && it.position.is_none())
+        {
+            let subject = self.describe_message(queue, offset);
+            self.repairs.meet(span.object(), &subject, Tolerance::Stops)?;
+        }
         let cached = chunk.from(offset).first().filter(|cached| cached.offset <= offset);
         Ok(cached.map(|cached| chunk.record(cached)))
     }
 
-    fn message_in(tier: &Tier, entry: Entry, position: u64) -> io::Result<Option<Bytes>> {
+    pub(crate) fn message_in(
+        tier: &Tier,
+        entry: Entry,
+        position: u64,
+    ) -> io::Result<Option<Bytes>> {
         let index = tier.cached_index(&entry)?;
         let at = position - entry.position;
         let mut rows = Table::new(tier, &entry, &index, index.rows_at..index.rest_at, ROW_BYTES);
@@ -196,15 +210,16 @@ impl Core {
             Boundary::Upper => time > time_ms,
         };
         let min = queue.state.lock().min;
-        let span = {
+        // One lock for both, because a merge replaces kept files.
+        let found = {
             let catalog = tier.catalog.read();
             let spans = catalog.spans(topic, queue.queue_id).iter();
-            spans.take_while(|span| span.first < min).find(|span| is_new(span.newest_ms)).copied()
+            let span =
+                spans.take_while(|span| span.first < min).find(|span| is_new(span.newest_ms));
+            span.and_then(|span| Some((*span, catalog.entry_of(span)?)))
         };
-        let Some(span) = span.filter(|_| tier.serves(topic)) else { return Ok(None) };
+        let Some((span, entry)) = found.filter(|_| tier.serves(topic)) else { return Ok(None) };
         let _timed = self.timed(tier, Search::OffsetByTime, topic);
-        let entry = tier.catalog.read().entry_of(&span);
-        let Some(entry) = entry else { return Ok(None) };
         let index = tier.cached_index(&entry)?;
         let run = index.run_at(topic, queue.queue_id, span.position).map(|run| &index.runs[run]);
         let Some(run) = run else { return Ok(None) };
@@ -219,10 +234,14 @@ impl Core {
             let chunk = self.load_chunk(tier, queue_ref, &span, offset, Purpose::Search)?;
             for cached in chunk.from(offset) {
                 if store_timestamp(&chunk.record(cached)).is_some_and(is_new) {
-                    return Ok(Some(cached.offset));
+                    // The time of an unreadable message is unknown, and the earlier offset cannot skip it.
+                    return Ok(Some(chunk.before_damage(cached.offset)));
                 }
             }
             offset = chunk.end;
+            if offset >= next {
+                return Ok(Some(chunk.before_damage(next)));
+            }
         }
         Ok(Some(next))
     }
@@ -265,10 +284,29 @@ impl Core {
         let search = if offset == i64::MIN { Search::EarliestTime } else { Search::TimeByOffset };
         let _timed = self.timed(tier, search, &self.queues.topic(queue).name);
         let from = offset.max(span.first);
+        // Expiry asks this for every queue, which must not fill the cache with their records.
+        if tier.is_local && self.begins_run(tier, queue, &span, from)? {
+            return Ok(Some((from, span.first_ms)));
+        }
+
         let chunk = self.load_chunk(tier, queue_ref, &span, from, Purpose::Search)?;
-        let Some(cached) = chunk.from(from).first() else { return Ok(None) };
+        let Some(cached) = chunk.from(from).first() else {
+            let damaged = chunk.damage_from(from).map(|_| Damaged("a block of records is lost"));
+            return damaged.map_or(Ok(None), |error| Err(error.into()));
+        };
         let time = store_timestamp(&chunk.record(cached));
         Ok(time.map(|time| (cached.offset.max(from), time)))
+    }
+
+    /// Whether an offset is the first of its queue's range in an object. The catalog may list only a later part.
+    fn begins_run(&self, tier: &Tier, queue: &Queue, span: &Span, offset: i64) -> io::Result<bool> {
+        let entry = tier.catalog.read().entry_of(span);
+        let Some(entry) = entry.filter(|_| offset == span.first) else { return Ok(false) };
+        let index = tier.cached_index(&entry)?;
+        let run = index.run_at(&self.queues.topic(queue).name, queue.queue_id, span.position);
+        Ok(run
+            .map(|run| &index.runs[run])
+            .is_some_and(|run| !run.is_light() && run.first == offset))
     }
 
     /// Up to `max` messages with the key that start before the log position `before`, newest first. If the search has
@@ -294,7 +332,10 @@ impl Core {
         let _timed = (!entries.is_empty()).then(|| self.timed(tier, Search::ByKey, query.topic));
         let mut found = Vec::new();
         for entries in entries.chunks(PARALLEL_REQUESTS) {
-            let search = |entry: &Entry| query_object(tier, entry, query, hash, before, max);
+            let search = |entry: &Entry| {
+                query_object(tier, entry, query, hash, before, max)
+                    .inspect_err(|_| self.suspect(tier, entry))
+            };
             for (records, stopped_at) in run_parallel(entries, search)? {
                 found.extend(records);
                 if found.len() >= max || stopped_at.is_some() {

@@ -99,15 +99,15 @@ impl Tier {
     ) -> io::Result<Tier> {
         let copies = LocalCopies::open(ours.join("remote"))?;
         let restored = copies.restored(clock.now_ms())?;
-        Ok(Tier { is_local: false, restored, copies, ..Tier::local(settings, clock) })
+        Ok(Tier { is_local: false, restored, ..Tier::local(settings, copies, clock) })
     }
 
-    /// The tier of the kept files. It needs no local copies.
-    pub(crate) fn local(settings: Settings, clock: Clock) -> Tier {
+    /// The tier of the kept files. It has copies of their indexes, which show what a damaged file has contained.
+    pub(crate) fn local(settings: Settings, copies: LocalCopies, clock: Clock) -> Tier {
         Tier {
             is_local: true,
             restored: None,
-            copies: LocalCopies::default(),
+            copies,
             settings,
             catalog: RwLock::default(),
             known: AtomicBool::new(true),
@@ -177,16 +177,16 @@ impl Tier {
         if let Some(index) = self.indexes.lock().get(entry) {
             return Ok(index);
         }
-        let read =
-            || Ok::<_, io::Error>(Index::decode(&self.read(entry, entry.index_at..entry.bytes)?)?);
         if self.is_local {
-            return read().map(Arc::new);
+            let index =
+                self.read_index(entry).or_else(|error| self.copies.index(entry).ok_or(error));
+            return index.map(Arc::new);
         }
 
         let index = match self.copies.index(entry) {
             Some(index) => index,
             None => {
-                let index = read()?;
+                let index = self.read_index(entry)?;
                 if let Err(error) = self.copies.save_index(entry, &index) {
                     warn!(%error, "cannot save the index of an object on the local disk");
                 }
@@ -194,6 +194,11 @@ impl Tier {
             }
         };
         Ok(Arc::new(index))
+    }
+
+    /// The index at the end of the object itself.
+    pub(crate) fn read_index(&self, entry: &Entry) -> io::Result<Index> {
+        Ok(Index::decode(&self.read(entry, entry.index_at..entry.bytes)?)?)
     }
 
     /// Reads a range of an object and verifies it with `checked`. Retries once after a mismatch.

@@ -31,7 +31,7 @@ fn what_follows_a_damaged_message_is_cut_for_good() {
 }
 
 #[test]
-fn a_message_that_cannot_be_read_is_left_out_and_its_queue_goes_on() {
+fn a_queue_goes_on_after_an_unreadable_message_when_the_operator_skips_it() {
     struct EachRecord;
     impl store::Filter for EachRecord {
         fn by_tags(&mut self, _: i64) -> bool {
@@ -61,8 +61,13 @@ fn a_message_that_cannot_be_read_is_left_out_and_its_queue_goes_on() {
             overwrite(&log_file(dir.path(), 0), size * number + at, bytes);
         }
         let store = open(dir.path());
-        assert_eq!(bodies(&store, "t", 0, 0), ["first", "forth"], "{what}");
         let queue = store.queue("t", 0).unwrap();
+        assert!(
+            store.read(queue, 1, common::PLENTY, Access::Blocking, EachRecord).is_err(),
+            "{what}"
+        );
+        store.repairs().skip(&[size, 2 * size, 4 * size].into());
+        assert_eq!(bodies(&store, "t", 0, 0), ["first", "forth"], "{what}");
         let one = store::Limits { messages: 1, ..common::PLENTY };
         let read = store.read(queue, 1, one, Access::Blocking, store::All).unwrap();
         assert_eq!((read.status, read.next_offset, read.bytes), (Status::NoMatch, 2, 0), "{what}");
@@ -126,10 +131,16 @@ fn an_old_damaged_message_takes_no_other_with_it() {
         let store = open(dir.path());
         let queue = store.queue("t", 0).unwrap();
         assert_eq!(store.max_offset(queue), 40, "{what}");
+        let first = 10;
+        if lost.is_none() {
+            assert_eq!(read(&store, "t", 0, 0).next_offset, first, "{what}");
+            store.repairs().skip(&[base + size].into());
+        } else {
+            assert_eq!(store.repairs().unresolved()[0].0, base + size, "{what}");
+        }
         let read = read(&store, "t", 0, 0);
         let offsets: Vec<_> = read.entries.iter().map(|entry| entry.queue_offset).collect();
-        let first = 10;
-        let lost = first..first + lost.unwrap_or(0);
+        let lost = first..first + lost.unwrap_or(1);
         let expected: Vec<_> = (0..40).filter(|offset| !lost.contains(offset)).collect();
         assert_eq!(offsets, expected, "{what}");
         assert!(!dir.path().join("commitlog.cut").exists(), "{what}");

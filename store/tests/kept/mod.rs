@@ -1,12 +1,14 @@
 //! Messages that outlive their log files, on the store's own disk.
 
 mod awaited;
+mod damage;
+mod merging;
 mod model;
 mod moving;
 
 use std::collections::HashMap;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -105,6 +107,22 @@ impl Site {
 
     fn kept_bytes(&self) -> u64 {
         size(&self.root().join("kept/segments"))
+    }
+}
+
+fn kept_paths(site: &Site) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(site.root().join("kept/segments")).unwrap();
+    let mut paths: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+    paths.sort();
+    paths
+}
+
+/// Appends the rest of the master's log to a replica.
+fn replicate(master: &Store, replica: &Store) {
+    replica.follow();
+    let mut position = master.min_position().max(replica.appended_position());
+    while let Some(range) = master.log(position, 1 << 20, Access::Blocking).unwrap() {
+        position = replica.append_copied(&range).unwrap();
     }
 }
 
@@ -383,17 +401,6 @@ fn a_start_refuses_kept_files_that_it_cannot_trust() {
     clean(&store, LATER);
     drop(store);
     let refusal = || Store::open(site.config()).unwrap_err().to_string();
-
-    let file = std::fs::read_dir(site.root().join("kept/segments"))
-        .unwrap()
-        .next()
-        .unwrap()
-        .unwrap()
-        .path();
-    std::fs::write(&file, "damaged").unwrap();
-    assert!(refusal().contains("delete this file to start without its messages"), "{}", refusal());
-    std::fs::remove_file(file).unwrap();
-    drop(site.open());
 
     std::fs::remove_file(site.root().join("kept/manifest")).unwrap();
     assert!(refusal().contains("`manifest` is missing"), "{}", refusal());

@@ -6,7 +6,7 @@ use protocol::record::Record;
 use store::tier::{Directory, Settings};
 use store::{ADOPTED, Access, Batch, Config, NewMessage, PRESERVED_TOPIC, QueueEnd, Store};
 
-use super::{LATER, Site, UNTIL_PURGED, assert_found_by_id, assert_has, clean, fill};
+use super::{LATER, Site, UNTIL_PURGED, assert_found_by_id, assert_has, clean, fill, replicate};
 use crate::common::{NOW, checkpoint, message};
 
 /// Stores messages of `orders` as the bodies of other records.
@@ -58,11 +58,7 @@ fn a_new_replica_copies_the_kept_files_once() {
     let [orders] = fill(&master, ["orders"], 50);
     clean(&master, LATER);
 
-    replica.follow();
-    let mut position = master.min_position();
-    while let Some(range) = master.log(position, 1 << 20, Access::Blocking).unwrap() {
-        position = replica.append_copied(&range).unwrap();
-    }
+    replicate(&master, &replica);
 
     let files = master.kept_files();
     let copy = || {

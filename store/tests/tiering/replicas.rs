@@ -109,11 +109,40 @@ fn a_damaged_record_is_repaired_before_its_file_is_uploaded() {
     std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"?", BODY).unwrap();
     store.repairs().offer(true);
     *role.0.lock() = Role::Writer { term: 1 };
-    wait_for(|| store.repairs().take_wanted() == Some(0), &store);
+    wait_for(|| store.repairs().wanted() == [0], &store);
     store.repair(0, record.into()).unwrap();
     upload(&store);
     assert!(delete_local(&store) > 0);
     assert_all_there(&store, &sent);
+}
+
+#[test]
+fn a_damaged_body_is_not_delivered_from_the_object_store() {
+    const BODY: u64 = 88;
+    let dir = tempfile::tempdir().unwrap();
+    let remote = tempfile::tempdir().unwrap();
+    let (store, role) = member(dir.path(), remote.path(), Role::Starting);
+    fill(&store, 300, NOW);
+    store.flush().unwrap();
+    let bytes = store.message_at(0, Access::Blocking).unwrap().unwrap().to_vec();
+    let (record, _) = protocol::record::Record::decode(&bytes).unwrap();
+    let queue = store.queue(record.topic, record.queue_id).unwrap();
+    let path = dir.path().join("commitlog/00000000000000000000");
+    std::fs::File::options().write(true).open(path).unwrap().write_all_at(b"?", BODY).unwrap();
+    *role.0.lock() = Role::Writer { term: 1 };
+    upload(&store);
+    assert!(delete_local(&store) > 0);
+
+    let first = |from| {
+        let read = store.read(queue, from, crate::common::PLENTY, Access::Blocking, store::All);
+        read.map(|read| read.entries.first().map(|entry| entry.queue_offset))
+    };
+    assert!(first(0).unwrap_err().to_string().contains("in the object store is damaged"));
+    assert!(store.message_at(0, Access::Blocking).is_err());
+    assert_eq!(first(1).unwrap(), Some(1));
+
+    store.repairs().skip(&[0].into());
+    assert_eq!(first(0).unwrap(), None);
 }
 
 /// Keeps everything for 1000 hours, once it has been told of the topics.

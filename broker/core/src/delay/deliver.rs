@@ -142,8 +142,14 @@ impl Pending {
     pub fn follow(&mut self, broker: &Broker) -> Result<(), Refusal> {
         loop {
             let queue = broker.timers.queue;
-            let read =
-                broker.store.read(queue, self.followed, LIMITS, Access::Blocking, store::All);
+            // The body is verified at the delivery, and may be repaired by then.
+            let read = broker.store.read(
+                queue,
+                self.followed,
+                LIMITS,
+                Access::Blocking,
+                store::EvenDamaged,
+            );
             let read = read.map_err(unreadable)?;
             if matches!(read.status, Status::Empty | Status::AtEnd) {
                 return Ok(());

@@ -103,7 +103,11 @@ fn deliver(
     let full = batch.bytes + taken.bytes >= batch.bytes_max;
     let mut next = ledger.next();
     if offer.fresh > 0 && next < max_offset && !full && batch.cold.is_empty() {
-        next = read_new(pop, batch, pop_queue, ledger, offer.fresh, &mut taken)?;
+        next = match read_new(pop, batch, pop_queue, ledger, offer.fresh, &mut taken) {
+            // A damaged message must not hold back the redeliveries before it.
+            Err(_) if !taken.again.is_empty() || !taken.dead.is_empty() => ledger.next(),
+            next => next?,
+        };
     }
 
     if !taken.gone.is_empty() {

@@ -123,10 +123,13 @@ impl Pop {
         turn: u32,
     ) -> Result<(), Refusal> {
         let count = topic.readable_count().max(0).unsigned_abs();
+        // A damaged message in one queue must not hold back the others.
+        let mut outcome = Ok(());
         for step in 0..count {
             let queue_id = (turn.wrapping_add(step) % count).cast_signed();
-            self.queue(batch, kind, topic, queue_id)?;
+            outcome = outcome.and(self.queue(batch, kind, topic, queue_id));
         }
+        outcome?;
 
         // Queues that are no longer readable may still have messages in flight.
         for pop_queue in self.subscription.pop_queues_from(kind, count.cast_signed()) {

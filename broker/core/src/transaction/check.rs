@@ -70,7 +70,12 @@ fn read(
 ) -> Result<Option<i64>, ReadError> {
     let Some(queue) = broker.store.find_queue(topic, QUEUE) else { return Ok(None) };
     let limits = Limits { messages: STEP_MESSAGES, bytes: 4 << 20, scan: STEP_MESSAGES };
-    let read = broker.store.read(queue, from, limits, Access::Blocking, store::All)?;
+    // The body of a half message is verified when it is copied, and may be repaired by then.
+    let read = if topic == name::TRANSACTION_HALF_TOPIC {
+        broker.store.read(queue, from, limits, Access::Blocking, store::EvenDamaged)?
+    } else {
+        broker.store.read(queue, from, limits, Access::Blocking, store::All)?
+    };
     if matches!(read.status, Status::Empty | Status::AtEnd | Status::BeyondEnd) {
         return Ok(None);
     }

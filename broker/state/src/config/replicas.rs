@@ -1,6 +1,6 @@
 //! The settings for replicas.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use replication::replica_set::Rule;
@@ -12,6 +12,12 @@ use super::reader::{Reader, addresses};
 pub const RECOVERY_TIMEOUT: &str = "replicaRecoveryTimeoutMillis";
 /// Its default for a `SYNC_MASTER`. An `ASYNC_MASTER` promises no copies, and asks only the slaves that are running.
 const SYNC_RECOVERY_TIMEOUT: Duration = Duration::from_secs(300);
+const SKIPPED_DAMAGE: &str = "skipDamagedData";
+
+fn positions(text: &str) -> Option<BTreeSet<u64>> {
+    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    parts.map(|part| part.parse().ok()).collect()
+}
 
 /// `brokerRole`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +62,8 @@ pub struct Replicas {
     pub reads_from_slaves: bool,
     /// Without a master, nameservers show the slave with the lowest id in its place, to be read.
     pub acting_master: bool,
+    /// The log positions of the damage that readers skip, because no replica can repair it.
+    pub skipped_damage: BTreeSet<u64>,
 }
 
 impl Replicas {
@@ -108,6 +116,12 @@ impl Replicas {
             master: addresses(&values["haMasterAddress"]).into_iter().next(),
             reads_from_slaves: read.flag("slaveReadEnable")?,
             acting_master: read.flag("enableSlaveActingMaster")?,
+            skipped_damage: positions(&values[SKIPPED_DAMAGE]).ok_or_else(|| {
+                read.bad(
+                    SKIPPED_DAMAGE,
+                    "expected the log positions that `ferromq doctor` names, separated by commas",
+                )
+            })?,
         })
     }
 

@@ -145,6 +145,7 @@ pub const OUR_DEFAULTS: &[(&str, &str)] = &[
     // By the role of the master.
     ("replicaRecoveryTimeoutMillis", "null"),
     ("slaveAbsenceTimeoutMillis", "86400000"),
+    ("skipDamagedData", ""),
     ("enableHistory", "true"),
     ("enableDiscovery", "true"),
 ];

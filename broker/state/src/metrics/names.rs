@@ -137,6 +137,12 @@ pub const KEPT_FILES: Metric =
     Metric::gauge("ferromq_kept_files", "Files with messages that have outlived their log files");
 pub const KEPT_SIZE: Metric =
     Metric::gauge("ferromq_kept_size", "Size of the kept files").in_unit(Unit::Bytes);
+pub const DAMAGE: Metric = Metric::gauge(
+    "ferromq_damage",
+    "Damaged records and files that are neither repaired nor skipped",
+);
+pub const DAMAGE_FOUND: Metric =
+    Metric::counter("ferromq_damage_found_total", "Damaged records and files that were found");
 pub const PROMISED_SIZE: Metric = Metric::gauge(
     "ferromq_promised_size",
     "Size of the messages on the disk whose topics have their own retention, or that are kept for a reader",
@@ -347,6 +353,8 @@ pub const METRICS: &[Metric] = &[
     DISK_FULL,
     KEPT_FILES,
     KEPT_SIZE,
+    DAMAGE,
+    DAMAGE_FOUND,
     PROMISED_SIZE,
     PROMISED_LIMIT,
     QUEUES,

@@ -291,3 +291,81 @@ fn a_slave_copies_the_kept_files_again_after_their_loss_and_with_a_new_log() {
     drop(master);
     assert_finds(&mut connect(&site.start("b", &[])), &orders);
 }
+
+/// Changes the body of an order in the files of a folder.
+fn damage(folder: &std::path::Path, order: &Order) {
+    let mut has_changed = false;
+    for file in std::fs::read_dir(folder).unwrap() {
+        let path = file.unwrap().path();
+        let bytes = std::fs::read(&path).unwrap();
+        let body = order.body.as_bytes();
+        if let Some(at) = bytes.windows(body.len()).position(|window| window == body) {
+            let file = std::fs::File::options().write(true).open(path).unwrap();
+            std::os::unix::fs::FileExt::write_all_at(&file, b"X", at as u64).unwrap();
+            has_changed = true;
+        }
+    }
+    assert!(has_changed);
+}
+
+#[test]
+fn a_master_and_a_slave_repair_their_kept_files_from_each_other() {
+    const REPAIRED: &str = "replaced a damaged kept file";
+    let site = Site::new(&[]);
+    let (master, orders) = master_with_orders(&site);
+    let slave = site.start("b", SLAVE);
+    logs(&slave, COPIED);
+
+    // No consumer reads, so only the check in the background can find this.
+    damage(&site.store("b").join("kept/segments"), &orders[3]);
+    logs(&slave, REPAIRED);
+
+    [slave, master].into_iter().for_each(stop);
+    std::fs::remove_dir_all(site.store("a").join("kept/segments")).unwrap();
+    let master = site.start("a", &[]);
+    let mut wire = connect(&master);
+    site.doctor_reports("the kept file segments/");
+    assert!(wire.ask(&PullMessage::everything("readers", TOPIC, 0, 0, 1)).is_err());
+
+    let _slave = site.start("b", SLAVE);
+    wait_until("the repair", || is_readable(&mut wire, &orders));
+    assert_finds(&mut wire, &orders);
+}
+
+fn is_readable(wire: &mut Wire, orders: &[Order]) -> bool {
+    orders.iter().all(|order| {
+        wire.ask(&PullMessage::everything("readers", TOPIC, 0, order.offset, 1)).is_ok()
+    })
+}
+
+#[test]
+fn a_lone_broker_stops_readers_at_damage_until_the_operator_skips_it() {
+    let site = Site::new(&[]);
+    let (master, mut orders) = master_with_orders(&site);
+    let mut wire = connect(&master);
+    orders.extend((10..13).map(|offset| send_order(&mut wire, offset)));
+    stop(master);
+    damage(&site.store("a").join("kept/segments"), &orders[3]);
+    damage(&site.store("a").join("commitlog"), &orders[11]);
+
+    let master = site.start("a", &[]);
+    let mut wire = connect(&master);
+    let mut pull = |offset| {
+        let pulled = wire.ask(&PullMessage::everything("readers", TOPIC, 0, offset, 1));
+        pulled.map(|(_, bytes)| wire::bodies(&bytes)).map_err(|error| format!("{error:#}"))
+    };
+    for damaged in [3, 11] {
+        assert!(pull(damaged).unwrap_err().contains("skipDamagedData"));
+        assert_eq!(pull(damaged + 1).unwrap(), [orders[damaged as usize + 1].body.as_str()]);
+    }
+
+    let positions = format!("{},{}", orders[3].position, orders[11].position);
+    site.doctor_reports(&format!("skipDamagedData {positions}"));
+    site.output(&["broker", "config", "broker-a", "skipDamagedData", &positions]);
+    logs(&master, "replaced a damaged kept file");
+    for damaged in [3, 11] {
+        let pull = PullMessage::everything("readers", TOPIC, 0, damaged, 2);
+        let bodies = wire::bodies(&wire.ask(&pull).unwrap().1);
+        assert_eq!(bodies[0], orders[damaged as usize + 1].body);
+    }
+}

@@ -49,6 +49,30 @@ impl Run {
     pub(crate) fn bytes(&self) -> u64 {
         self.blocks.iter().map(|block| u64::from(block.bytes)).sum()
     }
+
+    pub(crate) fn placed_blocks(&self) -> impl Iterator<Item = PlacedBlock> {
+        let ends = self.blocks.iter().skip(1).map(|block| block.offset).chain([self.end]);
+        self.blocks.iter().zip(ends).scan(u64::from(self.start), |at, (block, end)| {
+            let start = std::mem::replace(at, *at + u64::from(block.bytes));
+            Some(PlacedBlock { range: start..*at, offsets: block.offset..end, crc: block.crc })
+        })
+    }
+}
+
+/// A block with its place in the object.
+#[derive(Clone, Debug)]
+pub(crate) struct PlacedBlock {
+    pub(crate) range: Range<u64>,
+    /// The queue offsets of its records. They mean nothing in a run without offsets.
+    pub(crate) offsets: Range<i64>,
+    crc: u32,
+}
+
+impl PlacedBlock {
+    pub(crate) fn is_intact(&self, bytes: &[u8]) -> bool {
+        bytes.len() as u64 == self.range.end - self.range.start
+            && crc32fast::hash(bytes) == self.crc
+    }
 }
 
 /// The metadata at the end of an object.

@@ -12,7 +12,7 @@ use super::scan::{Places, Records, Scan, scan, scan_places};
 use crate::log::segment::{mapped, store_timestamp};
 
 /// The target size of a block, the unit in which a queue's records are checksummed and looked up.
-const BLOCK_BYTES: u32 = 64 << 10;
+pub(super) const BLOCK_BYTES: u32 = 64 << 10;
 /// This many bytes of an upcoming record are prefetched. The hardware prefetcher loads the rest.
 const PREFETCH_BYTES: usize = 1024;
 /// The maximum number of records (4 bytes each) or keys (12 bytes each) that are sorted in memory at once.
