@@ -10,7 +10,6 @@ use protocol::grpc::Endpoints;
 use proxy_gateway::connection::Channel;
 use proxy_gateway::grpc::access;
 use proxy_gateway::grpc::context::Connection;
-use proxy_gateway::reading::Reading;
 use proxy_gateway::relay::{self, RemotingService};
 use remoting::detect::{self, Protocol, Refused};
 use remoting::http as web;
@@ -44,7 +43,6 @@ type Kafka = (Arc<kafka::Server>, Arc<str>);
 #[derive(Clone)]
 struct Port {
     proxy: Arc<Proxy>,
-    reading: Arc<Reading>,
     address: IpAddr,
     routes: ClientRoutes,
     kafka: Option<Kafka>,
@@ -72,9 +70,8 @@ impl Listener {
         routes: ClientRoutes,
         shutdown: Shutdown,
     ) {
-        let reading = Reading::new(proxy.gateway.config.request_bytes_max);
         let address = self.address.ip();
-        let port = Port { proxy: proxy.clone(), reading, address, routes, kafka: self.kafka };
+        let port = Port { proxy: proxy.clone(), address, routes, kafka: self.kafka };
         let tasks = TaskTracker::new();
         loop {
             let accepted = tokio::select! {
@@ -190,17 +187,15 @@ async fn serve_one(
         Box::pin(serving).await;
         return Ok(());
     }
-    let Port { proxy, reading, address, routes, .. } = port;
+    let Port { proxy, address, routes, .. } = port;
     let connection = Arc::new(connection);
     let channel = Arc::new(Channel {
         gateway: proxy.gateway.clone(),
         connection: connection.clone(),
         certified: opened.certified.clone(),
     });
-    let others =
-        Services { proxy, connection, reading: reading.clone(), listener: address, routes };
-    let serving =
-        proxy_gateway::connection::serve(opened, channel, reading, Box::new(others), shutdown);
+    let others = Services { proxy, connection, listener: address, routes };
+    let serving = proxy_gateway::connection::serve(opened, channel, Box::new(others), shutdown);
     serving.await.map_err(|error| error.to_string())
 }
 
@@ -208,7 +203,7 @@ async fn serve_one(
 async fn serve_frames(
     mut opened: detect::Opened,
     Connection { remote, local, .. }: Connection,
-    Port { kafka, proxy, reading, .. }: Port,
+    Port { kafka, proxy, .. }: Port,
     remoting: &Arc<RemotingService>,
     shutdown: Shutdown,
 ) {
@@ -222,7 +217,5 @@ async fn serve_frames(
         peer.credentials = access::credentials_of(&proxy.gateway, user).await;
     }
     let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
-    let share = reading.share();
-    let reserve = Box::new(move |bytes| share.set(bytes).is_ok());
-    kafka::serve(server, stream, peer, reserve, shutdown).await;
+    kafka::serve(server, stream, peer, shutdown).await;
 }

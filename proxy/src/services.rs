@@ -14,7 +14,7 @@ use proxy_gateway::connection::{OtherServices, SMALL_BYTES_MAX, is_grpc};
 use proxy_gateway::grpc::access;
 use proxy_gateway::grpc::context::Connection;
 use proxy_gateway::http2::stream::RequestBody;
-use proxy_gateway::reading::{Counted, Reading};
+use proxy_gateway::reading::Counted;
 use remoting::http as web;
 use tonic::body::Body;
 use tower::Service;
@@ -37,7 +37,6 @@ static REFLECTION: OnceLock<[Reflection; 2]> = OnceLock::new();
 pub(crate) struct Services {
     pub(crate) proxy: Arc<Proxy>,
     pub(crate) connection: Arc<Connection>,
-    pub(crate) reading: Arc<Reading>,
     /// The address that the port listens on.
     pub(crate) listener: IpAddr,
     pub(crate) routes: ClientRoutes,
@@ -69,9 +68,7 @@ impl Services {
                 return Ok(tonic::Status::permission_denied(failure.to_string()).into_http());
             }
             request.extensions_mut().insert(connection.clone());
-            // Held until the request has been served.
-            let share = self.reading.share();
-            let request = request.map(|body| Counted::new(body, share.clone(), false));
+            let request = request.map(|body| Counted::new(body, false));
             let change_log_level = proxy.config.change_log_level;
             AdminServer::new(Admin { gateway: gateway.clone(), change_log_level })
                 .call(request)
@@ -91,7 +88,8 @@ impl Services {
         } else if is_grpc(&request) {
             Ok(tonic::Status::unimplemented("unknown gRPC service").into_http())
         } else {
-            let (head, mut body) = request.into_parts();
+            let (mut head, mut body) = request.into_parts();
+            head.extensions.insert(body.streams.clone());
             let request = Request::from_parts(head, &mut body);
             let response =
                 self.routes.router().answer(connection.remote, connection.local, request).await;
@@ -111,8 +109,7 @@ impl Services {
         }
         let is_opencensus = request.uri().path() == opencensus::PATH;
         let proxy = self.proxy.clone();
-        let share = self.reading.share();
-        let request = request.map(|body| Counted::new(body, share.clone(), is_opencensus));
+        let request = request.map(|body| Counted::new(body, is_opencensus));
         if is_opencensus {
             let service = tower::service_fn(move |request| {
                 std::future::ready(Ok(opencensus::export(proxy.clone(), request)))

@@ -127,6 +127,7 @@ impl Monitoring {
         let registry = Registry::new(SERIES_MAX);
         registry.add([], process::write);
         registry.add([], remoting::unread::write_metrics);
+        registry.add([], remoting::budget::write_metrics);
         let config = otlp::Config::read(&variable, &remoting::process::host_name());
         let exporter = Exporter::start(&config, &registry, clock::now_ns);
         // Without a tracer, the broker does not inspect messages for a trace context.
@@ -241,6 +242,7 @@ pub(crate) fn all_metrics() -> impl Iterator<Item = &'static telemetry::Metric> 
         otlp::METRICS,
         remoting::latency::METRICS,
         remoting::unread::METRICS,
+        remoting::budget::METRICS,
         remoting::unsigned::METRICS,
         broker_state::metrics::names::METRICS,
         proxy::metrics::METRICS,

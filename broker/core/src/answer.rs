@@ -196,7 +196,8 @@ pub(crate) fn on_thread(
             };
             handler(&context)
         };
-        threads.run(work, |reply| reply.body.len()).await
+        // Administration does not wait for memory.
+        threads.run(0, work, |reply| reply.body.len()).await
     }
 }
 

@@ -14,6 +14,7 @@ use protocol::header::topic::PurgeTopic;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use remoting::audit;
+use remoting::budget::Purpose;
 use remoting::clock;
 use remoting::connection;
 use remoting::in_process::InProcess;
@@ -94,6 +95,7 @@ pub struct Session {
 }
 
 impl Service for Sessions {
+    const REQUESTS: Purpose = Purpose::BrokerRequests;
     type Session = Session;
 
     fn open(self: &Arc<Self>, peer: &Arc<Peer>) -> Session {
@@ -152,6 +154,10 @@ impl connection::Session for Session {
         if !self.broker.shutdown.is_cancelled() {
             self.broker.notify_changed(changes);
         }
+    }
+
+    fn shrink(&mut self) {
+        self.sends.shrink(&self.broker);
     }
 
     fn latencies(&self) -> Option<Arc<Latencies>> {

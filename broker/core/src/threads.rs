@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use broker_state::error::defect;
 use protocol::reply::Refusal;
-use remoting::blocking::spawn_blocking;
+use remoting::budget::{self, Purpose, UNCOUNTED_BYTES_MAX};
 use remoting::unread::Unread;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
@@ -13,6 +13,8 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 /// A thread holds the data that it has read until the response is written, and all connections
 /// share the threads.
 const THREADS_PER_CONNECTION_MAX: usize = 32;
+/// The reservation for a read, which can find a message of the largest usual size.
+pub(crate) const READ_BYTES: usize = 4 << 20;
 
 /// One connection's share of the threads that may block.
 #[derive(Debug)]
@@ -32,10 +34,17 @@ impl Threads {
         self.permits.acquire().await.expect("it is never closed")
     }
 
-    /// Runs `work` on a thread. Its result, whose size `bytes` returns, counts as unread until the connection takes it. A
-    /// connection takes nothing while its write is blocked.
+    /// Whether a response of this size may be written at once. If not, it has to wait in `run`.
+    #[inline]
+    pub(crate) fn fits(&self, bytes: usize) -> bool {
+        bytes <= UNCOUNTED_BYTES_MAX || self.unread.fits(bytes)
+    }
+
+    /// Runs `work` on a thread, when the memory budget has the `reserved` bytes. Its result, whose size `bytes` returns,
+    /// counts as unread until the connection takes it. A connection takes nothing while its write is blocked.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
+        reserved: usize,
         work: impl FnOnce() -> Result<T, Refusal> + Send + 'static,
         bytes: fn(&T) -> usize,
     ) -> Result<T, Refusal> {
@@ -43,11 +52,13 @@ impl Threads {
         let unread = self.unread.clone();
 
         // The thread owns the permit, because it continues if the caller leaves.
-        let working = spawn_blocking(move || {
-            let result = work();
-            let held = unread.hold(result.as_ref().map_or(0, bytes));
-            (result, held, permit)
-        });
+        let is_for_client = unread.is_counted();
+        let working =
+            budget::run_blocking(Purpose::BrokerReads, reserved, is_for_client, move || {
+                let result = work();
+                let held = unread.hold(result.as_ref().map_or(0, bytes));
+                (result, held, permit)
+            });
         let (result, _held, _permit) = working.await.map_err(|_| defect())?;
         result
     }

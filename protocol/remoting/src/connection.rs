@@ -1,6 +1,8 @@
 //! The task of one connection: reads, decodes every complete frame, handles it, and writes all
 //! responses at once.
 
+mod intake;
+
 use std::future::poll_fn;
 use std::io::IoSlice;
 use std::panic::AssertUnwindSafe;
@@ -19,16 +21,18 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
+use crate::budget::{Stalled, UNCOUNTED_BYTES_MAX};
 use crate::busy_poll::BusyPoll;
 use crate::clock;
 use crate::handoff;
 use crate::latency::{Latencies, Meter};
-use crate::outbox::{Chunk, Later, Outbox, Pause, ReplyTo};
+use crate::outbox::{Chunk, Later, Outbox, Pause, ReplyTo, RequestBytes};
 use crate::oversized;
 use crate::peer::Peer;
 use crate::process::Shutdown;
 use crate::rare_event::RareEvent;
 use crate::unread::Held;
+use intake::Intake;
 
 /// A connection is closed after this time without traffic, unless it is paused or has pending
 /// responses. Unit tests use a shorter time.
@@ -59,7 +63,7 @@ static SERVED_LAST: AtomicU64 = AtomicU64::new(0);
 
 const READ_BYTES_MIN: usize = 4 * 1024;
 const READ_BYTES_MAX: usize = 256 * 1024;
-/// The buffer for a large frame is at most this many times the bytes that have arrived.
+/// Without a reservation, the buffer for a large frame is at most this many times the bytes that have arrived.
 const FRAME_GROWTH: usize = 16;
 /// After this many bytes of requests, the connection writes its responses and lets other tasks of
 /// the thread run.
@@ -85,6 +89,9 @@ pub trait Session: Send + 'static {
     fn joins_others(&mut self, _: &Outbox) -> bool {
         false
     }
+
+    /// Frees the buffers that have grown with earlier requests.
+    fn shrink(&mut self) {}
 
     /// The histograms that record request latencies, or `None` to record nothing.
     fn latencies(&self) -> Option<Arc<Latencies>> {
@@ -115,6 +122,8 @@ pub(crate) enum Failure {
     Stalled,
     #[error("the unread responses of all connections exceed their limit")]
     Evicted,
+    #[error(transparent)]
+    Upload(#[from] Stalled),
 }
 
 /// The stream of a connection that its session has handed over, and the unprocessed input.
@@ -136,8 +145,9 @@ pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
         commands,
         out: Outbox::default(),
         later: FuturesUnordered::new(),
-        held_bytes: 0,
+        held: RequestBytes::default(),
         input,
+        intake: Intake::new(),
         written: 0,
         searched_to: 0,
         has_more_frames: false,
@@ -164,6 +174,7 @@ pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
         Err(Failure::Frame(error)) => {
             warn!(peer = %peer.remote, %error, "closing a connection that sent an invalid frame");
         }
+        Err(Failure::Upload(error)) => warn!(peer = %peer.remote, %error, "closing a connection"),
         Err(error) => debug!(peer = %peer.remote, %error, "connection lost"),
     }
     None
@@ -179,14 +190,14 @@ async fn paused(pause: &mut Option<Pause>) {
 
 /// A pending response, with the size and the arrival time of its request.
 struct PendingResponse {
-    request_bytes: usize,
+    request_bytes: RequestBytes,
     arrived: Instant,
     answer: Later,
 }
 
 /// The result of a [`PendingResponse`].
 struct ReadyResponse {
-    request_bytes: usize,
+    request_bytes: RequestBytes,
     arrived: Instant,
     chunk: Chunk,
 }
@@ -213,9 +224,10 @@ struct Connection<T> {
     out: Outbox,
     later: FuturesUnordered<PendingResponse>,
     /// The total size of the requests whose responses are in `later`.
-    held_bytes: usize,
+    held: RequestBytes,
     /// Bytes that were read but not yet decoded. The capacity adapts to the traffic.
     input: Vec<u8>,
+    intake: Intake,
     /// The frame boundary up to which `input` was searched for replies.
     searched_to: usize,
     /// The number of bytes of `out.now` that have been written.
@@ -287,7 +299,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         let mut shutting_down = RareEvent::new(shutting_down);
 
         loop {
-            self.reserve();
+            let reads = self.prepare_read(session, peer);
+            let arrived = self.input.len();
+            let is_incomplete = self.intake.is_incomplete();
             let polls = self.busy_poll.is_on() && self.keeps_polling(peer);
             tokio::select! {
                 biased;
@@ -303,9 +317,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     session.flush(&mut self.out);
                     self.decode(session, peer)?;
                 }
-                read = self.stream.read_buf(&mut self.input),
-                    if self.out.pause.is_none() && self.has_room() =>
-                {
+                read = self.stream.read_buf(&mut self.input), if reads => {
                     if read? == 0 {
                         return Ok(());
                     }
@@ -329,9 +341,12 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                         handoff::yield_to_ready().await;
                     }
                 }
+                granted = poll_fn(|cx| self.intake.poll(cx, arrived)), if is_incomplete => {
+                    granted?;
+                    continue;
+                }
                 _ = &mut idle => {
-                    let waits = !self.later.is_empty() || self.out.pause.is_some();
-                    if self.busy_poll.silence(clock::instant()) >= IDLE_MAX && !waits {
+                    if self.check_idle(session, reads) {
                         return Ok(());
                     }
                     continue;
@@ -348,6 +363,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             self.busy_poll.answered(now);
             self.measure(now, false);
         }
+    }
+
+    /// Frees the buffers of a quiet connection. Returns whether the connection is to be closed.
+    fn check_idle(&mut self, session: &mut impl Session, reads: bool) -> bool {
+        let silence = self.busy_poll.silence(clock::instant());
+        if silence >= IDLE_MAX / 4 && self.input.is_empty() && self.intake.release_buffers() {
+            self.input = Vec::new();
+            session.shrink();
+        }
+        silence >= IDLE_MAX && reads && self.later.is_empty()
     }
 
     /// Records the latencies of the responses that were just written, or that were `lost` with the
@@ -378,12 +403,52 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
 
     /// Whether the pending responses are below their limits, so that more requests may be handled.
     fn has_room(&self) -> bool {
-        self.later.len() < LATER_MAX && self.held_bytes < HELD_BYTES_MAX
+        self.later.len() < LATER_MAX && self.held.frame < HELD_BYTES_MAX
+    }
+
+    /// Updates the reservations and the buffer of the input. Returns whether it may be read.
+    fn prepare_read(&mut self, session: &mut impl Session, peer: &Peer) -> bool {
+        self.intake.set_forwarded(self.held.forwarded);
+        if self.out.pause.is_some() {
+            if self.intake.is_incomplete() {
+                self.intake.suspend();
+            }
+            return false;
+        }
+
+        let was_large = self.intake.release();
+        if was_large && !self.intake.claim_buffers() {
+            session.shrink();
+        }
+
+        let mut reads = self.has_room() && self.intake.may_read();
+        let mut frame_bytes = 0;
+        if reads
+            && !self.intake.is_incomplete()
+            && let Ok(Some(bytes)) = frame::frame_len(&self.input)
+            && bytes > UNCOUNTED_BYTES_MAX.max(self.input.len())
+            && let Some(input) = peer.input.get()
+        {
+            self.intake.begin(*input, bytes);
+            reads = self.intake.is_arriving();
+            frame_bytes = if reads { bytes } else { 0 };
+        }
+
+        if was_large {
+            let kept = if self.intake.has_buffers() { READ_BYTES_MAX } else { READ_BYTES_MIN };
+            if self.input.capacity() > 2 * (frame_bytes + kept) {
+                self.input = self.input.clone();
+            }
+        }
+        if reads {
+            self.reserve();
+        }
+        reads
     }
 
     /// Reserves buffer space for the next read. A busy connection gets more space, and so does the
-    /// rest of a large frame. The space for a large frame is at most `FRAME_GROWTH` times the bytes
-    /// received, so that a peer cannot cause a large allocation with a length field alone.
+    /// rest of a large frame. Without a reservation, that space is at most `FRAME_GROWTH` times the
+    /// bytes received, so that a peer cannot cause a large allocation with a length field alone.
     fn reserve(&mut self) {
         if self.input.is_empty() && self.input.capacity() > READ_BYTES_MAX {
             self.input = Vec::new();
@@ -398,6 +463,16 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         // Growing in small steps would copy a large frame several times.
         let frame_bytes = frame::frame_len(&self.input).ok().flatten().unwrap_or(0);
         let missing = frame_bytes.saturating_sub(arrived);
+        if self.intake.is_arriving() {
+            // The start of the next frame is read before that frame has a reservation.
+            let reads_ahead = frame_bytes > READ_BYTES_MAX && self.intake.has_buffers();
+            let ahead = if reads_ahead { READ_BYTES_MAX } else { READ_BYTES_MIN };
+            if self.input.capacity() <= frame_bytes {
+                self.input.reserve_exact(missing + ahead);
+            }
+            return;
+        }
+
         let additional = if frame_bytes > READ_BYTES_MAX {
             (missing + READ_BYTES_MAX).min(arrived * FRAME_GROWTH).max(wanted)
         } else {
@@ -451,10 +526,20 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         self.input.drain(..at);
         self.searched_to = self.searched_to.saturating_sub(at);
         self.out.serving_bytes = 0;
+        if at == 0 {
+            return Ok(());
+        }
+        self.intake.taken();
 
         // A read that filled the buffer suggests that more data is waiting, so enlarge the buffer.
-        if filled && self.input.capacity() < READ_BYTES_MAX {
-            self.input.reserve(self.input.capacity() * 2);
+        let capacity = self.input.capacity();
+        if filled
+            && capacity < READ_BYTES_MAX
+            && (capacity < UNCOUNTED_BYTES_MAX / 2
+                || peer.input.get().is_none()
+                || self.intake.claim_buffers())
+        {
+            self.input.reserve(capacity * 2);
         }
         Ok(())
     }
@@ -465,13 +550,15 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             session.flush(&mut self.out);
         }
         for (request_bytes, answer) in self.out.later.drain(..) {
-            self.held_bytes += request_bytes;
+            self.held.frame += request_bytes.frame;
+            self.held.forwarded += request_bytes.forwarded;
             self.later.push(PendingResponse { request_bytes, arrived: self.arrived, answer });
         }
     }
 
     fn take_response(&mut self, mut response: ReadyResponse) {
-        self.held_bytes -= response.request_bytes;
+        self.held.frame -= response.request_bytes.frame;
+        self.held.forwarded -= response.request_bytes.forwarded;
         self.meter.later(response.arrived, std::mem::take(&mut response.chunk.answered));
         self.out.now.append(response.chunk);
     }
@@ -499,6 +586,9 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             return outcome;
         }
 
+        // The input counts as unread from here on. Other connections must not wait for this peer.
+        self.intake.suspend();
+        self.intake.set_forwarded(0);
         let mut blocked = Blocked { has_input_ended: false, held: Held::default() };
         self.count_unread(peer, &mut blocked);
         let mut evicted = peer.unread.evicted();
@@ -523,9 +613,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
     }
 
-    /// Counts the output, and the input that waits behind it.
+    /// Counts the output, and the requests that wait behind it.
     fn count_unread(&self, peer: &Peer, blocked: &mut Blocked) {
-        peer.unread.grow(&mut blocked.held, self.out.now.len() + self.input.len());
+        let bytes = self.out.now.len() + self.input.len() + self.held.forwarded;
+        peer.unread.grow(&mut blocked.held, bytes);
     }
 
     /// Writes the output and, while the write is blocked, buffers input until the peer's stream has
@@ -610,6 +701,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     /// Stops handling requests, writes the pending responses, and then hands the connection over or
     /// closes it.
     async fn drain(&mut self, session: &mut impl Session) -> Result<(), Failure> {
+        self.intake.suspend();
         let wait = async {
             while let Some(answer) = self.later.next().await {
                 self.take_response(answer);

@@ -33,6 +33,7 @@ mod binding;
 mod body;
 mod health;
 mod hosts;
+mod request_body;
 mod serve;
 
 pub use binding::{ADDRESS_KEY, API_KEY, BadBinding, Binding, KEYS, PORT_KEY};

@@ -3,6 +3,7 @@
 pub mod admission;
 pub mod audit;
 pub mod blocking;
+pub mod budget;
 mod busy_poll;
 pub mod cache;
 pub mod clock;

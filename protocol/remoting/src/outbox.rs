@@ -30,8 +30,16 @@ pub struct Chunk {
 /// A deferred response.
 pub type Later = Pin<Box<dyn Future<Output = Chunk> + Send>>;
 
-/// A deferred response, with the size of its request in bytes.
-pub(crate) type Held = (usize, Later);
+/// A deferred response, with the size of its request.
+pub(crate) type Held = (RequestBytes, Later);
+
+/// The size of one request, or the sum of several.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct RequestBytes {
+    pub(crate) frame: usize,
+    /// The part that stays in memory until another server has answered.
+    pub(crate) forwarded: usize,
+}
 
 /// A future that must complete before the connection is read again.
 pub(crate) type Pause = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -82,7 +90,14 @@ impl ReplyTo {
 impl Outbox {
     /// Defers a response until `answer` completes. The connection handles other requests in the meantime.
     pub fn later(&mut self, answer: impl Future<Output = Chunk> + Send + 'static) {
-        self.later.push((self.serving_bytes, Box::pin(answer)));
+        self.forward(0, answer);
+    }
+
+    /// Like [`Self::later`], for a request of which `bytes` stay in memory until `answer` completes. They count
+    /// towards the memory budget.
+    pub fn forward(&mut self, bytes: usize, answer: impl Future<Output = Chunk> + Send + 'static) {
+        let request = RequestBytes { frame: self.serving_bytes, forwarded: bytes };
+        self.later.push((request, Box::pin(answer)));
     }
 
     /// Stops reading from this connection until `until` completes. The session's `flush` is then called again.

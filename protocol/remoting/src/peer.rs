@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tracing::warn;
 
+use crate::budget::Purpose;
 use crate::clock;
 use crate::socket::SILENCE_MAX;
 use crate::unread::{Held, Unread};
@@ -37,6 +38,8 @@ pub struct Peer {
     pub unread: Unread,
     /// The count of the client for which this connection fetches responses.
     forwards_to: OnceLock<Unread>,
+    /// Without it, the input does not count towards the memory budget.
+    pub(crate) input: OnceLock<Input>,
     outgoing: mpsc::Sender<Command<'static>>,
     waiting: Mutex<HashMap<i32, oneshot::Sender<Reply>, BuildHasherDefault<IdHasher>>>,
     next_opaque: AtomicI32,
@@ -46,6 +49,17 @@ pub struct Peer {
     unanswered: Mutex<Option<Unanswered>>,
     /// The task of a connection that this process has opened.
     pub(crate) task: OnceLock<AbortHandle>,
+}
+
+/// The kind of large frames that a peer sends, which decides how they wait for memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Input {
+    Requests(Purpose),
+    /// Responses that are forwarded to a client.
+    Responses,
+    /// The same from a broker in this process. They already count as unread, so they must not wait
+    /// for room among the unread responses.
+    LocalResponses,
 }
 
 /// A response that its caller has not taken yet.
@@ -127,6 +141,7 @@ impl Peer {
             certified: None,
             unread: Unread::default(),
             forwards_to: OnceLock::new(),
+            input: OnceLock::new(),
             outgoing,
             waiting: Mutex::default(),
             next_opaque: AtomicI32::new(1),
@@ -152,7 +167,9 @@ impl Peer {
     }
 
     /// Counts the responses from this peer as unread by `client`, until their callers take them.
-    pub fn forward_to(&self, client: &Self) {
+    /// `is_local` says whether the peer is a server in this process.
+    pub fn forward_to(&self, client: &Self, is_local: bool) {
+        self.input.get_or_init(|| if is_local { Input::LocalResponses } else { Input::Responses });
         self.forwards_to.get_or_init(|| client.unread.clone());
     }
 

@@ -15,10 +15,11 @@ use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
+use crate::budget::Purpose;
 use crate::connection::{self, Session};
 use crate::detect::{self, Opened, Protocol, Refused, Stream};
 use crate::handoff;
-use crate::peer::Peer;
+use crate::peer::{Input, Peer};
 use crate::process::Shutdown;
 use crate::reject::reject;
 use crate::socket::{self, Watched};
@@ -41,6 +42,9 @@ fn connections_max(memory_bytes: u64, descriptors: usize) -> usize {
 /// A request handler that opens one session for each connection.
 pub trait Service: Send + Sync + 'static {
     type Session: Session;
+    /// The share of the memory budget for large requests.
+    const REQUESTS: Purpose = Purpose::NameserverRequests;
+
     fn open(self: &Arc<Self>, peer: &Arc<Peer>) -> Self::Session;
 }
 
@@ -297,6 +301,7 @@ async fn run_session<S: Service>(
     let (mut peer, commands) = Peer::new(addresses.remote, addresses.local);
     peer.certified.clone_from(&certified);
     peer.unread = Unread::new(addresses.remote);
+    peer.input = Input::Requests(S::REQUESTS).into();
     let peer = Arc::new(peer);
     let session = service.open(&peer);
 

@@ -4,15 +4,16 @@
 //! apply, whatever the protocol is:
 //!
 //! - A connection at [`CONNECTION_BYTES_MAX`] gets no more messages until it has read some.
-//! - If all connections together exceed the limit of the process, connections are closed until the rest fits.
+//! - At the limit of the process, large responses wait for a [`Promise`] of room, and connections that have stopped
+//!   reading are closed to make it. If the limit is exceeded anyway, connections are closed until the rest fits.
 //!
-//! A connection never waits for another one, so clients that do not read cannot block those that do.
+//! The wait is bounded, so clients that read slowly or not at all cannot block the others.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -33,6 +34,14 @@ pub const CONNECTION_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// A response up to this size is not counted. It needs about as much memory as its request did, and the number of
 /// requests is limited.
 const UNCOUNTED_BYTES_MAX: usize = 2048;
+/// Limit (Memory): Wait of a large response until clients have read others. The connections with
+/// the most unread responses are then closed.
+const ROOM_WITHIN: Duration = Duration::from_secs(10);
+/// A connection that has read nothing for this long is closed if a response waits for its room.
+const STALLED_SECONDS: u64 = 2;
+/// The first waiting response checks for room at this interval, so that a read need not wake it.
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
+const CHECKS_PER_EVICTION: usize = 50;
 
 const BYTES: Metric =
     Metric::gauge("ferromq_unread_responses", "Responses in memory that clients have not read")
@@ -57,6 +66,47 @@ pub(crate) fn set_limit(bytes_max: usize) {
 pub fn write_metrics(page: &mut Page) {
     page.one(&BYTES, i64::try_from(PROCESS.bytes.load(Ordering::Relaxed)).unwrap_or(i64::MAX));
     page.one(&CLOSED, PROCESS.closed.load(Ordering::Relaxed).cast_signed());
+}
+
+/// Room for a response that is being prepared. The default has none.
+#[derive(Debug, Default)]
+pub(crate) struct Promise(usize);
+
+pub(crate) fn try_promise(bytes: usize) -> Option<Promise> {
+    // A response of any size must fit when no other is unread.
+    let promise = Promise(bytes.min(PROCESS.bytes_max.load(Ordering::Relaxed) / 2));
+    PROCESS.promised.fetch_add(promise.0, Ordering::Relaxed);
+    PROCESS.fits(0).then_some(promise)
+}
+
+/// Waits for room. After [`ROOM_WITHIN`], it returns a promise without room.
+pub(crate) async fn promise(bytes: usize) -> Promise {
+    static TURN: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
+    let waiting = async {
+        let _turn = TURN.lock().await;
+        let mut checks = 0_usize;
+        loop {
+            if let Some(promise) = try_promise(bytes) {
+                return promise;
+            }
+            if checks.is_multiple_of(CHECKS_PER_EVICTION) {
+                PROCESS.evict_stalled(bytes);
+            }
+            checks += 1;
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(ROOM_WITHIN, waiting).await.unwrap_or_default()
+}
+
+impl Drop for Promise {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0 > 0 {
+            PROCESS.promised.fetch_sub(self.0, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The count of one connection's unread responses. The default counts nothing, for peers that are not clients.
@@ -115,6 +165,17 @@ impl Unread {
         self.0.as_ref().is_none_or(|account| account.bytes() < CONNECTION_BYTES_MAX)
     }
 
+    /// Whether the responses are counted, because the peer is a client.
+    pub fn is_counted(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Whether the process has room for a further response to this connection.
+    #[inline]
+    pub fn fits(&self, bytes: usize) -> bool {
+        self.0.as_ref().is_none_or(|account| account.budget.fits(bytes))
+    }
+
     /// Waits until [`Self::has_room`].
     pub async fn room(self) {
         let Some(account) = &self.0 else { return };
@@ -163,6 +224,8 @@ impl<B: AsRef<[u8]>> AsRef<[u8]> for Attached<B> {
 #[derive(Debug)]
 struct Budget {
     bytes: AtomicUsize,
+    /// The room for responses that are being prepared.
+    promised: AtomicUsize,
     bytes_max: AtomicUsize,
     /// The open connections that have ever had a counted response, by their id.
     accounts: Mutex<BTreeMap<u64, Weak<Account>>>,
@@ -175,6 +238,7 @@ impl Budget {
     fn new(bytes_max: usize) -> Self {
         Self {
             bytes: AtomicUsize::new(0),
+            promised: AtomicUsize::new(0),
             bytes_max: AtomicUsize::new(bytes_max),
             accounts: Mutex::default(),
             next_id: AtomicU64::new(0),
@@ -201,17 +265,35 @@ impl Budget {
         clock::instant().duration_since(self.started).as_millis() as u64
     }
 
-    /// Evicts connections until the others fit. Those that are already closing do not count.
+    fn fits(&self, bytes: usize) -> bool {
+        let used = self.bytes.load(Ordering::Relaxed) + self.promised.load(Ordering::Relaxed);
+        used + bytes <= self.bytes_max.load(Ordering::Relaxed)
+    }
+
+    /// Evicts connections until the others fit.
     #[cold]
     fn make_room(&self) {
+        self.evict(self.bytes_max.load(Ordering::Relaxed), 0);
+    }
+
+    /// Evicts connections that have stopped reading, until a response of `bytes` fits.
+    fn evict_stalled(&self, bytes: usize) {
+        let needed = bytes + self.promised.load(Ordering::Relaxed);
+        self.evict(self.bytes_max.load(Ordering::Relaxed).saturating_sub(needed), STALLED_SECONDS);
+    }
+
+    /// Connections that are already closing do not count.
+    fn evict(&self, bytes_max: usize, stalled_seconds_min: u64) {
         // The lock is released first, because dropping an account takes it.
         let accounts: Vec<_> = self.accounts.lock().values().filter_map(Weak::upgrade).collect();
 
         let now_ms = self.now_ms();
         let holders = accounts.iter().filter_map(|account| account.holder(now_ms)).collect();
-        for account in victims(holders, self.bytes_max.load(Ordering::Relaxed)) {
-            account.is_evicted.store(true, Ordering::Release);
-            account.eviction.notify_waiters();
+        for account in victims(holders, bytes_max) {
+            if account.stalled_seconds(now_ms) >= stalled_seconds_min {
+                account.is_evicted.store(true, Ordering::Release);
+                account.eviction.notify_waiters();
+            }
         }
     }
 }

@@ -16,7 +16,7 @@ pub use crate::grpc::call::Channel;
 use crate::grpc::{self, access, telemetry};
 use crate::http2::stream::{RequestBody, Responder};
 use crate::http2::{self, Timeouts};
-use crate::reading::{Counted, Reading};
+use crate::reading::Counted;
 
 /// Limit (Metrics): One export of client metrics. Every gRPC request that carries no message has
 /// this limit.
@@ -35,14 +35,13 @@ pub trait OtherServices: Send + Sync {
 pub fn serve(
     opened: Opened,
     channel: Arc<Channel>,
-    reading: Arc<Reading>,
     others: Box<dyn OtherServices>,
     shutdown: Shutdown,
 ) -> BoxFuture<'static, Result<(), http2::Error>> {
     let timeouts = Timeouts::with_drain(channel.gateway.config.drain_max);
     let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
     let unread = Unread::new(channel.connection.remote);
-    let services = Arc::new(Services { channel, reading, others });
+    let services = Arc::new(Services { channel, others });
     let start = move |request, responder| services.start(request, responder);
     Box::pin(http2::serve(stream, start, unread, shutdown, timeouts))
 }
@@ -54,7 +53,6 @@ pub fn is_grpc(request: &Request<RequestBody>) -> bool {
 
 struct Services {
     channel: Arc<Channel>,
-    reading: Arc<Reading>,
     others: Box<dyn OtherServices>,
 }
 
@@ -77,7 +75,7 @@ impl Services {
             let call = Call {
                 channel: self.channel.clone(),
                 headers: head.headers,
-                body: Counted::new(body, self.reading.share(), false),
+                body: Counted::new(body, false),
                 bytes_max: if method == "SendMessage" { limit } else { limit.min(SMALL_BYTES_MAX) },
                 responder,
             };
@@ -102,7 +100,7 @@ impl Services {
             return self.others.answer(request).await;
         }
 
-        let request = request.map(|body| Counted::new(body, self.reading.share(), true));
+        let request = request.map(|body| Counted::new(body, true));
         let opened = telemetry::open(gateway, connection, request).await;
         opened.unwrap_or_else(tonic::Status::into_http)
     }

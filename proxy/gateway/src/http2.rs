@@ -5,6 +5,7 @@ mod authority;
 mod gather;
 pub mod stream;
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ use bytes::Bytes;
 use h2::server::{Builder, Connection};
 use h2::{Ping, PingPong};
 use http::{Method, Request};
+use remoting::budget::{STREAM_WINDOW, Streams};
 use remoting::clock;
 use remoting::process::Shutdown;
 use remoting::unread::Unread;
@@ -26,7 +28,6 @@ use stream::{RequestBody, Responder};
 
 /// Limit (gRPC): Streams on one gRPC connection.
 const STREAMS_MAX: u32 = 4096;
-const STREAM_WINDOW: u32 = 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 const HEADER_BYTES_MAX: u32 = 64 * 1024;
 /// The limit for streams that a client has reset before they were accepted, and for streams with protocol errors.
@@ -71,6 +72,7 @@ pub(crate) async fn serve(
     timeouts: Timeouts,
 ) -> Result<(), Error> {
     let arrivals = Arc::new(Arrivals::default());
+    let streams = Arc::new(Streams::default());
     let mut resets = Resets::new();
     let observe = |bytes: &[u8]| resets.read(bytes, |stream| arrivals.reset(stream));
     let (stream, turns) = gather::gather(stream, observe);
@@ -84,11 +86,11 @@ pub(crate) async fn serve(
             biased;
             () = shutdown.cancelled() => {}
             () = unread.evicted() => return Err(Error::Evicted),
-            ended = accept(&mut connection, &arrivals, &unread, &start) => return ended,
+            ended = accept(&mut connection, &arrivals, &streams, &unread, &start) => return ended,
             error = ping(pings, &arrivals, timeouts, || turns.last_read()) => return Err(error),
         }
         connection.graceful_shutdown();
-        timeout(timeouts.drain, accept(&mut connection, &arrivals, &unread, &start))
+        timeout(timeouts.drain, accept(&mut connection, &arrivals, &streams, &unread, &start))
             .await
             .unwrap_or(Ok(()))
     };
@@ -104,7 +106,7 @@ fn settings() -> Builder {
     let mut builder = Builder::new();
     builder
         .max_concurrent_streams(STREAMS_MAX)
-        .initial_window_size(STREAM_WINDOW)
+        .initial_window_size(*STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(HEADER_BYTES_MAX)
         .max_pending_accept_reset_streams(RESETS_MAX)
@@ -115,16 +117,29 @@ fn settings() -> Builder {
 async fn accept(
     connection: &mut Connection<impl AsyncRead + AsyncWrite + Unpin, Bytes>,
     arrivals: &Arc<Arrivals>,
+    streams: &Arc<Streams>,
     unread: &Unread,
     start: &impl Fn(Request<RequestBody>, Responder),
 ) -> Result<(), Error> {
-    while let Some(accepted) = connection.accept().await {
+    let mut extra_window = 0;
+    let mut poll_accept = |cx: &mut std::task::Context<'_>| {
+        let extra = streams.extra_window(cx);
+        if std::mem::replace(&mut extra_window, extra) != extra {
+            connection.set_target_window_size(CONNECTION_WINDOW + extra);
+        }
+        connection.poll_accept(cx)
+    };
+
+    while let Some(accepted) = poll_fn(&mut poll_accept).await {
         let (request, stream) = accepted?;
         let length = stream::content_length(request.headers());
         let is_head = request.method() == Method::HEAD;
         let responder =
             Responder { stream, is_head, arrivals: Some(arrivals.clone()), unread: unread.clone() };
-        start(request.map(|data| RequestBody { data, length }), responder);
+        start(
+            request.map(|data| RequestBody { data, length, streams: streams.clone() }),
+            responder,
+        );
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use protocol::frame::Command;
+use remoting::budget::Purpose;
 use remoting::connection;
 use remoting::detect::Opened;
 use remoting::outbox::{Chunk, Outbox, ReplyTo};
@@ -45,6 +46,7 @@ pub struct Session(Arc<Client>);
 
 impl Service for RemotingService {
     type Session = Session;
+    const REQUESTS: Purpose = Purpose::ProxyRequests;
 
     fn open(self: &Arc<Self>, peer: &Arc<Peer>) -> Session {
         Session(Client::new(self.clone(), peer.clone()))
@@ -56,7 +58,7 @@ impl connection::Session for Session {
         let to = ReplyTo::new(&request);
         let client = self.0.clone();
         let request = request.into_owned();
-        out.later(async move {
+        out.forward(request.body.len(), async move {
             let mut chunk = Chunk::default();
             match client.serve(request).await {
                 Ok(reply) => chunk.answer(to, reply),

@@ -7,7 +7,7 @@ use auth::Credentials;
 use backend::append::AppendError;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use kafka_core::connection::{self, Io, Reserve};
+use kafka_core::connection::{self, Io};
 use kafka_core::context::{Context as CoreContext, Frame};
 use kafka_core::error::Refusal;
 use kafka_core::handlers::{Handlers, Request, StagedBatch};
@@ -39,7 +39,6 @@ pub fn serve(
     server: Arc<Server>,
     stream: Io,
     peer: Peer,
-    reserve: Reserve,
     shutdown: Shutdown,
 ) -> BoxFuture<'static, ()> {
     let Peer { remote, local, listener, credentials } = peer;
@@ -55,8 +54,7 @@ pub fn serve(
             commits: Arc::default(),
             share_sessions: Arc::default(),
         });
-        connection::serve(core, handlers.clone(), stream, remote, credentials, reserve, shutdown)
-            .await;
+        connection::serve(core, handlers.clone(), stream, remote, credentials, shutdown).await;
         share::close_sessions(&handlers.server, &handlers.share_sessions).await;
     })
 }

@@ -126,7 +126,8 @@ impl Reader {
             return Ok(slices);
         };
         // The box keeps the futures of waiting pops small.
-        let work = Box::pin(threads.run(move || reader.convert(&slices, from), Bytes::len));
+        let convert = move || reader.convert(&slices, from);
+        let work = Box::pin(threads.run(PLAIN_RESPONSE_BYTES_MAX, convert, Bytes::len));
         Ok(vec![work.await?])
     }
 

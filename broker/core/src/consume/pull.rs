@@ -37,7 +37,7 @@ use crate::consume::subscribed;
 use crate::deleted_unread::met_by_pull;
 use crate::moved::progress::Progress;
 use crate::moved::reads;
-use crate::threads::Threads;
+use crate::threads::{READ_BYTES, Threads};
 use crate::traces;
 
 /// The most queue entries that are scanned for one pull with a filter.
@@ -316,6 +316,12 @@ impl Pull {
         readable::cut(&mut read, self.segment_end);
         self.copies.records(&read.slices)?;
 
+        if access == Access::Cached && !self.threads.fits(read.slices.iter().map(Bytes::len).sum())
+        {
+            // A read on a thread waits until other clients have read their responses.
+            read.status = Status::Cold;
+        }
+
         if let Some(reader) = self.reader.filter(|reader| reader.needs_conversion(&read.slices)) {
             match access {
                 // The conversion may take as long as a disk read, so it runs on the same threads.
@@ -344,7 +350,8 @@ impl Pull {
             self.answer(&mut chunk, &self.read(self.request.queue_offset, Access::Blocking)?);
             Ok(chunk)
         };
-        threads.run(read, Chunk::len).await.unwrap_or_else(|refusal| Chunk::refusal(to, &refusal))
+        let chunk = threads.run(READ_BYTES, read, Chunk::len).await;
+        chunk.unwrap_or_else(|refusal| Chunk::refusal(to, &refusal))
     }
 
     /// Whether the pull reads cold messages, which count against the threshold of its group.

@@ -25,7 +25,7 @@ use crate::access::permit::copy_check;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::moved::reads::{self, WholeQueue};
-use crate::threads::Threads;
+use crate::threads::{READ_BYTES, Threads};
 
 /// The number of messages that are examined in one queue.
 const SCAN_MAX: usize = 16_384;
@@ -148,7 +148,13 @@ impl Reader {
 
         let this = self.clone();
         let read = move || this.read_all(Access::Blocking).ok_or_else(defect);
-        self.threads.run(read, |round| round.bytes).await
+        self.threads.run(self.expected_bytes(), read, |round| round.bytes).await
+    }
+
+    /// A request for offsets alone reads no records.
+    fn expected_bytes(&self) -> usize {
+        let asked = self.request.queues.iter().map(|read| read.bytes_max as usize).sum::<usize>();
+        if asked == 0 { 0 } else { asked.min(self.request.bytes_max as usize).max(READ_BYTES) }
     }
 
     /// Returns `None` if a queue needs a thread that may block.

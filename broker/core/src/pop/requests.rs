@@ -367,7 +367,8 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
         Ok(chunk)
     };
     out.later(async move {
-        threads.run(peek, Chunk::len).await.unwrap_or_else(|refusal| Chunk::refusal(to, &refusal))
+        let chunk = threads.run(crate::threads::READ_BYTES, peek, Chunk::len).await;
+        chunk.unwrap_or_else(|refusal| Chunk::refusal(to, &refusal))
     });
 }
 

@@ -13,7 +13,7 @@ use broker_state::segments;
 use futures_util::future::BoxFuture;
 use protocol::header::pop::NotificationReply;
 use protocol::reply::{Refusal, ReplyCode};
-use remoting::blocking::spawn_blocking;
+use remoting::budget::{Purpose, run_blocking};
 use remoting::clock;
 use remoting::process::Shutdown;
 use store::{Access, Limits};
@@ -24,6 +24,7 @@ use crate::access::quotas;
 use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
 use crate::consume::readable::Readable;
+use crate::threads::READ_BYTES;
 
 /// After this many attempts have found cold messages, the next one runs on a thread that may block.
 pub(super) const COLD_MAX: u32 = 3;
@@ -260,7 +261,8 @@ impl Pop {
     /// can be taken.
     async fn try_take_blocking(self: &Arc<Self>) -> Result<Attempt, Refusal> {
         let pop = self.clone();
-        let attempt = spawn_blocking(move || pop.try_take(Access::Blocking));
+        let take = move || pop.try_take(Access::Blocking);
+        let attempt = run_blocking(Purpose::BrokerReads, READ_BYTES, false, take);
         attempt.await.unwrap_or_else(|_| Err(broker_state::error::defect()))
     }
 }
@@ -283,7 +285,7 @@ pub(super) async fn wait_for_quota(
 /// unreachable object store with the ledger locked, and block every thread that needs the ledger.
 pub(super) async fn warm(broker: &Arc<Broker>, cold: Cold) -> Result<(), Refusal> {
     let broker = broker.clone();
-    let read = spawn_blocking(move || -> io::Result<()> {
+    let read = run_blocking(Purpose::BrokerReads, READ_BYTES, false, move || -> io::Result<()> {
         for ColdRead { queue, offset, count } in cold {
             let bytes = broker.config.load().pull_bytes_max;
             let limits = Limits { messages: count, bytes, scan: SCAN_MAX };

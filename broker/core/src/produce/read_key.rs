@@ -37,7 +37,9 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         let find = move |access| newest(&reader, &queues, &request.key, access);
         let found = match find(Access::Cached) {
             Err(ReadError::Cold) => {
-                threads.run(move || find(Access::Blocking).map_err(unreadable), Bytes::len).await?
+                // Configuration is read this way, so it must not wait behind consumers.
+                let find = move || find(Access::Blocking).map_err(unreadable);
+                threads.run(0, find, Bytes::len).await?
             }
             found => found.map_err(unreadable)?,
         };

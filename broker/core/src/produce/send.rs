@@ -84,13 +84,15 @@ pub enum Added {
     NewTopic,
 }
 
+fn new_batch(config: &Config) -> Batch {
+    Batch::with_limit(STORED_BYTES_MAX.max(config.message_bytes_max.saturating_mul(3)))
+}
+
 impl SendBatch {
     pub fn new(broker: &Broker, peer: &Peer) -> Self {
         let config = broker.config.load();
         Self {
-            batch: Batch::with_limit(
-                STORED_BYTES_MAX.max(config.message_bytes_max.saturating_mul(3)),
-            ),
+            batch: new_batch(&config),
             member: None,
             rounds: broker.rounds.here(),
             pending: Vec::new(),
@@ -385,6 +387,13 @@ impl SendBatch {
             out.now.refuse(pending.to, refusal);
         }
         self.clear();
+    }
+
+    /// Frees the buffer of the batch, unless it has messages.
+    pub fn shrink(&mut self, broker: &Broker) {
+        if self.batch.is_empty() {
+            self.batch = new_batch(&broker.config.load());
+        }
     }
 
     fn clear(&mut self) {

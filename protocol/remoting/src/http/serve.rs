@@ -6,15 +6,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use ::http::header::{ALLOW, CONNECTION, HOST, HeaderValue};
 use ::http::{Request as Incoming, Response};
 use arc_swap::ArcSwap;
-use bytes::{Bytes, BytesMut};
-use futures_util::future::poll_fn;
+use bytes::Bytes;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -23,6 +21,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, error, warn};
 
+use super::request_body::{self, RequestBody};
 use super::{Body, Found, Health, Refused, Reply, Request, Router, StatusCode, pairs};
 use crate::oversized;
 use crate::process::{DropGuard, Shutdown};
@@ -34,12 +33,6 @@ const CONNECTIONS_MAX: usize = 1000;
 /// A connection is closed if it does not send a complete request head within this time.
 const HEAD_TIME_MAX: Duration = Duration::from_secs(30);
 const HEAD_BYTES_MAX: usize = 64 * 1024;
-const BODY_TIME_MAX: Duration = Duration::from_secs(60);
-/// The limit on the total size of all request bodies that are being read or handled.
-const BODIES_BYTES_MAX: usize = 256 << 20;
-
-/// The current total size of these bodies.
-static BODIES_BYTES: AtomicUsize = AtomicUsize::new(0);
 
 /// The HTTP port for operators: probes, metrics and tools.
 ///
@@ -224,13 +217,9 @@ impl Router {
                 return Err(Refused::new(StatusCode::NOT_FOUND, format!("unknown path {path}")));
             }
         };
-        let mut held = Held(0);
-        let reading = read(body, route.body_bytes_max, &mut held);
-        let body = tokio::time::timeout(BODY_TIME_MAX, reading).await.unwrap_or_else(|_| {
-            let why =
-                format!("the request body did not arrive within {} s", BODY_TIME_MAX.as_secs());
-            Err(Refused::new(StatusCode::REQUEST_TIMEOUT, why))
-        })?;
+        let streams = head.extensions.remove();
+        let RequestBody { bytes: body, reservation: _reservation } =
+            request_body::read(body, route.body_bytes_max, streams).await?;
         // HTTP/2 has the host in the URI, so append it as a `Host` header.
         // Signatures cover the first `Host` value, and the host check covers all of them.
         if let Some(authority) = head.uri.authority()
@@ -258,60 +247,4 @@ impl Router {
             Refused::new(StatusCode::INTERNAL_SERVER_ERROR, "internal error; see the server log")
         })
     }
-}
-
-/// A guard that counts the bytes of one body in `BODIES_BYTES`.
-struct Held(usize);
-
-impl Held {
-    fn more(&mut self, bytes: usize) -> Result<(), Refused> {
-        self.0 += bytes;
-        if BODIES_BYTES.fetch_add(bytes, Ordering::Relaxed) + bytes > BODIES_BYTES_MAX {
-            let why = "too many large requests at the same time; try again later";
-            return Err(Refused::new(StatusCode::SERVICE_UNAVAILABLE, why));
-        }
-        Ok(())
-    }
-}
-
-impl Drop for Held {
-    fn drop(&mut self) {
-        BODIES_BYTES.fetch_sub(self.0, Ordering::Relaxed);
-    }
-}
-
-/// Reads a body of at most `max` bytes. Memory is allocated only as the bytes arrive.
-async fn read<B>(body: B, max: usize, held: &mut Held) -> Result<Bytes, Refused>
-where
-    B: hyper::body::Body<Data = Bytes>,
-    B::Error: std::fmt::Display,
-{
-    let too_large = || {
-        let why = format!("the request body exceeds the limit of {max} bytes");
-        Refused::new(StatusCode::PAYLOAD_TOO_LARGE, why)
-    };
-    if body.size_hint().lower() > max as u64 {
-        return Err(too_large());
-    }
-    let mut body = pin!(body);
-    let mut first = Bytes::new();
-    let mut all = BytesMut::new();
-    while let Some(frame) = poll_fn(|cx| body.as_mut().poll_frame(cx)).await {
-        let frame = frame.map_err(|error| {
-            Refused::new(StatusCode::BAD_REQUEST, format!("cannot read the request body: {error}"))
-        })?;
-        // Trailers are ignored.
-        let Ok(piece) = frame.into_data() else { continue };
-        if first.len() + all.len() + piece.len() > max {
-            return Err(too_large());
-        }
-        held.more(piece.len())?;
-        if first.is_empty() && all.is_empty() {
-            first = piece;
-        } else {
-            all.extend_from_slice(&std::mem::take(&mut first));
-            all.extend_from_slice(&piece);
-        }
-    }
-    Ok(if all.is_empty() { first } else { all.freeze() })
 }

@@ -95,6 +95,7 @@ impl Call {
         let mut context = self.admit(&request).await?;
         // Thousands of these calls may wait for messages.
         self.headers = HeaderMap::new();
+        self.body.release();
 
         let timeout = context.as_ref().ok().and_then(|context| context.timeout);
         if !self.responder.unread.has_room() {

@@ -6,7 +6,7 @@
 
 use protocol::compression::{GZIP_MAGIC, decompress};
 use protocol::grpc::{Encoding, Message};
-use remoting::blocking::spawn_blocking;
+use remoting::budget;
 
 use super::context::Context;
 use super::status::is_before;
@@ -61,7 +61,7 @@ impl Formats {
         let body = message.body.clone();
         let work = move || decompress(&body).map(|plain| (digest(&plain), plain));
         // A body that cannot be decompressed is delivered with the bytes that its producer sent.
-        if let Ok(Ok((checksum, plain))) = spawn_blocking(work).await {
+        if let Ok(Ok((checksum, plain))) = Box::pin(budget::decompress(work)).await {
             if self == Self::LargeGzip && is_gzip && plain.len() > NODE_BODY_BYTES_MAX {
                 return;
             }

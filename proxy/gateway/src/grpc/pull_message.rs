@@ -9,6 +9,7 @@ use protocol::grpc::{Code, PullMessageRequest, PullMessageResponse};
 use protocol::header::pull::PullMessage;
 use protocol::record::Record;
 use protocol::whole_batch;
+use remoting::budget::{Purpose, Reservation, with_copy};
 use remoting::clock;
 
 use super::context::Context;
@@ -36,6 +37,28 @@ pub(super) async fn pull_message(
     request: PullMessageRequest,
 ) -> Vec<PullMessageResponse> {
     pull(gateway, context, request).await.unwrap_or_else(failed)
+}
+
+/// Messages without memory for their response are pulled again when there is some.
+async fn pull_within_budget(
+    gateway: &Gateway,
+    broker: &str,
+    header: PullMessage,
+    polling: Duration,
+) -> Result<(PullResult, Reservation), Failure> {
+    let pulled = gateway.backend.pull(broker, &header, polling).await?;
+    let bytes = match &pulled {
+        PullResult::Found { records, .. } => with_copy(records.len()),
+        PullResult::Nothing { .. } | PullResult::Moved { .. } => 0,
+    };
+    if let Some(reservation) = Purpose::ProxyWork.try_reserve_response(bytes) {
+        return Ok((pulled, reservation));
+    }
+
+    drop(pulled);
+    let reservation = Purpose::ProxyWork.reserve_response(bytes).await;
+    let header = PullMessage { sys_flag: SUBSCRIPTION, ..header };
+    Ok((Box::pin(gateway.backend.pull(broker, &header, Duration::ZERO)).await?, reservation))
 }
 
 async fn pull(
@@ -75,7 +98,8 @@ async fn pull(
         request_source: None,
         proxy_froward_client_id: None,
     };
-    let (records, next) = match gateway.backend.pull(&broker, &header, polling).await? {
+    let (pulled, _reservation) = pull_within_budget(gateway, &broker, header, polling).await?;
+    let (records, next) = match pulled {
         PullResult::Found { records, next_offset } => (records, next_offset),
         PullResult::Nothing { next_offset } => {
             let none = status(Code::MessageNotFound, "no new message");

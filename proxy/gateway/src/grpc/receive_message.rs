@@ -6,7 +6,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use protocol::grpc::{
 };
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::PopMessage;
+use remoting::budget::{Purpose, Reservation, with_copy};
 use remoting::clock;
 use remoting::process::Shutdown;
 
@@ -35,6 +36,8 @@ use crate::{lite, renewal};
 
 /// How long after the end of its poll a broker may still answer.
 const GRACE: Duration = Duration::from_secs(10);
+/// How long a repeated pop waits for the messages that it has just released.
+const REPEATED_POLLING: Duration = Duration::from_millis(100);
 
 /// A validated request, with everything that its pop needs.
 struct ReceiveRequest {
@@ -84,7 +87,8 @@ pub(crate) async fn receive_message(
 
     // The lookups have used some of the time.
     let polling = polling.saturating_sub(started.elapsed());
-    let pending = PendingPop::new(gateway.clone(), Arc::new(request), polling);
+    let lacks_memory = AtomicBool::new(false);
+    let pending = pop_within_budget(gateway, Arc::new(request), polling, &lacks_memory);
     let limit = context.timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
     let limit = limit.unwrap_or(polling + GRACE);
     // Half of the reserve is for a late broker, and half for the response to reach the client.
@@ -93,10 +97,43 @@ pub(crate) async fn receive_message(
     tokio::select! {
         biased;
         taken = pending => taken.map_or_else(failed, |taken| found(gateway, taken)),
-        () = tokio::time::sleep(limit) => failed(no_message()),
+        () = tokio::time::sleep(limit) => {
+            failed(if lacks_memory.load(Ordering::Relaxed) { no_memory() } else { no_message() })
+        }
         () = receive.ended.cancelled() => failed(no_message()),
         () = gateway.ending.cancelled() => failed(no_message()),
     }
+}
+
+/// Pops messages, and reserves the memory for their response. A call that waits for messages or
+/// for memory holds neither, so messages without memory are released and popped again.
+async fn pop_within_budget(
+    gateway: &Arc<Gateway>,
+    request: Arc<ReceiveRequest>,
+    polling: Duration,
+    lacks_memory: &AtomicBool,
+) -> Result<PoppedBatch, Failure> {
+    let batch = PendingPop::new(gateway.clone(), request, polling).await?;
+    let bytes = with_copy(batch.taken.iter().map(|taken| message_bytes(&taken.message)).sum());
+    if let Some(reservation) = Purpose::ProxyWork.try_reserve_response(bytes) {
+        return Ok(PoppedBatch { reservation, ..batch });
+    }
+
+    let PoppedBatch { taken, request, .. } = batch;
+    let released = give_back(gateway, &request, taken.into_iter().map(|taken| taken.handle));
+    Box::pin(async move {
+        lacks_memory.store(true, Ordering::Relaxed);
+        let _ = released.await;
+        let reservation = Purpose::ProxyWork.reserve_response(bytes).await;
+
+        let batch = PendingPop::new(gateway.clone(), request, REPEATED_POLLING).await?;
+        Ok(PoppedBatch { reservation, ..batch })
+    })
+    .await
+}
+
+fn no_memory() -> Failure {
+    Failure::new(Code::TooManyRequests, "the proxy has no memory for the response; try again later")
 }
 
 fn no_message() -> Failure {
@@ -276,7 +313,9 @@ impl Future for PendingPop {
         let Some(pop) = &mut self.pop else { return Poll::Ready(Err(no_message())) };
         let outcome = std::task::ready!(pop.as_mut().poll(cx));
         self.pop = None;
-        Poll::Ready(outcome.map(|taken| PoppedBatch { taken, request: self.request.clone() }))
+        let request = self.request.clone();
+        let reservation = Reservation::default();
+        Poll::Ready(outcome.map(|taken| PoppedBatch { taken, request, reservation }))
     }
 }
 
@@ -300,7 +339,7 @@ fn give_back(
     gateway: &Arc<Gateway>,
     request: &ReceiveRequest,
     handles: impl Iterator<Item = String>,
-) {
+) -> tokio::task::JoinHandle<()> {
     let ReceiveRequest { client, group, topic, .. } = request;
     let mut receipts = gateway.receipts.lock();
     let left: Vec<Left> = handles
@@ -314,13 +353,14 @@ fn give_back(
     drop(receipts);
 
     let gateway = gateway.clone();
-    tokio::spawn(async move { gateway.give_back(left, Return::Unsent).await });
+    tokio::spawn(async move { gateway.give_back(left, Return::Unsent).await })
 }
 
 /// Popped messages that have not been sent to the client yet.
 struct PoppedBatch {
     taken: Vec<Taken>,
     request: Arc<ReceiveRequest>,
+    reservation: Reservation,
 }
 
 /// Pops, and removes the messages that must not reach the client.
@@ -488,18 +528,28 @@ pub struct Answers {
     owner: Option<(Arc<Gateway>, Arc<ReceiveRequest>)>,
     /// Present if the receipts are renewed.
     arrival: Option<Arc<Arrival>>,
+    /// It ends with the first part, because a gRPC response counts as unread from then on.
+    pub reservation: Reservation,
 }
 
 pub(super) fn failed(failure: Failure) -> Answers {
     let status = Some(failure.status());
     let delivered_ms = Some(clock::now_ms());
-    Answers { status, taken: Vec::new(), handed_over: 0, delivered_ms, owner: None, arrival: None }
+    Answers {
+        status,
+        taken: Vec::new(),
+        handed_over: 0,
+        delivered_ms,
+        owner: None,
+        arrival: None,
+        reservation: Reservation::default(),
+    }
 }
 
 /// Starts renewing the receipts. Returns false if the client has left during the pop, in which case
 /// it would never acknowledge them.
 fn register_receipts(gateway: &Gateway, batch: &PoppedBatch, arrival: &Arc<Arrival>) -> bool {
-    let PoppedBatch { taken, request } = batch;
+    let PoppedBatch { taken, request, .. } = batch;
     let ReceiveRequest { client, group, .. } = &**request;
     let topic = &request.topic.name;
     let now_ms = gateway.running_ms();
@@ -535,6 +585,7 @@ fn found(gateway: &Arc<Gateway>, batch: PoppedBatch) -> Answers {
         delivered_ms: Some(clock::now_ms()),
         owner: Some((gateway.clone(), batch.request)),
         arrival,
+        reservation: batch.reservation,
     }
 }
 
@@ -543,6 +594,7 @@ impl Iterator for Answers {
 
     fn next(&mut self) -> Option<Self::Item> {
         let content = if let Some(status) = self.status.take() {
+            self.reservation = Reservation::default();
             Content::Status(status)
         } else if let Some(taken) = self.taken.get_mut(self.handed_over - 1) {
             Content::Message(std::mem::take(&mut taken.message))

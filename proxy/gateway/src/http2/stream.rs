@@ -12,6 +12,7 @@ use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_LENGTH, DATE};
 use http::{HeaderMap, Response};
 use hyper::body::{Body, Frame, SizeHint};
+use remoting::budget::Streams;
 use remoting::clock;
 use remoting::unread::Unread;
 
@@ -30,6 +31,8 @@ pub struct RequestBody {
     pub(super) data: RecvStream,
     /// The bytes that are still to come, if the request states its length.
     pub(super) length: Option<u64>,
+    /// The streams of the connection that wait for memory.
+    pub streams: Arc<Streams>,
 }
 
 pub(super) fn content_length(headers: &HeaderMap) -> Option<u64> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use auth::Asks;
-use backend::{Failed, overdue};
+use backend::{Backend, Failed, overdue};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use protocol::body::{ConsumerConnection, HeartbeatData};
@@ -459,7 +459,8 @@ impl Client {
         let peer = link.await.map_err(|_| {
             failed(format!("cannot connect to the broker within {CONNECT_MAX:?}"))
         })??;
-        peer.forward_to(&self.peer);
+        let is_local = matches!(*self.remoting_service.gateway.backend, Backend::Local(_));
+        peer.forward_to(&self.peer, is_local);
         // Send the latest heartbeat first, so that the broker knows the client before any request.
         let registration: Vec<_> = {
             let heard = self.heard.lock();

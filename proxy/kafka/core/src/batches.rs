@@ -1,6 +1,7 @@
 //! Checks the batch of a producer, and converts its records to messages.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use backend::append::{CopyEntry, GROUP_BYTES_MAX, GROUP_MESSAGES_MAX, GroupEntry};
 use bytes::Bytes;
@@ -9,6 +10,8 @@ use kafka_wire::batch::{Batch, Records};
 use protocol::attributes::{KEY_PARTITIONER, MESSAGE_TYPE};
 use protocol::kafka::key_hash;
 use protocol::kafka::records::{self, Message};
+use remoting::blocking::spawn_blocking;
+use remoting::budget::{Purpose, Reservation};
 use worker::Queue;
 
 use crate::error::Refusal;
@@ -20,6 +23,8 @@ pub const BATCH_BYTES_MAX: usize = GROUP_BYTES_MAX - 8192;
 const MESSAGE_OVERHEAD: usize = 64;
 /// The properties of a record with a short key and no headers.
 const USUAL_PROPERTIES_BYTES: usize = 48;
+/// The memory of a converted record, apart from its contents.
+const RECORD_BYTES: usize = size_of::<Message>() + size_of::<CopyEntry<'static>>();
 /// A larger batch is converted in the blocking pool.
 pub const INLINE_BYTES_MAX: usize = 256 << 10;
 
@@ -74,6 +79,39 @@ impl Converted {
         };
         self.messages.iter().map(copy).collect()
     }
+}
+
+/// Converts a batch of `size` bytes, and waits for memory if the result is much larger. The caller
+/// holds the reservation until the messages are stored.
+pub(crate) async fn convert_within_budget(
+    batch: Batch,
+    size: usize,
+    topic: &Arc<Topic>,
+    partition: i32,
+    body_max: usize,
+) -> Result<(Converted, Reservation), Refusal> {
+    let overhead = batch.count as usize * RECORD_BYTES;
+    // The buffer of a decompression grows by doubling.
+    let mut needed = overhead + if batch.is_compressed() { 2 * BATCH_BYTES_MAX } else { size };
+
+    if size <= INLINE_BYTES_MAX
+        && let Some(records) = batch.small_records()
+    {
+        let converted = convert(records, topic, partition, body_max)?;
+        needed = (overhead + converted.bytes).saturating_sub(size);
+        if let Some(reservation) = Purpose::ProxyWork.try_reserve(needed) {
+            return Ok((converted, reservation));
+        }
+    }
+
+    let mut reservation = Purpose::ProxyWork.reserve(needed).await;
+    let topic = topic.clone();
+    let work = move || convert(batch.records_within(BATCH_BYTES_MAX)?, &topic, partition, body_max);
+    let converted = spawn_blocking(work).await.map_err(Refusal::unavailable)??;
+
+    // The append makes a second copy.
+    reservation.resize(overhead + 2 * converted.bytes);
+    Ok((converted, reservation))
 }
 
 pub fn convert(

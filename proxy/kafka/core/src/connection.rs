@@ -1,9 +1,12 @@
 //! Recognizes a Kafka client, and answers the requests of its connection in their order.
 
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use auth::{Access, Asks, Credentials, Principal};
@@ -11,6 +14,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
+use remoting::budget::{Purpose, Reservation, UNCOUNTED_BYTES_MAX, Upload};
 use remoting::clock;
 use remoting::detect::{Prefixed, Stream};
 use remoting::process::Shutdown;
@@ -40,13 +44,10 @@ const RECOGNITION_MAX: Duration = Duration::from_secs(10);
 /// The time that a request gets when the proxy stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 const READ_BYTES: usize = 32 << 10;
-/// A connection keeps the buffer of a request up to this size.
-const USUAL_BYTES_MAX: usize = 128 << 10;
+/// The input that is read behind a large request, so that the next requests can be served with it.
+const AHEAD_BYTES: usize = 128 << 10;
 
 pub type Io = Watched<Prefixed<Stream>>;
-/// Sets the connection's share of the proxy's memory for requests. Returns false if there is no
-/// room.
-pub type Reserve = Box<dyn Fn(usize) -> bool + Send + Sync>;
 
 /// Reads into `head` until it shows whether the first frame is one of Kafka or of RocketMQ's
 /// remoting protocol.
@@ -80,7 +81,6 @@ pub fn serve(
     stream: Io,
     remote: SocketAddr,
     credentials: Option<Credentials>,
-    reserve: Reserve,
     shutdown: Shutdown,
 ) -> BoxFuture<'static, ()> {
     let login = Mutex::new(Login { credentials, ..Login::default() });
@@ -89,9 +89,19 @@ pub fn serve(
     server.clients.insert(remote, &session);
 
     let input = BytesMut::new();
+    let reservation = Reservation::default();
     let unread = Unread::new(remote);
-    let mut connection =
-        Connection { server, session, handlers, remote, stream, input, reserve, unread, shutdown };
+    let mut connection = Connection {
+        server,
+        session,
+        handlers,
+        remote,
+        stream,
+        input,
+        reservation,
+        unread,
+        shutdown,
+    };
 
     Box::pin(async move {
         let shutdown = connection.shutdown.clone();
@@ -118,7 +128,8 @@ struct Connection {
     remote: SocketAddr,
     stream: Io,
     input: BytesMut,
-    reserve: Reserve,
+    /// The memory for the current request.
+    reservation: Reservation,
     unread: Unread,
     shutdown: Shutdown,
 }
@@ -152,7 +163,7 @@ impl Connection {
                 }
             };
 
-            (self.reserve)(0);
+            self.reservation = Reservation::default();
             if !response.is_empty() {
                 timeout(TRANSFER_MAX, self.write_frame(&response)).await??;
             }
@@ -218,30 +229,53 @@ impl Connection {
             return Err(io::Error::other(reason));
         }
 
-        timeout(TRANSFER_MAX, self.fill(length)).await??;
-        let frame = self.input.split_to(length).freeze();
-        if length > USUAL_BYTES_MAX {
-            // An idle connection must not keep the buffer of its largest request.
-            self.input = BytesMut::from(&self.input[..]);
+        if length > UNCOUNTED_BYTES_MAX.max(self.input.len()) {
+            return Box::pin(self.read_large_frame(length)).await;
         }
-        Ok(frame)
+        timeout(TRANSFER_MAX, self.fill(length)).await??;
+        Ok(self.input.split_to(length).freeze())
     }
 
-    /// Reads until the input has `length` bytes. Beyond the size of a usual request, the buffer
-    /// grows only with the bytes that arrive.
+    /// Waits for memory, and reads a frame into a buffer that ends with its request.
+    async fn read_large_frame(&mut self, length: usize) -> io::Result<Bytes> {
+        let mut upload = Upload::new(Purpose::ProxyRequests.reserve(length).await);
+        // A connection that has to wait for its next request would hold that input meanwhile.
+        let ahead = if Purpose::ProxyRequests.has_room(length) { AHEAD_BYTES } else { 0 };
+        let mut frame = Vec::with_capacity(length + ahead);
+        frame.extend_from_slice(&std::mem::take(&mut self.input));
+
+        let reading = poll_fn(|cx| {
+            while frame.len() < length {
+                let read = pin!(self.stream.read_buf(&mut frame)).poll(cx)?;
+                match read {
+                    Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
+                    Poll::Ready(_) => {}
+                    Poll::Pending => {
+                        let stalled = upload.poll_stalled(cx, frame.len());
+                        return stalled.map(|stalled| Err(io::Error::other(stalled)));
+                    }
+                }
+            }
+            Poll::Ready(Ok(()))
+        });
+        timeout(TRANSFER_MAX, reading).await??;
+
+        self.input = BytesMut::from(&frame[length..]);
+        frame.truncate(length);
+        self.reservation = upload.finish();
+        Ok(frame.into())
+    }
+
+    /// Reads until the input has `length` bytes.
     async fn fill(&mut self, length: usize) -> io::Result<()> {
         while self.input.len() < length {
             let have = self.input.len();
             // Making room moves the bytes so far, so it happens before most of a request is read.
-            if self.input.capacity() < length.min(USUAL_BYTES_MAX).max(have + 1) {
-                let rest = (length - have).min(have.max(USUAL_BYTES_MAX));
-                self.input.reserve(rest.max(READ_BYTES));
+            if self.input.capacity() < length {
+                self.input.reserve((length - have).max(READ_BYTES));
             }
             if self.stream.read_buf(&mut self.input).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            if self.input.len() > READ_BYTES && !(self.reserve)(self.input.len()) {
-                return Err(io::Error::other("the proxy's memory for requests is used up"));
             }
         }
         Ok(())
@@ -297,6 +331,9 @@ impl Connection {
 
         // Other requests change data, so they continue even if the client has left.
         let is_poll = matches!(key, Fetch | ApiKey::ShareFetch | JoinGroup | SyncGroup);
+        if is_poll {
+            self.reservation = Reservation::default();
+        }
         // These must not continue, because the client may have repeated them and sent later ones.
         let needs_client = is_poll
             || matches!(

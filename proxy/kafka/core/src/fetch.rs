@@ -16,7 +16,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_wire::Reader;
 use kafka_wire::codec::Codec;
 use protocol::read_queues::{QueueRead, ReadQueues, WAIT_MAX_MS};
-use remoting::blocking::spawn_blocking;
+use remoting::budget::{self, Purpose, Reservation};
 use remoting::clock;
 use tracing::warn;
 
@@ -35,6 +35,9 @@ pub(crate) const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 pub const INLINE_BYTES_MAX: usize = 128 << 10;
 /// Some clients repeat a failed fetch at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
+/// The wait of a repeated read. Without one, an idle broker group would answer before the group
+/// that has the records.
+const REPEATED_WAIT_MS: u32 = 500;
 
 #[derive(Debug)]
 pub struct Fetch {
@@ -122,7 +125,7 @@ async fn fetch(context: &Arc<Context>, mut request: Fetch) -> Response {
 
 /// Returns each partition of the request with its record batches.
 async fn answer(context: &Context, request: &mut Fetch) -> Vec<Part> {
-    let parts = gather(context, request).await;
+    let (parts, reservation) = gather_within_budget(context, request).await;
     let bytes = slice_bytes(&parts);
     if bytes == 0 && parts.iter().any(|part| part.read.is_err()) {
         tokio::time::sleep(FAILURE_PAUSE).await;
@@ -132,7 +135,39 @@ async fn answer(context: &Context, request: &mut Fetch) -> Vec<Part> {
     let version = context.version;
     let is_kafka_go = version == KAFKA_GO_VERSION && !context.client_id.starts_with("sarama");
     let work = move || encode_all(parts, bytes_max, version, is_kafka_go);
-    if bytes < INLINE_BYTES_MAX { work() } else { spawn_blocking(work).await.unwrap_or_default() }
+    let parts = if bytes < INLINE_BYTES_MAX {
+        work()
+    } else {
+        Box::pin(budget::decompress(work)).await.unwrap_or_default()
+    };
+
+    // The response is written, or counts as unread, before this task waits again.
+    drop(reservation);
+    parts
+}
+
+/// Like [`gather`], with the memory for the records and their batches. A fetch that waits for
+/// records or for memory holds neither, so records without memory are dropped and read again.
+async fn gather_within_budget(context: &Context, request: &mut Fetch) -> (Vec<Part>, Reservation) {
+    let parts = gather(context, request).await;
+    let bytes = slice_bytes(&parts);
+    let needed = budget::with_copy(bytes);
+    if let Some(reservation) = Purpose::ProxyWork.try_reserve_response(needed) {
+        return (parts, reservation);
+    }
+
+    let mut topics = request.topics.clone();
+    for (at, part) in topics.iter_mut().flat_map(|(_, positions)| positions).zip(parts) {
+        *at = part.at;
+    }
+    let bytes_max = request.bytes_max.min(bytes as u32);
+    let again = Fetch { wait_ms: REPEATED_WAIT_MS, bytes_min: 1, bytes_max, session: 0, topics };
+
+    let repeating = async {
+        let reservation = Purpose::ProxyWork.reserve_response(needed).await;
+        (read(context, &again).await.parts, reservation)
+    };
+    Box::pin(repeating).await
 }
 
 /// Reads until the records have `fetch.min.bytes`, or until the wait has ended.

@@ -19,10 +19,10 @@ use kafka_wire::batch::Batch;
 use protocol::attributes::MIRROR_READ_ONLY;
 use protocol::perm;
 use protocol::reply::ReplyCode;
-use remoting::blocking::spawn_blocking;
+use remoting::budget::Purpose;
 use remoting::clock;
 
-use crate::batches::{BATCH_BYTES_MAX, INLINE_BYTES_MAX, convert, invalid, only_batch};
+use crate::batches::{convert_within_budget, invalid, only_batch};
 use crate::context::{
     ByTopic, Context, Decode, Encode as _, Frame, by_topic, concurrently, with_topics,
 };
@@ -35,6 +35,8 @@ use refusals::{offset_of, suggests_stale_route};
 
 const THROTTLE_PAUSE: Duration = Duration::from_millis(50);
 const THROTTLE_MAX_MS: i32 = 20_000;
+/// The limit while other requests wait for memory, which a throttled request may hold.
+const CROWDED_THROTTLE_MAX_MS: i32 = 1000;
 
 #[derive(Debug)]
 pub struct Produce {
@@ -68,12 +70,17 @@ impl Produce {
 struct Throttle {
     started: Instant,
     max_ms: i32,
+    /// Whether the client repeats a request that has failed.
+    is_repeated: bool,
     waited_ms: AtomicI32,
 }
 
 impl Throttle {
     async fn wait(&self) -> Result<(), Refusal> {
-        if self.waited_ms.load(Ordering::Relaxed) > self.max_ms {
+        let waited_ms = self.waited_ms.load(Ordering::Relaxed);
+        let is_crowded = Purpose::ProxyRequests.has_waiters() || Purpose::ProxyWork.has_waiters();
+        let yields = self.is_repeated && is_crowded && waited_ms > CROWDED_THROTTLE_MAX_MS;
+        if yields || waited_ms > self.max_ms {
             let message = "the broker is busy, or the quota of the user or topic is used up";
             return Err(Refusal::new(ResponseError::RequestTimedOut, message));
         }
@@ -98,7 +105,12 @@ pub fn serve(
 async fn produce(context: &Arc<Context>, request: Produce) -> ProduceResponse {
     let Produce { ref transactional_id, acks, timeout_ms, topics } = request;
     let max_ms = if acks == 0 { THROTTLE_MAX_MS } else { timeout_ms.clamp(0, THROTTLE_MAX_MS) };
-    let throttle = &Throttle { started: clock::instant(), max_ms, waited_ms: AtomicI32::new(0) };
+    let throttle = &Throttle {
+        started: clock::instant(),
+        max_ms,
+        is_repeated: acks != 0,
+        waited_ms: AtomicI32::new(0),
+    };
 
     let parts = with_topics(context, &topics, &[Action::Pub]).await;
     let names = topics.iter().flat_map(|(name, parts)| std::iter::repeat_n(name, parts.len()));
@@ -151,27 +163,12 @@ async fn store(
     server.outages.check(&queue.broker)?;
     check_writable(topic).inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name))?;
 
-    let is_small = bytes.len() <= INLINE_BYTES_MAX;
     let batch = only_batch(topic, bytes.clone(), !transactional_id.is_empty())?;
     let Batch { producer, producer_epoch: epoch, base_sequence: first, count, .. } = batch;
 
     let body_max = server.config.body_bytes_max;
-    let small_records = batch.small_records().filter(|_| is_small);
-    // The permit is held until the append, because it limits the memory of converted batches.
-    let _permit = match small_records {
-        Some(_) => None,
-        None => server.large_batches.acquire().await.ok(),
-    };
-    let converted = match small_records {
-        Some(records) => convert(records, topic, partition, body_max)?,
-        None => {
-            let topic = topic.clone();
-            let work = move || {
-                convert(batch.records_within(BATCH_BYTES_MAX)?, &topic, partition, body_max)
-            };
-            spawn_blocking(work).await.map_err(Refusal::unavailable)??
-        }
-    };
+    let (converted, _reservation) =
+        convert_within_budget(batch, bytes.len(), topic, partition, body_max).await?;
 
     let copies = converted.copies(context.remote, queue);
     server.host.check_schemas(&copies).await.map_err(|failed| {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,7 @@ use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use protocol::read_queues::{QueueRead, QueueResult, ReadQueues};
 use protocol::reply::ReplyCode;
+use remoting::budget::Purpose;
 use remoting::clock;
 use worker::Queue;
 
@@ -107,6 +109,8 @@ fn slice(result: QueueResult) -> Result<Slice, Refusal> {
 pub(crate) struct OpenReads {
     reads: BTreeMap<String, (Vec<QueueRead>, BoxFuture<'static, Slices>)>,
     left_at: Option<Instant>,
+    /// Whether a fetch is waiting for these reads.
+    is_awaited: Arc<AtomicBool>,
 }
 
 impl std::fmt::Debug for OpenReads {
@@ -125,6 +129,7 @@ impl OpenReads {
     ) -> Vec<(Place, Result<Slice, Refusal>)> {
         let is_stale = self.left_at.is_some_and(|at| at.elapsed() > STALE_AFTER);
         let count = requests.len();
+        self.is_awaited.store(true, Ordering::Relaxed);
 
         // librdkafka rotates its partitions. If that started a new read, a faster group could
         // always win.
@@ -139,8 +144,7 @@ impl OpenReads {
                 if count > 1 {
                     // It must continue between fetches, because it may be opening a connection that
                     // others share.
-                    let task = tokio::spawn(reading);
-                    reading = Box::pin(async { task.await.unwrap_or_default() });
+                    reading = in_background(reading, self.is_awaited.clone());
                 }
                 (request.queues, reading)
             });
@@ -167,9 +171,27 @@ impl OpenReads {
         })
         .await;
 
+        self.is_awaited.store(false, Ordering::Relaxed);
         self.left_at = Some(clock::instant());
         answers
     }
+}
+
+/// Runs a read in a task. Records that arrive between two fetches are kept only if the budget has
+/// room for them; otherwise a later fetch reads them again.
+fn in_background(
+    reading: BoxFuture<'static, Slices>,
+    is_awaited: Arc<AtomicBool>,
+) -> BoxFuture<'static, Slices> {
+    let task = tokio::spawn(async move {
+        let slices = reading.await;
+        let bytes = slices.iter().flatten().map(Slice::bytes).sum();
+        match Purpose::ReadAhead.try_reserve(bytes) {
+            None if !is_awaited.load(Ordering::Relaxed) => (Slices::new(), None),
+            reservation => (slices, reservation),
+        }
+    });
+    Box::pin(async { task.await.unwrap_or_default().0 })
 }
 
 fn set_of(queues: &[QueueRead]) -> BTreeSet<(i32, i64, &str)> {

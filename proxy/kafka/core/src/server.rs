@@ -9,18 +9,12 @@ use backend::{Backend, Failed};
 use futures_util::future::BoxFuture;
 use remoting::audit::PendingChanges;
 use telemetry::Page;
-use tokio::sync::Semaphore;
 
 use crate::clients::Clients;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::producers::{Producers, StateSource};
 use crate::topics::{TopicCache, TopicSource};
-
-/// The number of large batches that may be in memory after their decompression.
-const LARGE_BATCHES_MAX: usize = 32;
-/// Limit (Kafka): Memory of a proxy for Fetch responses that it prepares before their requests.
-const AHEAD_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug)]
 pub struct Config {
@@ -53,9 +47,6 @@ pub struct Core {
     pub outages: Arc<Outages>,
     pub producers: Producers,
     pub clients: Clients,
-    pub(crate) large_batches: Semaphore,
-    /// The free memory for responses that are prepared before their requests.
-    pub(crate) ahead_bytes: Arc<Semaphore>,
     pub(crate) metrics: Metrics,
 }
 
@@ -72,8 +63,6 @@ impl Core {
             topic_cache: TopicCache::new(topics),
             producers: Producers::new(backend.clone(), states),
             clients: Clients::default(),
-            large_batches: Semaphore::new(LARGE_BATCHES_MAX),
-            ahead_bytes: Arc::new(Semaphore::new(AHEAD_BYTES_MAX)),
             metrics: Metrics::default(),
             config,
             host,

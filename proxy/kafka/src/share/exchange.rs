@@ -16,7 +16,7 @@ use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use protocol::pop_queues::{Decision, Outcome, PopQueues};
 use protocol::reply::ReplyCode;
-use remoting::blocking::spawn_blocking;
+use remoting::budget::{self, Purpose};
 use remoting::clock;
 
 use super::brokers::{Brokers, Call, Taken, by_broker};
@@ -222,6 +222,11 @@ impl Exchange<'_> {
 
     async fn settle_and_acquire(&mut self, decided: Vec<Decided>, fetch: &Fetch) {
         let deadline = clock::instant() + fetch.wait;
+        if !Purpose::ProxyWork.has_room(INLINE_BYTES_MAX) {
+            // The fetch only waits for its turn, because a long poll must hold no memory.
+            drop(Purpose::ProxyWork.reserve_response(INLINE_BYTES_MAX).await);
+        }
+
         self.plan = Plan::new(self.context, &self.session).await;
         let mut brokers = self.plan.brokers();
         let turn = self.next_turn().checked_rem(brokers.len());
@@ -381,7 +386,11 @@ impl Exchange<'_> {
         let results = if bytes < INLINE_BYTES_MAX {
             work()
         } else {
-            spawn_blocking(work).await.unwrap_or_default()
+            // The records are locked, so they cannot be dropped and read again. Further fetches
+            // wait instead.
+            let mut charge = Purpose::ProxyWork.charge();
+            charge.set(budget::with_copy(bytes));
+            budget::decompress(work).await.unwrap_or_default()
         };
 
         let mut claimed = BTreeSet::new();

@@ -131,7 +131,7 @@ impl Batch {
         self.attributes & CONTROL != 0
     }
 
-    fn is_compressed(&self) -> bool {
+    pub fn is_compressed(&self) -> bool {
         self.attributes & CODEC_BITS != 0 && self.count > 0
     }
 

@@ -6,14 +6,18 @@ use api::{Error, Result};
 use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
 use remoting::blocking::spawn_blocking;
+use remoting::budget::{Purpose, Reservation};
 use remoting::http::{Request, StatusCode, header};
 
+/// The highest ratio that deflate can reach.
+const RATIO_MAX: usize = 1032;
+
 /// Replaces a compressed body with its content, which may have at most `bytes_max` bytes. If `bytes_max` is `None`, the
-/// route does not accept compressed bodies.
-pub(super) async fn decode(request: &mut Request, bytes_max: Option<usize>) -> Result<()> {
+/// route does not accept compressed bodies. The caller holds the reservation while it uses the content.
+pub(super) async fn decode(request: &mut Request, bytes_max: Option<usize>) -> Result<Reservation> {
     let codings = codings(request);
     if codings.is_empty() || request.body.is_empty() {
-        return Ok(());
+        return Ok(Reservation::default());
     }
     let unsupported = |advice: &str| {
         let message = format!("the request has an unsupported `Content-Encoding`; {advice}");
@@ -24,16 +28,20 @@ pub(super) async fn decode(request: &mut Request, bytes_max: Option<usize>) -> R
         "gzip" | "x-gzip" => true,
         "deflate" => false,
         // A webhook event records the header together with the original bytes, so its receiver can decode them.
-        _ if request.path.starts_with("/v1/webhooks/") => return Ok(()),
+        _ if request.path.starts_with("/v1/webhooks/") => return Ok(Reservation::default()),
         _ => return Err(unsupported("use gzip or deflate, or send the body uncompressed")),
     };
     let body = request.body.clone();
+    let mut reservation = Purpose::ProxyWork.reserve(bytes_max.min(RATIO_MAX * body.len())).await;
     let decoding = spawn_blocking(move || decompress(&body, is_gzip, bytes_max));
     let failed = |_| Error::unavailable("decompression was interrupted");
     request.body = decoding.await.map_err(failed)??;
     request.headers.remove(header::CONTENT_ENCODING);
     request.headers.insert(header::CONTENT_LENGTH, request.body.len().into());
-    Ok(())
+
+    // The events are a second copy.
+    reservation.resize(2 * request.body.len());
+    Ok(reservation)
 }
 
 /// The content codings of a request, in lower case. Some senders mistakenly name the character set in this header.

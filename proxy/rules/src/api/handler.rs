@@ -121,7 +121,7 @@ impl Rows {
     {
         let serve = move |bridge: Arc<Bridge>, call: Call| async move {
             let mut request = call.request;
-            encoding::decode(&mut request, Some(EVENTS_BYTES_MAX)).await?;
+            let _reservation = encoding::decode(&mut request, Some(EVENTS_BYTES_MAX)).await?;
             handler(bridge, request).await
         };
         let route = self.routes.add(method, path, summary, permission, serve);
@@ -132,7 +132,7 @@ impl Rows {
 async fn prepare(bridge: &Bridge, request: &mut Request) -> Result<()> {
     if is_amazon_put(request) {
         // Its permission depends on the body, so a compressed body is refused.
-        return encoding::decode(request, None).await;
+        return encoding::decode(request, None).await.map(drop);
     }
     // Behind a load balancer, the last change may have gone to another proxy.
     bridge.configuration.catch_up().await;

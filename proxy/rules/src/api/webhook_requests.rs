@@ -113,7 +113,7 @@ async fn accept(
     }
     let mut received = webhook_request(&request);
     received.peer = received.peer.filter(|_| is_peer_verified);
-    encoding::decode(&mut request, Some(BYTES_MAX)).await?;
+    let _reservation = encoding::decode(&mut request, Some(BYTES_MAX)).await?;
     if request.body != received.body {
         received.original = Some(std::mem::replace(&mut received.body, request.body.clone()));
     }

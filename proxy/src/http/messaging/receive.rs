@@ -23,7 +23,7 @@ use proxy_gateway::grpc::{check, time};
 use proxy_gateway::lite;
 use proxy_gateway::message::STORED_PROPERTIES;
 use registry::{KeyFormat, Reading, TopicFormats};
-use remoting::blocking::spawn_blocking;
+use remoting::budget::{self, Reservation};
 use remoting::clock;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -123,6 +123,13 @@ struct RecordFields {
     decoded_key: Option<Reading>,
 }
 
+/// Messages, and the memory for their response.
+#[derive(Default)]
+struct Popped {
+    messages: Vec<Message>,
+    reservation: Reservation,
+}
+
 pub(super) async fn receive(
     proxy: Arc<Proxy>,
     new_groups: Arc<NewGroups>,
@@ -136,9 +143,10 @@ pub(super) async fn receive(
     }
     let (request, wait) = call.query.to_grpc(&proxy, group)?;
     let bridge = (call.query.decode == Some(true)).then(|| bridge(&proxy)).transpose()?;
-    let messages = poll(&proxy, &new_groups, &call, request, wait)
-        .await
-        .map_err(|it| error(it, topic, group))?;
+    let Popped { messages, reservation: _reservation } =
+        poll(&proxy, &new_groups, &call, request, wait)
+            .await
+            .map_err(|it| error(it, topic, group))?;
     let is_compressed = |it: &Message| {
         it.system_properties.as_ref().is_some_and(|it| it.body_encoding() == Encoding::Gzip)
     };
@@ -160,7 +168,7 @@ pub(super) async fn receive(
             .collect()
     };
     let messages = if is_slow {
-        let converted = spawn_blocking(convert).await;
+        let converted = budget::decompress(convert).await;
         converted.map_err(|error| Error::unavailable(error.to_string()))?
     } else {
         convert()
@@ -220,7 +228,7 @@ async fn poll(
     call: &Call<ReceiveQuery>,
     request: ReceiveMessageRequest,
     wait: Duration,
-) -> Result<Vec<Message>, Failure> {
+) -> Result<Popped, Failure> {
     let until = clock::instant() + wait;
     let topic = resource(&call.query.topic);
     let group = check::group(request.group.as_ref())?;
@@ -245,8 +253,8 @@ async fn poll(
         for holder in &brokers {
             let wait = share.min(until.saturating_duration_since(clock::instant()));
             match pop(proxy, call, request.clone(), &holder.broker, wait).await {
-                Ok(messages) if messages.is_empty() => {}
-                Ok(messages) => return Ok(messages),
+                Ok(popped) if popped.messages.is_empty() => {}
+                Ok(popped) => return Ok(popped),
                 Err(failure) => failures.push(failure),
             }
         }
@@ -254,7 +262,7 @@ async fn poll(
             return Err(failures.swap_remove(0));
         }
         if clock::instant() >= until || proxy.gateway.ending.is_cancelled() {
-            return Ok(Vec::new());
+            return Ok(Popped::default());
         }
         tokio::time::sleep(PAUSE).await;
         if count > 1 {
@@ -269,22 +277,25 @@ async fn pop(
     mut request: ReceiveMessageRequest,
     broker: &str,
     wait: Duration,
-) -> Result<Vec<Message>, Failure> {
+) -> Result<Popped, Failure> {
     let broker = Broker { name: broker.to_owned(), ..Broker::default() };
     request.message_queue.get_or_insert_default().broker = Some(broker);
     request.long_polling_timeout = Some(time::duration(wait.as_millis() as i64));
     let mut context = context(&call.request, Some(wait + GRACE));
     context.copies = call.caller.copy_check(&call.query.topic);
     context.wants_stored_properties = true;
+    let mut answers = receive_message(&proxy.gateway, &context, request).await;
+    let reservation = std::mem::take(&mut answers.reservation);
+
     let mut messages = Vec::new();
-    for answer in receive_message(&proxy.gateway, &context, request).await {
+    for answer in answers {
         match answer.content {
             Some(Content::Status(it)) if it.code() != Code::MessageNotFound => checked(Some(it))?,
             Some(Content::Message(message)) => messages.push(message),
             _ => {}
         }
     }
-    Ok(messages)
+    Ok(Popped { messages, reservation })
 }
 
 impl ReceivedMessage {

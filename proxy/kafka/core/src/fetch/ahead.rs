@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use auth::Action;
+use remoting::budget::Purpose;
 use remoting::clock;
 use tokio::sync::oneshot;
 
@@ -71,15 +72,17 @@ fn foresee(request: &Fetch, version: i16, parts: &[Part]) -> Option<Forecast> {
 fn prepare(context: &Arc<Context>, forecast: &Forecast) -> Option<Preparation> {
     let Forecast { bytes_max, ref places, .. } = *forecast;
     let sum = places.iter().fold(0, |sum, (_, at)| at.bytes_max.saturating_add(sum));
-    let memory = context.server.ahead_bytes.clone();
-    let permit = memory.try_acquire_many_owned(sum.min(bytes_max)).ok()?;
+    if Purpose::ProxyWork.has_waiters() {
+        return None;
+    }
+    let reservation = Purpose::ReadAhead.try_reserve(sum.min(bytes_max) as usize)?;
 
     let topics = places.iter().map(|(name, at)| (name.clone(), vec![*at])).collect();
     let mut request = Fetch { wait_ms: 0, bytes_min: 1, bytes_max, session: 0, topics };
     let context = context.clone();
     let (claim, claimed) = oneshot::channel();
     let task = tokio::spawn(async move {
-        let _permit = permit;
+        let _reservation = reservation;
         let parts = answer(&context, &mut request).await;
         tokio::time::timeout(VALID_FOR, claimed).await.ok()?.ok()?;
         Some(parts)

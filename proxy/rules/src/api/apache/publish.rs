@@ -75,7 +75,7 @@ pub(in crate::api) async fn serve_source(
         let token = request.query("token").unwrap_or_default().to_owned();
         let source = sources::with_token(&bridge, &token).await?;
         http_source::check_sender(&source, &request, is_peer_verified)?;
-        encoding::decode(&mut request, Some(EVENTS_BYTES_MAX)).await?;
+        let _reservation = encoding::decode(&mut request, Some(EVENTS_BYTES_MAX)).await?;
         let event = http_source::event(&source, &token, request, bridge.buses.message_id())?;
         Ok::<_, Failure>(store(&bridge, &source.bus, vec![Ok(event)]).await)
     };
