@@ -112,13 +112,17 @@ pub fn group_page(context: &Context<'_>) -> Outcome {
 }
 
 /// The figures of all groups, without their queues. This reads the disk.
-pub fn groups(broker: &Broker, now_ms: i64) -> Vec<GroupFigures> {
+///
+/// Together they would be larger than the groups themselves, so they are made one at a time.
+pub fn groups(broker: &Broker, now_ms: i64) -> impl Iterator<Item = GroupFigures> {
     let budget = Budget::start();
-    let selection = Selection { topic: None, with_queues: false, now_ms, budget: &budget };
     let names = broker.state.groups.names.page(Start::Name(""), usize::MAX);
     let is_gone = |name: &Arc<str>| names.binary_search(name).is_err();
     broker_state::figures::prune(&mut broker.figures.progress.lock(), in_page("", None), is_gone);
-    names.iter().filter_map(|name| groups::figures(broker, name, &selection)).collect()
+    names.into_iter().filter_map(move |name| {
+        let selection = Selection { topic: None, with_queues: false, now_ms, budget: &budget };
+        groups::figures(broker, &name, &selection)
+    })
 }
 
 fn empty_page<T: Default>(broker: &Broker) -> FiguresPage<T> {

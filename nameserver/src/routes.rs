@@ -46,6 +46,8 @@ pub struct Table {
     groups: BTreeMap<Arc<str>, Group>,
     clusters: BTreeMap<String, BTreeSet<Arc<str>>>,
     topics: HashMap<Arc<str>, Arc<Topic>>,
+    /// The queues of the newest topic. The next one shares them if it has the same, as retry topics do.
+    newest: Arc<Topic>,
     /// The keys of `topics` in order, for listings in pages.
     names: BTreeSet<Arc<str>>,
     /// The topics of each group, so that a leaving group costs no look at those of others.
@@ -235,7 +237,10 @@ impl Table {
             None => {
                 let topic: Arc<str> = topic.into();
                 let groups = BTreeMap::from([(name.clone(), queues)]);
-                self.topics.insert(topic.clone(), Arc::new(groups));
+                if *self.newest != groups {
+                    self.newest = Arc::new(groups);
+                }
+                self.topics.insert(topic.clone(), self.newest.clone());
                 self.names.insert(topic.clone());
                 topic
             }

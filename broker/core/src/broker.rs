@@ -43,6 +43,7 @@ use tokio::sync::{Semaphore, watch};
 use tracing::{debug, info};
 
 use crate::access::connections::Connections;
+use crate::capacity;
 use crate::commit::flush_waiters::FlushWaiters;
 use crate::consume::cold::meters::Meters;
 use crate::consume::long_polling::WaitingPulls;
@@ -353,6 +354,9 @@ impl Broker {
         if self.state.groups.len() >= GROUPS_MAX {
             let remark = format!("the broker has reached its limit of {GROUPS_MAX} groups");
             return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+        }
+        if !protocol::internal::is_group(group) {
+            capacity::check(&self.state, 1, 0)?;
         }
         let config = SubscriptionGroupConfig { group_name: group.to_owned(), ..Default::default() };
         let retry_topic = self.retry_topic_of(&config);

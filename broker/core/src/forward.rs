@@ -56,7 +56,7 @@ pub fn to_master(
     let broker = broker.clone();
     let request = request.clone().into_owned();
     let unserved = carry_over.unserved.clone();
-    out.later(async move {
+    out.forward(request.body.len(), async move {
         let in_flight = broker.forwarding.begin();
         let role_ends = async {
             broker.shutdown.cancelled().await;

@@ -7,6 +7,7 @@ extern crate self as broker_core;
 pub mod access;
 pub mod answer;
 pub mod broker;
+pub mod capacity;
 pub mod commit;
 pub mod compaction;
 pub mod consume;

@@ -53,7 +53,7 @@ pub fn consumers(context: &Context<'_>) -> Outcome {
         consume_from_where: known.consume_from_where,
         consume_type: known.consume_type,
         message_model: known.message_model,
-        subscription_table: known.subscriptions,
+        subscription_table: known.subscriptions.into_iter().collect(),
     });
     let reported = context.broker.grpc_consumers.of_group(&group);
     let Some(all) = ConsumerConnection::merge(direct.into_iter().chain(reported)) else {

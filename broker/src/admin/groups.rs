@@ -6,6 +6,7 @@ use auth::{Action, Kind, Named};
 use broker_core::access::permit::also_allows;
 use broker_core::answer::{Context, Outcome, body, done};
 use broker_core::broker::Broker;
+use broker_core::capacity;
 use broker_core::lite::Rules;
 use broker_state::error::{failed, invalid};
 use broker_state::events::Event;
@@ -19,6 +20,7 @@ use protocol::body::{
 use protocol::header::group::{
     DeleteSubscriptionGroup, GetSubscriptionGroupConfig, UpdateGroupForbidden,
 };
+use protocol::internal;
 use protocol::kafka::FOR_KAFKA_CLIENT;
 use protocol::name;
 use protocol::reply::{Refusal, ReplyCode};
@@ -60,6 +62,7 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
     let mut named = BTreeSet::new();
     let mut events = Vec::new();
     let mut new = 0;
+    let mut new_of_users = 0;
     for wanted in wanted {
         let group = wanted.group_name.clone();
         name::check_group(&group).map_err(invalid)?;
@@ -88,12 +91,14 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
             )));
         }
         new += usize::from(known.is_none());
+        new_of_users += usize::from(known.is_none() && !internal::is_group(&config.group_name));
         if expires || known.is_none_or(|known| *known != config) {
             events.extend(broker.retry_topic_of(&config));
             events.push(Event::Group(config));
             events.extend(mark);
         }
     }
+    capacity::check(&broker.state, new_of_users, 0)?;
     if broker.state.groups.len() + new > GROUPS_MAX {
         let remark = format!("a broker can have at most {GROUPS_MAX} groups; delete some first");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::answer::{Context, Outcome, body, done, reply};
 use broker_core::broker::Broker;
+use broker_core::capacity;
 use broker_core::consume::readable::Readable;
 use broker_core::lite::expiry;
 use broker_core::transaction::check::open_in;
@@ -107,6 +108,7 @@ pub(super) fn changes(
     let mut named = BTreeSet::new();
     let mut events = Vec::new();
     let mut new = 0;
+    let mut new_of_users = 0;
     for wanted in wanted {
         let topic = wanted.topic_name.clone();
         topics::check_config(&wanted).map_err(invalid)?;
@@ -131,10 +133,12 @@ pub(super) fn changes(
             )));
         }
         new += usize::from(known.is_none());
+        new_of_users += usize::from(known.is_none() && capacity::counts(&config.topic_name));
         if known.is_none_or(|known| known.config != config) {
             events.push(Event::Topic(config));
         }
     }
+    capacity::check(&broker.state, 0, new_of_users)?;
     if broker.state.topics.len() + new > TOPICS_MAX {
         let remark = format!("a broker can have at most {TOPICS_MAX} topics; delete some first");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));

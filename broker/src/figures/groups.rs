@@ -152,7 +152,7 @@ pub(super) fn members(broker: &Broker, group: &str) -> Members {
         all.is_remoting = !direct.subscriptions.is_empty();
         ids.extend(direct.client_ids());
         all.is_rocketmq = !direct.members.is_empty();
-        all.subscriptions = direct.subscriptions;
+        all.subscriptions = direct.subscriptions.into_iter().collect();
     }
     for report in broker.grpc_consumers.of_group(group) {
         all.has_owners |= report.has_partition_owners();

@@ -32,7 +32,7 @@ pub fn list(context: &Context<'_>) -> Outcome {
         released_timers: released_timers(broker),
         ..Dependents::default()
     };
-    let mut groups = figures::groups(broker, now_ms);
+    let mut groups = Vec::from_iter(figures::groups(broker, now_ms));
     groups.retain(|group| !name::is_system_group(&group.name));
     all.unread = groups.iter().flat_map(|group| unread(broker, group)).collect();
     let subscriptions = groups.iter().flat_map(|group| &group.subscriptions);

@@ -23,6 +23,8 @@ pub const CLIENT_ID_BYTES_MAX: usize = 1024;
 /// Bytes of a producer group, and of each name in a lock.
 pub const NAME_BYTES_MAX: usize = 255;
 
+use crate::small_map::SmallMap;
+
 /// One client of a group.
 #[derive(Debug, Clone)]
 pub struct Member {
@@ -47,11 +49,11 @@ pub struct ConsumerGroup {
     pub consume_type: ConsumeType,
     pub message_model: MessageModel,
     pub consume_from_where: ConsumeFromWhere,
-    pub subscriptions: BTreeMap<String, SubscriptionData>,
+    pub subscriptions: SmallMap<String, SubscriptionData>,
     /// The digest of `subscriptions`, to compare with that of a member.
     digest: u32,
     /// By the id of the member's connection.
-    pub members: BTreeMap<u64, Member>,
+    pub members: SmallMap<u64, Member>,
 }
 
 /// Everyone who is connected.
@@ -135,9 +137,9 @@ impl ConsumerGroup {
             consume_type: data.consume_type,
             message_model: data.message_model,
             consume_from_where: data.consume_from_where,
-            subscriptions: BTreeMap::new(),
+            subscriptions: SmallMap::default(),
             digest: 0,
-            members: BTreeMap::new(),
+            members: SmallMap::default(),
         }
     }
 

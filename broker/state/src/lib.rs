@@ -31,6 +31,7 @@ pub mod repeats;
 pub mod request_modes;
 pub mod scaling;
 pub mod segments;
+pub mod small_map;
 pub mod stats;
 pub mod subscriptions;
 pub mod topics;
@@ -184,7 +185,7 @@ impl State {
             stats: self.stats.clone(),
             topics: self.topics.clone(),
             offsets: self.offsets.clone(),
-            others: self.events_of_small_tables(),
+            others: self.events_of_small_tables().collect(),
             reading: std::mem::take(&mut self.reading.lock()),
         }
     }
@@ -591,11 +592,16 @@ impl State {
                 Some(Event::Offset { group, topic, queue_id, offset })
             })
         });
-        topics.chain(mapped).chain(self.events_of_small_tables()).chain(offsets).collect()
+
+        // Growing the vector would copy it. Most groups have an offset or several.
+        let all = topics.chain(mapped).chain(self.events_of_small_tables()).chain(offsets);
+        let mut events = Vec::with_capacity(2 * all.size_hint().0);
+        events.extend(all);
+        events
     }
 
     /// All but topics and offsets.
-    fn events_of_small_tables(&self) -> Vec<Event> {
+    fn events_of_small_tables(&self) -> impl Iterator<Item = Event> {
         let groups =
             self.groups.all().into_iter().map(|group| Event::Group(group.as_ref().clone()));
         let forbidden = self.groups.all_forbidden().into_iter().flat_map(|(group, topics)| {
@@ -624,7 +630,6 @@ impl State {
             .chain(self.floors.events())
             .chain(self.readers.events())
             .chain(purges::events(&self.store))
-            .collect()
     }
 }
 

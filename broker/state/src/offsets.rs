@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::deliveries::Deliveries;
 use crate::events::Event;
+use crate::small_map::SmallMap;
 
 /// Offsets of all groups.
 #[derive(Debug, Default)]
@@ -17,7 +18,7 @@ pub struct Offsets {
 }
 
 /// By group, topic and queue.
-type ByQueue<T> = HashMap<String, HashMap<String, BTreeMap<i32, T>>>;
+type ByQueue<T> = HashMap<String, HashMap<String, SmallMap<i32, T>>>;
 /// The groups of each topic.
 type ByTopic = HashMap<String, HashSet<String>>;
 
@@ -91,7 +92,7 @@ impl Table {
         let queues = queues_mut(&mut self.committed, &mut self.by_topic, group, topic);
         self.generation += u64::from(queues.get(&queue_id).is_none_or(|it| it.offset != offset));
         let new = Committed { offset: 0, advanced_ms: 0, moved_ms: 0 };
-        let committed = queues.entry(queue_id).or_insert(new);
+        let committed = queues.get_or_insert_with(queue_id, || new);
         if offset > committed.offset {
             committed.advanced_ms = self.now_ms;
         }
@@ -112,7 +113,8 @@ impl Table {
 
     #[inline]
     fn given_mut(&mut self, group: &str, topic: &str, queue_id: i32) -> &mut (Answers, Deliveries) {
-        queues_mut(&mut self.given, &mut self.by_topic, group, topic).entry(queue_id).or_default()
+        let queues = queues_mut(&mut self.given, &mut self.by_topic, group, topic);
+        queues.get_or_insert_with(queue_id, Default::default)
     }
 
     /// The topics in which a group has any entry.
@@ -135,7 +137,7 @@ impl Table {
     }
 }
 
-fn offsets(queues: &BTreeMap<i32, Committed>) -> BTreeMap<i32, i64> {
+fn offsets(queues: &SmallMap<i32, Committed>) -> BTreeMap<i32, i64> {
     queues.iter().map(|(queue_id, committed)| (*queue_id, committed.offset)).collect()
 }
 
@@ -152,11 +154,11 @@ fn queues_mut<'t, T>(
     by_topic: &mut ByTopic,
     group: &str,
     topic: &str,
-) -> &'t mut BTreeMap<i32, T> {
+) -> &'t mut SmallMap<i32, T> {
     let topics = entry(table, group);
     if !topics.contains_key(topic) {
         entry(by_topic, topic).insert(group.to_owned());
-        topics.insert(topic.to_owned(), BTreeMap::new());
+        topics.insert(topic.to_owned(), SmallMap::default());
     }
     topics.get_mut(topic).expect("it was inserted if it was missing")
 }
@@ -247,7 +249,7 @@ impl Offsets {
         let mut all = BTreeMap::new();
         for group in self.groups() {
             if let Some(topics) = self.table.lock().committed.get(&group) {
-                let queues = |(topic, queues): (&String, &BTreeMap<i32, Committed>)| {
+                let queues = |(topic, queues): (&String, &SmallMap<i32, Committed>)| {
                     (format!("{topic}@{group}"), offsets(queues))
                 };
                 all.extend(topics.iter().map(queues));
@@ -466,7 +468,9 @@ impl Offsets {
         let mut all = BTreeMap::new();
         for (group, topics) in &self.table.lock().pulled {
             let queues = topics.iter();
-            all.extend(queues.map(|(topic, queues)| (format!("{topic}@{group}"), queues.clone())));
+            all.extend(queues.map(|(topic, queues)| {
+                (format!("{topic}@{group}"), BTreeMap::from_iter(queues.clone()))
+            }));
         }
         all
     }

@@ -147,7 +147,7 @@ pub(crate) async fn run<S: Session, T: AsyncRead + AsyncWrite + Unpin>(
         later: FuturesUnordered::new(),
         held: RequestBytes::default(),
         input,
-        intake: Intake::new(),
+        intake: Intake::new(peer.input.get().copied()),
         written: 0,
         searched_to: 0,
         has_more_frames: false,

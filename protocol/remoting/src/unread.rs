@@ -4,7 +4,7 @@
 //! apply, whatever the protocol is:
 //!
 //! - A connection at [`CONNECTION_BYTES_MAX`] gets no more messages until it has read some.
-//! - At the limit of the process, large responses wait for a [`Promise`] of room, and connections that have stopped
+//! - Near the limit of the process, large responses wait for a [`Promise`] of room, and connections that have stopped
 //!   reading are closed to make it. If the limit is exceeded anyway, connections are closed until the rest fits.
 //!
 //! The wait is bounded, so clients that read slowly or not at all cannot block the others.
@@ -267,7 +267,13 @@ impl Budget {
 
     fn fits(&self, bytes: usize) -> bool {
         let used = self.bytes.load(Ordering::Relaxed) + self.promised.load(Ordering::Relaxed);
-        used + bytes <= self.bytes_max.load(Ordering::Relaxed)
+        used + bytes <= self.admitted_bytes_max()
+    }
+
+    /// Responses begin to wait before the limit. The rest is for those that cannot wait or that are larger than
+    /// expected, which would otherwise close the connections of reading clients.
+    fn admitted_bytes_max(&self) -> usize {
+        self.bytes_max.load(Ordering::Relaxed) / 4 * 3
     }
 
     /// Evicts connections until the others fit.
@@ -279,7 +285,7 @@ impl Budget {
     /// Evicts connections that have stopped reading, until a response of `bytes` fits.
     fn evict_stalled(&self, bytes: usize) {
         let needed = bytes + self.promised.load(Ordering::Relaxed);
-        self.evict(self.bytes_max.load(Ordering::Relaxed).saturating_sub(needed), STALLED_SECONDS);
+        self.evict(self.admitted_bytes_max().saturating_sub(needed), STALLED_SECONDS);
     }
 
     /// Connections that are already closing do not count.

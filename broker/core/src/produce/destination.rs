@@ -25,6 +25,7 @@ use remoting::clock;
 
 use super::properties::{SendProperties, without_broker_only};
 use crate::broker::Broker;
+use crate::capacity;
 use crate::delay::wait_until;
 use crate::transaction;
 
@@ -248,7 +249,10 @@ pub(super) fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic
     };
 
     match template_topic(broker, send, sys_flag) {
-        Some(config) => broker.create_topic(config),
+        Some(config) => {
+            capacity::check(&broker.state, 0, usize::from(capacity::counts(send.topic)))?;
+            broker.create_topic(config)
+        }
         None if retry => broker.topic_or_create(send.topic, 1, sys_flag),
         None => Err(topic_missing(send.topic)),
     }

@@ -32,8 +32,12 @@ enum Frame {
 }
 
 impl Intake {
-    pub(super) fn new() -> Self {
-        Self { frame: Frame::None, buffers: None, forwarded: Purpose::ProxyRequests.charge() }
+    pub(super) fn new(input: Option<Input>) -> Self {
+        let purpose = match input {
+            Some(Input::Requests(purpose)) => purpose,
+            _ => Purpose::ProxyRequests,
+        };
+        Self { frame: Frame::None, buffers: None, forwarded: purpose.charge() }
     }
 
     /// Reserves the memory for a frame, or begins to wait for it.
