@@ -232,7 +232,7 @@ pub const TABLE: &[Request] = &[
         .writes()
         .after(layout::precheck_list)
         .names(Body(resources::topics)),
-    topic(DELETE, Code::DeleteTopicInBroker, Announced(topics::delete))
+    topic(DELETE, Code::DeleteTopicInBroker, BlockingAnnounced(topics::delete))
         .writes()
         .all_members()
         .after(layout::precheck_deletion),

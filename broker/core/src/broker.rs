@@ -49,6 +49,7 @@ use crate::consume::cold::meters::Meters;
 use crate::consume::long_polling::WaitingPulls;
 use crate::delay::Timers;
 use crate::deleted_unread::counts::Counts;
+use crate::deletions::Deletions;
 use crate::discovery::memory::Discovery;
 use crate::forward::in_flight::InFlight;
 use crate::group_usage;
@@ -108,6 +109,7 @@ pub struct Broker {
     pub deleted_unread: Mutex<Counts>,
     pub figures: Memory,
     pub timers: Timers,
+    pub deletions: Deletions,
     /// The master's side of replication, unless this broker follows another one.
     pub leader: OnceLock<Arc<Leader>>,
     /// This broker is a copy of its master: it serves what only reads.
@@ -160,6 +162,8 @@ impl Broker {
             .map_or_else(|| Arc::new(Stats::new(&config.cluster)), |it| it.stats.clone());
         let (state, replaced) = State::open(&store, &stats, &config, store_host, follower_tables)?;
         let timers = Timers::open(&store, &config, &state.timers.lock())?;
+        let deletions =
+            if config.follows { Deletions::default() } else { Deletions::load(&store)? };
         let broker = Self {
             transactions: Transactions::new(&store),
             store,
@@ -186,6 +190,7 @@ impl Broker {
             deleted_unread: Mutex::default(),
             figures: Memory::default(),
             timers,
+            deletions,
             leader: OnceLock::new(),
             follows: config.follows,
             from_master: Mutex::default(),
@@ -395,6 +400,16 @@ impl Broker {
         self.record(&[Event::Topic(config)])?;
         info!(topic, "topic created");
         self.topic(&topic)
+    }
+
+    /// Deletes the messages of a topic, and cancels those that wait for it. If there can be delayed
+    /// ones, the caller holds `timers.pending`, which is taken before `deciding`.
+    pub fn delete_messages(&self, topic: &str) -> Result<(), Refusal> {
+        let _no_commits = self.transactions.ledger.lock();
+        let deletion = self.store.delete_topic(topic, clock::now_ms()).map_err(unwritten)?;
+        self.deletions.add(&self.store, topic, deletion.start);
+        self.timers.arrived();
+        Ok(())
     }
 
     /// A topic that is made with so many queues when a consumer or a retry needs it.

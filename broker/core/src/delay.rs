@@ -9,10 +9,12 @@ mod due;
 pub mod recall;
 pub mod save_index;
 
+use std::collections::HashSet;
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use broker_state::config::Config;
+use broker_state::topics::Topics;
 use parking_lot::Mutex;
 use protocol::body::scaling::RELEASED_TIMERS_TOPIC;
 use protocol::name;
@@ -59,6 +61,10 @@ pub struct Pending {
     /// entries.
     unsaved: bool,
     recalled: Recalled,
+    /// The index has no messages that a deletion up to this log position has cancelled.
+    swept: u64,
+    /// The index is not searched for such messages before this running time.
+    sweeps_from: Duration,
     /// The time of the last step. Messages that were due by then count as delivered.
     pub now_ms: i64,
     /// True until the first step has checked whether the clock was ahead before this process
@@ -101,6 +107,8 @@ impl Timers {
                 rolled: min,
                 unsaved: false,
                 recalled: Recalled::default(),
+                swept: 0,
+                sweeps_from: Duration::ZERO,
                 now_ms: i64::MIN,
                 clock_unsure: true,
                 levels: (1..=config.delay_levels_ms.len() as i32).collect(),
@@ -193,6 +201,13 @@ fn first_released(store: &Store) -> io::Result<Option<u64>> {
     Ok(Some(store.position_from(queue, first)?.unwrap_or(0)))
 }
 
+/// The hashes that the retries of consumer groups have in the index.
+pub fn retry_hashes(topics: &Topics) -> HashSet<u32> {
+    let all = topics.all();
+    let retry_topics = all.iter().filter(|topic| name::retry_group(&topic.name).is_some());
+    retry_topics.map(|topic| timer::topic_hash(&topic.name)).collect()
+}
+
 /// Builds the index entry for a record of the timer queue. Returns `None` if the record has no due
 /// time.
 pub fn entry(record: &Record<'_>, position: u64, size: u32) -> Option<Entry> {
@@ -283,6 +298,49 @@ mod tests {
             pending.follow(&broker).unwrap();
             assert_eq!(pending.index.take(i64::MAX, &progress).unwrap().unwrap().due_ms, FAR_MS);
             assert_eq!(pending.index.take(i64::MAX, &progress).unwrap(), None);
+        }
+    }
+
+    /// The names `plumless` and `buckeroo` have the same hash.
+    #[test]
+    fn a_deletion_cancels_the_messages_of_its_topic_and_frees_their_log_files() {
+        // The index is in memory or on disk, and a restart follows the deletion or not.
+        for (is_saved, restarts) in [(false, false), (true, false), (false, true), (true, true)] {
+            let dir = tempfile::tempdir().unwrap();
+            let mut broker = blank(dir.path());
+            let topics = ["plumless", "buckeroo", "%RETRY%g"];
+            broker.record(&topics.map(|topic| Event::Topic(plain(topic, 1, 6)))).unwrap();
+            let wait_for = |broker: &Broker, topic: &str, origin: &str| {
+                let properties = format!(
+                    "TIMER_OUT_MS\u{1}{FAR_MS}\u{2}REAL_TOPIC\u{1}{topic}\u{2}RETRY_TOPIC\u{1}{origin}\u{2}"
+                );
+                put(broker, name::TIMER_TOPIC, &properties);
+            };
+            for (topic, origin) in [(0, 0), (1, 0), (2, 0), (2, 1)] {
+                wait_for(&broker, topics[topic], topics[origin]);
+            }
+            deliver::step(&broker).unwrap();
+            if is_saved {
+                broker.timers.close(&broker.store, &broker.state.timers).unwrap();
+            }
+
+            broker.delete_messages("plumless").unwrap();
+            wait_for(&broker, "plumless", "");
+            if restarts {
+                broker.store.close().unwrap();
+                drop(broker);
+                broker = blank(dir.path());
+            }
+            deliver::step(&broker).unwrap();
+            assert_eq!(broker.timers.count(&broker.state.timers), 3);
+
+            (0..4).for_each(|_| put_body(&broker, "filler", "", &vec![0; 600_000]));
+            delete_expired(&broker);
+            assert!(broker.store.min_position() > 0);
+            let mut pending = broker.timers.pending.lock();
+            while pending.deliver(&broker, i64::MAX, deliver::Outcome::Deliver).unwrap() {}
+            let count = |topic| broker.store.max_offset(broker.queue(topic, 0).unwrap());
+            assert_eq!(topics.map(count), [1; 3], "{is_saved} {restarts}");
         }
     }
 

@@ -13,6 +13,7 @@ pub mod compaction;
 pub mod consume;
 pub mod delay;
 pub mod deleted_unread;
+pub mod deletions;
 pub mod discovery;
 pub mod forward;
 pub mod group_usage;

@@ -125,6 +125,12 @@ fn end_once(broker: &Broker, half: &Record<'_>, end: End) -> Result<(), Refusal>
     }
     let first = first_offset(half);
     let mut ledger = broker.transactions.ledger.lock();
+    // The next step of `check` writes the end of such a transaction.
+    if broker.deletions.cancels(half) {
+        let remark = "the transaction was rolled back, because its topic was deleted";
+        let refusal = Refusal::new(ReplyCode::TopicNotExist, remark);
+        return if end == End::Committed { Err(refusal) } else { Ok(()) };
+    }
     match ledger.state(first, half.queue_offset) {
         State::Waiting { offset } => {
             push_end(broker, &mut batch, offset)?;

@@ -1,7 +1,7 @@
 //! Admin requests that delete expired log files and unused topics.
 
 use broker_core::answer::{Context, Outcome, done};
-use broker_state::error::{failed, unwritten};
+use broker_state::error::failed;
 use broker_state::topics;
 use remoting::clock;
 use store::Cleaning;
@@ -30,6 +30,7 @@ pub fn expired_queues(_: &Context<'_>) -> Outcome {
 /// Code 316: messages of topics that are not there any more.
 pub fn unused_topics(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
+    let _no_deliveries = broker.timers.pending.lock();
     let _deciding = broker.deciding.lock();
     let config = broker.config.load();
     for topic in broker.store.topics() {
@@ -39,7 +40,7 @@ pub fn unused_topics(context: &Context<'_>) -> Outcome {
         {
             continue;
         }
-        broker.store.delete_topic(&topic, clock::now_ms()).map_err(unwritten)?;
+        broker.delete_messages(&topic)?;
         info!(topic = &*topic, "deleted the messages of a topic that no longer exists");
     }
     Ok(done())

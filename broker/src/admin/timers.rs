@@ -5,7 +5,8 @@ use std::collections::{BTreeSet, HashSet};
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
 use broker_core::delay::recall::{Recalled, SEND_NUMBER, Sent};
-use broker_core::delay::{entry, wait_until};
+use broker_core::delay::{entry, retry_hashes, wait_until};
+use broker_core::deletions::retried_topic;
 use broker_state::error::{invalid, not_pushed, unreadable};
 use protocol::body::{DelayOffsetFile, Timer, TimerList};
 use protocol::frame::Command;
@@ -169,7 +170,9 @@ fn waiting(
         let Ok((record, _)) = Record::decode(bytes) else { continue };
         let position = record.physical_offset.cast_unsigned();
         let Some(entry) = entry(&record, position, bytes.len() as u32) else { continue };
-        if properties::get_str(record.properties, property::REAL_TOPIC) != Some(topic) {
+        let is_of_topic =
+            properties::get_str(record.properties, property::REAL_TOPIC) == Some(topic);
+        if !is_of_topic || broker.deletions.cancels(&record) {
             continue;
         }
 
@@ -275,7 +278,7 @@ fn each_message(
         let bytes = broker.store.message_at(entry.position(), Access::Blocking);
         let Some(bytes) = bytes.map_err(unreadable)? else { continue };
         let Ok((record, _)) = Record::decode(&bytes) else { continue };
-        if recalled.lets_pass(entry.due_ms, &record) {
+        if !broker.deletions.cancels(&record) && recalled.lets_pass(entry.due_ms, &record) {
             visit(entry, &record);
         }
     }
@@ -338,6 +341,27 @@ pub(super) fn each_pending(
         next = last.and_then(|entry| Entry::behind(&entry.to_string()));
     }
     Ok(())
+}
+
+/// Counts the pending retries that groups have of a topic's messages, among the first entries of the index.
+pub(super) fn retries_of(broker: &Broker, topic: &str) -> Result<u64, Refusal> {
+    let hashes = retry_hashes(&broker.state.topics);
+    let mut found = Vec::new();
+    let mut scanned = 0;
+    let see = |entry: Entry| {
+        found.extend(hashes.contains(&entry.topic).then_some(entry));
+        scanned += 1;
+        scanned < SCANNED_MAX
+    };
+    let progress = broker.state.timers.lock().clone();
+    let start = Entry::first_at(i64::MIN);
+    broker.timers.pending.lock().index.each(start, &progress, see).map_err(unreadable)?;
+
+    let mut count = 0;
+    each_message(broker, &found, |_, record| {
+        count += u64::from(retried_topic(record) == Some(topic));
+    })?;
+    Ok(count)
 }
 
 /// Reads a page of the index. Also returns the last entry that was read, unless the list is complete.

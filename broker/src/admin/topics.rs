@@ -8,7 +8,7 @@ use broker_core::capacity;
 use broker_core::consume::readable::Readable;
 use broker_core::lite::expiry;
 use broker_core::transaction::check::open_in;
-use broker_state::error::{failed, invalid, unreadable, unwritten};
+use broker_state::error::{failed, invalid, unreadable};
 use broker_state::events::Event;
 use broker_state::topics::{self, TOPICS_MAX};
 use protocol::body::{
@@ -27,7 +27,7 @@ use remoting::clock;
 use tracing::{info, warn};
 
 use super::once::delete_once;
-use super::{hidden, to_delete, unused, views};
+use super::{hidden, timers, to_delete, unused, views};
 
 /// Code 17.
 pub fn update(context: &Context<'_>) -> Outcome {
@@ -168,7 +168,7 @@ fn check_served(broker: &Broker, config: &TopicConfig) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Code 215: the topic, its messages, what groups had read of it, and its retry topics of pops.
+/// Code 215: the topic, its stored and waiting messages, what groups had read of it, and its retry topics of pops.
 pub fn delete(context: &Context<'_>) -> Outcome {
     let topic = context.header::<DeleteTopic>()?.topic;
     check_deletion(context.broker, &topic)?;
@@ -199,6 +199,7 @@ fn check_deletion(broker: &Broker, topic: &str) -> Result<(), Refusal> {
 }
 
 fn delete_one(context: &Context<'_>, topic: &str) -> Outcome {
+    let _no_deliveries = context.broker.timers.pending.lock();
     let _deciding = context.broker.deciding.lock();
     let delete = || delete_with_retries(context.broker, topic);
     delete_once(context, RequestCode::DeleteTopicInBroker, topic, delete)
@@ -225,9 +226,7 @@ pub(crate) fn delete_with_retries(broker: &Broker, topic: &str) -> Outcome {
     for topic in gone {
         // First nobody can send to it any more, then the messages go.
         broker.record(&[Event::TopicDeleted(topic.clone())])?;
-        if let Err(error) = broker.store.delete_topic(&topic, clock::now_ms()) {
-            return Err(unwritten(error));
-        }
+        broker.delete_messages(&topic)?;
         // Waiting pulls are answered that the topic is gone.
         broker.waiting_pulls.arrived(broker.store.queues_of(&topic).into_iter().map(|it| it.1));
         info!(topic, "topic deleted");
@@ -274,5 +273,10 @@ pub fn stats(context: &Context<'_>) -> Outcome {
     table.topic_put_tps = rates.stats_minute.map_or(0.0, |minute| minute.tps);
     let open = (count_transactions == Some(true)).then(|| open_in(broker, &topic));
     let open_transactions = open.transpose().map_err(unreadable)?;
-    reply(Command::reply(&CountTransactionsReply { open_transactions }), &table)
+    let mut head = Command::reply(&CountTransactionsReply { open_transactions });
+    if open_transactions.is_some() {
+        let retries = timers::retries_of(broker, &topic)?;
+        head.fields = head.fields.with("pendingRetries", retries.to_string());
+    }
+    reply(head, &table)
 }

@@ -80,7 +80,8 @@ fn with_half<T>(
     let Some(half) = broker.transactions.ledger.lock().get(first) else { return Ok(None) };
     let bytes = broker.store.known_message_at(half.position).map_err(unreadable)?;
     let record = bytes.as_deref().and_then(|bytes| Record::decode(bytes).ok());
-    let record = record.filter(|(it, _)| it.queue_offset == half.offset);
+    let record =
+        record.filter(|(it, _)| it.queue_offset == half.offset && !broker.deletions.cancels(it));
     Ok(record.map(|(record, _)| see(&half, &record)))
 }
 

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use parking_lot::RwLock;
 use protocol::body::known_groups::KnownGroups;
-use protocol::body::scaling::{GroupStatus, ImportCursor, Phase};
+use protocol::body::scaling::{GroupStatus, ImportCursor, Phase, RELEASED_TIMERS_TOPIC};
 
 use super::events::Event;
 
@@ -69,7 +69,13 @@ impl Scaling {
 
     /// The imported messages are deleted with their topic.
     pub(super) fn forget_topic(&self, topic: &str) {
-        self.cursors.write().remove(topic);
+        let mut cursors = self.cursors.write();
+        cursors.remove(topic);
+        // The source of a restored topic's delayed messages is `backup/GROUP/TOPIC/NEW_NAME`.
+        if let Some(delayed) = cursors.get_mut(RELEASED_TIMERS_TOPIC) {
+            delayed.retain(|it| it.source.rsplit_once('/').is_none_or(|(_, name)| name != topic));
+        }
+        drop(cursors);
         self.status.write().closed_topics.remove(topic);
     }
 

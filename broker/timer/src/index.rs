@@ -251,6 +251,62 @@ impl<R: Runs> Index<R> {
         Ok(false)
     }
 
+    /// Removes the entries that `is_gone` selects, and returns whether there were any. Only when everything that was taken
+    /// is delivered.
+    pub fn remove(&mut self, mut is_gone: impl FnMut(&Entry) -> bool) -> io::Result<bool> {
+        let before = self.len();
+        self.fresh.retain(|Reverse(entry)| !is_gone(entry));
+
+        let rests = Vec::from_iter(self.merge.cursors.values().map(|it| (it.run, it.at())));
+        for (run, from) in rests {
+            let mut rest = Merge::default();
+            rest.add(&self.storage, &run, from)?;
+            while rest.peek().is_some_and(|entry| !is_gone(&entry)) {
+                rest.pop(&self.storage)?;
+            }
+            if rest.peek().is_some() {
+                self.rewrite(&run, from, &mut is_gone)?;
+            }
+        }
+        Ok(self.len() < before)
+    }
+
+    /// Replaces a run with the entries from `from` on that are not gone.
+    fn rewrite(
+        &mut self,
+        run: &RunInfo,
+        from: u64,
+        is_gone: &mut impl FnMut(&Entry) -> bool,
+    ) -> io::Result<()> {
+        // A merge would bring the entries back, so it begins anew.
+        self.dropped.extend(self.combining.take().map(|combining| combining.output.number));
+        let mut output = RunInfo { number: self.next_run, entries: 0, end: run.end };
+        self.next_run += 1;
+
+        let mut entries = VecDeque::new();
+        for at in (from..run.entries).step_by(READ_AHEAD) {
+            entries.clear();
+            let count = (run.entries - at).min(READ_AHEAD as u64) as usize;
+            let written = self.storage.read(run.number, at, count, &mut entries).and_then(|()| {
+                entries.retain(|entry| !is_gone(entry));
+                self.storage.append(output.number, entries.make_contiguous())
+            });
+            if let Err(error) = written {
+                self.dropped.push(output.number);
+                return Err(error);
+            }
+            output.entries += entries.len() as u64;
+        }
+
+        // An empty run is spent at once.
+        self.merge.add(&self.storage, &output, 0)?;
+        self.runs.insert(output.number, output);
+        self.runs.remove(&run.number);
+        self.merge.remove(&[run.number]);
+        self.dropped.push(run.number);
+        Ok(())
+    }
+
     fn begin_to_combine(&mut self) -> io::Result<bool> {
         let mut live: Vec<_> = self.merge.cursors.values().collect();
         if live.len() <= RUNS_MAX {

@@ -141,7 +141,7 @@ pub enum Hazard {
         /// What depends on the group; `None` if it has no master to ask.
         dependents: Option<Vec<String>>,
     },
-    /// `messages` counts the delayed messages and open transactions of deleted topics, in words.
+    /// `messages` counts the delayed messages, retries and open transactions of deleted topics, in words.
     OrphanedMessages {
         messages: String,
         topics: Vec<String>,
@@ -265,7 +265,7 @@ impl Hazard {
             Self::UnretiredBroker { broker, dependents } => ("removesUnretiredBroker", Refusal,
                 unretired(broker, dependents.as_deref())),
             Self::OrphanedMessages { messages, topics } => ("orphansMessages", Warning,
-                format!("leave {messages} of {} without a topic; each is lost when it becomes due or is committed, unless the topic has been created again and receives it", listed(topics, ", "))),
+                format!("cancel {messages} of {}", listed(topics, ", "))),
             Self::OpenTransactions { ids, effect } => ("affectsTransactions", Warning,
                 format!("affect open Kafka transactions ({}): {effect}", listed(ids, ", "))),
             Self::DiscardedRetries { count } => ("discardsRetries", Warning,

@@ -48,7 +48,7 @@ pub(crate) async fn messages(
         if has_timers(cluster, address, topic).await? {
             found.push("delayed messages that are not due yet".to_owned());
         }
-        match open_transactions(cluster, address, topic).await? {
+        match unfinished(cluster, address, topic).await?.transactions {
             0 => {}
             count => found.push(format!("the messages of {count} open transactions")),
         }
@@ -111,15 +111,26 @@ async fn has_timers(cluster: &Cluster, address: &str, topic: &str) -> Result<boo
     }
 }
 
-/// The number of open transactions on the topic. It is 0 for a broker that cannot count them.
-pub(crate) async fn open_transactions(
+/// The unfinished work of a topic on one broker. A number is 0 if the broker cannot count it.
+#[derive(Debug, Default)]
+pub(crate) struct Unfinished {
+    pub(crate) transactions: i64,
+    /// The retries of consumers that pull, which are not due yet.
+    pub(crate) retries: i64,
+}
+
+pub(crate) async fn unfinished(
     cluster: &Cluster,
     address: &str,
     topic: &str,
-) -> Result<i64, Error> {
+) -> Result<Unfinished, Error> {
     let request = CountTransactions { topic: topic.to_owned(), count_transactions: Some(true) };
     let reply =
         cluster.with_header(address, RequestCode::GetTopicStatsInfo, &request, Vec::new()).await?;
     let counted = reply.fields.read::<CountTransactionsReply>().ok();
-    Ok(counted.and_then(|it| it.open_transactions).unwrap_or(0))
+    let retries = reply.fields.get("pendingRetries").and_then(|count| count.parse().ok());
+    Ok(Unfinished {
+        transactions: counted.and_then(|it| it.open_transactions).unwrap_or(0),
+        retries: retries.unwrap_or(0),
+    })
 }

@@ -104,6 +104,11 @@ pub(super) struct Counted {
 }
 
 impl Kept {
+    /// Counts more bytes of the log file that begins at `base` as expired.
+    pub(crate) fn add_expired(&self, base: u64, bytes: u64) {
+        *self.expired.lock().files.entry(base).or_default() += bytes;
+    }
+
     pub(crate) fn new(config: &Config) -> Kept {
         let folder = config.root.join(FOLDER);
         let settings = Settings::new(Arc::new(Directory::new(&folder)), Arc::new(SingleBroker));

@@ -51,6 +51,13 @@ impl Store {
 }
 
 impl Store {
+    /// Counts a record of another topic as expired, because a deletion has cancelled it. Its log file can then go early.
+    pub fn count_cancelled(&self, position: u64, bytes: u32) {
+        if let Some(file) = self.core.segments.find(position) {
+            self.core.kept.add_expired(file.base, bytes.into());
+        }
+    }
+
     /// Deletes a light queue if its next offset is still `end`. Returns whether it was deleted.
     pub fn delete_light_queue(
         &self,

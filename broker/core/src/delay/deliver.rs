@@ -19,7 +19,7 @@ use timer::{Change, Entry};
 use tracing::{error, warn};
 
 use super::due::Due;
-use super::{Pending, UNSAVED_MAX, entry, wait_until};
+use super::{Pending, UNSAVED_MAX, entry, retry_hashes, wait_until};
 use crate::broker::Broker;
 use crate::moved::outbox;
 use crate::transaction::copy;
@@ -39,6 +39,8 @@ const LIMITS: Limits = Limits { messages: 1024, bytes: 4 << 20, scan: 1024 };
 const TIDY_ENTRIES: usize = 16 * 1024;
 /// If a message was accepted more than this far in the future, the clock was wrong at that time.
 const AHEAD_MS: i64 = 60_000;
+/// A search for cancelled messages blocks deliveries, so the next one waits this many times as long.
+const SWEEP_PAUSES: u32 = 10;
 
 /// The action for a message that is taken from the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,9 +116,10 @@ pub fn step(broker: &Broker) -> Result<Duration, Refusal> {
             pending.unsaved = true;
             continue;
         }
-        let Some(next_ms) = pending.index.next_ms() else { return Ok(SLEEP_MAX) };
+        let sleep_max = pending.sweep(broker).min(SLEEP_MAX);
+        let Some(next_ms) = pending.index.next_ms() else { return Ok(sleep_max) };
         let wait = Duration::from_millis(next_ms.saturating_sub(now_ms).max(1).unsigned_abs());
-        return Ok(wait.min(SLEEP_MAX));
+        return Ok(wait.min(sleep_max));
     }
     Ok(SLEEP_MAX)
 }
@@ -156,6 +159,10 @@ impl Pending {
             }
             for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
                 let decoded = Record::decode(bytes).ok();
+                if decoded.as_ref().is_some_and(|(record, _)| broker.deletions.cancels(record)) {
+                    broker.store.count_cancelled(at.position, at.size);
+                    continue;
+                }
                 let found =
                     decoded.as_ref().and_then(|(record, _)| entry(record, at.position, at.size));
                 match found {
@@ -177,6 +184,53 @@ impl Pending {
                 let progress = broker.state.timers.lock().clone();
                 self.index.write_out(&progress).map_err(unreadable)?;
                 self.unsaved = true;
+            }
+        }
+    }
+
+    /// Removes the messages of deleted topics from the index, so that they are not counted. Returns
+    /// the time after which it must be called again.
+    fn sweep(&mut self, broker: &Broker) -> Duration {
+        let last = broker.deletions.last();
+        let begun = broker.running();
+        if self.swept == last || self.index.is_empty() {
+            self.swept = last;
+            return Duration::MAX;
+        }
+        if begun < self.sweeps_from {
+            return self.sweeps_from - begun;
+        }
+
+        let mut hashes = retry_hashes(&broker.state.topics);
+        hashes.extend(broker.deletions.after(self.swept).iter().map(|it| timer::topic_hash(it)));
+        // Two topics can have the same hash, so only the record decides.
+        let is_cancelled = |position| {
+            let bytes = broker.store.appended_message_at(position).ok().flatten();
+            let bytes = bytes.unwrap_or_default();
+            Record::decode(&bytes).is_ok_and(|(record, _)| broker.deletions.cancels(&record))
+        };
+        let removed = self.index.remove(|entry| {
+            let position = entry.position();
+            let is_gone =
+                position < last && hashes.contains(&entry.topic) && is_cancelled(position);
+            if is_gone {
+                broker.store.count_cancelled(position, entry.size);
+            }
+            is_gone
+        });
+
+        let pause = broker.running().saturating_sub(begun) * SWEEP_PAUSES;
+        match removed {
+            Ok(has_removed) => {
+                self.unsaved |= has_removed;
+                self.swept = last;
+                self.sweeps_from = begun + pause;
+                Duration::MAX
+            }
+            Err(error) => {
+                warn!(%error, "cannot remove the messages of deleted topics from the timer index");
+                self.sweeps_from = begun + pause.max(REST);
+                REST
             }
         }
     }
@@ -225,8 +279,8 @@ impl Pending {
         stuck.map_or(Ok(!taken.is_empty()), Err)
     }
 
-    /// Adds the message of an entry to the batch. Skips recall records, recalled messages and
-    /// messages that can never be delivered.
+    /// Adds the message of an entry to the batch. Skips recall records, recalled and cancelled
+    /// messages, and messages that can never be delivered.
     fn push(
         &mut self,
         broker: &Broker,
@@ -240,7 +294,7 @@ impl Pending {
             warn!(position, "skipping a delayed message that cannot be read");
             return Ok(());
         };
-        if !self.recalled.lets_pass(entry.due_ms, &record) {
+        if broker.deletions.cancels(&record) || !self.recalled.lets_pass(entry.due_ms, &record) {
             return Ok(());
         }
         let pushed = match onward {
@@ -274,15 +328,20 @@ impl Pending {
         let read = read.map_err(unreadable)?;
         let mut batch = Batch::new();
         let mut to = progress.rolled_to();
+        let mut has_pending = false;
         for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
             to = to.max(at.position + u64::from(at.size));
             let Ok((record, _)) = Record::decode(bytes) else { continue };
             let waits = entry(&record, at.position, at.size);
             if waits.is_some_and(|entry| !progress.is_done(&entry)) {
-                write_again(broker, &mut batch, &record)?;
+                has_pending = true;
+                if !broker.deletions.cancels(&record) {
+                    write_again(broker, &mut batch, &record)?;
+                }
             }
         }
-        if !batch.is_empty() {
+        // Without the event, a saved index could count cancelled messages after their deletion has left the log.
+        if has_pending {
             let change = Change::Rolled { from: 0, to };
             broker.append_own_with(&mut batch, &[Event::Timers(change)])?;
         }
@@ -344,7 +403,7 @@ impl Pending {
             for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
                 let Ok((record, _)) = Record::decode(bytes) else { continue };
                 let Some(waits) = entry(&record, at.position, at.size) else { continue };
-                if progress.is_done(&waits) {
+                if progress.is_done(&waits) || broker.deletions.cancels(&record) {
                     continue;
                 }
                 let mut properties = record.properties.to_vec();
@@ -383,6 +442,9 @@ impl Pending {
         let mut batch = Batch::new();
         for (at, (_, bytes)) in read.entries.iter().zip(read.records()) {
             let Ok((record, _)) = Record::decode(bytes) else { continue };
+            if broker.deletions.cancels(&record) {
+                continue;
+            }
             let mut properties = record.properties.to_vec();
             let topic = properties::get_str(record.properties, property::REAL_TOPIC);
             let queue_id = properties::get_number(record.properties, property::REAL_QUEUE_ID);
@@ -426,7 +488,7 @@ fn push(broker: &Broker, batch: &mut Batch, record: &Record<'_>) -> Result<(), R
     }
     let topic = match broker.state.topics.get(topic) {
         Some(topic) => topic,
-        // The retry topic of a group may have been deleted meanwhile.
+        // A retirement or a stock broker can leave retries for a group without a retry topic.
         None if name::retry_group(topic).is_some() => broker.topic_or_create(topic, 1, 0)?,
         None => return Err(topic_missing(topic)),
     };

@@ -1,6 +1,7 @@
 //! Transaction checks: reads the half and op queues, and asks producers about open transactions.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use auth::{Action, Kind, Named};
@@ -98,7 +99,8 @@ pub fn open_in(broker: &Broker, topic: &str) -> Result<i64, ReadError> {
     };
     let mut count = 0;
     let mut see = |half: &Record<'_>| {
-        if properties::get_str(half.properties, property::REAL_TOPIC) == Some(topic) {
+        let is_of_topic = properties::get_str(half.properties, property::REAL_TOPIC) == Some(topic);
+        if is_of_topic && !broker.deletions.cancels(half) {
             let state = ledger.lock().state(super::first_offset(half), half.queue_offset);
             count += i64::from(matches!(state, super::ledger::State::Waiting { .. }));
         }
@@ -142,6 +144,9 @@ pub fn step(broker: &Broker) -> i64 {
         warn!(%error, "cannot read the half messages");
         return clock::now_ms() + REST_MS;
     }
+    if let Err(refusal) = end_cancelled(broker) {
+        warn!(error = %refusal, "cannot end the transactions of a deleted topic; trying again later");
+    }
     let now_ms = clock::now_ms();
     let due = broker.transactions.ledger.lock().due(now_ms, STEP_MESSAGES, &rules);
     for (half, what) in &due {
@@ -162,11 +167,30 @@ pub fn step(broker: &Broker) -> i64 {
     next_ms.unwrap_or(i64::MAX)
 }
 
+/// Ends the transactions of the topics that were deleted since the last call.
+fn end_cancelled(broker: &Broker) -> Result<(), Refusal> {
+    let Transactions { ledger, swept, .. } = &broker.transactions;
+    let last = broker.deletions.last();
+    if swept.load(Ordering::Relaxed) == last {
+        return Ok(());
+    }
+
+    let firsts = ledger.lock().firsts();
+    for first in firsts {
+        let half = ledger.lock().get(first).filter(|half| half.position < last);
+        if let Some(half) = half {
+            read_half(broker, &half)?;
+        }
+    }
+    swept.store(last, Ordering::Relaxed);
+    Ok(())
+}
+
 /// Moves the hold to the oldest open transaction, and copies the half messages of a file that retention wants to delete.
 /// Returns whether more of them remain.
 fn release_log(broker: &Broker) -> Result<bool, Refusal> {
     let store = &broker.store;
-    let Transactions { ledger, hold } = &broker.transactions;
+    let Transactions { ledger, hold, .. } = &broker.transactions;
     for _ in 0..STEP_MESSAGES {
         let log_end = store.appended_position();
         let queue = store.find_queue(name::TRANSACTION_HALF_TOPIC, QUEUE);
@@ -266,7 +290,8 @@ fn check_half(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<
     }
 }
 
-/// The record of a half message. If it is damaged, or an earlier release has deleted it, the transaction ends.
+/// The record of a half message. The transaction ends instead if its topic was deleted, if the record is damaged, or if
+/// an earlier release has deleted it.
 fn read_half(broker: &Broker, half: &Half) -> Result<Option<Bytes>, Refusal> {
     let bytes = broker.store.known_message_at(half.position).map_err(unreadable)?;
     let is_intact =
@@ -279,6 +304,12 @@ fn read_half(broker: &Broker, half: &Half) -> Result<Option<Bytes>, Refusal> {
             position, "a transaction is lost, because its half message is damaged or deleted"
         );
         give_up(broker, half, Batch::new())?;
+    }
+    let is_cancelled =
+        |bytes: &Bytes| Record::decode(bytes).is_ok_and(|(it, _)| broker.deletions.cancels(&it));
+    if bytes.as_ref().is_some_and(is_cancelled) {
+        give_up(broker, half, Batch::new())?;
+        return Ok(None);
     }
     Ok(bytes)
 }
@@ -302,7 +333,8 @@ fn write_again(
     broker.store.push(&mut batch, queue, &again).map_err(not_pushed)?;
     push_end(broker, &mut batch, half.offset)?;
     let mut ledger = broker.transactions.ledger.lock();
-    if ledger.state(half.first, half.offset) != (State::Waiting { offset: half.offset }) {
+    let is_open = ledger.state(half.first, half.offset) == (State::Waiting { offset: half.offset });
+    if !is_open || broker.deletions.cancels(message) {
         return Ok(None);
     }
     let stored_ms = append(broker, &mut batch)?.store_timestamp;

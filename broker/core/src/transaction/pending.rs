@@ -1,5 +1,7 @@
 //! The transactions of a broker that have not ended.
 
+use std::sync::atomic::AtomicU64;
+
 use parking_lot::Mutex;
 use store::{Hold, Store};
 
@@ -11,11 +13,14 @@ pub struct Transactions {
     pub ledger: Mutex<Ledger>,
     /// Protects the half messages of open transactions from retention.
     pub(super) hold: Hold,
+    /// The ledger has no transactions that a deletion up to this log position has cancelled.
+    pub(super) swept: AtomicU64,
 }
 
 impl Transactions {
     pub fn new(store: &Store) -> Self {
-        Self { ledger: Mutex::default(), hold: store.hold(store.min_position()) }
+        let hold = store.hold(store.min_position());
+        Self { ledger: Mutex::default(), hold, swept: AtomicU64::new(0) }
     }
 
     /// Half messages that wait for their end.

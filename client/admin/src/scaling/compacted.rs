@@ -16,7 +16,7 @@ use super::copy::Mover;
 use super::group::{Group, records};
 use super::kafka;
 use crate::error::Error;
-use crate::hidden::open_transactions;
+use crate::hidden::unfinished;
 
 /// The namespace in which nameservers record the group of each compacted topic.
 const CLAIMS: &str = "FERROMQ_COMPACTED_TOPICS";
@@ -49,6 +49,10 @@ pub(super) async fn move_all(
     if !pending.is_empty() {
         done.extend(switch(mover, &pending, &moving).await?);
     }
+    if !done.is_empty() {
+        // The deletion would cancel the retries that consumers have sent back during the move.
+        mover.timers().await?;
+    }
     for topic in done.into_iter().map(|it| it.topic_name.clone()) {
         // The claim keeps other groups from creating the topic for a producer with an old route.
         let key = format!("{topic}@{}", target.name);
@@ -80,7 +84,8 @@ async fn switch<'t>(
     mover.timers().await?;
     let mut ready = Vec::new();
     for topic in topics {
-        if open_transactions(&source.cluster, &source.address, &topic.topic_name).await? == 0 {
+        if unfinished(&source.cluster, &source.address, &topic.topic_name).await?.transactions == 0
+        {
             ready.push(*topic);
         }
     }

@@ -15,7 +15,7 @@ use crate::scaling::flows::Configuration;
 /// The bus that exists without a record.
 const DEFAULT_BUS: &str = "default";
 
-/// The state of a topic's name, which can outlast the topic.
+/// The state of a topic's name, whose readers can outlast the topic.
 #[derive(Debug, Default)]
 pub struct Receivers {
     /// The rules, flows, archives and mirrors that read the topic, each as a noun phrase.

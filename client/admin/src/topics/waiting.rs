@@ -12,14 +12,14 @@ use serde::Serialize;
 use crate::cluster::{Cluster, Master, body};
 use crate::error::Error;
 use crate::hazard::Hazard;
-use crate::hidden::open_transactions;
+use crate::hidden::unfinished;
 use crate::text::counted;
 
 /// The limits of the list of delayed messages that is read from one master.
 const PAGE_MESSAGES: i32 = 1000;
 const PAGES_MAX: usize = 100;
 
-/// The messages that wait for some topics. They outlast a deletion.
+/// The messages that wait for some topics. A deletion cancels them.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Waiting {
@@ -27,6 +27,8 @@ pub struct Waiting {
     pub transactions: i64,
     /// A master has more delayed messages than were read, so `delayed` is a lower bound.
     pub is_partial: bool,
+    #[serde(skip)]
+    retries: i64,
     #[serde(skip)]
     topics: BTreeSet<String>,
 }
@@ -40,9 +42,12 @@ impl Waiting {
                 continue;
             }
             for topic in topics {
-                let open = open_transactions(cluster, address, topic).await.unwrap_or(0);
-                waiting.transactions += open;
-                waiting.topics.extend((open > 0).then(|| (*topic).to_owned()));
+                let open = unfinished(cluster, address, topic).await.unwrap_or_default();
+                waiting.transactions += open.transactions;
+                waiting.retries += open.retries;
+                waiting
+                    .topics
+                    .extend((open.transactions + open.retries > 0).then(|| (*topic).to_owned()));
             }
         }
         if waiting.is_partial {
@@ -86,7 +91,14 @@ impl Waiting {
         let delayed = (self.delayed > 0 || self.is_partial)
             .then(|| format!("{bound}{}", counted(self.delayed, "delayed message")));
         let open = (self.transactions > 0).then(|| counted(self.transactions, "open transaction"));
-        delayed.into_iter().chain(open).reduce(|delayed, open| format!("{delayed} and {open}"))
+        let retries = (self.retries > 0).then(|| {
+            let noun = if self.retries == 1 { "retry" } else { "retries" };
+            format!("{} pending {noun}", self.retries)
+        });
+        [delayed, retries, open]
+            .into_iter()
+            .flatten()
+            .reduce(|all, more| format!("{all} and {more}"))
     }
 
     /// The hazard of deleting the topics.

@@ -15,7 +15,7 @@ const SOON: i32 = 1;
 const LATE: i32 = 2;
 
 /// Sends a message, and returns it as a consumer of the group `g` that pulls does after a failure.
-fn retry(wire: &mut Wire, topic: &str, id: &str, delay_level: i32) {
+pub(super) fn retry(wire: &mut Wire, topic: &str, id: &str, delay_level: i32) {
     let sent = send(wire, (topic, 0), &[("UNIQ_KEY", id)], id);
     let (_, offset) = decode_offset_id(sent.fields.get("msgId").unwrap()).unwrap();
     let request = ConsumerSendMsgBack {

@@ -202,7 +202,7 @@ impl<'a> Source<'a> {
         Ok(count)
     }
 
-    /// Reads the delayed messages that were neither delivered nor recalled.
+    /// Reads the delayed messages that were not delivered, recalled, or cancelled by a deletion of the topic.
     pub(super) fn each_delayed(&self, see: Visitor<'_>) -> Result<(), Error> {
         let is_wanted = |piece: &Piece| self.found.timer_pieces.contains(&piece.position);
         self.image.each_record(is_wanted, &mut |record| {
@@ -210,6 +210,7 @@ impl<'a> Source<'a> {
             let id = properties::get(record.properties, property::UNIQ_KEY).unwrap_or_default();
             let is_recalled = |number| self.found.recalls.contains(&(due_ms, id.to_vec(), number));
             let is_done = properties::contains(record.properties, property::TIMER_DEL_UNIQKEY)
+                || position(record) < self.found.deleted_at
                 || self.timers.is_done(&timer::Entry::message(due_ms, position(record), 0, 0))
                 || is_recalled(None)
                 || is_recalled(Some(send_number(record).unwrap_or(0)));
@@ -274,6 +275,7 @@ impl Found {
             self.queues.clear();
             self.earlier = Earlier::default();
             self.pieces.clear();
+            self.halves.clear();
         } else if let Some(due_ms) = due_ms(topic, record) {
             self.timer_pieces.insert(piece);
             if let Some(key) = properties::get(record.properties, property::TIMER_DEL_UNIQKEY) {

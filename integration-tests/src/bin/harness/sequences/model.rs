@@ -190,6 +190,14 @@ impl Topic {
         }
     }
 
+    /// The deletion of the topic has cancelled its open transactions, and the retries that were not due.
+    pub(crate) fn cancel_waiting(&mut self) {
+        for path in self.paths.iter_mut().filter(|path| path.is_group()) {
+            let waiting = &path.waiting;
+            path.ledger.excuse(|number, _| waiting.contains_key(&number));
+        }
+    }
+
     /// A failover loses the messages since the last check that are not among the `copied` ones, and can repeat any message.
     pub(crate) fn fail_over(&mut self, copied: &[u64]) {
         let checked = self.checked;

@@ -93,6 +93,7 @@ pub(super) fn recreate(world: &mut World) -> Result<()> {
     let plan = remove(world, &format!("topic delete {name}"))?;
     setup::create_topic(world, world.active, world.topics[index].kind)?;
     world.topics[index].restart();
+    world.topics[index].cancel_waiting();
     let time_ms = if plan.0.contains("delayed") { i64::MAX } else { clock::now_ms() };
     world.topics[index].allow_removal(time_ms, |path| covers(&plan, path));
     world.produce(2);
