@@ -61,7 +61,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     let mut watched = Watched::default();
     loop {
         watched.update(&broker);
-        if !watched.topics.is_empty() {
+        if !watched.topics.is_empty() && !broker.store.is_expiry_suspended() {
             let for_round = broker.clone();
             let round = spawn_blocking(move || {
                 watched.round(&for_round, clock::now_ms());

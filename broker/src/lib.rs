@@ -14,6 +14,7 @@ pub mod process;
 mod readers;
 pub mod replica;
 pub mod requests;
+mod restore;
 pub mod scaling;
 #[cfg(test)]
 #[expect(dead_code, reason = "only the tests of broker-core use some helpers")]

@@ -59,7 +59,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
     let mut marks = Marks::new();
     while broker.shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_some() {
         let topics = marked_topics(&broker);
-        if topics.is_empty() {
+        if topics.is_empty() || broker.store.is_expiry_suspended() {
             continue;
         }
 

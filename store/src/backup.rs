@@ -12,6 +12,9 @@ use crate::tier::ends;
 
 /// This file exists in the store root while a backup is being restored.
 pub const UNFINISHED_RESTORE: &str = "restore.unfinished";
+/// A restore leaves this file in the store root, with the end of the log and the restored time in milliseconds. The first
+/// master records the restore in its state, and deletes the file.
+pub const PENDING_RESTORE: &str = "restore.pending";
 
 /// The contents of a store at one moment.
 #[derive(Debug)]

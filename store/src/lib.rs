@@ -11,13 +11,14 @@ mod open;
 mod queue;
 mod read;
 mod recovery;
+mod restored;
 mod retention;
 mod shared;
 mod stats;
 pub mod stock;
 pub mod tier;
 
-pub use backup::{BackupView, UNFINISHED_RESTORE, decode_offsets};
+pub use backup::{BackupView, PENDING_RESTORE, UNFINISHED_RESTORE, decode_offsets};
 pub use config::{Clock, Config, Disk, DiskSpace, Flush, Retention, STOCK_DELAY_LEVELS_MS};
 pub use error::{AppendError, FlushError, OpenError, PushError, TooManyQueues};
 pub use index::keys::{KeyKind, KeyQuery};
@@ -42,6 +43,7 @@ pub use queue::{QueueRef, UNIT, Unit};
 pub use read::types::{
     Access, All, Boundary, Entry, EvenDamaged, Filter, Limits, Read, ReadError, Status,
 };
+pub use restored::Restore;
 pub use retention::hold::{Hold, TrailingHold};
 pub use retention::{Cleaning, CleanupResult};
 pub use shared::Store;

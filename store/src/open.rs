@@ -24,6 +24,7 @@ use crate::log::wakers::AppendWakers;
 use crate::queue::files::Files;
 use crate::recovery::abort::Abort;
 use crate::recovery::state::StateFile;
+use crate::restored::Restored;
 use crate::retention::disk_monitor::DiskMonitor;
 use crate::retention::hold::Holds;
 use crate::retention::sleep::Sleep;
@@ -129,6 +130,7 @@ impl Core {
             expiries: AtomicU64::new(0),
             fences: AtomicU64::new(0),
             was_restored: false,
+            restored: Restored::default(),
             _lock: lock,
             config,
         };

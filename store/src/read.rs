@@ -111,9 +111,9 @@ impl Store {
         Ok(self.core.unless_damaged(found, Tolerance::Stops)?)
     }
 
-    /// The oldest offset that can be read.
+    /// The oldest offset that can be read. After a restore, a gap can lie between it and the first message.
     pub fn min_offset(&self, queue: QueueRef) -> i64 {
-        self.core.queues.queue(queue).state.lock().oldest()
+        self.core.restored.min_offset(&self.core.queues.queue(queue).state.lock())
     }
 
     /// The offset the next message will get.
@@ -224,10 +224,14 @@ impl Core {
         filter: &mut dyn Filter,
     ) -> io::Result<Read> {
         let queue = self.queues.queue(queue_ref);
+        let (min_offset, oldest) = {
+            let state = queue.state.lock();
+            (self.restored.min_offset(&state), state.oldest())
+        };
         let mut read = Read {
             status: Status::NoMatch,
             next_offset: offset,
-            min_offset: queue.state.lock().oldest(),
+            min_offset,
             max_offset: queue.max.load(Ordering::Acquire),
             slices: SmallVec::new(),
             entries: Vec::new(),
@@ -236,8 +240,14 @@ impl Core {
             ahead: None,
         };
 
+        if offset > read.max_offset && self.will_skip(queue, offset) {
+            return Ok(Read { status: Status::AtEnd, ..read });
+        }
         if let Some((status, next_offset)) = self.out_of_range(&read, offset) {
             return Ok(Read { status, next_offset, ..read });
+        }
+        if offset < oldest {
+            return Ok(Read { next_offset: oldest, ..read });
         }
 
         // If retention deletes the local file during the read, the caller retries from the object

@@ -292,6 +292,9 @@ impl Core {
     fn select_files(&self, done: usize, due: bool, now_ms: i64) -> io::Result<Selection> {
         let mut retention = self.retention.lock().clone();
         retention.files_per_round = retention.files_per_round.saturating_sub(done);
+        if self.restored.suspends_expiry() {
+            retention = Retention { reserved_ms: i64::MAX, force_ratio: None, ..retention };
+        }
         let all = self.segments.all();
         // The last log file is still being written. A new replica has none while it replaces its first file.
         let Some((last, closed)) = all.split_last() else { return Ok(Selection::default()) };

@@ -21,6 +21,7 @@ use crate::queue::files::Files;
 use crate::queue::{self, Queue, QueueRef};
 use crate::recovery::abort::Abort;
 use crate::recovery::state::StateFile;
+use crate::restored::Restored;
 use crate::retention::disk_monitor::DiskMonitor;
 use crate::retention::hold::Holds;
 use crate::retention::sleep::Sleep;
@@ -79,6 +80,7 @@ pub(crate) struct Core {
     pub(crate) opened_at: u64,
     /// Whether this is the first opening of a store that was restored from a backup.
     pub(crate) was_restored: bool,
+    pub(crate) restored: Restored,
     pub(crate) _lock: stock::Lock,
 }
 

@@ -151,6 +151,7 @@ fn keep_one(
     let now_ms = clock::now_ms();
     let retention_ms = attributes::number(&topic.config.attributes, COMPACTION_RETENTION_MS)
         .filter(|_| record.flag != kafka::PENDING_FLAG || !kafka::is_of_kafka(&topic.name));
+    let retention_ms = retention_ms.filter(|_| !broker.store.is_expiry_suspended());
     if retention_ms.is_some_and(|it| now_ms - record.store_timestamp >= it) && keys.expire(key, to)
     {
         return Ok(());

@@ -1,5 +1,7 @@
 //! The broker's settings, read and changed while it runs.
 
+use std::collections::BTreeMap;
+
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome, done};
 use broker_core::broker::Broker;
@@ -13,11 +15,14 @@ use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use tracing::info;
 
+use crate::restore;
+
 /// Code 26. Settings in the body are validated as code 25 would, but not changed. RocketMQ ignores the body.
 pub fn get(context: &Context<'_>) -> Outcome {
     let config = context.broker.config.load();
     if !context.request.body.is_empty() {
-        let changes = java_properties::read(&String::from_utf8_lossy(&context.request.body));
+        let mut changes = java_properties::read(&String::from_utf8_lossy(&context.request.body));
+        restore::take_setting(&mut changes)?;
         config.updated(changes).map_err(refusal)?;
     }
     let version = json::write(&config.version, Dialect::Standard);
@@ -38,10 +43,18 @@ pub fn get(context: &Context<'_>) -> Outcome {
 pub fn update(context: &Context<'_>) -> Outcome {
     let text = std::str::from_utf8(&context.request.body)
         .map_err(|error| invalid(format_args!("the settings are not valid UTF-8: {error}")))?;
-    let changes = java_properties::read(text);
-    if changes.is_empty() {
-        return Ok(done());
+    let mut changes = java_properties::read(text);
+    let resumes_expiry = restore::take_setting(&mut changes)?;
+    if !changes.is_empty() {
+        change(context, changes)?;
     }
+    if resumes_expiry {
+        restore::resume_expiry(context.broker)?;
+    }
+    Ok(done())
+}
+
+fn change(context: &Context<'_>, changes: BTreeMap<String, String>) -> Result<(), Refusal> {
     if changes.keys().any(|key| key == auth::MODE) {
         // Who may change settings may not open the broker to everybody with it.
         takes_super(context, "auth.mode can only be changed by a super user")?;
@@ -55,7 +68,7 @@ pub fn update(context: &Context<'_>) -> Outcome {
         .map_err(|error| failed(format!("cannot save the settings for the next start: {error}")))?;
     info!(changed = ?config.changed, "settings changed");
     put_in_force(broker, &before, config);
-    Ok(done())
+    Ok(())
 }
 
 fn refusal(error: ConfigError) -> Refusal {

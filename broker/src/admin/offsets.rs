@@ -106,11 +106,12 @@ fn without_gaps(
     // Messages that were deleted unread count, as they do in a stock broker. With an object store they cannot be told
     // from the offsets that a restore has left out. A compacted topic has messages that the store does not count.
     let skips = (broker.store.is_tiered() && !topic.is_compacted)
-        || committed > broker.store.min_offset(queue);
+        || committed > broker.store.min_offset(queue)
+        || (committed == broker.store.min_offset(queue) && broker.store.may_have_gaps());
     let consumer_offset = if skips { backlog.first.max(committed) } else { committed };
     let mut broker_offset = broker.store.max_offset(queue);
     let mut pull_offset = pulled.max(consumer_offset);
-    if broker.store.is_tiered() && backlog.first + backlog.messages < broker_offset {
+    if broker.store.may_have_gaps() && backlog.first + backlog.messages < broker_offset {
         broker_offset = backlog.first + backlog.messages;
         pull_offset = (broker_offset - not_pulled.messages).max(consumer_offset);
     }

@@ -55,6 +55,9 @@ pub fn info(context: &Context<'_>) -> Outcome {
     if let Some(state) = broker.leader.get().and_then(|leader| leader.sync_state.lock().clone()) {
         put(&mut table, "syncState", serde_json::json!(state));
     }
+    if broker.store.is_expiry_suspended() {
+        put(&mut table, crate::restore::SUSPENDED, true);
+    }
     if let Some(refusal) = broker.store.refusal() {
         put(&mut table, "storeTrouble", refusal);
     }

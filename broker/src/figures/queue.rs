@@ -104,7 +104,7 @@ impl Consumers<'_> {
         let held = holds.count.min(unread.messages - new.messages);
         // As in `mqadmin consumerProgress`, the gap after a restore is no lag.
         let mut gaps = 0;
-        if store.is_tiered() && committed.max(start) < end {
+        if store.may_have_gaps() && committed.max(start) < end {
             let [all, later] = store.backlog(queue, [committed.max(start), end]);
             gaps = end - committed.max(start) - (all.messages - later.messages);
         }

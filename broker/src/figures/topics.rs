@@ -52,7 +52,12 @@ pub(super) fn figures(
 
 fn messages(broker: &Broker, topic: &Topic, queue: QueueRef) -> i64 {
     if topic.is_compacted {
-        return broker.store.max_offset(queue) - Readable::of(broker, topic, queue).min_offset();
+        let min = Readable::of(broker, topic, queue).min_offset();
+        let [stored] = broker.store.backlog(queue, [min]);
+        // Compaction has preserved messages before the stored ones, but none in the gap of a restore.
+        let preserved =
+            if broker.store.is_first_offset(stored.first) { 0 } else { stored.first - min };
+        return stored.messages + preserved;
     }
     broker.store.backlog(queue, [0])[0].messages
 }

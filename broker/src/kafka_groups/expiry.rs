@@ -287,6 +287,9 @@ fn may_delete(broker: &Broker, group: &str, retention: Duration) -> bool {
     if broker.follows || state.scaling.phase() >= Phase::Closed {
         return false;
     }
+    if store.is_expiry_suspended() {
+        return false;
+    }
 
     let has_messages = |topic: &String| {
         let mut queues = store.queues_of(topic).into_iter();

@@ -89,6 +89,9 @@ impl Owner for CurrentBroker {
     fn reserved_ms(&self, topic: &str) -> Option<i64> {
         // The role may end while the store looks for what has expired. The default time could be the shorter one.
         let Some(broker) = self.broker() else { return Some(i64::MAX) };
+        if broker.store.is_expiry_suspended() {
+            return Some(i64::MAX);
+        }
         let topic = broker.state.topics.made(topic)?;
         let retention = topic.retention;
         match retention.time {

@@ -27,6 +27,8 @@ pub fn records(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let _deciding = broker.deciding.lock();
     let queue = destination(broker, &topic, queue_id)?;
+    // A retirement fills a compacted topic while it has no permissions, and counts its offsets from 0.
+    let is_moving = broker.state.topics.made(&topic).is_some_and(|it| it.config.perm == 0);
     let first = ImportCursor { source, retirement, topic, queue_id, ..ImportCursor::default() };
     let mut cursor = broker.state.scaling.cursor(first);
     let mut batch = Batch::with_limit(BATCH_BYTES_MAX);
@@ -47,6 +49,9 @@ pub fn records(context: &Context<'_>) -> Outcome {
                 broker.append_with(&mut before_gap, &[Event::Imported(cursor.clone())])?;
             }
             broker.store.unseal_at(queue, record.queue_offset).map_err(unwritten)?;
+        }
+        if keeps_offsets || is_moving {
+            batch.keep_offsets();
         }
         let message = NewMessage { properties: &[record.properties], ..copy(broker, &record) };
         broker.store.push(&mut batch, queue, &message).map_err(not_pushed)?;

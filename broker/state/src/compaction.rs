@@ -340,10 +340,11 @@ fn follow_appended(
         // The topic was deleted and created again.
         *keys = Keys::default();
     }
+    // The end is read first, so that `follow` passes a gap that opens meanwhile.
+    let end = store.next_offset(queue);
     if !follow(store, queue, keys, access)? {
         return Ok(None);
     }
-    let end = store.next_offset(queue);
     while keys.unconfirmed_next() < end {
         let bytes = match store.appended_message(queue, keys.unconfirmed_next(), access) {
             Ok(bytes) => bytes.unwrap_or_default(),

@@ -14,6 +14,7 @@ use protocol::body::{
     TopicQueueMappingDetail,
 };
 use protocol::json::{self, Dialect};
+use store::Restore;
 use timer::Change;
 
 use super::readers::Activity;
@@ -121,6 +122,8 @@ pub enum Event {
         queue_id: i32,
         offset: i64,
     },
+    /// The log was restored from a backup, or the operator has let it expire again.
+    Restored(Restore),
 }
 
 impl Event {
@@ -145,6 +148,7 @@ impl Event {
             Self::Popped { group, topic, queue_id, offset } => {
                 format!("popped {group} {topic} {queue_id} {offset}\n")
             }
+            Self::Restored(restore) => restored_line(restore),
             Self::UsersKey(sealed) => format!("users-key {sealed}\n"),
             // A name from `plain_acl.yml` or the configuration may hold any character.
             Self::UserDeleted(name) if name.is_empty() || name.contains(char::is_whitespace) => {
@@ -214,6 +218,7 @@ impl Event {
                 queue_id: word()?.parse().ok()?,
                 offset: word()?.parse().ok()?,
             },
+            "restored" => Self::Restored(read_restored(rest)?),
             "users-key" => Self::UsersKey(word()?),
             "user-deleted" => Self::UserDeleted(rest.to_owned()),
             "user-deleted-quoted" => Self::UserDeleted(json::read(rest.as_bytes()).ok()?),
@@ -284,6 +289,22 @@ fn write_mapping(out: &mut Vec<u8>, mapping: &TopicQueueMappingDetail) {
     if unmoved != *mapping {
         json_line(out, "moved-topic", mapping);
     }
+}
+
+fn restored_line(restore: &Restore) -> String {
+    let Restore { position, first_offsets, until_ms, suspends_expiry } = restore;
+    let offsets = Vec::from_iter(first_offsets.iter().map(i64::to_string)).join(",");
+    format!("restored {position} {offsets} {until_ms} {suspends_expiry}\n")
+}
+
+fn read_restored(rest: &str) -> Option<Restore> {
+    let mut words = rest.split(' ');
+    Some(Restore {
+        position: words.next()?.parse().ok()?,
+        first_offsets: words.next()?.split(',').map(|it| it.parse().ok()).collect::<Option<_>>()?,
+        until_ms: words.next()?.parse().ok()?,
+        suspends_expiry: words.next()?.parse().ok()?,
+    })
 }
 
 fn json_line(out: &mut Vec<u8>, kind: &str, config: &impl serde::Serialize) {
@@ -376,6 +397,7 @@ mod tests {
     fn the_lines_of_a_retirement_and_of_kafka_clients_keep_their_format() {
         for line in [
             "mapping-removed t",
+            "restored 900 5000,9000 7 true",
             "group-expires g",
             "group-idle g 21600000",
             "group-kept g",

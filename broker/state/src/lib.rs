@@ -509,6 +509,7 @@ impl State {
             Event::KnownGroups(known) => self.scaling.merge_known_groups(known),
             Event::Imported(cursor) => self.scaling.set_cursor(cursor),
             Event::Mirror(change) => self.change_mirror(change),
+            Event::Restored(restore) => self.store.set_restore(restore.clone()),
             Event::Timers(change) => self.timers.lock().apply(*change),
             Event::Locked(held) => self.locks.put(held, now_ms),
             Event::Unlocked(held) => {
@@ -630,6 +631,7 @@ impl State {
             .chain(self.floors.events())
             .chain(self.readers.events())
             .chain(purges::events(&self.store))
+            .chain(self.store.restore().map(Event::Restored))
     }
 }
 

@@ -241,6 +241,7 @@ async fn brokers(
             object_store_of(it),
             replication_of(it),
             refusal,
+            suspended_expiry(it),
         ];
         for finding in checks.into_iter().flatten().chain(readers::of_broker(&it.name, &it.runtime))
         {
@@ -420,6 +421,16 @@ fn damage_of(report: &BrokerReport) -> Option<Finding> {
     );
     let subject = format!("data of {} ({})", report.name, report.address);
     Some(Finding::problem(subject, format!("damaged in {places}: {named}"), &advice))
+}
+
+fn suspended_expiry(report: &BrokerReport) -> Option<Finding> {
+    report.runtime.get("expirySuspended").filter(|_| report.is_master)?;
+    let name = &report.name;
+    let advice = format!(
+        "check the restored data and its retention, and then run `ferromq cluster broker config {name} expirySuspended false`; until then, the disk can fill"
+    );
+    let message = "is suspended since a restore, so nothing expires";
+    Some(Finding::warning(format!("retention of {name}"), message, &advice))
 }
 
 fn object_store_of(report: &BrokerReport) -> Option<Finding> {

@@ -186,6 +186,23 @@ fn a_restore_starts_the_idle_time_anew() {
 
     let started = clock::instant();
     site.restore_with(&[0], SETTING);
+    site.resume_expiry(0);
     wait_until("the expiry", || has_deleted(&site, 0));
     assert!(started.elapsed() >= RETENTION, "{:?}", started.elapsed());
+}
+
+#[test]
+fn no_group_expires_after_a_restore_until_the_operator_agrees() {
+    let mut site = Site::cluster(1, 1);
+    let mut client = site.client();
+    retry(|| client.create("t", 1, &[]));
+    retry(|| client.commit(OUTSIDER, "t", 0, 0));
+    site.back_up();
+
+    let started = clock::instant();
+    site.restore_with(&[0], &[("kafkaGroupRetentionMs", "1000")]);
+    wait_until("three times the retention", || started.elapsed() > Duration::from_secs(3));
+    assert_eq!(groups(&site), ["g".to_owned()].into());
+    site.resume_expiry(0);
+    wait_until("the expiry", || has_deleted(&site, 0));
 }

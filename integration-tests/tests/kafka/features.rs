@@ -220,7 +220,11 @@ fn a_restored_cluster_has_the_partitions_settings_members_and_transactions_of_it
     retry(|| client.heartbeat(&member));
     assert_eq!(retry(|| client.committed(Some("a.t"))), "1note -1");
     assert_eq!(retry(|| client.setting(2, "a.t", "max.message.bytes")), "5000");
-    assert_eq!([0, 1].map(|it| retry(|| client.produce("a.t", 0, numbered(id, it)))), [0, 1]);
+    let offsets = [0, 1].map(|it| retry(|| client.produce("a.t", 0, numbered(id, it))));
+    assert!(
+        offsets[0] == 0 && offsets[1] > 2,
+        "only a new batch skips the lost offsets: {offsets:?}"
+    );
     assert_eq!(client.values("a.t", 0), ["0", "1"]);
     open[0].end(true).unwrap();
     Producer::start(site.client(), "aborted");

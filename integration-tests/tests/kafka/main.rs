@@ -31,6 +31,7 @@ mod moving;
 mod readers;
 mod records;
 mod replaced;
+mod restores;
 mod retirement;
 mod settings;
 mod setup;

@@ -84,6 +84,10 @@ impl Site {
         self.shell.ok(&format!("backup restore {folder}/backups --config {folder}/conf"), "");
     }
 
+    pub(crate) fn resume_expiry(&self, number: usize) {
+        self.shell.ok(&format!("cluster broker config broker-{number} expirySuspended false"), "");
+    }
+
     /// Waits until a command prints a text, whatever its exit status.
     #[track_caller]
     pub(crate) fn wait_for_text(&self, line: &str, text: &str) {

@@ -154,6 +154,7 @@ impl Core {
 
         self.make_room(log, batch.bytes.len())?;
         self.allocate(log, log.position + batch.bytes.len() as u64, origin)?;
+        self.skip_lost_offsets(batch, now_ms).map_err(|error| self.write_error(error))?;
         self.begin_new_queues(batch, now_ms);
 
         let start = log.position;

@@ -70,6 +70,7 @@ pub struct Batch {
     /// See [`Store::begin`]. It outlasts [`Self::clear`], because a writer can append in the middle
     /// of a request.
     pub(crate) begun: Option<u64>,
+    pub(crate) keeps_offsets: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -158,6 +159,11 @@ impl Batch {
     /// protect against a power loss.
     pub fn make_atomic(&mut self) {
         self.atomic = true;
+    }
+
+    /// Gives the messages the next offsets of their queues even after a restore, because they have these offsets elsewhere.
+    pub fn keep_offsets(&mut self) {
+        self.keeps_offsets = true;
     }
 
     /// Empties the batch for reuse.

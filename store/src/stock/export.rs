@@ -24,6 +24,9 @@ pub struct Exported {
     pub purged: BTreeSet<String>,
 }
 
+/// A stock queue has an entry of 20 bytes for each offset of a gap.
+const GAP_MAX: i64 = 1 << 30;
+
 impl Store {
     /// Writes all queues below `root` in the stock format.
     ///
@@ -46,6 +49,14 @@ impl Store {
             if !is_file_name(topic) {
                 let why = format!("the topic {topic:?} cannot be the name of a directory");
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+            }
+            let [all] = self.backlog(queue_ref, [self.local_min_offset(queue_ref)]);
+            if end - all.first - all.messages > GAP_MAX {
+                return Err(io::Error::other(format!(
+                    "queue {} of the topic {topic} has a gap of more than {GAP_MAX} offsets from a restore, which \
+                     RocketMQ cannot hold; purge the messages before the gap, or move the topic with a mirror",
+                    queue.queue_id
+                )));
             }
             let kind = if whole(topic) { BATCH_QUEUES } else { QUEUES };
             let dir = root.join(kind).join(&**topic).join(queue.queue_id.to_string());

@@ -121,9 +121,9 @@ impl Core {
         filter: &mut dyn Filter,
     ) -> io::Result<Option<Read>> {
         let queue = self.queues.queue(queue_ref);
-        let (min, oldest) = {
+        let (min, oldest, min_offset) = {
             let state = queue.state.lock();
-            (state.min, state.oldest())
+            (state.min, state.oldest(), self.restored.min_offset(&state))
         };
         let max = queue.max.load(Ordering::Acquire);
 
@@ -139,7 +139,7 @@ impl Core {
         let mut read = Read {
             status: Status::NoMatch,
             next_offset: offset,
-            min_offset: oldest,
+            min_offset,
             max_offset: max,
             slices: SmallVec::new(),
             entries: Vec::new(),

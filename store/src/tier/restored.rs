@@ -15,7 +15,9 @@ use crate::tier::state::Tier;
 impl Store {
     /// Whether this is the offset of the first message that a queue ever had: 0, or a higher one after a restore.
     pub fn is_first_offset(&self, offset: i64) -> bool {
-        offset == 0 || self.core.tier.as_ref().is_some_and(|tier| tier.begins_queues_at(offset))
+        offset == 0
+            || self.core.restored.is_first_offset(offset)
+            || self.core.tier.as_ref().is_some_and(|tier| tier.begins_queues_at(offset))
     }
 }
 

@@ -6,9 +6,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use machine::atomic_file::write_secret;
+use machine::atomic_file::{write_atomically, write_secret};
 use store::tier::{Archive, Remote, RemoteError};
-use store::{KEPT_FOLDER, Store, UNFINISHED_RESTORE};
+use store::{KEPT_FOLDER, PENDING_RESTORE, Store, UNFINISHED_RESTORE};
 
 use crate::error::Error;
 use crate::image::{Image, candidates};
@@ -290,7 +290,8 @@ impl RestorePlan<'_> {
         upload.finish().map_err(failed)
     }
 
-    /// Opens the store once, which checks every record, and continues the queues whose messages had all expired.
+    /// Opens the store once, which checks every record, and continues the queues whose messages had all expired. Then
+    /// it leaves the file that makes the broker skip the lost offsets and suspend its expiry.
     fn build_queues(&self, review: &Review, observer: &dyn Observer) -> Result<(), Error> {
         let offsets =
             store::decode_offsets(&self.image.objects.read_parts(&self.image.base.offsets)?);
@@ -310,7 +311,11 @@ impl RestorePlan<'_> {
                 self.image.end
             ));
         }
-        Ok(store.close().map_err(io::Error::other)?)
+        store.close().map_err(io::Error::other)?;
+
+        let path = self.root().join(PENDING_RESTORE);
+        let text = format!("{end} {}\n", self.time_ms);
+        write_atomically(&path, text.as_bytes()).map_err(Error::file(&path))
     }
 }
 

@@ -15,12 +15,12 @@ pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String>
     }
     if let Some(topics) = with_counts(&effects.expired) {
         all.push(format!(
-            "these messages are older than the retention time, so the broker may delete them as soon as it starts: {topics}. To keep them, raise fileReservedTime"
+            "these messages are older than the retention time, so the broker may delete them once you resume its expiry: {topics}. To keep them, raise fileReservedTime first"
         ));
     }
     if let Some(topics) = with_counts(&effects.past_own_limit) {
         all.push(format!(
-            "these messages are older than the retention of their own topic, so the broker purges them as soon as it starts: {topics}. To get them back, start the cluster, and then restore each topic from this backup with --topic NAME --as OTHER, where its retention begins again"
+            "these messages are older than the retention of their own topic, so the broker purges them once you resume its expiry: {topics}. To keep them, first raise it with `ferromq topic update NAME --retention TIME`"
         ));
     }
     if effects.damaged > 0 {
@@ -52,7 +52,10 @@ pub(super) fn notes(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String> {
     {
         all.push(format!("restore the other broker groups to the same backup or time: {groups}"));
     }
-    all.push("new messages reuse the offsets of those that were sent after the restored time; reset the offsets that broadcasting consumers and applications store themselves, or they skip messages".to_owned());
+    all.push(format!(
+        "no message or group expires until you have checked the data and run `ferromq cluster broker config {} expirySuspended false`",
+        plan.group.broker
+    ));
     let keys = |is_wanted: &dyn Fn(&str, &Definition) -> bool| {
         joined(effects.definitions.iter().filter(|it| is_wanted(it.0, it.1)).map(|it| it.0.clone()))
     };

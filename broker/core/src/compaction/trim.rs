@@ -102,6 +102,7 @@ fn rewrite(broker: &Broker, topic: &Topic, queue: QueueRef, key: Vec<u8>) -> Res
     let Ok((old, _)) = Record::decode(&bytes) else { return Ok(()) };
     let first_ms = if old.reconsume_times > 0 { old.born_timestamp } else { old.store_timestamp };
     let retention_ms = attributes::number(&topic.config.attributes, COMPACTION_RETENTION_MS);
+    let retention_ms = retention_ms.filter(|_| !store.is_expiry_suspended());
     let has_expired =
         old.flag != PENDING_FLAG && retention_ms.is_some_and(|it| now_ms - first_ms >= it);
     let plain =

@@ -227,12 +227,14 @@ impl Reader {
         if wanted.bytes_max == 0 {
             part.result.next_offset = max_offset;
         } else if *offset < min_offset
-            || *offset > max_offset && *offset > broker.store.next_offset(queue)
+            || *offset > max_offset
+                && !broker.store.will_skip(queue, *offset)
+                && *offset > broker.store.next_offset(queue)
         {
             part.result.code = ReplyCode::PullOffsetMoved;
         } else if *offset >= max_offset {
             // After a failover, a reader can be ahead of the messages that the replicas have
-            // confirmed to this master.
+            // confirmed to this master. After a restore, it can have the offset of a lost message.
             round.idle.push(queue);
         } else if room == 0 && round.bytes > 0 {
             return Ok(Some(part));

@@ -52,7 +52,7 @@ pub fn expire(broker: &Broker, now_ms: i64) -> Result<usize, Refusal> {
     let mut count = 0;
     for parent in broker.state.topics.special().iter().filter(|topic| topic.is_lite()) {
         let minutes = minutes(parent);
-        if minutes <= 0 {
+        if minutes <= 0 || broker.store.is_expiry_suspended() {
             continue;
         }
         let lasts_ms = (i64::from(minutes) * 60_000).max(least_ms);

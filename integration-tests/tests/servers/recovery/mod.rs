@@ -9,6 +9,7 @@ mod fixed_roles;
 mod histories;
 mod kept;
 mod removal;
+mod restored;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -84,7 +84,9 @@ fn kept_messages_are_copied_once_verified_and_restored_without_tiered_storage() 
     assert!(plan.contains("of kept files") && !plan.contains("ledger"), "{plan}");
     let _new = machine.serve("new", &[SMALL_FILES]);
     machine.publish("ledger", 72..73);
-    assert_eq!(machine.numbered("ledger"), from_start(0..73));
+    let mut numbered = machine.numbered("ledger");
+    assert!(matches!(numbered.pop(), Some((73.., 72))), "the new message skips the lost offsets");
+    assert_eq!(numbered, from_start(0..72));
 }
 
 #[test]
@@ -151,7 +153,7 @@ fn the_plan_names_the_messages_that_have_passed_the_retention_of_their_topic() {
     wait_until("the expiry", || machine.read("logs").is_empty());
 
     let plan = machine.says(&format!("{restore} -d new --dry-run"));
-    assert!(plan.contains("as soon as it starts: logs (3). To get them back"), "{plan}");
+    assert!(plan.contains("once you resume its expiry: logs (3). To keep them"), "{plan}");
     assert!(!plan.contains("fileReservedTime"), "{plan}");
     let plan = machine.says(&format!("{restore} -d new --set fileReservedTime=0"));
     assert!(plan.contains("sized (4)") && plan.contains("raise fileReservedTime"), "{plan}");
@@ -194,7 +196,9 @@ fn backups_are_complete_while_log_files_are_deleted_early() {
             format!("backup restore backups --topic ledger --as copy{round} --to {time_ms}");
         let output = machine.output(&restore, "");
         if output.status.success() {
-            assert_eq!(machine.numbered(&format!("copy{round}")), from_start(0..round * 3));
+            // A new topic of a restored broker starts at a high offset.
+            let copy = machine.numbered(&format!("copy{round}"));
+            assert_eq!(copy, Vec::from_iter((copy[0].0..).zip(0..round * 3)));
         } else {
             assert!(
                 String::from_utf8_lossy(&output.stderr).contains("backups cover"),

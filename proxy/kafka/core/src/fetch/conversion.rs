@@ -106,8 +106,14 @@ impl BatchWriter {
 
     /// Ends the last batch before the offset `next`.
     pub(crate) fn finish(self, next: i64) -> Result<Vec<Bytes>, Refusal> {
+        // One batch cannot span the gap after a restore.
+        let beyond = (next > self.builder.end_max()).then(|| Builder::new(next - 1, 0));
         let last = self.builder.finish(next, self.codec)?;
-        Ok(vec![self.earlier.into(), last.into()])
+        let mut batches = vec![self.earlier.into(), last.into()];
+        if let Some(beyond) = beyond {
+            batches.push(beyond.finish(next, self.codec)?.into());
+        }
+        Ok(batches)
     }
 }
 

@@ -103,7 +103,13 @@ fn restore(world: &mut World, source: &str, mut model: Vec<Topic>) -> Result<()>
         path.repeatable.extend(path.waiting.keys());
     }
     world.topics = model;
-    world.site().start()
+    world.site().start()?;
+    // Later operations wait for messages to expire.
+    for group in world.site().groups.clone() {
+        world
+            .must(world.active, &format!("cluster broker config {group} expirySuspended false"))?;
+    }
+    Ok(())
 }
 
 pub(super) fn restore_backup(world: &mut World) -> Result<()> {

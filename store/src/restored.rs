@@ -1,0 +1,156 @@
+//! The offsets and the expiry of a store that was restored from a backup.
+//!
+//! The original store may have given further offsets to messages that the backup lacks, and consumers may hold them. The
+//! first new message of each queue therefore skips to an offset above all of these. Until then, the queue ends where it
+//! did, so no lag appears, and a read at a lost offset waits as at the end.
+//!
+//! The store keeps these settings only in memory. The broker records them in its state, and sets them at each start.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use parking_lot::RwLock;
+use protocol::{internal, light, name};
+
+use crate::log::batch::Batch;
+use crate::queue::{Queue, QueueRef, State};
+use crate::shared::{Core, Store};
+
+/// The effects of the restores in the history of a log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Restore {
+    /// The log position at which the last restored log ended.
+    pub position: u64,
+    /// The offset at which queues continue after each restore, in ascending order.
+    pub first_offsets: Vec<i64>,
+    /// Until this time, a queue that has never had a message skips too, because it may have had some after the backup.
+    pub until_ms: i64,
+    /// Nothing expires, because the operator has not agreed yet.
+    pub suspends_expiry: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Restored {
+    restore: RwLock<Restore>,
+    /// Copies for the path of a message. The offset is that of the last restore, or 0.
+    first_offset: AtomicI64,
+    suspends_expiry: AtomicBool,
+}
+
+impl Restored {
+    pub(crate) fn suspends_expiry(&self) -> bool {
+        self.suspends_expiry.load(Ordering::Acquire)
+    }
+
+    /// Whether a restore has made queues continue at this offset.
+    pub(crate) fn is_first_offset(&self, offset: i64) -> bool {
+        (1..=self.first_offset.load(Ordering::Acquire)).contains(&offset)
+            && self.restore.read().first_offsets.contains(&offset)
+    }
+
+    /// The lowest valid offset of a queue. If its first message follows a restore's gap, a reader in that gap has missed
+    /// nothing.
+    pub(crate) fn min_offset(&self, state: &State) -> i64 {
+        let oldest = state.oldest();
+        if self.is_first_offset(oldest) { state.purged_end() } else { oldest }
+    }
+}
+
+impl Store {
+    pub fn set_restore(&self, restore: Restore) {
+        let restored = &self.core.restored;
+        let mut current = restored.restore.write();
+        let first_offset = restore.first_offsets.last().copied().unwrap_or(0);
+        restored.first_offset.store(first_offset, Ordering::Release);
+        restored.suspends_expiry.store(restore.suspends_expiry, Ordering::Release);
+        *current = restore;
+    }
+
+    /// `None` unless the log was restored from a backup.
+    pub fn restore(&self) -> Option<Restore> {
+        Some(self.core.restored.restore.read().clone()).filter(|it| !it.first_offsets.is_empty())
+    }
+
+    /// Whether a restore, from a backup or from the object store, may have left gaps in the offsets.
+    pub fn may_have_gaps(&self) -> bool {
+        self.is_tiered() || self.core.restored.first_offset.load(Ordering::Acquire) > 0
+    }
+
+    /// Whether messages and groups must not expire; see [`Restore::suspends_expiry`].
+    pub fn is_expiry_suspended(&self) -> bool {
+        self.core.restored.suspends_expiry()
+    }
+
+    /// Whether the next message of a queue follows `offset`, although the queue ends before it.
+    pub fn will_skip(&self, queue: QueueRef, offset: i64) -> bool {
+        self.core.will_skip(self.core.queues.queue(queue), offset)
+    }
+
+    /// The highest offset that the next message of any queue would get without a restore.
+    pub fn highest_offset(&self) -> i64 {
+        let ends = self.core.queues.all().map(|(_, queue)| queue.next.load(Ordering::Relaxed));
+        ends.max().unwrap_or(0)
+    }
+}
+
+impl Core {
+    pub(crate) fn will_skip(&self, queue: &Queue, offset: i64) -> bool {
+        offset <= self.restored.first_offset.load(Ordering::Acquire)
+            && self.skips(queue, self.config.clock.now_ms())
+    }
+
+    /// Advances the queues that get their first message since the restore from this batch. The caller holds the log lock.
+    pub(crate) fn skip_lost_offsets(&self, batch: &Batch, now_ms: i64) -> io::Result<()> {
+        let first_offset = self.restored.first_offset.load(Ordering::Acquire);
+        if first_offset == 0 || batch.keeps_offsets {
+            return Ok(());
+        }
+
+        for item in batch.items.iter().filter(|item| item.offsets > 0) {
+            let queue = self.queues.queue(item.queue);
+            if self.skips(queue, now_ms) {
+                let mut state = queue.state.lock();
+                self.skip_to(&mut state, first_offset)?;
+                // A reader must not take the gap for messages that wait for the replicas.
+                queue.max.store(first_offset, Ordering::Release);
+                queue.next.store(first_offset, Ordering::Release);
+                drop(state);
+                self.mark_dirty(item.queue, queue);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the next message of a queue skips the lost offsets.
+    fn skips(&self, queue: &Queue, now_ms: i64) -> bool {
+        let next = queue.next.load(Ordering::Relaxed);
+        if next >= self.restored.first_offset.load(Ordering::Acquire) {
+            return false;
+        }
+        // No client stores offsets of these topics, and proxies notice a restore by a queue that has become shorter.
+        let topic = &*self.queues.topic(queue).name;
+        if name::is_system_topic(topic)
+            || topic.starts_with(name::RETRY_PREFIX)
+            || internal::is_of_proxies(topic)
+            || light::is_light(topic)
+        {
+            return false;
+        }
+
+        let (position, until_ms) = {
+            let restore = self.restored.restore.read();
+            (restore.position, restore.until_ms)
+        };
+        if next == 0 {
+            // A topic that was deleted since the restore begins at 0, like any other recreated topic.
+            let mut tiers = self.tier.iter().chain([&self.kept.tier]);
+            return now_ms < until_ms
+                && !tiers.any(|tier| tier.catalog.read().manifest.is_deleted(topic, position));
+        }
+
+        // A queue that has begun at a low offset since the restore continues there.
+        let state = queue.state.lock();
+        let newest = state.tail.iter().next_back().map(|unit| unit.position);
+        newest.or(state.extents.last().map(|it| it.first_position)).is_none_or(|at| at < position)
+    }
+}
