@@ -4,7 +4,7 @@ use anyhow::Result;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
 use protocol::header::pull::{PullMessage, PullMessageReply};
 use protocol::header::send::SendMessageReply;
-use protocol::header::topic::CreateTopic;
+use protocol::header::topic::{CreateTopic, PurgeTopic};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 
@@ -35,6 +35,15 @@ pub fn send(wire: &mut Wire, topic: &str, body: &str) -> Result<i64> {
     let request = ask::plain_send(topic, 0, body.as_bytes());
     let reply = success(request.code, wire.call(request)?)?;
     Ok(reply.fields.read::<SendMessageReply>()?.queue_offset)
+}
+
+/// Purges all messages of the first queue.
+pub fn purge(wire: &mut Wire, topic: &str) -> Result<()> {
+    let request = ask::request(&PurgeTopic { topic: topic.to_owned(), dry_run: false });
+    let code = request.code;
+    let ends = format!(r#"{{"0":{}}}"#, i64::MAX);
+    success(code, wire.call(request.with_body(ends.into_bytes()))?)?;
+    Ok(())
 }
 
 /// The offsets of the messages that the first queue still has.

@@ -24,6 +24,9 @@ pub struct Config {
     pub commit_log: PathBuf,
     /// Size of a new log file.
     pub segment_bytes: u64,
+    /// Whether the store chooses that size itself. A new store then fits it to the disk, with `segment_bytes` as the
+    /// maximum. An existing store continues with the size of its last file, and a replica with that of its master.
+    pub chooses_segment_bytes: bool,
     pub flush: Flush,
     /// The maximum size of a record.
     pub message_bytes_max: usize,
@@ -72,6 +75,7 @@ impl Config {
             commit_log: root.join("commitlog"),
             root,
             segment_bytes: 1024 * MIB,
+            chooses_segment_bytes: false,
             flush: Flush::Sync,
             message_bytes_max: 4 * MIB as usize + 64 * 1024,
             group_bytes_max: 8 * MIB as usize,
@@ -124,7 +128,9 @@ pub struct Retention {
     pub force_ratio: Option<f64>,
     /// Above this disk usage ratio, appends are refused.
     pub full_ratio: f64,
-    /// Below this many free bytes, appends are refused regardless of the usage ratio.
+    /// With this many free bytes, appends are accepted regardless of the usage ratio.
+    pub free_bytes_enough: u64,
+    /// Below this many free bytes, appends are refused regardless of the usage ratio. Large log files raise the limit.
     pub free_bytes_min: u64,
     /// The maximum number of log files that one cleanup round deletes.
     pub files_per_round: usize,
@@ -138,6 +144,7 @@ impl Default for Retention {
             clean_ratio: 0.75,
             force_ratio: Some(0.85),
             full_ratio: 0.90,
+            free_bytes_enough: u64::MAX,
             free_bytes_min: 64 * MIB,
             files_per_round: 10,
         }

@@ -45,6 +45,7 @@ pub use read::types::{
 };
 pub use restored::Restore;
 pub use retention::hold::{Hold, TrailingHold};
+pub use retention::replaced::OUTDATED;
 pub use retention::{Cleaning, CleanupResult};
 pub use shared::Store;
 pub use stats::Stats;

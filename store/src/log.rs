@@ -7,6 +7,7 @@ pub(crate) mod confirmed;
 pub(crate) mod durable;
 pub(crate) mod end;
 pub(crate) mod epochs;
+pub(crate) mod file_size;
 pub(crate) mod flush;
 mod flush_yield;
 pub(crate) mod group;

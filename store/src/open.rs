@@ -8,14 +8,15 @@ use tracing::{info, warn};
 
 use crate::close::TIER_THREAD;
 use crate::config::Config;
-use crate::error::OpenError;
+use crate::error::{OpenError, is_full};
 use crate::index::keys::Keys;
 use crate::kept::load::drop_truncated;
-use crate::kept::state::Kept;
+use crate::kept::state::{FOLDER as KEPT_FOLDER, Kept};
 use crate::log::append::Origin;
 use crate::log::confirmed::Confirmed;
 use crate::log::durable::Durable;
 use crate::log::end::Log;
+use crate::log::file_size;
 use crate::log::repairs::Repairs;
 use crate::log::segment::allocator::Allocator;
 use crate::log::segment::{Segment, Segments};
@@ -27,6 +28,7 @@ use crate::recovery::state::StateFile;
 use crate::restored::Restored;
 use crate::retention::disk_monitor::DiskMonitor;
 use crate::retention::hold::Holds;
+use crate::retention::replaced;
 use crate::retention::sleep::Sleep;
 use crate::shared::{Core, Store};
 use crate::stats::histogram::Histogram;
@@ -65,7 +67,7 @@ impl Store {
 }
 
 impl Core {
-    fn open(config: Config) -> Result<Core, OpenError> {
+    fn open(mut config: Config) -> Result<Core, OpenError> {
         for dir in [&config.root, &config.commit_log] {
             std::fs::create_dir_all(dir).map_err(OpenError::io("create", dir))?;
         }
@@ -76,8 +78,14 @@ impl Core {
         }
         let abort = Abort::read(&config.root);
         let mut list = recovery::segments(&config.commit_log, abort.flushed_before)?;
+        config.segment_bytes = file_size::at_open(&config, list.back().map(|last| last.bytes));
         if list.is_empty() {
-            let made = Segment::create_first(&config.commit_log, config.segment_bytes);
+            let create = || Segment::create_first(&config.commit_log, config.segment_bytes);
+            let made = create().or_else(|error| {
+                let kept = config.root.join(KEPT_FOLDER);
+                let has_room = is_full(&error) && replaced::delete_outdated(&config, &kept);
+                if has_room { create() } else { Err(error) }
+            });
             let made = made.map_err(OpenError::io("create a log file in", &config.commit_log))?;
             list.push_back(Arc::new(made));
         }
@@ -114,7 +122,8 @@ impl Core {
             repairs: Repairs::default(),
             sleep: Sleep::default(),
             append_ns: Histogram::default(),
-            allocator: Allocator::new(config.commit_log.clone(), config.segment_bytes),
+            allocator: Allocator::new(config.commit_log.clone()),
+            file_bytes: AtomicU64::new(config.segment_bytes),
             segments: Segments::new(config.commit_log.clone(), list),
             log: Mutex::new(log),
             dirty: Mutex::default(),

@@ -3,6 +3,9 @@
 pub(crate) mod disk_monitor;
 pub(crate) mod hold;
 mod maintenance;
+pub(crate) mod replaced;
+mod reserve;
+pub(crate) mod room;
 pub(crate) mod sleep;
 
 use std::io;
@@ -145,9 +148,8 @@ impl Store {
     /// The end of the log files that a cleanup waits to delete because they are held, or 0. The holders of a replica's
     /// log are on its master, which gets this position for [`Store::ask_holders`].
     pub fn wanted_end(&self) -> u64 {
-        let holds = &self.core.holds;
-        let is_stopped = holds.postponed.load(Ordering::Acquire) > 0;
-        if is_stopped { holds.wanted.load(Ordering::Acquire) } else { 0 }
+        let core = &self.core;
+        if core.is_cleanup_waiting() { core.holds.wanted.load(Ordering::Acquire) } else { 0 }
     }
 
     /// Asks the holders to leave the log before `end`, which a replica has to delete.
@@ -171,6 +173,7 @@ impl Store {
         self.core.tidy_kept(now_ms);
         self.core.unwrap_messages()?;
         let cleaned = self.core.delete_expired(cleaning, u64::MAX, now_ms);
+        self.core.keep_reserve(self.core.is_cleanup_waiting());
         self.core.note_largest(self.core.is_short_of_space())?;
         cleaned
     }
@@ -205,7 +208,13 @@ impl Core {
         if let Err(error) = self.sweep(Sweep { now_ms, is_due: due, is_short }) {
             warn!(%error, "cannot free the space of expired messages in the kept files");
         }
+        self.close_sparse_file();
         self.delete_before(u64::MAX, held, due, now_ms)
+    }
+
+    /// Whether a hold has stopped the last cleanup.
+    fn is_cleanup_waiting(&self) -> bool {
+        self.holds.postponed.load(Ordering::Acquire) > 0
     }
 
     /// Whether the disk is so full that expired messages are deleted at any hour.
@@ -292,6 +301,7 @@ impl Core {
     fn select_files(&self, done: usize, due: bool, now_ms: i64) -> io::Result<Selection> {
         let mut retention = self.retention.lock().clone();
         retention.files_per_round = retention.files_per_round.saturating_sub(done);
+        retention.free_bytes_min = self.disk_monitor.margin_bytes();
         if self.restored.suspends_expiry() {
             retention = Retention { reserved_ms: i64::MAX, force_ratio: None, ..retention };
         }
@@ -308,7 +318,7 @@ impl Core {
             .collect();
 
         let has_space = self.allocator.has_space(last.end());
-        let next_bytes = if has_space { 0 } else { self.config.segment_bytes };
+        let next_bytes = if has_space { 0 } else { self.file_bytes() };
         let room = self.disk_monitor.room();
         let needed = plan(&candidates, &retention, room, next_bytes, due, now_ms);
         let expired = plan(
@@ -362,6 +372,7 @@ impl Core {
             }
             // A checkpoint must cover the file first, or recovery would have to replay a deleted file.
             if self.covered.load(Ordering::Acquire) < segment.end() {
+                self.make_way(self.tails.bytes() as u64);
                 self.checkpoint()?;
                 if self.covered.load(Ordering::Acquire) < segment.end() {
                     break;
@@ -502,7 +513,7 @@ impl Core {
         let bytes = tail_bytes + keys * size_of::<KeyItem>();
         // Appends take the lock of the settings, so it is not held while the disk is measured.
         let retention = self.retention.lock().clone();
-        self.disk_monitor.observe(&retention, too_much.then_some(bytes))
+        self.disk_monitor.observe(&retention, self.reserve_bytes(), too_much.then_some(bytes))
     }
 }
 

@@ -47,6 +47,8 @@ pub(crate) struct Core {
     pub(crate) keys: Keys,
     pub(crate) segments: Segments,
     pub(crate) allocator: Allocator,
+    /// The size of a new log file.
+    pub(crate) file_bytes: AtomicU64,
     pub(crate) log: Mutex<Log>,
     /// The queues with changes that are not yet in the state file.
     pub(crate) dirty: Mutex<Vec<QueueRef>>,
@@ -161,6 +163,11 @@ impl Core {
     #[inline]
     pub(crate) fn has_objects(&self) -> bool {
         self.has_objects.load(Ordering::Acquire)
+    }
+
+    #[inline]
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.file_bytes.load(Ordering::Relaxed)
     }
 
     /// The object store, unless reading from it is disabled.

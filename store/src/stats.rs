@@ -32,6 +32,8 @@ pub struct Stats {
     /// The space on the log's disk at the last check.
     pub room: Option<DiskSpace>,
     pub disk_full: bool,
+    /// Below this free space, the disk is full, whatever share of it that is.
+    pub margin_bytes: u64,
     /// The duration of appends, including the wait for the log lock.
     pub appends: Durations,
     pub flushes: Durations,
@@ -70,6 +72,7 @@ impl Store {
             kept_files: kept.len(),
             kept_bytes: kept.iter().map(|entry| entry.bytes).sum(),
             disk_full: core.disk_monitor.full().is_some(),
+            margin_bytes: core.disk_monitor.margin_bytes(),
             appends: core.append_ns.snapshot(),
             flushes: core.durable.flush_ns.snapshot(),
         }

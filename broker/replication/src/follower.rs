@@ -2,6 +2,7 @@
 
 mod connection;
 mod kept;
+mod purges;
 
 use std::sync::Arc;
 
@@ -136,7 +137,13 @@ async fn of_ours(
     };
     match start {
         Start::Cut(position) => return Err(Ended::Cut(position)),
-        Start::Anew if min < end => return Err(Ended::Anew),
+        Start::Anew if min < end => {
+            let common =
+                master_end.and_then(|theirs_end| hello.epochs.common(end, &theirs, theirs_end));
+            let is_outdated = offer == Offer::Willing && common == Some(end);
+            in_place(|| incomplete::set_outdated(store.root(), is_outdated))?;
+            return Err(Ended::Anew);
+        }
         Start::Compare if offer == Offer::Willing => return Ok(WantsEvidence),
         Start::Compare => return Err(LeaderError::Unexpected.into()),
         Start::Anew | Start::GoOn => {}
@@ -172,6 +179,7 @@ async fn of_ours(
         has_caught_up: false,
         is_current: false,
         is_full: false,
+        may_purge: false,
         stays_intact,
         intact_at: None,
         told,
@@ -185,6 +193,12 @@ async fn of_ours(
         never = Box::pin(kept.run(target, &hello)) => match never {},
     };
     copy.stop_expiry();
+    if copy.may_purge
+        && store.appended_position() == end
+        && let Err(reason) = Box::pin(purges::fetch(store, target, hello)).await
+    {
+        debug!(?reason, "cannot get the purges of the master");
+    }
     Err(ended)
 }
 
@@ -206,6 +220,8 @@ struct Copy<'a, T> {
     is_current: bool,
     /// Whether an append has failed, which usually means that the disk is full.
     is_full: bool,
+    /// Whether the disk is full, and the group does not rely on this log, so that it may apply purges ahead of it.
+    may_purge: bool,
     /// Whether the log remains [`intact`] through a crash, once it has caught up.
     stays_intact: bool,
     /// The position that must be on disk before that is recorded.
@@ -321,6 +337,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
         let holds_first_file = held < store.min_position() + store.last_file().bytes;
         // A master confirms more than this log has only if the controller would not elect this replica.
         let may_be_elected = confirmed <= self.end;
+        self.may_purge = !may_be_elected && store.stats().disk_full;
         if held_from <= held || !holds_first_file || !store.is_wanted(self.hold) || may_be_elected {
             return Ok(());
         }
@@ -376,6 +393,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
             | Frame::Question(_)
             | Frame::Proof(_)
             | Frame::KeptHello(_)
+            | Frame::PurgesHello(_)
             | Frame::ReadKept { .. }
             | Frame::KeptBytes(_) => {
                 return Err(LeaderError::Unexpected.into());

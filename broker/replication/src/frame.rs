@@ -137,6 +137,9 @@ pub enum Frame {
     },
     /// The list of the kept files, or a part of one. Both have their own checksums.
     KeptBytes(Bytes),
+    /// Begins a connection of a follower whose disk is too full for the log. The master answers with its purges, as
+    /// `QueueEnds`, and then with a `Beat`. Earlier releases close the connection.
+    PurgesHello(Hello),
 }
 
 /// Bytes that are no frame.
@@ -208,6 +211,7 @@ impl Frame {
                 put_text(&mut out, text);
             }
             Self::KeptHello(hello) => put_hello(&mut out, 10, hello),
+            Self::PurgesHello(hello) => put_hello(&mut out, 13, hello),
             Self::ReadKept { name, range } => {
                 out.put_u8(11);
                 put_text(&mut out, name);
@@ -299,6 +303,7 @@ impl Frame {
             10 => Self::KeptHello(hello(input)?),
             11 => Self::ReadKept { name: text(input)?, range: next(input)?..next(input)? },
             12 => Self::KeptBytes(std::mem::take(input)),
+            13 => Self::PurgesHello(hello(input)?),
             kind => return Err(FrameError::Kind(kind)),
         })
     }
@@ -448,6 +453,7 @@ mod tests {
             Frame::Hello(Hello { offer, ..hello.clone() }),
             Frame::Hello(Hello { offer: Offer::Willing, ..hello.clone() }),
             Frame::KeptHello(hello.clone()),
+            Frame::PurgesHello(hello.clone()),
             Frame::Hello(hello),
             Frame::Welcome {
                 epochs: epochs.clone(),

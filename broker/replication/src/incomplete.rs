@@ -5,6 +5,7 @@
 //! `ferromq/incomplete-FROM-UNTIL`, because a full disk has no room for content.
 //!
 //! The empty file `ferromq/lacks-kept` marks a slave that has not copied the master's kept files yet.
+//! `ferromq/outdated` marks a log that is about to be replaced, and has no record that the master never had.
 //!
 //! These functions wait for the disk.
 
@@ -17,6 +18,7 @@ use store::Store;
 const FOLDER: &str = "ferromq";
 const PREFIX: &str = "incomplete-";
 const LACKS_KEPT: &str = "ferromq/lacks-kept";
+const OUTDATED: &str = "ferromq/outdated";
 
 /// The explanation for operators while [`lacks_kept`] holds.
 pub const COPYING_KEPT: &str = "this slave has not yet copied the kept files of its master, so it is not in sync \
@@ -52,12 +54,25 @@ pub fn lacks_kept(root: &Path) -> bool {
 }
 
 pub fn set_lacks_kept(root: &Path, is_lacking: bool) -> io::Result<()> {
-    if is_lacking == lacks_kept(root) {
+    set_marker(root, LACKS_KEPT, is_lacking)
+}
+
+/// Whether the log in `root` must be replaced only because the master has deleted the part that follows it.
+pub fn is_outdated(root: &Path) -> bool {
+    root.join(OUTDATED).exists()
+}
+
+pub(crate) fn set_outdated(root: &Path, is_outdated: bool) -> io::Result<()> {
+    set_marker(root, OUTDATED, is_outdated)
+}
+
+fn set_marker(root: &Path, name: &str, is_set: bool) -> io::Result<()> {
+    let path = root.join(name);
+    if is_set == path.exists() {
         return Ok(());
     }
 
-    let path = root.join(LACKS_KEPT);
-    if is_lacking {
+    if is_set {
         File::create(path)?;
     } else {
         fs::remove_file(path)?;

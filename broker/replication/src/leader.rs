@@ -8,6 +8,7 @@ mod admission;
 mod checksums;
 mod connections;
 mod kept;
+mod purges;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;

@@ -516,3 +516,60 @@ async fn a_frame_that_takes_longer_than_the_timeout_arrives_over_one_connection(
     let elected = Box::pin(check(Rule::InSync { min: Some(2) }, Some(7)));
     tokio::join!(fixed, elected);
 }
+
+/// A store on a disk for eight log files, which deletes no message before its time.
+fn open_small(dir: &Path) -> Arc<Store> {
+    const FILE_BYTES: u64 = 256 * 1024;
+    let root = dir.to_owned();
+    let disk = store::Disk::new(move |_| {
+        let files = std::fs::read_dir(root.join("commitlog"))?.count() as u64;
+        let reserve = root.join("ferromq/reserve").metadata().map_or(0, |file| file.len());
+        let available_bytes = (8_u64.saturating_sub(files) * FILE_BYTES).saturating_sub(reserve);
+        Ok(store::DiskSpace { total_bytes: 8 * FILE_BYTES, available_bytes })
+    });
+    let config = Config {
+        segment_bytes: FILE_BYTES,
+        maintenance: false,
+        disk,
+        owner: Some(Arc::new(store::tier::SingleBroker)),
+        retention: store::Retention { force_ratio: None, free_bytes_min: 0, ..Default::default() },
+        ..Config::new(dir, Clock::new(|| 0, || 0))
+    };
+    Store::open(config).unwrap()
+}
+
+#[tokio::test]
+async fn a_full_follower_learns_of_a_purge_or_a_deletion_only_if_it_cannot_be_elected() {
+    for (epoch, deletes) in [(None, false), (None, true), (Some(7), false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let a = open(&dir.path().join("a"));
+        let b = open_small(&dir.path().join("b"));
+        let rule = if epoch.is_some() { Rule::InSync { min: Some(2) } } else { Rule::Copies(2) };
+        let master = Master::start(&a, 1, rule, epoch).await;
+        let target = master.target(2, epoch);
+        put(&a, 300, &"x".repeat(10_000));
+        if deletes {
+            a.delete_topic("t", 0).unwrap();
+        } else {
+            a.set_purged(a.queue("t", 0).unwrap(), 300);
+        }
+
+        // The first connection fills the disk, and the second makes no progress.
+        let hold = b.hold(0);
+        for _ in 0..2 {
+            let measure = |_| {
+                b.observe_disk();
+            };
+            let ended = within(follow(&b, &target, &hold, measure, &Shutdown::new())).await;
+            assert!(matches!(&ended, Ended::Lost(why) if why.contains("full")), "{ended:?}");
+        }
+
+        let queue = b.queue("t", 0).unwrap();
+        let is_told = epoch.is_none();
+        assert_eq!(b.purged(queue), if is_told { b.next_offset(queue) } else { 0 });
+        drop(hold);
+        assert_eq!(b.delete_expired(Cleaning::Scheduled, 0).unwrap().files > 0, is_told);
+        assert_eq!(incomplete::check(&b).is_err(), is_told);
+        master.stop().await;
+    }
+}

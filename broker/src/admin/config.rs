@@ -27,7 +27,13 @@ pub fn get(context: &Context<'_>) -> Outcome {
     }
     let version = json::write(&config.version, Dialect::Standard);
     let version = String::from_utf8(version).expect("JSON is text");
-    let text = java_properties::write(config.pairs());
+    // The store may have chosen another size, which a RocketMQ slave of this broker needs to know.
+    let file_bytes = context.broker.store.file_bytes().to_string();
+    let pairs = config.pairs().map(|(key, value)| match key {
+        "mappedFileSizeCommitLog" => (key, file_bytes.as_str()),
+        _ => (key, value),
+    });
+    let text = java_properties::write(pairs);
     let mut reply = Command::reply(&GetBrokerConfigReply { version }).with_body(text);
     if context.request.fields.get(WITH_REPLICAS).is_some()
         && let Some(leader) = context.broker.leader.get()

@@ -282,6 +282,11 @@ fn disk(broker: &Broker, table: &mut Table, figures: &Stats) {
     put(table, &format!("commitLogDiskRatio_{}", log.display()), &ratio);
     put(table, "commitLogDiskRatio", &ratio);
     put(table, "consumeQueueDiskRatio", &ratio);
+    let settings = broker.store.retention();
+    let is_near_limit = room.used_ratio() > settings.full_ratio - 0.01;
+    if is_near_limit && room.available_bytes >= settings.free_bytes_enough {
+        put(table, "diskSpaceIsEnough", true);
+    }
     let total = readable_bytes(room.total_bytes);
     let free = readable_bytes(room.available_bytes);
     put(table, "commitLogDirCapacity", format!("Total : {total}, Free : {free}."));

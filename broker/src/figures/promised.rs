@@ -64,9 +64,10 @@ pub fn limit_bytes(broker: &Broker, stats: &Stats) -> Option<u64> {
     let room = stats.room?;
     let settings = broker.store.retention();
     let unused = (room.total_bytes as f64 * (1.0 - settings.full_ratio)) as u64;
+    let unused = unused.min(settings.free_bytes_enough).max(stats.margin_bytes);
 
     let usable = room.available_bytes + stats.segment_bytes + stats.kept_bytes;
-    Some(usable.min(room.total_bytes).saturating_sub(unused.max(settings.free_bytes_min)))
+    Some(usable.min(room.total_bytes).saturating_sub(unused))
 }
 
 /// The size that a topic of `bytes` reaches within the horizon, if its messages keep arriving as they have.

@@ -396,6 +396,10 @@ impl State {
 
     /// Makes `events` part of the log and of the tables; returns where the log then ends.
     pub fn record(&self, events: &[Event]) -> Result<u64, JournalError> {
+        if events.iter().any(purges::may_free_space) {
+            self.store.make_own_room();
+        }
+
         let now_ms = clock::now_ms();
         self.journal.record(&self.store, events, now_ms, || {
             events.iter().for_each(|event| self.apply(event, now_ms));

@@ -5,6 +5,18 @@ use tracing::warn;
 
 use super::events::Event;
 
+/// Whether a change can be the remedy for a full disk, so that the log must take it then.
+pub(super) fn may_free_space(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::Purged { .. }
+            | Event::Topic(_)
+            | Event::TopicDeleted(_)
+            | Event::GroupDeleted(_)
+            | Event::OffsetsRemoved { .. }
+    )
+}
+
 pub(super) fn set(store: &Store, topic: &str, queue_id: i32, offset: i64) {
     match store.queue(topic, queue_id) {
         Ok(queue) => store.set_purged(queue, offset),

@@ -393,7 +393,7 @@ fn disk_of(report: &BrokerReport) -> Option<Finding> {
             "enlarge the disk, add a broker group or enable tiered storage; a broker that lacks space can delete unread messages, and rejects new ones when the disk is full"
         }
     };
-    let finding = if percent >= limit {
+    let finding = if percent >= limit && !report.runtime.contains_key("diskSpaceIsEnough") {
         Finding::problem(subject, message, advice)
     } else if percent >= forced - 10.0 {
         Finding::warning(subject, message, advice)

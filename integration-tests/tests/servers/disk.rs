@@ -13,6 +13,8 @@ use integration_tests::retention::{self, WEEK};
 use integration_tests::wire::Wire;
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
 use protocol::header::pop::PopMessage;
+use protocol::header::send::Send;
+use protocol::header::topic::DeleteTopic;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -44,7 +46,9 @@ fn an_empty_server_takes_less_than_100_mb_also_after_restarts() {
     check("after a crash");
 
     let log_file = data.path().join("store/commitlog/00000000000000000000");
-    assert_eq!(log_file.metadata().unwrap().len(), 1 << 30, "RocketMQ needs the full size");
+    let disk_bytes = store::Disk::real().room(data.path()).unwrap().total_bytes;
+    let expected = 1 << (disk_bytes / 32).ilog2().clamp(24, 30);
+    assert_eq!(log_file.metadata().unwrap().len(), expected, "RocketMQ needs the full size");
 }
 
 /// The disk space of a file or a folder. Files that disappear meanwhile count as empty.
@@ -156,6 +160,53 @@ fn a_disk_that_cannot_keep_a_promise_refuses_sends_until_a_retention_is_shortene
     assert_eq!(wire.bodies("orders", 0), ["first", "second"]);
 }
 
+#[test]
+#[ignore = "needs user and mount namespaces"]
+fn a_small_disk_that_another_program_has_filled_recovers_by_a_purge_or_a_deletion() {
+    for deletes in [false, true] {
+        let data = tempfile::tempdir().unwrap();
+        let disk = SmallDisk::of_size(data.path(), 256);
+        let start = || disk.start_exactly(&[("cleanFileForciblyEnable", "false")]);
+        let mut server = start();
+        let mut wire = Wire::connect(server.broker).unwrap();
+        for topic in ["ledger", "reminders", TOPIC] {
+            retention::set(&mut wire, topic, 1, WEEK).unwrap();
+        }
+
+        // The oldest files have long-lived messages, and one that becomes due while the disk is full.
+        let body = "x".repeat(1_000_000);
+        let properties = Some("TIMER_DELAY_SEC\u{1}8\u{2}");
+        let header = Send { properties, ..Send::plain("tests", "reminders", 0) };
+        let reminder = ask::send(RequestCode::SendMessageV2, &header, b"due".to_vec());
+        assert_eq!(wire.call(reminder).unwrap().code, 0);
+        let due_ms = clock::now_ms() + 8000;
+        for topic in [["ledger"; 40], [TOPIC; 40], [TOPIC; 40]].concat() {
+            retention::send(&mut wire, topic, &body).unwrap();
+        }
+        let reserve = disk.inside().join("store/ferromq/reserve");
+        wait_until("the reserve", || allocated_bytes(&reserve) > 34 << 20);
+
+        let mut filler = File::create(disk.inside().join("filler")).unwrap();
+        while filler.write_all(&[1; 4096]).is_ok() {}
+        while retention::send(&mut wire, TOPIC, &body).is_ok() {}
+        server.process.kill();
+        while filler.write_all(&[1; 4096]).is_ok() {}
+        let server = start();
+        let mut wire = Wire::connect(server.broker).unwrap();
+        wait_until("the due time", || clock::now_ms() > due_ms);
+        retention::send(&mut wire, "ledger", "refused").unwrap_err();
+
+        if deletes {
+            wire.ask(&DeleteTopic { topic: TOPIC.to_owned() }).unwrap();
+        } else {
+            retention::purge(&mut wire, TOPIC).unwrap();
+        }
+        wait_until("a successful send", || retention::send(&mut wire, "ledger", "last").is_ok());
+        assert_eq!(retention::read(&mut wire, "ledger").unwrap().len(), 41);
+        wait_until("the delayed message", || wire.bodies("reminders", 0) == ["due"]);
+    }
+}
+
 /// A small file system of its own, in a namespace of its own, as long as this is there.
 struct SmallDisk<'a> {
     holder: Process,
@@ -164,8 +215,12 @@ struct SmallDisk<'a> {
 
 impl<'a> SmallDisk<'a> {
     fn at(data: &'a Path) -> Self {
+        Self::of_size(data, ROOM_MIB)
+    }
+
+    fn of_size(data: &'a Path, mib: usize) -> Self {
         let script = format!(
-            "mount -t tmpfs -o size={ROOM_MIB}m small \"$0\" && echo mounted && exec sleep infinity"
+            "mount -t tmpfs -o size={mib}m small \"$0\" && echo mounted && exec sleep infinity"
         );
         let mut command = Command::new("unshare");
         command.args(["-rm", "sh", "-c", &script]).arg(data);
@@ -184,8 +239,11 @@ impl<'a> SmallDisk<'a> {
     }
 
     fn start_with(&self, more: &[(&str, &str)]) -> Standalone {
-        let settings = [&[("mappedFileSizeCommitLog", "1048576")], more].concat();
-        let ours = Standalone::command(self.data, &settings);
+        self.start_exactly(&[&[("mappedFileSizeCommitLog", "1048576")], more].concat())
+    }
+
+    fn start_exactly(&self, settings: &[(&str, &str)]) -> Standalone {
+        let ours = Standalone::command(self.data, settings);
         let mut command = Command::new("nsenter");
         command.args(["-U", "-m", "--preserve-credentials", "-t", &self.holder.id().to_string()]);
         command.arg(ours.get_program()).args(ours.get_args()).env("NO_COLOR", "1");

@@ -73,7 +73,6 @@ impl Core {
         let mut writer = self.kept.writer.lock();
         let is_uploaded = |end: u64| segment.end() <= end;
         let mut has_written = false;
-        let has_expired_behind = scope == Scope::Unexpired;
         if !self.readable_remote().is_some_and(|tier| is_uploaded(tier.catalog.read().manifest.end))
         {
             // A topic may get its retention while a file is written, so the selection is repeated.
@@ -87,11 +86,7 @@ impl Core {
                     continue;
                 }
 
-                if frees_space || has_expired_behind {
-                    self.check_room(bytes)?;
-                } else {
-                    self.check_spare_room(bytes)?;
-                }
+                self.check_room(bytes)?;
                 let messages = places.starts.len();
                 let file = self.pack(&mut writer, segment, places)?;
                 info!(
@@ -247,31 +242,6 @@ impl Core {
             }
             Scope::Unexpired => !is_held(topic),
         }
-    }
-
-    /// Fails if a new file would take the space that the broker's own state needs.
-    pub(super) fn check_spare_room(&self, bytes: u64) -> io::Result<()> {
-        let reserve = self.retention.lock().free_bytes_min;
-        self.check_room_above(reserve, bytes)
-    }
-
-    /// Fails if a file that lets the store free more space does not fit. It may use the reserve, or else a disk that is
-    /// full would stay so.
-    pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
-        self.check_room_above(0, bytes)
-    }
-
-    fn check_room_above(&self, reserve: u64, bytes: u64) -> io::Result<()> {
-        let available = self.config.disk.room(&self.config.root)?.available_bytes;
-        // The lookup tables of a file add a few percent.
-        let needed = bytes + bytes / 8 + reserve;
-        if available < needed {
-            let why = format!(
-                "keeping its messages needs {needed} free bytes, and the disk has {available}"
-            );
-            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
-        }
-        Ok(())
     }
 
     /// Visits the records of a queue in the log from an offset on, each with its first offset.

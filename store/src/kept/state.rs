@@ -32,6 +32,8 @@ pub(crate) struct Kept {
     pub(crate) folder: PathBuf,
     pub(super) writer: Mutex<Writer>,
     pub(super) expired: Mutex<Expired>,
+    /// The part of the log with messages of deleted topics that `expired` does not count yet.
+    pub(super) deleted: Mutex<Option<Range<u64>>>,
     /// While this value has clones, no file is deleted from the disk.
     pub(crate) pin: Arc<()>,
     /// The end of the error for a full disk, which names the largest topics that must be kept.
@@ -51,8 +53,9 @@ pub(super) struct Writer {
     pub(super) saved_deletions: BTreeMap<Box<str>, u64>,
     /// The files that the manifest no longer lists. A reader may still be using one.
     pub(super) garbage: Vec<String>,
-    /// For each file, the number of its offset ranges when a rewrite was last considered, and whether space was short.
-    pub(super) examined: HashMap<u64, (usize, bool)>,
+    /// For each file, the number of its offset ranges when a rewrite was last considered, whether space was short,
+    /// and whether the disk was full.
+    pub(super) examined: HashMap<u64, (usize, bool, bool)>,
     /// The master's files that had nothing that this replica lacks. Each has its topics without a retention, whose old
     /// messages the replica needs if they get one.
     pub(super) compared: HashMap<String, Vec<Arc<str>>>,
@@ -90,6 +93,8 @@ impl OpenFile {
 pub(super) struct Expired {
     /// The value of `Core::expiries` at the last count.
     pub(super) seen: u64,
+    /// Whether the topics that were deleted before the start are counted.
+    pub(super) has_earlier_deletions: bool,
     pub(super) queues: HashMap<QueueRef, Counted>,
     /// The bytes by the position of their file.
     pub(super) files: BTreeMap<u64, u64>,
@@ -98,6 +103,8 @@ pub(super) struct Expired {
 /// How far the expired messages of a queue are counted.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Counted {
+    /// The queue's generation, which changes when its topic is deleted.
+    pub(super) generation: u32,
     pub(super) end: i64,
     /// The log file that has both the last expired message and the next one, which will expire soon.
     pub(super) current_file: Option<u64>,
@@ -120,6 +127,7 @@ impl Kept {
             folder,
             writer: Mutex::default(),
             expired: Mutex::default(),
+            deleted: Mutex::default(),
             pin: Arc::default(),
             largest: Mutex::default(),
         }

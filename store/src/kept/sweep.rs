@@ -10,7 +10,7 @@ use protocol::light;
 use tracing::warn;
 
 use crate::kept::awaited::Awaited;
-use crate::kept::sparse::is_worth_copying;
+use crate::kept::sparse::{is_worth_copying, is_worth_copying_when_full};
 use crate::kept::state::Writer;
 use crate::shared::Core;
 use crate::tier::catalog::{Catalog, Span};
@@ -86,13 +86,12 @@ impl Core {
         let mut bytes = 0;
         let mut last = None;
         for (file, file_bytes) in bytes_by_file {
-            if bytes < self.config.segment_bytes {
+            if bytes < self.file_bytes() {
                 bytes += file_bytes;
                 last = Some(file);
             }
         }
-        let Some(last) = last.filter(|_| is_worth_copying(bytes, self.config.segment_bytes, true))
-        else {
+        let Some(last) = last.filter(|_| is_worth_copying(bytes, self.file_bytes(), true)) else {
             return Ok(false);
         };
 
@@ -169,7 +168,7 @@ impl Core {
         self.unlist(writer, is_used)?;
 
         for entry in entries.into_iter().filter(is_used) {
-            let state = (spans_by_file[&entry.position], is_short);
+            let state = (spans_by_file[&entry.position], is_short, self.is_full());
             if writer.examined.get(&entry.position) != Some(&state) {
                 match self.shrink_file(writer, entry, is_short) {
                     // A smaller file may fit, and make room for this one.
@@ -188,7 +187,9 @@ impl Core {
         let index = tier.index(&entry)?;
         let lives = |run: &Run| is_listed(&tier.catalog.read(), &index, run);
         let living: u64 = index.runs.iter().filter(|run| lives(run)).map(Run::bytes).sum();
-        if !is_worth_copying(index.keys_at - living, index.keys_at, is_short) {
+        let expired = index.keys_at - living;
+        let is_needed = self.is_full() && is_worth_copying_when_full(expired, index.keys_at);
+        if !is_needed && !is_worth_copying(expired, index.keys_at, is_short) {
             return Ok(());
         }
 

@@ -178,6 +178,7 @@ impl Core {
         });
         manifest.end = writer.unwrapped;
 
+        self.make_way(0);
         write_manifest(&self.kept.folder, &manifest)?;
         writer.saved_deletions = manifest.deleted;
         Ok(())

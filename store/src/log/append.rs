@@ -189,10 +189,11 @@ impl Core {
         if !log.next_prepared
             && end - log.segment.base > log.segment.bytes / 2
             && log.segment.unallocated_bytes() == 0
-            && (self.disk_monitor.full().is_none() || self.has_room_for(self.config.segment_bytes))
+            && (self.disk_monitor.full().is_none() || self.has_room_for(self.file_bytes()))
+            && self.disk_monitor.claim(self.file_bytes(), 0)
         {
             log.next_prepared = true;
-            self.allocator.prepare(log.segment.end());
+            self.allocator.prepare(log.segment.end(), self.file_bytes());
         }
         Ok(Appended { start, end, store_timestamp })
     }
@@ -302,7 +303,7 @@ impl Core {
     /// Advice for a disk that cannot hold the current log file and the next one. Retention deletes
     /// only closed files.
     pub(crate) fn small_disk_remark(&self, log: &Log) -> Option<String> {
-        let needed_bytes = log.segment.bytes + self.config.segment_bytes;
+        let needed_bytes = log.segment.bytes + self.file_bytes();
         let room = self.disk_monitor.room().filter(|room| room.total_bytes < needed_bytes)?;
         Some(format!(
             "the disk has {} MiB and two log files need {} MiB, so old messages are never \
@@ -319,13 +320,13 @@ impl Core {
         let left = (log.segment.end() - log.position).saturating_sub(BLANK_BYTES as u64);
         let unallocated = log.segment.unallocated_bytes();
         if self.allocator.has_space(log.segment.end())
-            || self.has_room_for(unallocated + self.config.segment_bytes)
+            || self.has_room_for(unallocated + self.file_bytes())
         {
-            return left.max(self.config.segment_bytes - BLANK_BYTES as u64);
+            return left.max(self.file_bytes() - BLANK_BYTES as u64);
         }
 
         let available = self.disk_monitor.room().map_or(0, |room| room.available_bytes);
-        let spare = available.saturating_sub(self.retention.lock().free_bytes_min);
+        let spare = available.saturating_sub(self.disk_monitor.margin_bytes());
         left.saturating_sub(unallocated.saturating_sub(spare))
     }
 
@@ -344,9 +345,9 @@ impl Core {
         allocate_to(end)
     }
 
-    /// Whether `free_bytes_min` would still be free after a log file of this size is allocated.
+    /// Whether the disk's margin would still be free after a log file of this size is allocated.
     fn has_room_for(&self, bytes: u64) -> bool {
-        let bytes = bytes.saturating_add(self.retention.lock().free_bytes_min);
+        let bytes = bytes.saturating_add(self.disk_monitor.margin_bytes());
         self.disk_monitor.room().is_some_and(|room| room.available_bytes >= bytes)
     }
 
@@ -368,7 +369,7 @@ impl Core {
             return Ok(());
         }
 
-        let next = self.take_next_file(log, self.config.segment_bytes)?;
+        let next = self.take_next_file(log, self.file_bytes())?;
         if left >= BLANK_BYTES as u64 {
             let left = u32::try_from(left).unwrap_or(u32::MAX);
             log.segment
@@ -396,7 +397,22 @@ impl Core {
     ) -> Result<Arc<Segment>, AppendError> {
         let end = log.segment.end();
         log.segment.allocate_to(end).map_err(|error| self.write_error(error))?;
-        self.take_file(end, bytes)
+
+        // A replica must be able to follow a master that has taken a file from its own reserve.
+        let borrowed = if log.is_replica { bytes } else { 0 };
+        if !self.allocator.has_space(end) {
+            if !self.disk_monitor.claim(bytes, borrowed) {
+                self.disk_monitor.await_file(bytes);
+                return Err(self.disk_monitor.mark_full());
+            }
+            self.make_way(bytes);
+        }
+
+        let next = self.take_file(end, bytes)?;
+        self.disk_monitor.await_file(0);
+        // A small disk can fill between two periodic measurements.
+        self.sleep.wake();
+        Ok(next)
     }
 
     /// Returns the log file that starts at `base`. The caller holds the log lock, so nothing is
@@ -412,7 +428,9 @@ impl Core {
         let may_roll = |log: &Log| {
             // A replica must have the same file boundaries as its master.
             let is_writable = !log.closed && !log.is_replica;
-            is_writable && log.segment.base == base && self.disk_monitor.full().is_none()
+            let has_room =
+                self.disk_monitor.full().is_none() || self.allocator.has_space(log.segment.end());
+            is_writable && log.segment.base == base && has_room
         };
         if !may_roll(&self.log.lock()) {
             return;
@@ -423,7 +441,7 @@ impl Core {
         if let Some(first) = self.segments.find(base)
             && first.unallocated_bytes() > 0
         {
-            if !self.has_room_for(first.unallocated_bytes() + self.config.segment_bytes) {
+            if !self.has_room_for(first.unallocated_bytes() + self.file_bytes()) {
                 warn!("cannot create a new log file, because the disk has too little free space");
                 return;
             }

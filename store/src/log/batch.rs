@@ -260,7 +260,7 @@ impl Batch {
             return Err(PushError::MessageTooLarge { bytes: size, max });
         }
 
-        let in_one_file = |max: usize| max.min(core.config.segment_bytes as usize - BLANK_BYTES);
+        let in_one_file = |max: usize| max.min(core.file_bytes() as usize - BLANK_BYTES);
         let max = self.bytes_max.map_or(core.group_bytes_max, in_one_file);
         if self.bytes.len() > max {
             let bytes = self.bytes.len();

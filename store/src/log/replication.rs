@@ -21,8 +21,8 @@ use protocol::record::{self, BLANK_BYTES, Record, RecordError, blank};
 use crate::error::AppendError;
 use crate::log::append::Origin;
 use crate::log::end::Log;
-use crate::log::group;
 use crate::log::segment::Segment;
+use crate::log::{file_size, group};
 use crate::queue::RecentQueues;
 use crate::queue::light::references::entered;
 use crate::read::types::{Access, ReadError};
@@ -148,7 +148,7 @@ impl Store {
 
     /// The size of a new log file.
     pub fn file_bytes(&self) -> u64 {
-        self.core.config.segment_bytes
+        self.core.file_bytes()
     }
 
     /// The root directory of the store.
@@ -365,12 +365,13 @@ impl Core {
         }
         replay.defer_visibility(false, end);
         if !log.next_prepared
-            && file.bytes == self.config.segment_bytes
+            && file.bytes == self.file_bytes()
             && end - file.base > file.bytes / 2
             && log.segment.unallocated_bytes() == 0
+            && self.disk_monitor.claim(file.bytes, 0)
         {
             log.next_prepared = true;
-            self.allocator.prepare(file.end());
+            self.allocator.prepare(file.end(), file.bytes);
         }
         Ok(end)
     }
@@ -411,6 +412,9 @@ impl Core {
         } else {
             return Err(CopyError::NotAtEnd { end: log.position, position });
         };
+        if file_size::may_continue(&self.config, file.bytes) {
+            self.file_bytes.store(file.bytes, Ordering::Relaxed);
+        }
         self.segments.push(made.clone());
         log.position = position;
         log.zeroed = position;

@@ -280,6 +280,10 @@ impl Segments {
         self.list.write().pop_front()
     }
 
+    pub(crate) fn count(&self) -> usize {
+        self.list.read().len()
+    }
+
     pub(crate) fn all(&self) -> Vec<Arc<Segment>> {
         self.list.read().iter().cloned().collect()
     }

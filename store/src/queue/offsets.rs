@@ -92,6 +92,7 @@ impl Core {
     }
 
     pub(crate) fn reset_topic(&self, topic: &str, position: u64) {
+        self.note_deletion(topic, position);
         let tiers = || self.tier.iter().chain([&self.kept.tier]);
         for tier in tiers() {
             // The manifest keeps one deletion for each topic, and the local log cannot supply the one that is replaced.

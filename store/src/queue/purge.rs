@@ -2,12 +2,20 @@
 //!
 //! The store keeps these offsets only in memory. The broker records them in its state, and sets them again at each start.
 
+use std::io;
 use std::sync::atomic::Ordering;
 
+use protocol::light;
 use protocol::record::{Record, sys_flag};
 
+use crate::log::replication::QueueEnd;
 use crate::queue::QueueRef;
+use crate::queue::deletion::{SYSTEM_TOPIC, deleted_topic};
+use crate::read::types::Access;
 use crate::shared::{Core, Store};
+
+/// The queue id that stands for all queues of a deleted topic.
+const ALL_QUEUES: i32 = -1;
 
 impl Store {
     /// Makes the messages before `offset` unreadable, as if they had expired. An offset of 0 shows them again.
@@ -25,6 +33,51 @@ impl Store {
     pub fn all_purged(&self) -> Vec<(QueueRef, i64)> {
         let offsets = self.core.queues.all().map(|(id, queue)| (id, queue.state.lock().purged));
         offsets.filter(|(_, offset)| *offset > 0).collect()
+    }
+
+    /// The purges and topic deletions that a replica may lack if its log ends at `position`. All are durable when the
+    /// call returns. Reads the disk.
+    pub fn purges_for_replica(&self, position: u64) -> io::Result<Vec<QueueEnd>> {
+        let core = &self.core;
+        let purged = self.all_purged().into_iter().map(|(queue, end)| {
+            let (topic, queue_id) = self.queue_name(queue);
+            QueueEnd { topic: topic.into(), queue_id, end }
+        });
+        let mut purges: Vec<QueueEnd> = purged.collect();
+
+        if let Some(queue) = core.queues.find(SYSTEM_TOPIC, 0).map(|id| core.queues.queue(id)) {
+            let mut offset = core.first_at_or_after(queue, position)?.map_or(0, |(_, first)| first);
+            while let Some((at, unit)) = core.unit_from(queue, offset)? {
+                let bytes = core.message_at(unit.position, Access::Blocking)?.unwrap_or_default();
+                let topic = Record::decode(&bytes).ok().and_then(|(it, _)| deleted_topic(&it));
+                // An earlier deletion concerns a predecessor of the topic that the replica has.
+                if let Some(topic) =
+                    topic.filter(|it| unit.position >= position && !light::is_light(it))
+                {
+                    purges.push(QueueEnd {
+                        topic: topic.into(),
+                        queue_id: ALL_QUEUES,
+                        end: i64::MAX,
+                    });
+                }
+                offset = at + 1;
+            }
+        }
+
+        self.flush().map_err(io::Error::other)?;
+        Ok(purges)
+    }
+
+    /// Applies an entry of [`Store::purges_for_replica`] to the messages that this replica has now.
+    pub fn purge_ahead(&self, purge: &QueueEnd) {
+        for (queue_id, queue) in self.queues_of(&purge.topic) {
+            let mut state = self.core.queues.queue(queue).state.lock();
+            let end = purge.end.min(state.end());
+            if [queue_id, ALL_QUEUES].contains(&purge.queue_id) && end > state.purged {
+                state.purged = end;
+                self.core.expiries.fetch_add(1, Ordering::AcqRel);
+            }
+        }
     }
 
     /// Whether a message that was found by its position or its key is purged.

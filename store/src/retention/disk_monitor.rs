@@ -1,14 +1,20 @@
 //! Monitors disk space and memory. Appends are refused while a disk is full or too much index data waits in memory, and
 //! resume automatically afterwards.
 
-use std::path::PathBuf;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tracing::{info, warn};
 
 use crate::config::{Config, Disk, DiskSpace, Retention};
 use crate::error::AppendError;
+use crate::retention::reserve::Reserve;
+
+/// The reserve takes at most one part in this many of the disk, however large the log files are.
+const RESERVE_SHARE: u64 = 4;
 
 #[derive(Debug)]
 pub(crate) struct DiskMonitor {
@@ -16,6 +22,11 @@ pub(crate) struct DiskMonitor {
     log: PathBuf,
     /// The directory of the queues and the key index, which may be on another file system than the log.
     root: PathBuf,
+    is_one_disk: bool,
+    /// The lock is held during a measurement, which would otherwise count the same blocks twice, or not at all.
+    reserve: Mutex<Reserve>,
+    /// The size of the next log file while the log needs it and it does not fit; otherwise 0.
+    awaited_bytes: AtomicU64,
     full: AtomicBool,
     last: Mutex<Measurement>,
 }
@@ -26,6 +37,10 @@ struct Measurement {
     log: Option<DiskSpace>,
     /// The disk space to report in an error: from the file system that is full, or else from the one with the log.
     least: Option<DiskSpace>,
+    /// The size that the reserve should have.
+    reserve_bytes: u64,
+    /// Appends are refused below this free space, whatever share of the disk it is.
+    margin_bytes: u64,
     /// The size of the queue entries and keys in memory, if failing checkpoints have let it exceed the limit.
     unwritten_bytes: Option<usize>,
 }
@@ -35,30 +50,55 @@ impl DiskMonitor {
         let disk = config.disk.clone();
         let log = config.commit_log.clone();
         let root = config.root.clone();
-        DiskMonitor { disk, log, root, full: AtomicBool::new(false), last: Mutex::default() }
+        let device = |path: &Path| path.metadata().map(|metadata| metadata.dev()).ok();
+        DiskMonitor {
+            disk,
+            is_one_disk: device(&log) == device(&root),
+            reserve: Mutex::new(Reserve::open(&root)),
+            log,
+            root,
+            awaited_bytes: AtomicU64::new(0),
+            full: AtomicBool::new(false),
+            last: Mutex::default(),
+        }
     }
 
     /// Measures the disks and decides whether appends are accepted. Returns the space on the log's disk.
     pub(crate) fn observe(
         &self,
         retention: &Retention,
+        reserve_bytes: u64,
         unwritten_bytes: Option<usize>,
     ) -> Option<DiskSpace> {
-        let measure = |path: &PathBuf| {
-            let room = self.disk.room(path);
-            room.inspect_err(|error| {
+        let reserve = self.reserve.lock();
+        let measure = |path: &PathBuf, reserved: u64| {
+            self.measure(path, reserved).inspect_err(|error| {
                 warn!(path = %path.display(), %error, "cannot measure the free disk space");
             })
         };
-        let log = measure(&self.log).ok()?;
-        let root = measure(&self.root).unwrap_or(log);
+        let log = measure(&self.log, if self.is_one_disk { reserve.bytes() } else { 0 }).ok()?;
+        let root = measure(&self.root, reserve.bytes()).unwrap_or(log);
+        drop(reserve);
+
+        let reserve_bytes =
+            reserve_bytes.min(log.total_bytes.min(root.total_bytes) / RESERVE_SHARE);
+        let beside_reserve = self.awaited_bytes.load(Ordering::Acquire);
+        let beside_reserve = beside_reserve.max(retention.free_bytes_min / 2);
+        let margin_bytes = retention.free_bytes_min.max(reserve_bytes + beside_reserve);
         let is_full = |room: &DiskSpace| {
             room.used_ratio() > retention.full_ratio
-                || room.available_bytes < retention.free_bytes_min
+                && room.available_bytes < retention.free_bytes_enough
+                || room.available_bytes < margin_bytes
         };
         let least = if is_full(&root) && !is_full(&log) { root } else { log };
         let full = is_full(&least) || unwritten_bytes.is_some();
-        *self.last.lock() = Measurement { log: Some(log), least: Some(least), unwritten_bytes };
+        *self.last.lock() = Measurement {
+            log: Some(log),
+            least: Some(least),
+            reserve_bytes,
+            margin_bytes,
+            unwritten_bytes,
+        };
         if self.full.swap(full, Ordering::AcqRel) != full {
             if full {
                 warn!(?log, ?root, ?unwritten_bytes, "disk full; appends are refused");
@@ -85,6 +125,69 @@ impl DiskMonitor {
     /// The space on the log's disk at the last check.
     pub(crate) fn room(&self) -> Option<DiskSpace> {
         self.last.lock().log
+    }
+
+    /// The free space below which appends are refused, whatever share of the disk it is.
+    pub(crate) fn margin_bytes(&self) -> u64 {
+        self.last.lock().margin_bytes
+    }
+
+    /// The size that the reserve should have.
+    pub(crate) fn reserve_bytes(&self) -> u64 {
+        self.last.lock().reserve_bytes
+    }
+
+    /// Counts a new log file as used space until the next check. Returns false instead if it would take more than
+    /// `borrowed` bytes of the reserve.
+    pub(crate) fn claim(&self, bytes: u64, borrowed: u64) -> bool {
+        let Measurement { log, reserve_bytes, .. } = &mut *self.last.lock();
+        let Some(room) = log.as_mut().filter(|_| *reserve_bytes > 0) else { return true };
+
+        let fits = room.available_bytes >= bytes + reserve_bytes.saturating_sub(borrowed);
+        if fits {
+            room.available_bytes -= bytes;
+        }
+        fits
+    }
+
+    /// Lets the disk count as full until a log file of this size fits beside the reserve.
+    pub(crate) fn await_file(&self, bytes: u64) {
+        self.awaited_bytes.store(bytes, Ordering::Release);
+    }
+
+    /// Gives the reserve its size, but takes none of the last `spared` free bytes.
+    pub(crate) fn fill_reserve(&self, spared: u64) -> io::Result<()> {
+        let wanted = self.reserve_bytes();
+        let mut reserve = self.reserve.lock();
+        let mut bytes = wanted;
+        if wanted > reserve.bytes() {
+            let available = self.disk.room(&self.root)?.available_bytes;
+            bytes = wanted.min(reserve.bytes() + available.saturating_sub(spared));
+        }
+        reserve.resize(bytes)
+    }
+
+    /// Releases as much of the reserve as is needed for `bytes` to be free beside it.
+    pub(crate) fn make_way(&self, bytes: u64) -> io::Result<()> {
+        let mut reserve = self.reserve.lock();
+        if reserve.bytes() == 0 {
+            return Ok(());
+        }
+
+        let missing = bytes.saturating_sub(self.disk.room(&self.root)?.available_bytes);
+        if missing > 0 { reserve.release(missing) } else { Ok(()) }
+    }
+
+    /// The current space on the disk of the kept files.
+    pub(crate) fn measure_root(&self) -> io::Result<DiskSpace> {
+        let reserve = self.reserve.lock();
+        self.measure(&self.root, reserve.bytes())
+    }
+
+    fn measure(&self, path: &Path, reserved: u64) -> io::Result<DiskSpace> {
+        let room = self.disk.room(path)?;
+        let available_bytes = room.available_bytes.saturating_add(reserved);
+        Ok(DiskSpace { available_bytes, ..room })
     }
 
     fn refusal(&self) -> AppendError {

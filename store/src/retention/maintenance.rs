@@ -78,6 +78,7 @@ impl Core {
             if let Err(error) = cleaner.step(self, now_ms) {
                 warn!(%error, "cannot delete expired log files");
             }
+            self.keep_reserve(self.is_cleanup_waiting());
         }
     }
 

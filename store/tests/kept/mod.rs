@@ -5,6 +5,7 @@ mod damage;
 mod merging;
 mod model;
 mod moving;
+mod space;
 
 use std::collections::HashMap;
 use std::os::unix::fs::FileExt;
@@ -87,6 +88,7 @@ impl Site {
         let disk = Disk::new(move |_| {
             let total_bytes = disk_bytes.load(Ordering::SeqCst);
             let used = size(&root.join("commitlog")) + size(&root.join("kept/segments"));
+            let used = used + root.join("ferromq/reserve").metadata().map_or(0, |file| file.len());
             Ok(DiskSpace { total_bytes, available_bytes: total_bytes.saturating_sub(used) })
         });
         Config {

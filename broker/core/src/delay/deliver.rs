@@ -103,14 +103,16 @@ pub fn step(broker: &Broker) -> Result<Duration, Refusal> {
         {
             timers.released_hold.move_to(first.unwrap_or(u64::MAX));
         }
-        if pending.take_over_levels(broker, now_ms)?
-            || pending.deliver(broker, now_ms, Outcome::Deliver)?
+        let delivered = pending.take_over_levels(broker, now_ms).and_then(|has_taken| {
+            Ok(has_taken || pending.deliver(broker, now_ms, Outcome::Deliver)?)
+        });
+        // A full disk refuses the deliveries, and stays full while these messages hold its oldest file.
+        if matches!(delivered, Ok(true))
+            || broker.store.is_wanted(&timers.hold) && pending.roll(broker)?
         {
             continue;
         }
-        if broker.store.is_wanted(&timers.hold) && pending.roll(broker)? {
-            continue;
-        }
+        delivered?;
         let progress = broker.state.timers.lock().clone();
         if pending.index.tidy(&progress, TIDY_ENTRIES).map_err(unreadable)? {
             pending.unsaved = true;

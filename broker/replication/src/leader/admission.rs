@@ -10,7 +10,7 @@ use remoting::detect::{Prefixed, Stream};
 use store::Epochs;
 use tracing::{info, warn};
 
-use super::{Beginning, Leader, Settings, kept};
+use super::{Beginning, Leader, Settings, kept, purges};
 use crate::authentication::{self, Entry, Side};
 use crate::frame::{Frame, Hello, Offer, Start};
 use crate::history::{self, Log};
@@ -36,8 +36,10 @@ impl Leader {
     ) -> Result<(), LeaderError> {
         let mut input = BytesMut::new();
         let first = tokio::time::timeout(SILENCE_MAX, read_frame(&mut stream, &mut input));
-        let (hello, wants_kept) = match first.await.map_err(|_| LeaderError::Silent)? {
-            Ok(Frame::Hello(hello)) => (hello, false),
+        let first = first.await.map_err(|_| LeaderError::Silent)?;
+        let wants_purges = matches!(first, Ok(Frame::PurgesHello(_)));
+        let (hello, wants_kept) = match first {
+            Ok(Frame::Hello(hello) | Frame::PurgesHello(hello)) => (hello, false),
             Ok(Frame::KeptHello(hello)) => (hello, true),
             _ => return Err(LeaderError::Unexpected),
         };
@@ -56,6 +58,15 @@ impl Leader {
                 return Ok(send(&mut stream, &Frame::Refused(reason)).await?);
             }
         };
+        if wants_purges {
+            // The offsets of a purge mean nothing in a log that differs from this one.
+            let is_part = start == Start::GoOn;
+            return if is_part {
+                purges::serve(&self.store, stream, hello.end).await
+            } else {
+                Ok(())
+            };
+        }
         if let Some(roster) = self.roster.as_ref().filter(|_| start != Start::Compare) {
             in_place(|| roster.lock().add(hello.id, &hello.address, self.now_ms()));
         }

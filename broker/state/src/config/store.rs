@@ -12,6 +12,8 @@ use super::durability::FlushMode;
 /// A record of the broker's own may have this many bytes, however small messages have to be.
 const OWN_RECORD_BYTES_MAX: usize = 4 << 20;
 const READER_IDLE_TIMEOUT_MS: i64 = 14 * 24 * 3_600_000;
+/// With this much free space, the default of `diskSpaceWarningLevelRatio` refuses no send.
+const FREE_BYTES_ENOUGH: u64 = 4 << 30;
 
 impl Config {
     /// How the store of this broker is opened.
@@ -26,6 +28,7 @@ impl Config {
             settings.commit_log = PathBuf::from(commit_log);
         }
         settings.segment_bytes = self.segment_bytes;
+        settings.chooses_segment_bytes = !self.is_written("mappedFileSizeCommitLog");
         settings.flush = if self.flush == FlushMode::Sync {
             Flush::Sync
         } else {
@@ -67,6 +70,11 @@ impl Config {
             clean_ratio,
             force_ratio: self.force_cleaning.then_some(force),
             full_ratio,
+            free_bytes_enough: if self.is_written("diskSpaceWarningLevelRatio") {
+                u64::MAX
+            } else {
+                FREE_BYTES_ENOUGH
+            },
             ..Retention::default()
         }
     }

@@ -12,14 +12,14 @@ use super::Segment;
 #[derive(Debug)]
 pub(crate) struct Allocator {
     dir: PathBuf,
-    segment_bytes: u64,
     state: Mutex<State>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    wanted: Option<u64>,
+    /// The position and the size of the file to create.
+    wanted: Option<(u64, u64)>,
     is_creating: bool,
     ready: Option<Arc<Segment>>,
     /// The newest file, ready or already in use, until its blocks are allocated.
@@ -30,16 +30,26 @@ struct State {
 }
 
 impl Allocator {
-    pub(crate) fn new(dir: PathBuf, segment_bytes: u64) -> Allocator {
-        Allocator { dir, segment_bytes, state: Mutex::default(), changed: Condvar::new() }
+    pub(crate) fn new(dir: PathBuf) -> Allocator {
+        Allocator { dir, state: Mutex::default(), changed: Condvar::new() }
     }
 
     /// Requests that the log file that starts at `base` be created in the background.
-    pub(crate) fn prepare(&self, base: u64) {
+    pub(crate) fn prepare(&self, base: u64, bytes: u64) {
         let mut state = self.state.lock();
         if state.ready.as_ref().is_none_or(|ready| ready.base != base) {
-            state.wanted = Some(base);
+            state.wanted = Some((base, bytes));
             self.changed.notify_all();
+        }
+    }
+
+    /// Waits until the requested file is allocated, or has turned out not to fit.
+    pub(crate) fn wait(&self) {
+        let mut state = self.state.lock();
+        while !state.stopped
+            && (state.wanted.is_some() || state.is_creating || state.sparse.is_some())
+        {
+            self.changed.wait(&mut state);
         }
     }
 
@@ -57,7 +67,9 @@ impl Allocator {
         while state.is_creating || state.sparse.is_some() && must_wait(&state) && !state.stopped {
             self.changed.wait(&mut state);
         }
-        state.wanted = None;
+        if state.wanted.take().is_some() {
+            self.changed.notify_all();
+        }
         match state.ready.take() {
             Some(ready) if (ready.base, ready.bytes) == (base, bytes) => return Ok(ready),
             other => discard(other),
@@ -81,8 +93,8 @@ impl Allocator {
                 Self::reserve(&mut state, &segment);
             } else if state.stopped {
                 return discard(state.ready.take());
-            } else if let Some(base) = state.wanted.take() {
-                self.create(&mut state, base);
+            } else if let Some((base, bytes)) = state.wanted.take() {
+                self.create(&mut state, base, bytes);
             } else {
                 self.changed.wait(&mut state);
                 continue;
@@ -91,12 +103,12 @@ impl Allocator {
         }
     }
 
-    fn create(&self, state: &mut MutexGuard<'_, State>, base: u64) {
+    fn create(&self, state: &mut MutexGuard<'_, State>, base: u64, bytes: u64) {
         state.is_creating = true;
         let unused = state.ready.take();
         let made = MutexGuard::unlocked(state, || {
             discard(unused);
-            Segment::create_sparse(&self.dir, base, self.segment_bytes)
+            Segment::create_sparse(&self.dir, base, bytes)
         });
         state.is_creating = false;
         let made =

@@ -20,6 +20,8 @@ pub(crate) const BULK_FILLER: [u8; 1000] = [b'~'; 1000];
 
 const LOG_FOLDER: &str = "data/store/commitlog";
 const KEPT_FOLDER: &str = "data/store/kept";
+/// A broker counts this file as free space.
+const RESERVE: &str = "data/store/ferromq/reserve";
 const BALLAST: &str = "ballast";
 
 /// The bytes that are in use on a disk, without the ballast.
@@ -44,7 +46,8 @@ impl Contents {
         let checkpoint = checkpoints.map(|file| bytes(&file.path())).sum();
         let log = bytes(&disk.join(LOG_FOLDER)) + bytes(&disk.join(KEPT_FOLDER));
         let queues = bytes(&derived.join("queues"));
-        let other = used.saturating_sub(log + checkpoint + queues + bytes(&disk.join(BALLAST)));
+        let unused = bytes(&disk.join(BALLAST)) + bytes(&disk.join(RESERVE));
+        let other = used.saturating_sub(log + checkpoint + queues + unused);
         Ok(Self {
             log,
             checkpoint,
@@ -66,6 +69,17 @@ pub(crate) fn adjust_ballast(disk: &Path, log_bytes: u64) -> Result<()> {
     let ballast = File::options().create(true).append(true).open(disk.join(BALLAST))?;
     ballast.set_len(size)?;
     Ok(fallocate(&ballast, FallocateFlags::empty(), 0, size)?)
+}
+
+/// Lets the ballast take every free block, until it is adjusted again.
+pub(crate) fn fill(disk: &Path) -> Result<()> {
+    let ballast = File::options().create(true).append(true).open(disk.join(BALLAST))?;
+    for step in [1 << 20, 4096] {
+        while fallocate(&ballast, FallocateFlags::empty(), ballast.metadata()?.len(), step).is_ok()
+        {
+        }
+    }
+    Ok(())
 }
 
 /// Frees the space of the bulk messages in the objects of tiered storage that begin at these log positions.

@@ -6,6 +6,7 @@ mod bulk;
 mod direct;
 mod disk;
 mod faults;
+mod full_disk;
 mod kafka;
 pub(crate) mod ledger;
 mod librdkafka;

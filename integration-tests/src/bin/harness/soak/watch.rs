@@ -10,6 +10,7 @@ use remoting::clock;
 
 use crate::soak::bulk::{self, Bulk, LOG_SECONDS, RECORD_BYTES};
 use crate::soak::faults::{self, Fault};
+use crate::soak::full_disk;
 use crate::soak::paths::Run;
 use crate::soak::site::Site;
 use crate::soak::usage::Usage;
@@ -18,6 +19,8 @@ pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// After a fault, all replicas must be in sync and all producers must succeed again within this time.
 pub(crate) const RECOVERY_MAX: Duration = Duration::from_secs(120);
 const REPORT_INTERVAL: Duration = Duration::from_secs(600);
+/// A disk fills before the first fault, and again after this many.
+const FAULTS_PER_FULL_DISK: u32 = 10;
 /// The capacity is measured for this long, after a warm-up.
 const CAPACITY_WARM_UP: Duration = Duration::from_secs(3);
 const CAPACITY_DURATION: Duration = Duration::from_secs(15);
@@ -78,12 +81,23 @@ impl<'a, 'b> Watch<'a, 'b> {
                 break;
             }
             next = self.started.elapsed() + interval;
+            if number % FAULTS_PER_FULL_DISK == 1 {
+                self.fill_disk(number / FAULTS_PER_FULL_DISK % 2 == 1).context("the full disk")?;
+            }
             self.inject(number, &fault).with_context(|| format!("fault {number}"))?;
             if self.started.elapsed() >= self.next_report {
                 self.next_report += REPORT_INTERVAL;
                 self.report()?;
             }
         }
+        self.recover()
+    }
+
+    fn fill_disk(&mut self, deletes: bool) -> Result<()> {
+        self.until("a healthy cluster", RECOVERY_MAX, |site| site.health())?;
+        let remedy = if deletes { "deletion" } else { "purge" };
+        println!("{} full disk, until a {remedy}", clock::rfc3339(clock::now_ms()));
+        full_disk::fill_and_recover(self, deletes)?;
         self.recover()
     }
 
