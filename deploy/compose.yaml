@@ -1,14 +1,14 @@
-# A small cluster on one machine: docker build -t ferromq:0.5.0 FOLDER (see README.md), then docker compose up
+# A small cluster on one machine: docker build -t ferromq:0.6.0 FOLDER (see README.md), then docker compose up
 services:
   nameserver:
-    image: ferromq:0.5.0
+    image: ferromq:0.6.0
     command: [server, nameserver, --set, bindAddress=0.0.0.0]
     ports: ["9876:9876"]
     # What deploy/secrets has made, if FERROMQ_SECRETS names its folder.
     env_file: &secret [{path: "${FERROMQ_SECRETS:-.}/settings.env", required: false}]
     volumes: ["${FERROMQ_SECRETS:-secrets}${FERROMQ_SECRETS:+/files}:/run/secrets/ferromq:ro"]
   broker-a: &broker
-    image: ferromq:0.5.0
+    image: ferromq:0.6.0
     command: [server, broker]
     env_file: *secret
     environment: &settings
@@ -28,7 +28,7 @@ services:
     volumes: ["store-b:/var/lib/ferromq", "${FERROMQ_SECRETS:-secrets}${FERROMQ_SECRETS:+/files}:/run/secrets/ferromq:ro"]
   # Clients outside Docker come in here: it tells them the address that they dialled.
   proxy:
-    image: ferromq:0.5.0
+    image: ferromq:0.6.0
     command: [server, proxy, -n, "nameserver:9876", --set, bindAddress=0.0.0.0, --kafka-port, "9092"]
     # A Kafka request has no host name, so clients on other machines need this machine's name here. Other containers use proxy:8081.
     environment: {FERROMQ_PROXY__KAFKA_ADVERTISE: "127.0.0.1:9092"}

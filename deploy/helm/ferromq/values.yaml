@@ -1,6 +1,6 @@
 # The manual's page "Kubernetes" (docs/operate/kubernetes.md) shows these values in use.
 
-image: ferromq:0.5.0
+image: ferromq:0.6.0
 imagePullPolicy: ""
 # For example [{name: registry}].
 imagePullSecrets: []

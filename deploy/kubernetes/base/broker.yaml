@@ -94,7 +94,7 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: broker
-          image: "ferromq:0.5.0"
+          image: "ferromq:0.6.0"
           args: ["server","broker","-c","/etc/ferromq/ferromq.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}

@@ -90,7 +90,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: controller}
       containers:
         - name: controller
-          image: "ferromq:0.5.0"
+          image: "ferromq:0.6.0"
           args: ["server","controller","-d","/var/lib/ferromq","-c","/etc/ferromq/controller.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}

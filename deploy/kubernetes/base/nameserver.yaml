@@ -75,7 +75,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: ferromq, app.kubernetes.io/component: nameserver}
       containers:
         - name: nameserver
-          image: "ferromq:0.5.0"
+          image: "ferromq:0.6.0"
           args: ["server","nameserver","-d","/var/lib/ferromq","-c","/etc/ferromq/ferromq.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}

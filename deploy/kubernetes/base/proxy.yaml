@@ -53,7 +53,7 @@ spec:
       terminationGracePeriodSeconds: 60
       containers:
         - name: proxy
-          image: "ferromq:0.5.0"
+          image: "ferromq:0.6.0"
           args: ["server","proxy","-c","/etc/ferromq/ferromq.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}
