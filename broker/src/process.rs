@@ -13,10 +13,11 @@ use anyhow::{Context as _, ensure};
 use broker_core::broker::Broker;
 use broker_core::{compaction, consume, delay, lite, transaction};
 use broker_state::config::replicas::BrokerRole;
-use broker_state::config::{Config, is_loopback, tiering};
+use broker_state::config::{Config, FlushMode, is_loopback, tiering};
 use broker_state::files::Writer;
 use broker_state::follower_tables::FollowerTables;
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use remoting::blocking::in_place;
 use remoting::blocking::spawn_blocking;
@@ -280,6 +281,10 @@ pub(crate) async fn serve(
         let _ = broker.leader.set(leader);
         (end, serving)
     });
+    let is_single_copy = broker.leader.get().is_some_and(|leader| !leader.waits());
+    if is_single_copy && broker.config.load().flush == FlushMode::Sync {
+        serving.spawn(show_when_flushed(broker.clone()));
+    }
     let workers = ports.workers.clone();
     // Boxed tasks share one compiled copy of Tokio's task machinery.
     serving.spawn(sessions(&broker).serve(server, workers.clone(), shutdown.clone()));
@@ -310,6 +315,21 @@ pub(crate) async fn serve(
     let calls = calls.drop_guard();
     let current = ports.current.clone();
     Ok(Running { broker, current, address, workers, serving, calls, files, leading })
+}
+
+/// Hides messages from readers until they are on disk. The returned task wakes the readers then.
+fn show_when_flushed(broker: Arc<Broker>) -> BoxFuture<'static, ()> {
+    let (sender, mut flushed) = tokio::sync::mpsc::unbounded_channel();
+    broker.store.confirm_by_flush(move |queues| drop(sender.send(queues)));
+
+    Box::pin(async move {
+        let wake = async {
+            while let Some(queues) = flushed.recv().await {
+                broker.flushed(&queues);
+            }
+        };
+        broker.shutdown.run_until_cancelled(wake).await;
+    })
 }
 
 /// Starts the background work that only a master does.

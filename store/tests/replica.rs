@@ -339,3 +339,28 @@ fn the_broker_finds_a_record_that_readers_do_not_see_yet() {
     assert!(store.message_at(position, Access::Blocking).unwrap().is_none());
     assert!(store.appended_message_at(position).unwrap().is_some());
 }
+
+#[test]
+fn without_replicas_a_message_is_visible_after_its_flush() {
+    let dir = tempfile::tempdir().unwrap();
+    let flush =
+        store::Flush::Async { interval: std::time::Duration::from_secs(3600), bytes: u64::MAX };
+    let store = Store::open(Config { flush, ..config(dir.path()) }).unwrap();
+    let queue = store.queue("t", 0).unwrap();
+    let (sender, shown) = std::sync::mpsc::channel();
+    store.confirm_by_flush(move |queues| sender.send(queues).unwrap());
+
+    let position = put(&store, "t", 0, b"one");
+    assert_eq!(store.max_offset(queue), 0);
+    assert!(store.confirmed_position() <= position);
+
+    store.flush().unwrap();
+    assert_eq!(store.max_offset(queue), 1);
+    assert_eq!(Vec::from_iter(shown.try_iter()), [[queue]]);
+
+    // Once replicas confirm the log, the flush is not enough.
+    store.wait_for_confirmation();
+    put(&store, "t", 0, b"two");
+    store.flush().unwrap();
+    assert_eq!(store.max_offset(queue), 1);
+}

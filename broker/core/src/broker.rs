@@ -286,10 +286,22 @@ impl Broker {
 
     /// Wakes whoever waits for queues in which readers see more since replicas have it.
     pub fn seen(&self, queues: &[QueueRef]) {
+        self.wake_consumers(queues);
+        self.timers.arrived();
+    }
+
+    /// Like [`Self::seen`], after a flush. These are too frequent for a step of the timers each time.
+    pub fn flushed(&self, queues: &[QueueRef]) {
+        self.wake_consumers(queues);
+        if queues.contains(&self.timers.queue) {
+            self.timers.arrived();
+        }
+    }
+
+    fn wake_consumers(&self, queues: &[QueueRef]) {
         self.waiting_pulls.arrived(queues.iter().copied());
         self.state.pops.arrived(&self.store, queues.iter().copied());
         self.lite.arrived(&self.store, queues.iter().copied());
-        self.timers.arrived();
     }
 
     /// A unique key for a message that came without one.

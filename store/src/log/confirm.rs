@@ -1,24 +1,30 @@
-//! Makes messages visible to readers, either at once or after the replicas have confirmed them.
+//! Makes messages visible to readers, either at once or after the replicas or the flush have confirmed them.
 
 use std::sync::atomic::Ordering;
 
-use crate::log::confirmed::{Confirmed, PendingOffset};
+use crate::log::confirmed::{Confirmed, OnVisible, PendingOffset};
 use crate::queue::{Queue, QueueRef};
 use crate::shared::{Core, Store};
 
 impl Store {
     /// From now on, appended messages are visible to readers only after [`Store::confirm`] reports them as replicated.
     pub fn wait_for_confirmation(&self) {
-        let Confirmed { waits, position, pending, .. } = &self.core.confirmed;
-        let _pending = pending.lock();
-        if !waits.load(Ordering::SeqCst) {
-            position.store(self.core.durable.appended(), Ordering::SeqCst);
-            waits.store(true, Ordering::SeqCst);
-        }
+        self.core.confirmed.by_flush.lock().take();
+        self.core.wait_for_confirmation();
+    }
+
+    /// From now on, appended messages are visible to readers only after their flush. The offset of a message that a
+    /// power failure takes goes to another message, which a reader of the first one would skip.
+    ///
+    /// The flushing thread may hold any lock when it calls `on_visible`, which must therefore not wait.
+    pub fn confirm_by_flush(&self, on_visible: impl Fn(Vec<QueueRef>) + Send + 'static) {
+        *self.core.confirmed.by_flush.lock() = Some(OnVisible(Box::new(on_visible)));
+        self.core.wait_for_confirmation();
     }
 
     /// Makes all messages visible and stops waiting for confirmations. Returns the queues with newly visible messages.
     pub fn confirm_always(&self) -> Vec<QueueRef> {
+        self.core.confirmed.by_flush.lock().take();
         self.core.confirmed.waits.store(false, Ordering::SeqCst);
         self.confirm(u64::MAX)
     }
@@ -26,19 +32,7 @@ impl Store {
     /// Makes the messages before `position` visible. The caller guarantees that they will not be truncated. Returns the
     /// queues with newly visible messages.
     pub fn confirm(&self, position: u64) -> Vec<QueueRef> {
-        let confirmed = &self.core.confirmed;
-        let _publishing = confirmed.publishing.lock();
-        let seen: Vec<PendingOffset> = {
-            let mut pending = confirmed.pending.lock();
-            let end = position.min(self.core.durable.appended());
-            confirmed.position.fetch_max(end, Ordering::SeqCst);
-            let count = pending.partition_point(|it| it.end <= position);
-            pending.drain(..count).collect()
-        };
-        let mut queues = Vec::new();
-        self.core.raise_ends(&seen, |queue| queues.push(queue));
-        queues.reverse();
-        queues
+        self.core.confirm(position)
     }
 
     /// Readers can see all messages before this position.
@@ -48,6 +42,41 @@ impl Store {
 }
 
 impl Core {
+    fn wait_for_confirmation(&self) {
+        let Confirmed { waits, position, pending, .. } = &self.confirmed;
+        let _pending = pending.lock();
+        if !waits.load(Ordering::SeqCst) {
+            position.store(self.durable.appended(), Ordering::SeqCst);
+            waits.store(true, Ordering::SeqCst);
+        }
+    }
+
+    fn confirm(&self, position: u64) -> Vec<QueueRef> {
+        let confirmed = &self.confirmed;
+        let _publishing = confirmed.publishing.lock();
+        let seen: Vec<PendingOffset> = {
+            let mut pending = confirmed.pending.lock();
+            let end = position.min(self.durable.appended());
+            confirmed.position.fetch_max(end, Ordering::SeqCst);
+            let count = pending.partition_point(|it| it.end <= position);
+            pending.drain(..count).collect()
+        };
+        let mut queues = Vec::new();
+        self.raise_ends(&seen, |queue| queues.push(queue));
+        queues.reverse();
+        queues
+    }
+
+    /// Makes the messages before `position` visible, if they were waiting for this flush.
+    pub(crate) fn confirm_flushed(&self, position: u64) {
+        if let Some(OnVisible(on_visible)) = &*self.confirmed.by_flush.lock() {
+            let queues = self.confirm(position);
+            if !queues.is_empty() {
+                on_visible(queues);
+            }
+        }
+    }
+
     /// The end of the part of the log that readers may see.
     pub(crate) fn visible_end(&self) -> u64 {
         if self.confirmed.waits.load(Ordering::Acquire) {

@@ -1,6 +1,8 @@
-//! The confirmed position, which limits what readers see: a message that other replicas lack could still be truncated.
+//! The confirmed position, which limits what readers see: a message that other replicas lack could still be truncated, and
+//! one that is not flushed could be lost with the power.
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -19,6 +21,17 @@ pub(crate) struct Confirmed {
     pub(crate) publishing: Mutex<()>,
     /// Whether that step is under way and changes more than one queue.
     pub(crate) is_publishing: AtomicBool,
+    /// Set while the flush confirms the log, instead of replicas.
+    pub(crate) by_flush: Mutex<Option<OnVisible>>,
+}
+
+/// Is told the queues in which a flush has made messages visible.
+pub(crate) struct OnVisible(pub(crate) Box<dyn Fn(Vec<QueueRef>) + Send>);
+
+impl fmt::Debug for OnVisible {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OnVisible")
+    }
 }
 
 impl Confirmed {

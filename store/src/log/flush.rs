@@ -169,6 +169,8 @@ impl Core {
         }
 
         self.durable.took(self.config.clock.ticks_ns().saturating_sub(started));
+        // Readers come first, so that a sender that is told of success can read its message.
+        self.confirm_flushed(to);
         self.durable.advance_to(to);
         true
     }
