@@ -77,7 +77,7 @@ fn old_messages_are_the_same_whichever_pages_are_cached() {
 }
 
 #[test]
-fn an_old_record_with_a_wrong_position_is_skipped_although_it_is_cached() {
+fn an_old_record_with_a_wrong_position_is_not_delivered_although_it_is_cached() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     for number in 0..10 {
@@ -91,8 +91,6 @@ fn an_old_record_with_a_wrong_position_is_skipped_although_it_is_cached() {
     let log =
         File::options().write(true).open(dir.path().join(format!("commitlog/{:020}", 0))).unwrap();
     log.write_all_at(&[0xff], position + at::PHYSICAL_OFFSET as u64).unwrap();
-    assert_eq!(
-        bodies(&pull(&store, "t", 0, 32)),
-        [0, 1, 2, 3, 5, 6, 7, 8, 9].map(|number| vec![number])
-    );
+    assert_eq!(bodies(&pull(&store, "t", 0, 32)), [[0], [1], [2], [3]]);
+    assert_eq!(bodies(&pull(&store, "t", 5, 32)), [[5], [6], [7], [8], [9]]);
 }

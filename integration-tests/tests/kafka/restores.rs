@@ -58,8 +58,11 @@ fn a_consumer_with_the_offset_of_a_lost_record_gets_the_new_ones() {
     assert_eq!(client.values("keys", 0), ["kept", "new"]);
     wait_until("the lag", || lag(&site, "g") == 4);
     let topics = site.shell.json("topic list --size");
-    let counts = topics.as_array().unwrap().iter().map(|topic| topic["messages"].as_i64().unwrap());
-    assert_eq!(counts.sum::<i64>(), 6, "{topics}");
+    let count = |name: &str| {
+        let topic = topics.as_array().unwrap().iter().find(|topic| topic["name"] == name);
+        topic.unwrap()["messages"].as_i64().unwrap()
+    };
+    assert_eq!(["t", "keys", "later"].map(count), [3, 2, 1], "{topics}");
 
     retry(|| client.delete("later"));
     retry(|| client.create("later", 1, &[]));

@@ -221,7 +221,7 @@ fn killed_masters_are_replaced_and_nothing_is_forgotten() {
             remembered.check(&mut demo.connect().unwrap());
         }
         // The one that was killed has come back, follows, and may become master again.
-        master = demo.master().unwrap();
+        master = demo.master_but(&master.name).unwrap();
     }
     // Told to end, a master hands over first, and forwards what comes by the old route until nobody does any more.
     let before = master_address(demo.nameserver).unwrap();

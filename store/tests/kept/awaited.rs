@@ -31,7 +31,8 @@ fn unread_messages_outlive_the_log_until_they_are_read() {
     read_to(&site, "orders", 60);
     clean(&store, LATER);
     let first = store.min_offset(queue);
-    assert!((50..=60).contains(&first), "{first}");
+    // The kept files were merged, and the messages of a queue leave a file together.
+    assert!((30..=60).contains(&first), "{first}");
     assert_has(&store, "orders", &orders[first as usize..]);
 
     read_to(&site, "orders", 100);

@@ -44,7 +44,7 @@ fn a_purge_or_a_deletion_ends_a_full_disk_wherever_the_long_lived_messages_are()
             clean(&store, NOW);
             assert_eq!(offer(&store, "ledger"), None, "{case}");
             let used = || size(&site.root().join("commitlog")) + site.kept_bytes();
-            let before = used();
+            let mut before = used();
 
             store.make_own_room();
             if remedy == Remedy::Purge {
@@ -56,6 +56,9 @@ fn a_purge_or_a_deletion_ends_a_full_disk_wherever_the_long_lived_messages_are()
                 store.close().unwrap();
                 drop(store);
                 store = open(&site);
+                // A restart releases the next log file, so the disk may have to fill again.
+                ledger.extend(std::iter::from_fn(|| offer(&store, "ledger")));
+                before = used();
             }
             clean(&store, NOW);
 

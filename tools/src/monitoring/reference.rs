@@ -21,7 +21,7 @@ const TABLES: [(&str, &str); 16] = [
     ("groups", "consumer_ messages_out throughput_out send_to_dlq pulls_ lag_"),
     ("proxies", "proxy_ grpc_ kafka_connections kafka_request"),
     ("transactions", "commit_ rollback_ finish_ half_ kafka_"),
-    ("storage", "storage_ disk_ kept_ promised_ queues append flush_"),
+    ("storage", "storage_ disk_ damage kept_ promised_ queues append flush_"),
     ("requests", "rpc_ refused_ unsigned_"),
     ("timers", "timer_ timing_ delay_"),
     ("replicas", "replica_"),
@@ -31,7 +31,7 @@ const TABLES: [(&str, &str); 16] = [
     ("events", "event webhook_ schema_"),
     ("flows", "flow_"),
     ("mirrors", "mirror_"),
-    ("processes", "process_ metrics_ trace_ unread_"),
+    ("processes", "process_ metrics_ trace_ unread_ memory_"),
 ];
 
 fn table_of(name: &str) -> &'static str {

@@ -160,6 +160,7 @@ fn the_plan_names_the_messages_that_have_passed_the_retention_of_their_topic() {
     assert!(!plan.contains("week") && !plan.contains("ledger"), "{plan}");
 
     let _new = machine.serve("new", &[SMALL_FILES]);
+    machine.run("cluster broker config broker-a expirySuspended false");
     wait_until("the expiry after the restore", || machine.read("logs").is_empty());
     let report = machine.says(&format!("{restore} --topic logs --as old-logs"));
     assert!(report.contains("restored 3 messages"), "{report}");
