@@ -63,6 +63,17 @@ pub(crate) fn delete_expired(broker: &Broker) {
     delete().unwrap();
 }
 
+/// The offset at which queues continue after [`restore`].
+pub(crate) const RESTORED_OFFSET: i64 = 1 << 32;
+
+/// Records that the log was restored at its current end, and that its messages may expire.
+pub(crate) fn restore(broker: &Broker) {
+    let position = broker.store.appended_position();
+    let restore =
+        store::Restore { position, first_offsets: vec![RESTORED_OFFSET], ..Default::default() };
+    broker.record(&[Event::Restored(restore)]).unwrap();
+}
+
 /// Makes a static topic of four queues, of which these are here.
 pub(crate) fn make_static(broker: &Broker, config: TopicConfig, held: &[i32]) {
     let item = |queue_id: &i32| (*queue_id, vec![LogicQueueMappingItem::default()]);

@@ -67,7 +67,7 @@ impl View {
 
     /// Like [`log_start`]. The unread messages may also be in an object store.
     fn start(self, store: &Store, queue: QueueRef) -> i64 {
-        let unread = self.unread.map(|unread| unread.from.max(store.min_offset(queue)));
+        let unread = self.unread.map(|unread| unread.from.max(store.first_offset(queue)));
         log_start(store, queue).min(unread.unwrap_or(i64::MAX))
     }
 }

@@ -1,7 +1,7 @@
 //! Tests of compacted topics on a broker.
 
-use broker_state::compaction::Condition;
 use broker_state::compaction::keys::Expected;
+use broker_state::compaction::{Condition, LIMITS, Unread, View};
 use broker_state::events::Event;
 use broker_state::topics::plain;
 use protocol::header::pop::PopMessage;
@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::compaction::step;
 use crate::consume::readable::Readable;
 use crate::pop::take::{Attempt, Pop};
-use crate::testing::{blank, delete_expired, make_static};
+use crate::testing::{RESTORED_OFFSET, blank, delete_expired, make_static, restore};
 
 fn topic(broker: &Broker) -> QueueRef {
     let mut config = plain("t", 1, 6);
@@ -115,6 +115,34 @@ fn roll(broker: &Broker) {
         (0..80).for_each(|_| write(broker, filler, "x", &[0; 30_000]));
         delete_expired(broker);
     }
+}
+
+#[test]
+fn a_reader_of_changes_gets_the_last_values_from_before_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = blank(dir.path());
+    let queue = topic(&broker);
+    write(&broker, queue, "a", b"1");
+    write(&broker, queue, "b", b"2");
+    roll(&broker);
+    restore(&broker);
+    write(&broker, queue, "c", b"3");
+
+    let view = View { unread: Some(Unread { from: 1, since_ms: 0 }), ..View::NEWEST };
+    let offsets = |from| {
+        let compaction = &broker.state.compaction;
+        let read = compaction.read(
+            &broker.store,
+            (queue, view),
+            from,
+            LIMITS,
+            Access::Blocking,
+            store::All,
+        );
+        Vec::from_iter(read.unwrap().entries.iter().map(|entry| entry.queue_offset))
+    };
+    assert_eq!(offsets(1), [1]);
+    assert_eq!(offsets(2), [RESTORED_OFFSET]);
 }
 
 fn set(broker: &Broker, attribute: &str, value: &str) {
