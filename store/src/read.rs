@@ -116,6 +116,12 @@ impl Store {
         self.core.restored.min_offset(&self.core.queues.queue(queue).state.lock())
     }
 
+    /// Like [`Store::min_offset`], but after the gap of a restore once the messages before it are deleted. Unlike
+    /// [`Store::first_offset`], it locks no catalog.
+    pub fn oldest_offset(&self, queue: QueueRef) -> i64 {
+        self.core.queues.queue(queue).state.lock().oldest()
+    }
+
     /// The offset the next message will get.
     pub fn max_offset(&self, queue: QueueRef) -> i64 {
         let max = self.core.queues.queue(queue).max.load(Ordering::Acquire);

@@ -15,7 +15,7 @@ use broker_state::readers::mirror_id;
 use protocol::{internal, light, name};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use store::QueueRef;
+use store::{QueueRef, Store};
 use tracing::{error, warn};
 
 use crate::broker::Broker;
@@ -151,7 +151,8 @@ fn without_commits(
         let pending = readers::pending_dead_letters(broker, topic, queue_id, from..min.max(from));
         let group = topic.strip_prefix(name::DEAD_LETTER_PREFIX);
         let group = group.filter(|group| broker.known_group(group).is_some());
-        let count = pending.iter().map(|range| range.end - range.start).sum();
+        let count =
+            pending.iter().map(|range| stored_here(broker, queue, range.start, range.end)).sum();
         add(group.unwrap_or(DEAD_LETTERS), topic, count);
     }
 }
@@ -215,13 +216,30 @@ fn unacked(broker: &Broker, group: &str, queue: QueueRef, ledger: &Ledger, min: 
     in_flight + stored_here(broker, queue, ledger.next().max(from), min)
 }
 
-/// The number of offsets in a range, without the segments of a moved queue that other brokers store.
+/// The number of offsets in a range, without gaps and without the segments of a moved queue that other brokers store.
 pub fn stored_here(broker: &Broker, queue: QueueRef, from: i64, to: i64) -> i64 {
     if from >= to {
         return 0;
     }
     let (topic, queue_id) = broker.store.queue_name(queue);
-    broker.state.topics.made(topic).map_or(to - from, |it| it.count_own(queue_id, &(from..to)))
+    let own =
+        broker.state.topics.made(topic).map_or(to - from, |it| it.count_own(queue_id, &(from..to)));
+    if broker.store.may_have_gaps() {
+        own.min(without_gaps(&broker.store, queue, from, to))
+    } else {
+        own
+    }
+}
+
+/// The messages that a range has or had. The start of a restore's gap is deleted with the messages before it, so these
+/// are left out.
+fn without_gaps(store: &Store, queue: QueueRef, from: i64, to: i64) -> i64 {
+    let deleted_end = store.first_offset(queue).clamp(from, to);
+    let restarts = store.restore().unwrap_or_default().first_offsets.into_iter();
+    let deleted_start = restarts.filter(|offset| *offset <= deleted_end).fold(from, i64::max);
+
+    let [all, later] = store.backlog(queue, [deleted_end, to]);
+    deleted_end - deleted_start + all.messages - later.messages
 }
 
 fn report(broker: &Broker, group: &str, topic: &str, messages: i64) {
@@ -258,7 +276,7 @@ mod tests {
 
     use super::*;
     use crate::pop::take::Pop;
-    use crate::testing::{blank, delete_expired, put_body};
+    use crate::testing::{RESTORED_OFFSET, blank, delete_expired, put_body, restore};
 
     fn commit(broker: &Broker, group: &str, offset: i64) {
         let config = SubscriptionGroupConfig { group_name: group.to_owned(), ..Default::default() };
@@ -304,6 +322,23 @@ mod tests {
         scan(&broker);
         let expected = [("idle", second - 3), ("new", second - first), ("skips", first - 5)];
         assert_eq!(totals(&broker), expected.map(|(group, count)| (group.to_owned(), count)));
+    }
+
+    #[test]
+    fn the_gap_of_a_restore_counts_neither_as_unread_nor_as_deleted() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        broker.record(&[Event::Topic(plain("t", 1, 6))]).unwrap();
+        (0..2).for_each(|_| put_body(&broker, "t", "", b"x"));
+        commit(&broker, "idle", 2);
+        restore(&broker);
+        put_body(&broker, "t", "", b"x");
+        let queue = broker.queue("t", 0).unwrap();
+        assert_eq!(stored_here(&broker, queue, 1, RESTORED_OFFSET + 1), 2);
+
+        let first = fill_and_delete(&broker);
+        scan(&broker);
+        assert_eq!(totals(&broker), [("idle".into(), first - RESTORED_OFFSET)]);
     }
 
     #[test]

@@ -150,7 +150,8 @@ fn live_position(broker: &Broker, reader: &str, topic: &str, queue_id: i32) -> O
     (!is_abandoned(broker, reader, topic, position.is_started)).then_some(position)
 }
 
-/// The first offset of a queue that must stay when its time is over, or `i64::MAX`.
+/// The first offset of a queue that must stay when its time is over, or `i64::MAX`. The store calls this while it has
+/// locked a catalog, so it must not count messages.
 pub fn awaited_from(broker: &Broker, topic: &str, queue_id: i32) -> i64 {
     let readers =
         if keeps_unread(broker, topic) { of_topic(broker, topic) } else { BTreeSet::new() };
@@ -158,7 +159,9 @@ pub fn awaited_from(broker: &Broker, topic: &str, queue_id: i32) -> i64 {
         readers.iter().filter_map(|reader| live_position(broker, reader, topic, queue_id));
 
     let offsets = positions.map(|position| position.offset);
-    offsets.chain(first_dead_letter(broker, topic, queue_id)).min().unwrap_or(i64::MAX)
+    // The gap of a restore counts as pending only until the older letters before it have expired.
+    let pending = unsettled(broker, topic, queue_id).first().map(|range| range.start);
+    offsets.chain(pending).min().unwrap_or(i64::MAX)
 }
 
 /// Whether a topic has dead letters that stay until they are settled.
@@ -166,14 +169,16 @@ pub fn keeps_dead_letters(broker: &Broker, topic: &str) -> bool {
     internal::has_dead_letters(topic) && lacks_time_limit(broker, topic)
 }
 
-fn first_dead_letter(broker: &Broker, topic: &str, queue_id: i32) -> Option<i64> {
-    if !keeps_dead_letters(broker, topic) {
-        return None;
-    }
+/// The offsets of a queue that stay until an operator settles them. A range may be a gap without messages.
+fn unsettled(broker: &Broker, topic: &str, queue_id: i32) -> Vec<Range<i64>> {
+    let store = &broker.store;
+    let is_kept = keeps_dead_letters(broker, topic);
+    let Some(queue) = is_kept.then(|| store.find_queue(topic, queue_id)).flatten() else {
+        return Vec::new();
+    };
 
-    let queue = broker.store.find_queue(topic, queue_id)?;
-    let stored = broker.store.min_offset(queue)..broker.store.max_offset(queue);
-    pending_dead_letters(broker, topic, queue_id, stored).first().map(|pending| pending.start)
+    let stored = store.oldest_offset(queue)..store.max_offset(queue);
+    pending_dead_letters(broker, topic, queue_id, stored)
 }
 
 /// The parts of a range in a dead-letter topic that have been neither redriven nor purged.
@@ -231,11 +236,13 @@ pub fn holders(broker: &Broker, topic: &str) -> Vec<String> {
     let mut unread = BTreeMap::<String, i64>::new();
     for (queue_id, queue) in queues {
         let (name, _) = store.queue_name(queue);
-        has_dead_letters |= first_dead_letter(broker, name, queue_id).is_some();
+        let has_message =
+            |range: &Range<i64>| store.backlog(queue, [range.start])[0].first < range.end;
+        has_dead_letters |= unsettled(broker, name, queue_id).iter().any(has_message);
         for reader in of_topic(broker, name).into_iter().filter(|_| keeps_unread(broker, name)) {
             if let Some(position) = live_position(broker, &reader, name, queue_id) {
-                let first = position.offset.max(store.min_offset(queue));
-                *unread.entry(reader).or_default() += (store.max_offset(queue) - first).max(0);
+                let [backlog] = store.backlog(queue, [position.offset]);
+                *unread.entry(reader).or_default() += backlog.messages;
             }
         }
     }
@@ -310,5 +317,40 @@ pub fn record_subscriptions<'t>(
         && let Err(error) = broker.record(&events)
     {
         debug!(group, %error, "cannot record the subscriptions of a group");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{RESTORED_OFFSET, blank, delete_expired, put, put_body, restore};
+
+    const DEAD: &str = "%DLQ%g";
+
+    fn settle(broker: &Broker, offset: i64) {
+        let index = dead_letter_index(0, offset);
+        let offsets = index..index + 1;
+        broker.record(&[Event::DeadLettersSettled { group: "g".to_owned(), offsets }]).unwrap();
+    }
+
+    #[test]
+    fn the_gap_of_a_restore_is_no_pending_dead_letter() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        put(&broker, DEAD, "");
+        settle(&broker, 0);
+        (0..25).for_each(|_| put_body(&broker, "filler", "", &vec![0; 100_000]));
+        restore(&broker);
+        put(&broker, DEAD, "");
+        assert_eq!(holders(&broker, DEAD).len(), 1);
+
+        settle(&broker, RESTORED_OFFSET);
+        assert_eq!(holders(&broker, DEAD), [""; 0]);
+
+        delete_expired(&broker);
+        assert_eq!(broker.store.first_offset(broker.queue(DEAD, 0).unwrap()), RESTORED_OFFSET);
+        assert_eq!(awaited_from(&broker, DEAD, 0), i64::MAX);
+        put(&broker, DEAD, "");
+        assert_eq!(awaited_from(&broker, DEAD, 0), RESTORED_OFFSET + 1);
     }
 }
