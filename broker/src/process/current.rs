@@ -117,6 +117,16 @@ impl Owner for CurrentBroker {
         self.broker().map(|broker| readers::holders(&broker, topic)).unwrap_or_default()
     }
 
+    fn shares_first_offsets(&self, topic: &str) -> bool {
+        let Some(broker) = self.broker() else { return false };
+
+        // Compaction preserves earlier messages, and a moved queue can import some.
+        let known = broker.state.topics.made(topic);
+        known.is_some_and(|known| !known.is_compacted && known.mapping.is_none())
+            && (readers::keeps_unread(&broker, topic)
+                || readers::keeps_dead_letters(&broker, topic))
+    }
+
     fn shown_name(&self, topic: &str) -> String {
         let known = self.broker().and_then(|broker| broker.state.topics.made(topic));
         let name = known.map(|known| Name::of_topic(topic, &known.config.attributes));

@@ -35,11 +35,11 @@ impl Store {
         offsets.filter(|(_, offset)| *offset > 0).collect()
     }
 
-    /// The purges and topic deletions that a replica may lack if its log ends at `position`. All are durable when the
-    /// call returns. Reads the disk.
+    /// The purges, expiries and topic deletions that a replica may lack if its log ends at `position`. All are durable
+    /// when the call returns. Reads the disk.
     pub fn purges_for_replica(&self, position: u64) -> io::Result<Vec<QueueEnd>> {
         let core = &self.core;
-        let purged = self.all_purged().into_iter().map(|(queue, end)| {
+        let purged = self.all_purged().into_iter().chain(self.all_expired()).map(|(queue, end)| {
             let (topic, queue_id) = self.queue_name(queue);
             QueueEnd { topic: topic.into(), queue_id, end }
         });
@@ -66,6 +66,37 @@ impl Store {
 
         self.flush().map_err(io::Error::other)?;
         Ok(purges)
+    }
+
+    /// Each queue whose oldest messages have expired without a purge, with their end. A replica that lags behind still
+    /// keeps them for readers that have continued or were deleted.
+    fn all_expired(&self) -> Vec<(QueueRef, i64)> {
+        let core = &self.core;
+        // An object store or a kept file without an index may have messages before the first known offset.
+        let is_known = !self.is_tiered() && core.kept.tier.catalog.read().unindexed.is_empty();
+        let Some(owner) = core.config.owner.as_ref().filter(|_| is_known) else {
+            return Vec::new();
+        };
+
+        let expired = |queue: QueueRef| {
+            let (topic, queue_id) = self.queue_name(queue);
+            if !owner.shares_first_offsets(topic) || owner.reserved_ms(topic) == Some(i64::MAX) {
+                return None;
+            }
+
+            // The replica may have awaited messages that this store never had.
+            let end = self.first_offset(queue).min(owner.awaited_from(topic, queue_id));
+            (end > self.purged(queue)).then_some((queue, end))
+        };
+        core.queues.all().filter_map(|(queue, _)| expired(queue)).collect()
+    }
+
+    /// Whether [`Store::purge_ahead`] would hide a message.
+    pub fn is_affected_by(&self, purge: &QueueEnd) -> bool {
+        self.queues_of(&purge.topic).into_iter().any(|(queue_id, queue)| {
+            [queue_id, ALL_QUEUES].contains(&purge.queue_id)
+                && self.oldest_offset(queue) < purge.end.min(self.next_offset(queue))
+        })
     }
 
     /// Applies an entry of [`Store::purges_for_replica`] to the messages that this replica has now.

@@ -123,6 +123,12 @@ pub trait Owner: Send + Sync {
         Vec::new()
     }
 
+    /// Whether a full replica may purge a topic's queues up to their first offsets here. That excludes a topic that has
+    /// messages before these offsets, or may get some.
+    fn shares_first_offsets(&self, _topic: &str) -> bool {
+        false
+    }
+
     /// The name under which users know a topic.
     fn shown_name(&self, topic: &str) -> String {
         topic.to_owned()

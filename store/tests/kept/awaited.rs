@@ -100,3 +100,26 @@ fn a_forced_deletion_takes_unread_messages_but_no_dead_letter() {
     assert_eq!(by_key(&store, "orders", &orders[0].key), [0; 0]);
     assert_has(&store, "%DLQ%g", &dead);
 }
+
+#[test]
+fn a_replica_that_lags_learns_which_messages_no_reader_awaits_any_more() {
+    const TOPICS: [&str; 3] = ["orders", "compacted", "rewound"];
+    let sites = [(); 2].map(|()| Site::new(&[]));
+    TOPICS.into_iter().for_each(|topic| read_to(&sites[1], topic, 0));
+    read_to(&sites[0], "orders", 30);
+    let master = sites[0].open();
+    let replica = sites[1].open();
+    let [orders, compacted, rewound] = fill(&master, TOPICS, 100);
+    replicate(&master, &replica);
+    clean(&master, LATER);
+    read_to(&sites[0], "rewound", 10);
+
+    let purges = master.purges_for_replica(replica.appended_position()).unwrap();
+    assert!(purges.iter().any(|purge| replica.is_affected_by(purge)));
+    purges.iter().for_each(|purge| replica.purge_ahead(purge));
+    assert!(!purges.iter().any(|purge| replica.is_affected_by(purge)));
+
+    assert_has(&replica, "orders", &orders[30..]);
+    assert_has(&replica, "compacted", &compacted);
+    assert_has(&replica, "rewound", &rewound[10..]);
+}

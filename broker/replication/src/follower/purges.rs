@@ -45,6 +45,8 @@ async fn apply(
     }
     let Frame::Beat { end, .. } = frame else { return Err(LeaderError::Unexpected.into()) };
 
+    // The master names most of its queues, and a follower that loses nothing must remain able to replace it.
+    purges.retain(|purge| store.is_affected_by(purge));
     if !purges.is_empty() {
         in_place(|| incomplete::record(store, store.min_position(), end))?;
         purges.iter().for_each(|purge| store.purge_ahead(purge));
