@@ -14,6 +14,9 @@ pub(super) fn may_free_space(event: &Event) -> bool {
             | Event::TopicDeleted(_)
             | Event::GroupDeleted(_)
             | Event::OffsetsRemoved { .. }
+            | Event::DeadLettersSettled { .. }
+            | Event::Reader(_)
+            | Event::Restored(_)
     )
 }
 
@@ -38,4 +41,21 @@ pub(super) fn events(store: &Store) -> impl Iterator<Item = Event> {
         let (topic, queue_id) = store.queue_name(queue);
         Event::Purged { topic: topic.to_owned(), queue_id, offset }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::readers::Activity;
+
+    #[test]
+    fn a_full_log_takes_the_changes_that_let_messages_expire() {
+        for event in [
+            Event::DeadLettersSettled { group: "g".to_owned(), offsets: 0..1 },
+            Event::Reader(Box::new(Activity::new("g", "t"))),
+            Event::Restored(store::Restore::default()),
+        ] {
+            assert!(may_free_space(&event), "{event:?}");
+        }
+    }
 }
