@@ -95,7 +95,7 @@ impl Core {
     /// On a full disk, closes the current log file if it has expired messages, so that it can be deleted too.
     pub(crate) fn close_sparse_file(&self) {
         let Some(last) = self.segments.all().pop().filter(|_| self.is_full()) else { return };
-        let expired = self.kept.expired.lock().files.get(&last.base).copied().unwrap_or(0);
+        let expired = self.kept.unneeded_bytes(&self.kept.expired.lock(), last.base);
         if is_worth_copying_when_full(expired, last.bytes) && self.readable_remote().is_none() {
             self.make_own_room();
             self.roll(last.base);
@@ -118,8 +118,11 @@ impl Core {
             }
         }
         let is_unchanged = expired.seen == expiries && self.kept.deleted.lock().is_none();
+        let log_start = self.segments.min_position();
+        self.kept.cancelled.lock().retain(|base, _| *base >= log_start);
+        let is_empty = expired.files.is_empty() && self.kept.cancelled.lock().is_empty();
         // With an object store, a full disk costs no message, and the log files serve as its cache.
-        if is_unchanged && expired.files.is_empty() || self.readable_remote().is_some() {
+        if is_unchanged && is_empty || self.readable_remote().is_some() {
             return Ok(0);
         }
         let Some(owner) = self.config.owner.as_ref().filter(|owner| owner.refresh()) else {
@@ -138,14 +141,13 @@ impl Core {
                     .inspect_err(|_| self.note_deleted(range.clone()))?;
             }
         }
-        let log_start = self.segments.min_position();
         expired.files.retain(|base, _| *base >= log_start);
 
         let expiring: HashSet<u64> =
             expired.queues.values().filter_map(|queue| queue.current_file).collect();
         let file = |segment: &Arc<Segment>| File {
             bytes: segment.bytes,
-            expired: expired.files.get(&segment.base).copied().unwrap_or(0),
+            expired: self.kept.unneeded_bytes(&expired, segment.base),
             is_expiring: expiring.contains(&segment.base),
         };
         // A replica that misses a log file has to begin anew, and to copy all kept files.

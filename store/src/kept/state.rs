@@ -32,6 +32,9 @@ pub(crate) struct Kept {
     pub(crate) folder: PathBuf,
     pub(super) writer: Mutex<Writer>,
     pub(super) expired: Mutex<Expired>,
+    /// The bytes of cancelled records by the position of their log file. A count holds `expired` for a long time, and
+    /// the delivery of delayed messages must not wait for it.
+    pub(super) cancelled: Mutex<BTreeMap<u64, u64>>,
     /// The part of the log with messages of deleted topics that `expired` does not count yet.
     pub(super) deleted: Mutex<Option<Range<u64>>>,
     /// While this value has clones, no file is deleted from the disk.
@@ -111,9 +114,15 @@ pub(super) struct Counted {
 }
 
 impl Kept {
-    /// Counts more bytes of the log file that begins at `base` as expired.
-    pub(crate) fn add_expired(&self, base: u64, bytes: u64) {
-        *self.expired.lock().files.entry(base).or_default() += bytes;
+    /// Counts more bytes of the log file that begins at `base` as cancelled.
+    pub(crate) fn add_cancelled(&self, base: u64, bytes: u64) {
+        *self.cancelled.lock().entry(base).or_default() += bytes;
+    }
+
+    /// The expired and the cancelled bytes of the log file that begins at `base`.
+    pub(super) fn unneeded_bytes(&self, expired: &Expired, base: u64) -> u64 {
+        let cancelled = self.cancelled.lock().get(&base).copied().unwrap_or(0);
+        expired.files.get(&base).copied().unwrap_or(0) + cancelled
     }
 
     pub(crate) fn new(config: &Config) -> Kept {
@@ -127,6 +136,7 @@ impl Kept {
             folder,
             writer: Mutex::default(),
             expired: Mutex::default(),
+            cancelled: Mutex::default(),
             deleted: Mutex::default(),
             pin: Arc::default(),
             largest: Mutex::default(),

@@ -54,7 +54,7 @@ impl Store {
     /// Counts a record of another topic as expired, because a deletion has cancelled it. Its log file can then go early.
     pub fn count_cancelled(&self, position: u64, bytes: u32) {
         if let Some(file) = self.core.segments.find(position) {
-            self.core.kept.add_expired(file.base, bytes.into());
+            self.core.kept.add_cancelled(file.base, bytes.into());
         }
     }
 

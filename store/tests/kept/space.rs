@@ -86,6 +86,24 @@ fn a_deleted_topic_frees_its_space_while_the_disk_has_room_and_its_successor_sta
 }
 
 #[test]
+fn the_cancelled_and_the_stored_messages_of_a_deleted_topic_add_up() {
+    let site = Site::new(&[]);
+    let store = open(&site);
+    let mut plain = Vec::new();
+    // Each of the three topics has too little of a file to justify a copy.
+    while store.appended_position() < 3 * FILE_BYTES {
+        offer(&store, "logs").unwrap();
+        store.count_cancelled(offer(&store, "waiting").unwrap().position, 880);
+        plain.push(offer(&store, "plain").unwrap());
+    }
+
+    store.delete_topic("logs", NOW).unwrap();
+    clean(&store, NOW);
+    assert!(store.min_position() > 0);
+    assert_has(&store, "plain", &plain);
+}
+
+#[test]
 fn a_deletion_that_a_failover_could_undo_frees_nothing() {
     let site = Site::new(&[]);
     let store = open(&site);
