@@ -195,7 +195,12 @@ impl Core {
 
         self.check_room(living)?;
         let file = self.write_file(writer, entry.position, |out| {
-            object::rewrite(&index, lives, |range| tier.read(&entry, range), out)
+            let read = |range| tier.read(&entry, range).inspect_err(|_| self.suspect(tier, &entry));
+            object::rewrite(&index, lives, read, out).inspect_err(|error| {
+                if error.kind() == io::ErrorKind::InvalidData {
+                    self.suspect(tier, &entry);
+                }
+            })
         })?;
         self.note_discarded();
         self.commit(writer, file)?;

@@ -9,7 +9,7 @@ use store::{Access, All, Fetched, KeptCheck, Limits, Store};
 
 use super::{
     LATER, Sent, Site, UNTIL_PURGED, assert_found_by_id, assert_has, clean, fill, kept_paths,
-    replicate,
+    purge, replicate,
 };
 use crate::common::PLENTY;
 
@@ -194,4 +194,19 @@ fn without_a_replica_readers_stop_until_the_damage_is_skipped() {
         drop(store);
         assert_eq!(consume(&site.open(), &orders), left);
     }
+}
+
+#[test]
+fn a_rewrite_reports_the_damage_that_it_meets() {
+    let site = Site::new(&[TOPICS[0], TOPICS[1], ("ledger", UNTIL_PURGED)]);
+    let store = site.open();
+    let [orders, ..] = fill(&store, ["orders", "audit", "ledger"], 30);
+    damage(&site, &store, &orders[VICTIM], Harm::Body);
+    drop(store);
+
+    let store = site.open();
+    purge(&store, "audit", i64::MAX);
+    purge(&store, "ledger", i64::MAX);
+    clean(&store, LATER);
+    assert!(store.repairs().count() > 0);
 }
