@@ -28,9 +28,10 @@ enum Names {
 }
 
 /// All internal topics, with their contents.
-const TOPICS: [(Names, &str); 14] = [
+const TOPICS: [(Names, &str); 15] = [
     (Names::Prefix(name::DEAD_LETTER_PREFIX), "the dead letters of a group"),
     (Names::Prefix(name::RETRY_PREFIX), "the messages that a group has yet to retry"),
+    (Names::Matching(has_undecided_transactions), "the transactions that had no outcome"),
     (Names::Matching(name::is_system_topic), BROKER_DATA),
     (Names::Prefix(EVENT_RULES_TOPIC), "the definitions of rules, flows and mirrors"),
     (Names::Prefix(EVENT_HEARTBEAT_TOPIC), "the heartbeats of proxies"),
@@ -112,6 +113,16 @@ pub fn has_dead_letters(topic: &str) -> bool {
     const PREFIXES: [&str; 3] =
         [name::DEAD_LETTER_PREFIX, EVENT_DEAD_PREFIX, crate::flows::DEAD_PREFIX];
     PREFIXES.iter().any(|prefix| topic.strip_prefix(prefix).is_some_and(|owner| !owner.is_empty()))
+}
+
+/// Whether a topic holds the transactions that a broker has stopped checking.
+pub fn has_undecided_transactions(topic: &str) -> bool {
+    topic == name::TRANSACTION_EXPIRED_TOPIC
+}
+
+/// Whether the messages of a topic wait for the decision of an operator.
+pub fn awaits_operator(topic: &str) -> bool {
+    has_dead_letters(topic) || has_undecided_transactions(topic)
 }
 
 #[cfg(test)]

@@ -169,10 +169,18 @@ pub fn keeps_dead_letters(broker: &Broker, topic: &str) -> bool {
     internal::has_dead_letters(topic) && lacks_time_limit(broker, topic)
 }
 
+/// Whether a topic has undecided transactions that stay until it is purged. It is a system topic, so the retention of the
+/// broker counts as its own.
+pub fn keeps_transactions(broker: &Broker, topic: &str) -> bool {
+    internal::has_undecided_transactions(topic)
+        && idle_timeout(broker).is_some()
+        && lacks_time_limit(broker, topic)
+}
+
 /// The offsets of a queue that stay until an operator settles them. A range may be a gap without messages.
 fn unsettled(broker: &Broker, topic: &str, queue_id: i32) -> Vec<Range<i64>> {
     let store = &broker.store;
-    let is_kept = keeps_dead_letters(broker, topic);
+    let is_kept = keeps_dead_letters(broker, topic) || keeps_transactions(broker, topic);
     let Some(queue) = is_kept.then(|| store.find_queue(topic, queue_id)).flatten() else {
         return Vec::new();
     };
@@ -232,13 +240,13 @@ pub fn holders(broker: &Broker, topic: &str) -> Vec<String> {
         });
     }
 
-    let mut has_dead_letters = false;
+    let mut is_unsettled = false;
     let mut unread = BTreeMap::<String, i64>::new();
     for (queue_id, queue) in queues {
         let (name, _) = store.queue_name(queue);
         let has_message =
             |range: &Range<i64>| store.backlog(queue, [range.start])[0].first < range.end;
-        has_dead_letters |= unsettled(broker, name, queue_id).iter().any(has_message);
+        is_unsettled |= unsettled(broker, name, queue_id).iter().any(has_message);
         for reader in of_topic(broker, name).into_iter().filter(|_| keeps_unread(broker, name)) {
             if let Some(position) = live_position(broker, &reader, name, queue_id) {
                 let [backlog] = store.backlog(queue, [position.offset]);
@@ -250,8 +258,12 @@ pub fn holders(broker: &Broker, topic: &str) -> Vec<String> {
     let mut readers = Vec::from_iter(unread.into_iter().filter(|(_, messages)| *messages > 0));
     readers.sort_by_key(|(_, messages)| -messages);
     let readers = readers.iter().map(|(reader, _)| description(broker, reader));
-    let settlement =
-        has_dead_letters.then(|| "a redrive or a purge of its dead letters".to_owned());
+    let remedy = if internal::has_undecided_transactions(topic) {
+        "a purge of its undecided transactions"
+    } else {
+        "a redrive or a purge of its dead letters"
+    };
+    let settlement = is_unsettled.then(|| remedy.to_owned());
     settlement.into_iter().chain(readers).collect()
 }
 
@@ -331,6 +343,22 @@ mod tests {
         let index = dead_letter_index(0, offset);
         let offsets = index..index + 1;
         broker.record(&[Event::DeadLettersSettled { group: "g".to_owned(), offsets }]).unwrap();
+    }
+
+    #[test]
+    fn an_undecided_transaction_stays_until_its_topic_is_purged() {
+        let dir = tempfile::tempdir().unwrap();
+        let broker = blank(dir.path());
+        let topic = name::TRANSACTION_EXPIRED_TOPIC;
+        put(&broker, topic, "");
+        assert_eq!(awaited_from(&broker, topic, 0), 0);
+        assert_eq!(holders(&broker, topic), ["a purge of its undecided transactions"]);
+
+        broker
+            .record(&[Event::Purged { topic: topic.to_owned(), queue_id: 0, offset: 1 }])
+            .unwrap();
+        assert_eq!(awaited_from(&broker, topic, 0), i64::MAX);
+        assert_eq!(holders(&broker, topic), [""; 0]);
     }
 
     #[test]

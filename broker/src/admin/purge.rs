@@ -10,6 +10,7 @@ use broker_state::events::Event;
 use broker_state::topics::{self, Topic};
 use protocol::frame::Command;
 use protocol::header::topic::{KEEP_OFFSETS, PurgeTopic, PurgeTopicReply};
+use protocol::internal::has_undecided_transactions;
 use protocol::json::{self, Dialect};
 use protocol::reply::{Refusal, ReplyCode};
 use tracing::info;
@@ -77,7 +78,8 @@ fn purge_earlier_segments(
 }
 
 fn check(broker: &Broker, topic: &Topic) -> Result<(), Refusal> {
-    let reason = if topics::is_system(&broker.config.load(), &topic.name) {
+    let is_system = topics::is_system(&broker.config.load(), &topic.name);
+    let reason = if is_system && !has_undecided_transactions(&topic.name) {
         "it is a system topic"
     } else if topic.is_compacted {
         "it is compacted; delete its keys, or delete the topic and create it again"

@@ -3,7 +3,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use protocol::internal::has_dead_letters;
+use protocol::internal::awaits_operator;
 use protocol::light;
 use protocol::record::{Record, sys_flag};
 use tracing::{error, info};
@@ -174,7 +174,7 @@ impl Core {
             let topic = &*self.queues.topic(queue).name;
             let may_be_awaited = !light::is_light(topic)
                 && !is_held(topic)
-                && (!is_forced || has_dead_letters(topic));
+                && (!is_forced || awaits_operator(topic));
             if self.is_in_scope(topic, scope)
                 || of_lights.contains(topic)
                 || may_be_awaited && self.has_kept_messages(topic, queue)

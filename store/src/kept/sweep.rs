@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use protocol::internal::has_dead_letters;
+use protocol::internal::awaits_operator;
 use protocol::light;
 use tracing::warn;
 
@@ -70,7 +70,7 @@ impl Core {
             let oldest_ms =
                 self.promised_ms(topic).map_or(i64::MAX, |time_ms| now_ms.saturating_sub(time_ms));
             let pending =
-                if has_dead_letters(topic) { self.awaited_from(topic, queue_id) } else { i64::MAX };
+                if awaits_operator(topic) { self.awaited_from(topic, queue_id) } else { i64::MAX };
             spans
                 .iter()
                 .take_while(|span| span.newest_ms < oldest_ms && span.end <= pending)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::attributes::{MESSAGE_TYPE, reserved_ms};
 use protocol::header::topic::{GetTopicSize, PurgeTopic};
+use protocol::internal::has_undecided_transactions;
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
@@ -84,7 +85,10 @@ impl Admin {
         self.cluster.require_one_cluster(Some(topic)).await?;
         let cluster = self.cluster();
         let info = self.cluster.known_info().await?;
-        if is_system_topic(&info, topic) && !topic.starts_with('%') {
+        if is_system_topic(&info, topic)
+            && !topic.starts_with('%')
+            && !has_undecided_transactions(topic)
+        {
             return Err(Error::Invalid(format!(
                 "cannot purge `{topic}`, because it is a system topic"
             )));

@@ -106,8 +106,10 @@ pub(crate) async fn emptying(
 ) -> Result<Vec<Hazard>, Error> {
     let mut hazards = Vec::new();
     for &topic in topics {
-        hazards.extend(Hazard::of_topic(info, topic));
-        let contents = internal::contents(topic).filter(|_| internal::is_of_group(topic));
+        let is_of_users =
+            internal::is_of_group(topic) || internal::has_undecided_transactions(topic);
+        hazards.extend(Hazard::of_topic(info, topic).filter(|_| !is_of_users));
+        let contents = internal::contents(topic).filter(|_| is_of_users);
         let topic = topic.to_owned();
         hazards.extend(contents.map(|contents| Hazard::DiscardedGroupMessages { topic, contents }));
     }

@@ -5,6 +5,7 @@ use integration_tests::cluster::{Standalone, wait_until};
 use integration_tests::wire::Wire;
 use protocol::body::{HeartbeatData, ProducerData};
 use protocol::fields::Sink as _;
+use protocol::header::offset::GetMinOffset;
 use protocol::header::send::{Send, SendMessageReply};
 use protocol::header::transaction::{CheckTransactionState, EndTransaction};
 use protocol::json::{self, Dialect};
@@ -92,4 +93,8 @@ fn a_transaction_outlives_its_log_file_and_a_restart_and_gets_all_its_checks() {
     let is_report = |line: &str| words.iter().all(|word| line.contains(word));
     server.standalone.process.line(|line| is_report(line).then_some(())).unwrap();
     assert_eq!(wire.bodies(name::TRANSACTION_EXPIRED_TOPIC, 0), ["unknown"]);
+
+    server.ok("topic purge TRANS_CHECK_MAX_TIME_TOPIC --yes");
+    let topic = name::TRANSACTION_EXPIRED_TOPIC.to_owned();
+    assert_eq!(wire.ask(&GetMinOffset { topic, queue_id: 0 }).unwrap().0.offset, 1);
 }
