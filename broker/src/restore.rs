@@ -1,4 +1,4 @@
-//! Records that the store was restored from a backup, and lets the operator resume its expiry.
+//! Records that the store was restored from a backup or from tiered storage, and lets the operator resume its expiry.
 //!
 //! The restore writes nothing to the log, so that all members of a group can be restored from one backup. It leaves a
 //! file, which the first master turns into an event of the state before it serves. After a crash in between, the log

@@ -1,4 +1,4 @@
-//! The offsets and the expiry of a store that was restored from a backup.
+//! The offsets and the expiry of a store that was restored from a backup or from tiered storage.
 //!
 //! The original store may have given further offsets to messages that the backup lacks, and consumers may hold them. The
 //! first new message of each queue therefore skips to an offset above all of these. Until then, the queue ends where it
@@ -66,7 +66,7 @@ impl Store {
         *current = restore;
     }
 
-    /// `None` unless the log was restored from a backup.
+    /// `None` unless the log was restored.
     pub fn restore(&self) -> Option<Restore> {
         Some(self.core.restored.restore.read().clone()).filter(|it| !it.first_offsets.is_empty())
     }

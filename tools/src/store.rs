@@ -240,6 +240,10 @@ fn restore(args: &Restore, output: Format) -> Result<String> {
          topic, so they are lost unless a replica has them, and groups repeat the messages that they consumed later",
         remoting::clock::rfc3339(done.newest_ms)
     );
+    said += &format!(
+        "\nno message or group expires until you have checked the data and run `ferromq cluster broker config {} expirySuspended false`",
+        config.name
+    );
     if config.replicas.by_controller {
         said.push_str(
             "\ncontrollers elect this broker only if enableElectUncleanMaster=true. If another replica still has the data, do not use the restored store: start that replica first. After that, start this broker with an empty store"

@@ -11,6 +11,7 @@ use protocol::record::OVERHEAD;
 
 use machine::atomic_file::{replace_with, write_atomically};
 
+use crate::backup::PENDING_RESTORE;
 use crate::log::segment::{file_name, sync_dir};
 use crate::recovery::state::{Marker, StateEntry, StateFile};
 use crate::tier::catalog::is_internal_topic;
@@ -24,7 +25,8 @@ use crate::tier::object::{self, FOOTER, Index};
 use crate::tier::parallel::{PARALLEL_REQUESTS, run_parallel};
 use crate::tier::remote::{PIECE_BYTES, Remote};
 
-/// The assumed maximum number of log files lost with a disk: the current one and those that waited for upload.
+/// The assumed maximum number of log files lost with a disk: the current one and those that waited for upload. The
+/// queues of users skip further, as after the restore of a backup; see [`crate::Restore`].
 const FILES_LOST_MAX: u64 = 4;
 
 /// This file exists in the store root while a restore is incomplete.
@@ -128,6 +130,8 @@ pub fn restore(
     let first_offset = jump.saturating_mul(version.epoch).min(1 << 61).cast_signed();
     copies.save_restored(RestoreInfo { position: manifest.end, first_offset, until_ms: 0 })?;
     write_atomically(&root.join(LOG_ID), format!("{:032x}\n", manifest.log).as_bytes())?;
+    let pending = format!("{} {newest_ms}\n", manifest.end);
+    write_atomically(&root.join(PENDING_RESTORE), pending.as_bytes())?;
     copies.save_manifest(&LocalManifest { version, safe_end: manifest.end, manifest })?;
     std::fs::remove_file(root.join(RESTORING))?;
     sync_dir(root)?;

@@ -200,7 +200,7 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert_eq!(lags(&server, &mut wire, "late").1, kept - 90);
     a_new_group_gets_the_first_message_of_a_new_topic(&mut wire);
     let max = GetMaxOffset { topic: TOPIC.to_owned(), queue_id: 0, committed: true };
-    assert!(wire.ask(&max).unwrap().0.offset > MESSAGES + 10, "no offset is given twice");
+    assert!(wire.ask(&max).unwrap().0.offset > 1 << 32, "no offset is given twice");
     let new: Vec<_> = pulled(&mut wire, MESSAGES).into_iter().map(|(_, number)| number).collect();
     assert_eq!(new, (1000..1010).collect::<Vec<_>>());
     drop(server);
@@ -237,6 +237,11 @@ fn an_idle_group_has_no_lag_when_the_archive_expires(data: &Path) {
     let server = start_with(data, &[("httpPort", "0"), ("tieredStoreFileReservedTime", "0")]);
     let mut wire = Wire::connect(server.broker).unwrap();
     let min = GetMinOffset { topic: "quiet".to_owned(), queue_id: 0 };
+    assert_eq!(ask::status_text(&mut wire, "expirySuspended").unwrap(), "true");
+    wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
+    assert_eq!(wire.ask(&min).unwrap().0.offset, 0);
+
+    wire.ask_plain(RequestCode::UpdateBrokerConfig, b"expirySuspended=false".to_vec()).unwrap();
     wait_until("the message has not expired", || {
         wire.ask_plain(RequestCode::DeleteExpiredCommitLog, Vec::new()).unwrap();
         wire.ask(&min).unwrap().0.offset > 0

@@ -179,5 +179,8 @@ pub(super) fn restore_store(world: &mut World) -> Result<()> {
             topic.allow_repeats();
         }
     }
-    world.site().start()
+    world.site().start()?;
+    // Later operations wait for messages to expire.
+    world.must(world.active, &format!("cluster broker config {group} expirySuspended false"))?;
+    Ok(())
 }
