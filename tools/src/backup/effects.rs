@@ -15,7 +15,7 @@ pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String>
     }
     if let Some(topics) = with_counts(&effects.expired) {
         all.push(format!(
-            "these messages are older than the retention time, so the broker may delete them once you resume its expiry: {topics}. To keep them, raise fileReservedTime first"
+            "these messages are older than the retention time, so the broker may delete them once you resume its expiry: {topics}. To keep them, raise fileReservedTime first; set readerIdleTimeoutMs too, or unread messages expire after that time"
         ));
     }
     if let Some(topics) = with_counts(&effects.past_own_limit) {

@@ -157,6 +157,7 @@ fn the_plan_names_the_messages_that_have_passed_the_retention_of_their_topic() {
     assert!(!plan.contains("fileReservedTime"), "{plan}");
     let plan = machine.says(&format!("{restore} -d new --set fileReservedTime=0"));
     assert!(plan.contains("sized (4)") && plan.contains("raise fileReservedTime"), "{plan}");
+    assert!(plan.contains("readerIdleTimeoutMs"), "{plan}");
     assert!(!plan.contains("week") && !plan.contains("ledger"), "{plan}");
 
     let _new = machine.serve("new", &[SMALL_FILES]);

@@ -84,7 +84,8 @@ impl Group {
             ),
             "delete.retention.ms" | LAG if is_compacted && limit > *log_ms => format!(
                 "the broker group {name} keeps tombstones and replaced values for {log_ms} ms; \
-                 raise its fileReservedTime"
+                 raise its fileReservedTime, and set its readerIdleTimeoutMs too, or unread \
+                 messages expire after that time"
             ),
             "max.compaction.lag.ms" if is_compacted && limit < lag_ms => format!(
                 "replaced values can be read for {lag_ms} ms (min.compaction.lag.ms, and at least \
