@@ -95,7 +95,8 @@ impl Watch {
     fn round(&mut self, broker: &Broker, now_ms: i64) {
         let topics = broker.store.topics();
         let settled = topics.iter().try_for_each(|topic| self.marks.settle_bus(broker, topic));
-        if let Err(error) = settled.and(self.marks.tell_replicas(broker)) {
+        let told = self.marks.tell_replicas(broker);
+        if let Err(error) = settled.and(told) {
             warn!(%error, "cannot record the progress of readers, so their messages stay longer");
         }
 

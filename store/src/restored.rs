@@ -151,6 +151,7 @@ impl Core {
         // A queue that has begun at a low offset since the restore continues there.
         let state = queue.state.lock();
         let newest = state.tail.iter().next_back().map(|unit| unit.position);
-        newest.or(state.extents.last().map(|it| it.first_position)).is_none_or(|at| at < position)
+        let newest = newest.or_else(|| state.extents.last().map(|it| it.first_position));
+        newest.is_none_or(|at| at < position)
     }
 }

@@ -179,7 +179,8 @@ impl Repairs {
     pub(crate) fn ask_for(&self, damaged: impl IntoIterator<Item = u64>) -> io::Result<()> {
         let mut outcome = Ok(());
         for position in damaged {
-            outcome = outcome.and(self.meet(position, &"a record of the log", Tolerance::Keeps));
+            let met = self.meet(position, &"a record of the log", Tolerance::Keeps);
+            outcome = outcome.and(met);
         }
         outcome
     }

@@ -127,7 +127,8 @@ impl Pop {
         let mut outcome = Ok(());
         for step in 0..count {
             let queue_id = (turn.wrapping_add(step) % count).cast_signed();
-            outcome = outcome.and(self.queue(batch, kind, topic, queue_id));
+            let popped = self.queue(batch, kind, topic, queue_id);
+            outcome = outcome.and(popped);
         }
         outcome?;
 
