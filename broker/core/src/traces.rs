@@ -29,10 +29,10 @@ pub fn begin() -> Option<u64> {
 }
 
 /// Starts the spans of messages that were just appended. The spans end when the producer gets its reply.
-pub fn sent(broker: &Broker, start_ns: Option<u64>, batch: &Batch) -> Option<Steps> {
+pub fn sent(start_ns: Option<u64>, batch: &Batch) -> Option<Steps> {
     let start_ns = start_ns?;
-    let record = |position| broker.store.message_at(position, Access::Cached).ok().flatten();
-    let records = batch.entries().filter_map(|entry| record(entry.position)).collect();
+    // The store does not show these records before they are flushed or replicated.
+    let records = batch.records().map(Bytes::copy_from_slice).collect();
     Some(Steps { operation: Operation::Send, group: None, records, start_ns })
 }
 

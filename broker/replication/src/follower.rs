@@ -1,6 +1,6 @@
 //! The follower's side of replication: copies the master's log unchanged, and acknowledges its position.
 
-mod connection;
+pub(crate) mod connection;
 mod kept;
 mod purges;
 

@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::follower::Ended;
+use crate::follower::connection::Ended;
 use crate::wire::LeaderError;
 
 /// Position (8) and length (4) before each piece of the log.

@@ -779,6 +779,7 @@ async fn a_message_that_was_consumed_costs_few_bytes_of_log() {
         assert_eq!(stage.committed(0).await, COUNT as i64);
         let broker = stage.broker.clone();
         broker.state.pops.write(&broker.store, remoting::clock::now_ms(), true).unwrap();
+        store.flush().unwrap();
         // The broker's other records depend on the time that has passed, and so does the number of the journal's records.
         let (_, records) = store.units(journal, before, 2 * COUNT).unwrap();
         let seconds = started.elapsed().as_secs() as usize;

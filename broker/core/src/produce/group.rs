@@ -149,7 +149,7 @@ impl Group<'_> {
         statistics::count_traffic(runs, &pushed, &batch);
 
         let placements = placements(&pushed, &batch);
-        let traced = traces::sent(broker, begun, &batch);
+        let traced = traces::sent(begun, &batch);
         Ok(Stored {
             key_offset: key_index.map(|index| placements[index].queue_offset),
             placements,

@@ -219,7 +219,7 @@ impl SendBatch {
         broker.stats.flow.put(self.batch.len(), self.batch.bytes());
         broker.stats.flow.sent.add(self.batch.len() as u64);
 
-        let traced = traces::sent(broker, begun, &self.batch);
+        let traced = traces::sent(begun, &self.batch);
         self.answer(broker, end, traced, out);
         self.clear();
 

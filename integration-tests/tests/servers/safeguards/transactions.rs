@@ -94,7 +94,8 @@ fn a_transaction_outlives_its_log_file_and_a_restart_and_gets_all_its_checks() {
     server.standalone.process.line(|line| is_report(line).then_some(())).unwrap();
     assert_eq!(wire.bodies(name::TRANSACTION_EXPIRED_TOPIC, 0), ["unknown"]);
 
-    server.ok("topic purge TRANS_CHECK_MAX_TIME_TOPIC --yes");
+    let nameserver = server.standalone.nameserver;
+    server.ok(&format!("topic purge TRANS_CHECK_MAX_TIME_TOPIC --yes -n {nameserver}"));
     let topic = name::TRANSACTION_EXPIRED_TOPIC.to_owned();
     assert_eq!(wire.ask(&GetMinOffset { topic, queue_id: 0 }).unwrap().0.offset, 1);
 }
