@@ -23,5 +23,6 @@ mod sites;
 mod slaves;
 mod standby;
 mod standby_flows;
+mod standby_retention;
 mod switches;
 mod topologies;

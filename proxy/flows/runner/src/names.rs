@@ -24,7 +24,7 @@ pub fn consumer_group(plan: &Plan) -> String {
     plan.source().group.clone().map_or_else(|| default_group(plan.name()), Name::into_stored)
 }
 
-fn default_group(flow: &str) -> String {
+pub(crate) fn default_group(flow: &str) -> String {
     fit(format!("FLOW_GROUP_{flow}"), GROUP_BYTES_MAX)
 }
 

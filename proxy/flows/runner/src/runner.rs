@@ -1,6 +1,6 @@
 //! The runner of one proxy: it runs this proxy's share of all flows, and answers requests about any flow.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use backend::Backend;
@@ -33,7 +33,7 @@ use crate::report::{Metrics, Status};
 use crate::settlement::Settlement;
 use crate::shared::{Instance, Shared};
 use crate::source::{Cluster, Source};
-use crate::standby::{Namesake, Snapshot, Translation, install, snapshot};
+use crate::standby::{Namesake, Snapshot, Translation, install, retention, snapshot};
 use crate::threads::Threads;
 use crate::topology::{Kind, Spec, Topology, refusal_of_stock};
 use crate::{
@@ -115,7 +115,12 @@ impl Runner {
             let active = active.filter(|it| it.follows.is_none());
             revisions.set(active.map(|flow| (flow.identity.id.clone(), Revision(flow))));
             revisions.start(|Revision(flow), stop| {
-                Box::pin(supervisor::run(self.instance(flow), members.clone(), stop))
+                let instance = self.instance(flow);
+                let running = supervisor::run(instance.clone(), members.clone(), stop.clone());
+                Box::pin(async move {
+                    let releasing = Box::pin(retention::release(instance));
+                    tokio::join!(Box::pin(running), stop.run_until_cancelled(releasing));
+                })
             });
             revisions.wait(self.shutdown.run_until_cancelled(flows.changed())).await;
         }
@@ -278,6 +283,7 @@ impl Runner {
         if old.plan.source().group.is_none() {
             groups.push(source.group.clone());
         }
+        groups.extend(retention::extra_group(&instance));
         let sources = specs.iter().filter(|spec| matches!(spec.kind, Kind::Source { .. }));
         let sources = sources.filter(|spec| spec.partition.is_none());
         let mut holders: BTreeSet<&String> = sources.map(|spec| &spec.inputs[0].broker).collect();
@@ -493,6 +499,11 @@ impl Runner {
     /// The translation from which the search for a flow's position among the copies in `queue` begins.
     pub async fn floor(&self, flow: &Flow, queue: &Queue) -> Result<Translation, Error> {
         Box::pin(install::floor(&self.instance(flow), queue)).await
+    }
+
+    /// Keeps the messages from these offsets on for a flow that follows and reads this cluster.
+    pub async fn hold(&self, flow: &Flow, starts: &BTreeMap<Queue, i64>) -> Result<(), Error> {
+        Box::pin(retention::hold(&self.instance(flow), starts)).await
     }
 
     /// Replaces the snapshot from which a flow continues after a switch. `None` deletes it.

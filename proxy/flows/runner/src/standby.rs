@@ -6,6 +6,7 @@
 mod in_flight;
 pub(crate) mod install;
 mod namesake;
+pub(crate) mod retention;
 pub(crate) mod snapshot;
 
 pub use namesake::Namesake;

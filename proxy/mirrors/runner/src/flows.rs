@@ -233,8 +233,11 @@ impl Standby {
         from: i64,
         own_offset: i64,
     ) -> Result<(i64, bool)> {
-        let link = self.link(queue).ok_or("the mirror no longer copies a source queue")?;
-        Box::pin(groups::translate(&self.0, &link, position, from.max(0), own_offset)).await
+        let topics = self.0.topics();
+        let topic = topics.get(&queue.topic);
+        let link = topic.and_then(|topic| topic.all_links().find(|link| link.source == *queue));
+        let link = link.ok_or("the mirror no longer copies a source queue")?;
+        Box::pin(groups::translate(&self.0, link, position, from.max(0), own_offset)).await
     }
 
     /// Stores the positions from which a flow would continue, for the status. `None` removes the flow from the status.

@@ -3,13 +3,14 @@
 //! The target's configuration lists the source's rules and flows, so that its own leave the copies
 //! alone. The coordinator stores how far the source's rules have come (`positions`). A promotion
 //! stops them (`handover`), and every switch gives the rest of their work to the target
-//! (`takeover`).
+//! (`takeover`). Until then, the copies for that work must not expire (`retention`).
 
 pub(crate) mod cache;
 pub(crate) mod configuration;
 pub(crate) mod definitions;
 mod handover;
 mod positions;
+mod retention;
 mod spans;
 mod takeover;
 
@@ -32,6 +33,7 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// both run.
 const LOOK_PERIOD: Duration = Duration::from_millis(500);
 const POSITIONS_PERIOD: Duration = Duration::from_millis(500);
+const RETENTION_PERIOD: Duration = Duration::from_secs(5);
 /// The number of followers that a status or a report lists.
 const LISTED_MAX: usize = 2000;
 
@@ -54,6 +56,15 @@ pub(crate) async fn run(context: &Context, host: &dyn Host) {
             tokio::time::sleep(POSITIONS_PERIOD.max(2 * started.elapsed())).await;
         }
     };
+    let keeping = async {
+        let mut keeper = retention::Keeper::default();
+        loop {
+            let started = clock::instant();
+            let has_failed = report(context, "retention", Box::pin(keeper.round(context)).await);
+            let pause = if has_failed { PAUSE } else { RETENTION_PERIOD };
+            tokio::time::sleep(pause.max(2 * started.elapsed())).await;
+        }
+    };
     let checking = async {
         let key = format!("{TASK}/unfollowed");
         loop {
@@ -64,7 +75,7 @@ pub(crate) async fn run(context: &Context, host: &dyn Host) {
             tokio::time::sleep(POLLING).await;
         }
     };
-    tokio::join!(listing, tracking, checking);
+    tokio::join!(listing, tracking, keeping, checking);
 }
 
 /// Updates the target's list and definitions, and waits for the next change at the source.

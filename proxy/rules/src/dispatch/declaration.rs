@@ -74,8 +74,10 @@ fn groups(plan: &Plan) -> Groups {
     for bus in plan.buses() {
         let groups = all.entry(bus.topic().to_owned()).or_default();
         let rules = plan.rules(&bus.name);
-        let waiting = rules.iter().filter(|compiled| compiled.rule.state != State::Disabled);
-        groups.extend(waiting.flat_map(|compiled| compiled.readers()).map(|reader| reader.group()));
+        for compiled in rules.iter().filter(|compiled| compiled.rule.state != State::Disabled) {
+            groups.extend(compiled.readers().iter().map(Reader::group));
+            groups.extend(plan.standby.follower_groups(&compiled.rule, bus.topic()));
+        }
 
         let replays = plan.replays(&bus.name).into_iter().filter(|replay| !replay.ended());
         for replay in replays.filter(|it| plan.replay_topic(it).as_deref() == Some(bus.topic())) {

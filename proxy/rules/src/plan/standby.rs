@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use events::rule::{Bus, Rule};
-use events::standby::{Copies, HANDOVER, Handover, SOURCE, Source, TAKEOVER, Takeover, rule_path};
+use events::standby::{
+    Copies, HANDOVER, Handover, SOURCE, Source, TAKEOVER, Takeover, follower_group, rule_path,
+};
 use json::Exact;
 use mirror::held::SCHEDULED_QUEUE;
 use mirror::mark::Mark;
@@ -124,6 +126,26 @@ impl Standby {
         let stopping =
             self.handovers.iter().filter(|(_, handover)| !handover.stopped_buses.is_empty());
         stopping.map(|(key, _)| key.clone()).collect()
+    }
+
+    /// The groups that hold copies in `topic` for a rule: while it follows, and until it has finished its takeovers.
+    pub(crate) fn follower_groups(&self, rule: &Rule, topic: &str) -> Vec<String> {
+        let path = rule_path(&rule.bus, &rule.name);
+        let follows = |source: &Source| {
+            let theirs = source.rules.get(&path);
+            source.is_following
+                && rule.copies == Copies::Auto
+                && theirs.is_some_and(|theirs| theirs.topic == topic && !theirs.readers.is_empty())
+        };
+        let is_unfinished = |takeover: &&Arc<Takeover>| {
+            let mut targets = rule.targets.iter().map(|target| format!("{path}/{}", target.name));
+            takeover.span.topic == topic && targets.any(|target| takeover.targets.contains(&target))
+        };
+
+        let followed = self.sources.iter().filter(|(_, source)| follows(source)).map(|(id, _)| id);
+        let switched = self.takeovers.values().filter(is_unfinished);
+        let ids = followed.chain(switched.map(|takeover| &takeover.mirror_id));
+        ids.map(|id| follower_group(&path, id)).collect()
     }
 
     pub(crate) fn has_takeovers(&self) -> bool {

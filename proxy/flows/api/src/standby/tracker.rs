@@ -3,7 +3,7 @@
 //! A snapshot is stored only when the mirror has copied the input that it has read and the output that it has written.
 //! A failover can therefore use the stored snapshot at any time.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,8 @@ const BYTES_PER_SECOND: f64 = 1_048_576.0;
 const FAILURE_PATIENCE: Duration = Duration::from_secs(3);
 /// How often the target's queues are checked for waiting messages while the source's flow is idle.
 const TRANSLATION_PERIOD: Duration = Duration::from_secs(3);
+/// How often the target is told which messages the flow needs after a switch.
+const HOLD_PERIOD: Duration = Duration::from_secs(5);
 const COPY_CHECK_PERIOD: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Default)]
@@ -56,6 +58,7 @@ pub(super) struct Session {
     is_outdated: bool,
     is_published: Option<bool>,
     next_at: Instant,
+    hold_at: Instant,
 }
 
 impl Tracker {
@@ -108,13 +111,14 @@ impl Tracker {
         }
         if pair.obstacle.is_some() {
             session.waiting = None;
-            return sites.assign(pair, Some(Role::Follows), None).await;
+            sites.assign(pair, Some(Role::Follows), None).await?;
+            return Box::pin(session.hold(sites)).await;
         }
         sites.assign(pair, Some(Role::Follows), None).await?;
         self.warnings.extend(session.has_own_messages.then(|| {
             format!(
                 "messages that were not copied from the source wait for the flow `{name}`, which follows; it reads \
-                 them after a switch, unless retention deletes them first"
+                 them after a switch"
             )
         }));
         if is_due && session.is_outdated {
@@ -124,7 +128,8 @@ impl Tracker {
             let positions: Vec<_> = known.map(|(queue, it)| (queue.clone(), it.1)).collect();
             Box::pin(session.translate(sites, &positions)).await?;
         }
-        Box::pin(session.store(sites)).await.map(drop)
+        Box::pin(session.store(sites)).await?;
+        Box::pin(session.hold(sites)).await
     }
 }
 
@@ -147,6 +152,7 @@ impl Session {
             is_outdated: true,
             is_published: None,
             next_at: clock::instant(),
+            hold_at: clock::instant(),
         })
     }
 
@@ -238,6 +244,32 @@ impl Session {
         (self.is_outdated, self.is_published) = (false, Some(true));
         self.next_at = clock::instant() + pause;
         Ok(true)
+    }
+
+    /// Keeps the messages after the stored snapshot from expiring at the target. The broker records only changed offsets.
+    async fn hold(&mut self, sites: &Sites<'_>) -> Result<()> {
+        let may_be_unstored = self.is_outdated && !self.translations.is_empty();
+        if may_be_unstored || clock::instant() < self.hold_at || !self.flow.reads_own_cluster() {
+            return Ok(());
+        }
+
+        let mut starts = BTreeMap::<Queue, i64>::new();
+        for (source, (_, position, last)) in &self.translations {
+            let mut offset = last.offset;
+            // A snapshot has only the lowest translation for such a queue. A failure leaves its offset as it is.
+            if self.ended.contains(source) {
+                let translation =
+                    sites.standby.translate(source, (*position, None), offset, last.own_offset);
+                let Ok((translated, _)) = translation.await else { continue };
+                offset = translated;
+            }
+            let lowest = starts.entry(last.target()).or_insert(offset);
+            *lowest = offset.min(*lowest);
+        }
+
+        self.target.hold(&self.flow, &starts).await?;
+        self.hold_at = clock::instant() + HOLD_PERIOD;
+        Ok(())
     }
 
     async fn translate(&mut self, sites: &Sites<'_>, positions: &[(Queue, i64)]) -> Result<()> {
