@@ -324,6 +324,11 @@ pub fn reader_group(parts: &[&str]) -> String {
     format!("{}{hash}", &text[..protocol::name::GROUP_BYTES_MAX - hash.len()])
 }
 
+/// The consumer group whose offsets hold the copies that a rule would take over from a mirror. `path` is `BUS/RULE`.
+pub fn follower_group(path: &str, mirror_id: &str) -> String {
+    reader_group(&[&path.replace('/', "%"), "", mirror_id])
+}
+
 /// The dead-letter topic of a bus.
 pub fn dead_letter_topic(bus: &str) -> String {
     topic_name(&format!("{}{bus}", protocol::internal::EVENT_DEAD_PREFIX))

@@ -107,9 +107,3 @@ pub struct Handover {
 pub fn rule_path(bus: &str, rule: &str) -> String {
     format!("{bus}/{rule}")
 }
-
-/// The consumer group whose offsets hold the copies that a rule would take over from a mirror. `path` is a [`rule_path`].
-/// Clusters store these names, so they must not change.
-pub fn follower_group(path: &str, mirror_id: &str) -> String {
-    crate::rule::reader_group(&[&path.replace('/', "%"), "", mirror_id])
-}

@@ -92,7 +92,10 @@ fn a_transaction_outlives_its_log_file_and_a_restart_and_gets_all_its_checks() {
     let words = ["WARN", name::TRANSACTION_EXPIRED_TOPIC, "payments", "unknown"];
     let is_report = |line: &str| words.iter().all(|word| line.contains(word));
     server.standalone.process.line(|line| is_report(line).then_some(())).unwrap();
-    assert_eq!(wire.bodies(name::TRANSACTION_EXPIRED_TOPIC, 0), ["unknown"]);
+    let undecided = wait_until("the flush of the undecided transaction", || {
+        Some(wire.bodies(name::TRANSACTION_EXPIRED_TOPIC, 0)).filter(|bodies| !bodies.is_empty())
+    });
+    assert_eq!(undecided, ["unknown"]);
 
     let nameserver = server.standalone.nameserver;
     server.ok(&format!("topic purge TRANS_CHECK_MAX_TIME_TOPIC --yes -n {nameserver}"));

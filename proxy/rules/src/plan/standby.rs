@@ -4,10 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use events::rule::{Bus, Rule};
-use events::standby::{
-    Copies, HANDOVER, Handover, SOURCE, Source, TAKEOVER, Takeover, follower_group, rule_path,
-};
+use events::rule::{Bus, Rule, follower_group};
+use events::standby::{Copies, HANDOVER, Handover, SOURCE, Source, TAKEOVER, Takeover, rule_path};
 use json::Exact;
 use mirror::held::SCHEDULED_QUEUE;
 use mirror::mark::Mark;

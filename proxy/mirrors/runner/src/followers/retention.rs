@@ -6,7 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use backend::{Backend, Failed};
-use events::standby::{Source, Takeover, follower_group};
+use events::rule::follower_group;
+use events::standby::{Source, Takeover};
 use protocol::header::group::GetSubscriptionGroupConfig;
 use worker::{Queue, offsets, topics};
 
