@@ -17,6 +17,7 @@ use crate::log::confirmed::PendingOffset;
 use crate::log::end::{Log, STORE_TIME_LEAD_MAX_MS};
 use crate::log::segment::{RESERVE_BYTES, Segment};
 use crate::queue::{QueueRef, State, Unit};
+use crate::retention::room::kept_file_bytes;
 use crate::shared::{Core, Store};
 
 /// The block size of the file system, which writes each block as a whole.
@@ -405,7 +406,10 @@ impl Core {
                 self.disk_monitor.await_file(bytes);
                 return Err(self.disk_monitor.mark_full());
             }
-            self.make_way(bytes);
+            // The claim rests on the last measurement, and another program may have filled the disk since.
+            if log.is_replica && self.check_free(bytes + kept_file_bytes(bytes)).is_ok() {
+                self.make_way(bytes);
+            }
         }
 
         let next = self.take_file(end, bytes)?;
