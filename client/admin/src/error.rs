@@ -104,6 +104,12 @@ impl Error {
         self.kind() == ErrorKind::Unreachable || codes.into_iter().any(|code| self.is(code))
     }
 
+    /// Whether a failed pull may concern only the message at its offset, as for a damaged record.
+    /// Brokers report damage with their general error code.
+    pub fn may_be_damage(&self) -> bool {
+        self.is(ReplyCode::SystemError)
+    }
+
     /// Whether a request was rejected with this reply code.
     pub fn is(&self, expected: ReplyCode) -> bool {
         matches!(self, Self::Refused { code, .. } if *code == expected.to_wire())

@@ -163,15 +163,22 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
         }
         readings.push(reading);
     }
+    // Damage is reported last, so that it hides no readable message.
+    let mut damage = Vec::new();
     if since.is_none() {
-        let last = last_messages(&cluster, &readings, &args);
+        let last = last_messages(&cluster, &readings, &args, &mut damage);
         for (message, reading) in progress::during("finding the last messages", last).await? {
             printer.print(&message, reading)?;
         }
     }
-    print_stored(&cluster, &mut readings, &args, &mut printer).await?;
+    print_stored(&cluster, &mut readings, &args, &mut printer, &mut damage).await?;
+
+    let failure = damage.pop_if(|_| args.no_follow);
+    for error in damage {
+        notice(&format!("a queue cannot be read completely: {error}"));
+    }
     if args.no_follow {
-        return Ok(());
+        return failure.map_or(Ok(()), |error| Err(error.into()));
     }
     follow(&cluster, readings, &args, &mut printer).await
 }
@@ -319,11 +326,13 @@ async fn start_of(
     Ok(Reading { broker_queue, next, end })
 }
 
-/// The last matching messages of all queues together, in the order they were stored.
+/// The last matching messages of all queues together, in the order they were stored. The search in a queue ends at a
+/// damaged message, whose error is added to `damage`.
 async fn last_messages<'r>(
     cluster: &Cluster,
     readings: &'r [Reading],
     args: &Args,
+    damage: &mut Vec<Error>,
 ) -> Result<Vec<(Message, &'r Reading)>> {
     let mut found: Vec<(Message, &Reading)> = Vec::new();
     for reading in readings.iter().filter(|it| it.end > 0 && args.last > 0) {
@@ -332,8 +341,15 @@ async fn last_messages<'r>(
         let source = cluster.source(&reading.broker_queue);
         let mut messages = Reader::new(source, start..reading.end, options).messages();
         for _ in 0..args.last {
-            let Some(message) = messages.next().await? else { break };
-            found.push((message, reading));
+            match messages.next().await {
+                Ok(Some(message)) => found.push((message, reading)),
+                Ok(None) => break,
+                Err(error) if error.may_be_damage() => {
+                    damage.push(error);
+                    break;
+                }
+                Err(error) => return Err(error.into()),
+            }
         }
         found.sort_by_key(|(message, _)| stored::rank(message));
         found.drain(..found.len().saturating_sub(args.last));
@@ -341,18 +357,21 @@ async fn last_messages<'r>(
     Ok(found)
 }
 
-/// Prints the messages from the position of each queue to its end, in the order of time.
+/// Prints the messages from the position of each queue to its end, in the order of time. With `--no-follow`, a queue
+/// ends at a damaged message, whose error is added to `damage`.
 async fn print_stored(
     cluster: &Cluster,
     readings: &mut [Reading],
     args: &Args,
     printer: &mut Printer<'_>,
+    damage: &mut Vec<Error>,
 ) -> Result<()> {
     let mut merge = Merge::new(cluster, readings, &args.tags);
     while printer.left > 0 {
         match merge.next().await {
             Ok(Some((message, reading))) => printer.print(&message, reading)?,
             Ok(None) => break,
+            Err(error) if args.no_follow && error.may_be_damage() => damage.push(error),
             Err(error) if args.no_follow => return Err(error.into()),
             // `follow` continues the queue at its position, and decides whether the error ends the command.
             Err(error) => notice(&format!("the rest of a queue will be out of order: {error}")),

@@ -49,7 +49,12 @@ impl Export {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while batch.len() < BATCH_MESSAGES_MAX && bytes <= BATCH_BYTES_MAX {
-            let Some(message) = messages.next().await? else {
+            let next = match messages.next().await {
+                // The position is unchanged, so the next batch reports the error.
+                Err(error) if error.may_be_damage() && !batch.is_empty() => break,
+                next => next?,
+            };
+            let Some(message) = next else {
                 self.queues.pop_front();
                 break;
             };

@@ -106,10 +106,11 @@ impl Reader {
     }
 
     /// Pulls the next `span` offsets, and counts the pulls. It stops early if the replies are much larger than expected.
+    /// The chunk ends before a damaged message, so that only the chunk that begins with that message fails.
     async fn fetch(&self) -> Result<(Chunk, i64), Error> {
         let Range { start, end } = self.unread.clone();
         let options = &self.options;
-        let wanted = match options.direction {
+        let mut wanted = match options.direction {
             Direction::Forward => start..end.min(start.saturating_add(self.span)),
             Direction::Backward => start.max(end.saturating_sub(self.span))..end,
         };
@@ -122,7 +123,23 @@ impl Reader {
             && (pulls < 2 || offset - wanted.start <= SPAN_MAX)
         {
             let messages = (wanted.end - offset).min(PULL_MESSAGES_MAX) as i32;
-            let (batch, records) = self.source.pull_past(offset, messages, &options.tags).await?;
+            let (batch, records) =
+                match self.source.pull_past(offset, messages, &options.tags).await {
+                    Ok(pulled) => pulled,
+                    Err(error) if !error.may_be_damage() => return Err(error),
+                    Err(error) => match options.direction {
+                        Direction::Forward if offset > wanted.start => break,
+                        // The newer messages come first. Halving limits the requests if every pull fails.
+                        Direction::Backward if offset + 1 < end => {
+                            wanted.start = offset + (end - offset) / 2;
+                            offset = wanted.start;
+                            pulls = 0;
+                            chunk = Chunk::default();
+                            continue;
+                        }
+                        _ => return Err(error),
+                    },
+                };
             chunk.has_deleted |= batch.is_deleted;
             chunk.pulled_records += records.len();
             chunk.pulled_bytes += batch.records.len();

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicI64, AtomicUsize};
 use futures_util::FutureExt as _;
 use protocol::body::MessageQueue;
 use protocol::record::Record;
+use protocol::reply::ReplyCode;
 use protocol::{archives, properties};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -179,6 +180,30 @@ impl Source for Memory {
     }
 }
 
+/// A queue whose pulls end before one offset, and fail at it.
+struct Damaged {
+    queue: Arc<Memory>,
+    offset: i64,
+}
+
+impl Source for Damaged {
+    fn queue(&self) -> &MessageQueue {
+        self.queue.queue()
+    }
+
+    fn pull<'a>(&'a self, offset: i64, messages: i32, tags: &'a str) -> Response<'a, Batch> {
+        match i32::try_from(self.offset - offset).unwrap() {
+            0 => Box::pin(async { Err(crate::Error::refusal(ReplyCode::SystemError, "damaged")) }),
+            intact @ 1.. => self.queue.pull(offset, messages.min(intact), tags),
+            _ => self.queue.pull(offset, messages, tags),
+        }
+    }
+
+    fn offset_at(&self, at_ms: i64) -> Response<'_, i64> {
+        self.queue.offset_at(at_ms)
+    }
+}
+
 fn random_options(random: &mut StdRng) -> ReadOptions {
     ReadOptions {
         tags: ["*", "rare", "none"][random.random_range(0..3)].into(),
@@ -282,6 +307,29 @@ fn messages_come_in_the_direction_of_reading() {
         let mut messages = Reader::new(queue, offsets, options).messages();
         let found = std::iter::from_fn(|| now(messages.next())).map(|it| it.queue_offset);
         assert_eq!(Vec::from_iter(found), expected);
+    }
+}
+
+#[test]
+fn a_reader_gets_all_messages_up_to_a_damaged_one_and_then_the_error() {
+    let mut random = seeded();
+    for _ in 0..200 {
+        let queue = Memory::random(&mut random, false);
+        if queue.max == 0 {
+            continue;
+        }
+        let options = ReadOptions { tags: "*".into(), ..random_options(&mut random) };
+        let offset = random.random_range(0..queue.max);
+        let intact = if options.direction == Forward { 0..offset } else { offset + 1..queue.max };
+        let expected = queue.expected(&intact, "*", options.direction);
+
+        let all = 0..queue.max;
+        let mut messages =
+            Reader::new(Arc::new(Damaged { queue, offset }), all, options).messages();
+        for offset in expected {
+            assert_eq!(now(messages.next()).unwrap().queue_offset, offset);
+        }
+        assert!(messages.next().now_or_never().unwrap().is_err());
     }
 }
 

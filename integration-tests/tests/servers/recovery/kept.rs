@@ -359,6 +359,19 @@ fn a_lone_broker_stops_readers_at_damage_until_the_operator_skips_it() {
         assert_eq!(pull(damaged + 1).unwrap(), [orders[damaged as usize + 1].body.as_str()]);
     }
 
+    let nameserver = site.nameserver.to_string();
+    for (start, intact) in [(["--since", "start"], 0..3), (["--last", "10"], 12..13)] {
+        wait_until("`sub` to print the messages up to the damage", || {
+            let sub = ["sub", TOPIC, "--no-follow", "-n", &nameserver];
+            let output = Site::command(&[&sub[..], &start[..]].concat());
+            let printed = String::from_utf8_lossy(&output.stdout);
+            let shown = orders.iter().filter(|order| printed.contains(&format!("{} ", order.key)));
+            shown.map(|order| order.offset).eq(intact.clone())
+                && !output.status.success()
+                && String::from_utf8_lossy(&output.stderr).contains("skipDamagedData")
+        });
+    }
+
     let positions = format!("{},{}", orders[3].position, orders[11].position);
     site.doctor_reports(&format!("skipDamagedData {positions}"));
     site.output(&["broker", "config", "broker-a", "skipDamagedData", &positions]);
