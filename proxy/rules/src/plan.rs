@@ -30,7 +30,7 @@ use tracing::warn;
 use crate::archives::definition::{Archive, CompiledArchive};
 use crate::names::{CONFIG, RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
-use crate::plan::keys::{ARCHIVE, CLAIM, read};
+use crate::plan::keys::{ADDED_TARGETS, ARCHIVE, AddedTargets, CLAIM, read};
 use crate::plan::standby::Standby;
 use crate::plan::tokens::SourceTokens;
 use crate::plan::vault::Vault;
@@ -67,6 +67,8 @@ struct CompiledReplay {
 struct BusEntry {
     bus: Option<Bus>,
     rules: BTreeMap<String, Arc<CompiledRule>>,
+    /// By the name of the rule.
+    added_targets: BTreeMap<String, AddedTargets>,
     /// Matches an event against all rules that share the reader of this bus.
     matcher: Matcher<String>,
     /// The number of enabled rules that use each bus reader. Keeping the count avoids a scan of all
@@ -128,6 +130,9 @@ impl Plan {
         let outcome = match parts[..] {
             ["bus", name] => read(value).map(|bus| self.change_bus(name, bus)),
             ["rule", bus, name] => read(value).and_then(|rule| self.change_rule(bus, name, rule)),
+            [ADDED_TARGETS, bus, rule] => {
+                read(value).map(|added| self.change_added_targets(bus, rule, added))
+            }
             ["connection", name] => self.change_connection(name, value),
             ["destination", name] => read(value).map(|destination| {
                 self.change_destination(name, destination);
@@ -159,13 +164,15 @@ impl Plan {
                     .cloned()
                     .collect()
             }
-            _ => self.targets_of(key),
+            ["rule", ..] => self.targets_of(key),
+            _ => Vec::new(),
         }
     }
 
-    /// The targets of the rule stored under `key`; empty if the key is not that of a rule.
+    /// The targets of the rule that the record `key` describes; empty for other kinds of records.
     pub(crate) fn targets_of(&self, key: &str) -> Vec<Arc<CompiledTarget>> {
-        let names = key.strip_prefix("rule/").and_then(|names| names.split_once('/'));
+        let names = key.split_once('/').filter(|(kind, _)| matches!(*kind, "rule" | ADDED_TARGETS));
+        let names = names.and_then(|(_, names)| names.split_once('/'));
         let compiled = names.and_then(|(bus, name)| self.rule(bus, name));
         compiled.map(|compiled| compiled.targets.clone()).unwrap_or_default()
     }
@@ -238,6 +245,15 @@ impl Plan {
         compiled.complete(&self.destinations);
         entry.add(name, compiled);
         Ok(())
+    }
+
+    fn change_added_targets(&mut self, bus: &str, rule: &str, added: Option<AddedTargets>) {
+        if let Some(added) = added {
+            let entry = self.buses.entry(bus.to_owned()).or_default();
+            entry.added_targets.insert(rule.to_owned(), added);
+        } else if let Some(entry) = self.buses.get_mut(bus) {
+            entry.added_targets.remove(rule);
+        }
     }
 
     /// Looks up a bus by name. The default bus always exists.
@@ -417,6 +433,19 @@ impl Plan {
     /// The rule of a target.
     pub(crate) fn rule_of(&self, target: &CompiledTarget) -> Option<&Rule> {
         Some(&self.buses.get(&target.bus)?.rules.get(&target.rule)?.rule)
+    }
+
+    /// The time at which a rule got a target. Edits do not change it, so it distinguishes the
+    /// target from an earlier one with the same path.
+    pub(crate) fn added_ms(&self, rule: &Rule, target: &str) -> i64 {
+        let added = self.buses.get(&rule.bus).and_then(|entry| entry.added_targets.get(&rule.name));
+        let added_ms = added.and_then(|added| added.get(target));
+        added_ms.map_or(rule.created_ms, |added_ms| rule.created_ms.max(*added_ms))
+    }
+
+    /// [`Self::added_ms`] for a compiled target, or 0 if its rule does not exist.
+    pub(crate) fn added_ms_of(&self, target: &CompiledTarget) -> i64 {
+        self.rule_of(target).map_or(0, |rule| self.added_ms(rule, &target.target.name))
     }
 
     /// The reason why the `expr` of a target's rule, or of the replay that `reader` runs, fails for

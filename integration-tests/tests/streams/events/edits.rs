@@ -124,6 +124,44 @@ fn the_retries_of_the_last_rule_become_dead_letters_even_after_a_restart() {
     target.wait_for(3);
 }
 
+/// Replaces the target `r/t`, which has retries, with another one of the same name.
+fn check_that_a_namesake_gets_no_retries(removed_path: &str) {
+    let (_server, proxy, old) = start(FAILS);
+    store_retries(proxy, &old);
+    ask(proxy, "DELETE", &format!("{removed_path}?force=true"), NONE);
+    let new = Target::start(TAKES);
+    ask(proxy, "PUT", RULE, &json!({"tags": "other", "targets": [new.with(json!({}))]}));
+
+    assert!(dead_letters(proxy, 3).iter().all(|letter| letter["why"] == "REMOVED"));
+    assert_eq!(new.count(), 0);
+    redrive(proxy, "");
+    new.wait_for(3);
+}
+
+#[test]
+fn a_recreated_rule_gets_the_retries_of_its_predecessor_only_by_a_redrive() {
+    check_that_a_namesake_gets_no_retries(RULE);
+}
+
+#[test]
+fn a_target_that_is_added_again_gets_the_retries_of_its_predecessor_only_by_a_redrive() {
+    check_that_a_namesake_gets_no_retries(&format!("{RULE}/targets/t"));
+}
+
+#[test]
+fn the_retries_of_an_added_target_survive_a_new_url_another_target_and_a_restart() {
+    let ((server, data), proxy, old) = start(FAILS);
+    ask(proxy, "PUT", RULE, &json!({"pattern": {"type": ["order"]}}));
+    store_retries(proxy, &old);
+    let new = Target::start(TAKES);
+    let targets = [new.with(json!({})), old.with(json!({"name": "other"}))];
+    ask(proxy, "PUT", RULE, &json!({"pattern": {"type": ["order"]}, "targets": targets}));
+    drop(server);
+
+    let _server = Standalone::start(data.path(), &[]).unwrap();
+    new.wait_for(3);
+}
+
 #[test]
 fn every_api_asks_or_refuses_before_it_drops_events_that_wait_on_the_bus() {
     let (_server, proxy, target) = start(TAKES);

@@ -351,11 +351,19 @@ impl Redrive<'_> {
         }
 
         let first_ms = clock::now_ms();
-        let fresh =
-            StoredDelivery { rule, target, failures: 0, first_ms, error: None, ..letter.clone() };
+        let plan = configuration.plan();
+        let added_ms = Some(plan.added_ms(&compiled.rule, &target));
+        let fresh = StoredDelivery {
+            rule,
+            target,
+            failures: 0,
+            first_ms,
+            added_ms,
+            error: None,
+            ..letter.clone()
+        };
         let (mut stored, body) = fresh.message(event);
         properties::append(&mut stored, name::UNIQ_KEY, self.buses.message_id().as_bytes());
-        let plan = configuration.plan();
         plan.standby.stamp_retry(plan.bus(&letter.bus).as_ref(), &mut stored);
         Ok(Entry { body, properties: stored, reconsume_times: 0 })
     }

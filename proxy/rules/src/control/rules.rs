@@ -20,7 +20,11 @@ use crate::names::{QUEUES, Reader};
 use crate::plan::compiled::CompiledRule;
 use crate::plan::configuration::{WRITE_ATTEMPTS_MAX, contended, no_rule};
 use crate::plan::filter_of;
-use crate::plan::keys::{CLAIM, key, replay_details};
+use crate::plan::keys::{ADDED_TARGETS, AddedTargets, CLAIM, key, replay_details};
+
+/// For this long, a target that is recorded as added may still be missing from its rule, because
+/// another request is about to save it.
+const SAVING_MS_MAX: i64 = 60_000;
 
 impl Control {
     /// Creates or replaces a rule. The rule applies to every event published after this call returns.
@@ -86,6 +90,7 @@ impl Control {
             let new = CompiledRule::new(table, after.clone())?;
             if let Some(old) = &old {
                 if_waiting.check(&self.buses, old, Some(&new)).await?;
+                self.record_added_targets(old, &new).await?;
             }
             self.set_start_offsets(&bus, old.as_ref(), &new).await?;
             if self.configuration.replace(&record, Some(after), revision).await? {
@@ -93,6 +98,31 @@ impl Control {
             }
         }
         Err(contended())
+    }
+
+    /// Records the targets that this change adds, so that they get no retries of removed targets
+    /// with the same names. It precedes the change, so a crash leaves only an unused entry.
+    async fn record_added_targets(&self, old: &CompiledRule, new: &CompiledRule) -> Result<()> {
+        let mut names = Vec::from_iter(new.rule.targets.iter().map(|target| &target.name));
+        names.retain(|name| old.target(name).is_none());
+        if names.is_empty() {
+            return Ok(());
+        }
+
+        let now_ms = clock::now_ms();
+        let add = |stored: Option<AddedTargets>| {
+            let mut added = stored.unwrap_or_default();
+            // The time must increase even if the clocks of the proxies differ.
+            let latest_ms = added.values().copied().fold(old.rule.created_ms, i64::max);
+            let added_ms = now_ms.max(latest_ms + 1);
+
+            added.retain(|name, at_ms| {
+                old.target(name).is_some() || now_ms - *at_ms < SAVING_MS_MAX
+            });
+            added.extend(names.iter().map(|&name| (name.clone(), added_ms)));
+            Ok(Some(added))
+        };
+        self.configuration.update(&key(ADDED_TARGETS, &[&new.rule.bus, &new.rule.name]), add).await
     }
 
     /// Checks that a rule could be saved now. The bus need not exist yet.
@@ -199,6 +229,7 @@ impl Control {
         let compiled = self.configuration.rule(bus, name)?;
         if_waiting.check(&self.buses, &compiled, None).await?;
         self.configuration.delete(&key("rule", &[bus, name])).await?;
+        self.configuration.delete(&key(ADDED_TARGETS, &[bus, name])).await?;
         self.configuration.delete(&key(CLAIM, &[bus, name])).await
     }
 

@@ -299,7 +299,9 @@ async fn count_retries(
                     && (&delivery.bus, &delivery.rule) == (&compiled.rule.bus, &compiled.rule.name)
                     && let Some(count) = waiting.targets.get_mut(&delivery.target)
                 {
-                    *count += 1;
+                    let added_ms =
+                        buses.configuration.plan().added_ms(&compiled.rule, &delivery.target);
+                    *count += u64::from(!delivery.is_of_predecessor(record, added_ms));
                 }
                 Continue(())
             });

@@ -32,6 +32,7 @@ pub(super) enum QueuedJob {
         in_flight: Arc<InFlight>,
         offset: i64,
         first_ms: i64,
+        added_ms: i64,
         hash: u64,
     },
 }
@@ -55,6 +56,7 @@ impl QueuedJob {
                 in_flight: job.in_flight.clone(),
                 offset: job.offset,
                 first_ms: job.first_ms,
+                added_ms: job.added_ms,
                 hash: identity(&job.event),
             };
         }
@@ -63,10 +65,10 @@ impl QueuedJob {
     /// Returns the job, rereading its event if necessary. Returns `None` if the event is gone or
     /// the reader has stopped.
     pub(super) async fn into_job(self, buses: &Buses, target: &CompiledTarget) -> Option<Job> {
-        let (in_flight, offset, first_ms, hash) = match self {
+        let (in_flight, offset, first_ms, added_ms, hash) = match self {
             Self::InMemory(job) => return Some(*job),
-            Self::Deferred { in_flight, offset, first_ms, hash } => {
-                (in_flight, offset, first_ms, hash)
+            Self::Deferred { in_flight, offset, first_ms, added_ms, hash } => {
+                (in_flight, offset, first_ms, added_ms, hash)
             }
         };
 
@@ -90,7 +92,7 @@ impl QueuedJob {
         in_flight.resume(offset, bytes);
         Some(Job {
             first_ms,
-            ..Job::new(target, Arc::new(event), in_flight, offset, &origin, true)
+            ..Job::new(target, added_ms, Arc::new(event), in_flight, offset, &origin, true)
         })
     }
 }

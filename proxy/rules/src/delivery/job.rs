@@ -78,6 +78,8 @@ pub(crate) struct Job {
     pub(crate) failures: u32,
     /// The time when the event matched the rule. The age limit for retries counts from here.
     pub(crate) first_ms: i64,
+    /// The [`Plan::added_ms`](crate::plan::Plan::added_ms) of the target that this delivery is for.
+    pub(crate) added_ms: i64,
     pub(crate) replay: Option<String>,
     /// See [`Delivery::version`]. It comes from the message on the bus; a scheduled event has none.
     pub(crate) version: Option<i64>,
@@ -93,6 +95,7 @@ impl Job {
     /// Creates the job for an event that was just read from a bus.
     pub(crate) fn new(
         compiled_target: &CompiledTarget,
+        added_ms: i64,
         event: Arc<Event>,
         in_flight: Arc<InFlight>,
         offset: i64,
@@ -130,6 +133,7 @@ impl Job {
             queue,
             failures: 0,
             first_ms: clock::now_ms(),
+            added_ms,
             replay,
             version: Some(origin.version),
             in_flight,

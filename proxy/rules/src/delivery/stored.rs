@@ -4,7 +4,9 @@
 use connector::CompiledTarget;
 use events::event::Event;
 use events::event::message::SOURCE_BORN_MS;
+use mirror::mark::Mark;
 use protocol::properties::{self, name};
+use protocol::record::Record;
 
 use crate::bus::stored::pack;
 use crate::delivery::job::Job;
@@ -23,6 +25,8 @@ pub(crate) struct StoredDelivery {
     pub(crate) queue: String,
     pub(crate) failures: u32,
     pub(crate) first_ms: i64,
+    /// See [`Job::added_ms`]. Release 0.5.0 does not store it.
+    pub(crate) added_ms: Option<i64>,
     pub(crate) replay: Option<String>,
     pub(crate) version: Option<i64>,
     pub(crate) error: Option<String>,
@@ -35,6 +39,7 @@ const ID: &str = "EB_DELIVERY_ID";
 const QUEUE: &str = "EB_QUEUE";
 const FAILURES: &str = "EB_FAILURES";
 const FIRST: &str = "EB_FIRST_MS";
+const ADDED: &str = "EB_ADDED_MS";
 const REPLAY: &str = "EB_REPLAY";
 const VERSION: &str = "EB_VERSION";
 const ERROR: &str = "EB_ERROR";
@@ -60,6 +65,7 @@ impl StoredDelivery {
             queue: job.queue.clone(),
             failures: job.failures,
             first_ms: job.first_ms,
+            added_ms: Some(job.added_ms),
             replay: job.replay.clone(),
             version: job.version,
             error: Some(error.to_owned()),
@@ -76,10 +82,22 @@ impl StoredDelivery {
             queue: text(QUEUE)?,
             failures: properties::get_number(stored, FAILURES)?,
             first_ms: properties::get_number(stored, FIRST)?,
+            added_ms: properties::get_number(stored, ADDED),
             replay: text(REPLAY),
             version: properties::get_number(stored, VERSION),
             error: text(ERROR),
         })
+    }
+
+    /// Whether this retry, which is stored in `record`, belongs to a predecessor of the target that
+    /// was added at `added_ms`.
+    pub(crate) fn is_of_predecessor(&self, record: &Record<'_>, added_ms: i64) -> bool {
+        match self.added_ms {
+            // The times of another cluster's rule say nothing about the rule that follows it here.
+            _ if Mark::of(record).is_some() => false,
+            Some(own_ms) => own_ms != added_ms,
+            None => (1..added_ms).contains(&record.born_timestamp),
+        }
     }
 
     /// Whether this is the dead letter of an event that no filter has accepted or rejected yet.
@@ -103,6 +121,7 @@ impl StoredDelivery {
 
         let failures = self.failures.to_string();
         let first_ms = self.first_ms.to_string();
+        let added_ms = self.added_ms.map(|added_ms| added_ms.to_string());
         let error = self.error.as_deref().map(sanitize);
         let version = self.version.map(|version| version.to_string());
         let pairs = [
@@ -113,6 +132,7 @@ impl StoredDelivery {
             (QUEUE, Some(&self.queue)),
             (FAILURES, Some(&failures)),
             (FIRST, Some(&first_ms)),
+            (ADDED, added_ms.as_deref()),
             (REPLAY, self.replay.as_deref()),
             (VERSION, version.as_deref()),
             (ERROR, error.as_deref()),
@@ -166,6 +186,7 @@ mod tests {
             queue: "b-a/3".to_owned(),
             failures: 7,
             first_ms: 1_700_000_000_000,
+            added_ms: Some(1_600_000_000_000),
             replay: None,
             error: Some("said\u{1}no\u{2}".to_owned()),
         };
@@ -185,6 +206,40 @@ mod tests {
         let (stored, body) = StoredDelivery::default().message(&event);
         assert!(!properties::contains(&stored, name::BORN_TIMESTAMP));
         assert_eq!(Event::from_message("x", &stored, body).unwrap().born_ms(), Some(1500));
+    }
+
+    #[test]
+    fn a_retry_belongs_to_the_target_that_it_names_or_that_existed_when_it_was_stored() {
+        let host = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
+        for (added_ms, born_timestamp, is_of_predecessor) in [
+            (Some(100), 99, false),
+            (Some(50), 101, true),
+            (Some(150), 151, true),
+            (None, 99, true),
+            (None, 100, false),
+            (None, 0, false),
+        ] {
+            let record = Record {
+                body_crc: 0,
+                queue_id: 0,
+                flag: 0,
+                queue_offset: 0,
+                physical_offset: 0,
+                sys_flag: 0,
+                born_timestamp,
+                born_host: host,
+                store_timestamp: 200,
+                store_host: host,
+                reconsume_times: 0,
+                prepared_transaction_offset: 0,
+                body: b"",
+                topic: "retries",
+                properties: b"",
+            };
+            let retry = StoredDelivery { added_ms, ..StoredDelivery::default() };
+            let found = retry.is_of_predecessor(&record, 100);
+            assert_eq!(found, is_of_predecessor, "{added_ms:?}, born at {born_timestamp}");
+        }
     }
 
     #[test]

@@ -262,6 +262,7 @@ impl Router<'_> {
         for target in targets {
             let job = Job::new(
                 &target,
+                plan.added_ms_of(&target),
                 event.clone(),
                 in_flight.clone(),
                 offset,
@@ -347,6 +348,7 @@ impl Router<'_> {
             return;
         }
 
+        let added_ms = rule.map_or(0, |rule| plan.added_ms(rule, &retry.target));
         in_flight.hold(offset, 1, bytes(record, &event));
         let job = Job {
             event: Arc::new(event),
@@ -354,6 +356,7 @@ impl Router<'_> {
             queue: retry.queue.clone(),
             failures: retry.failures,
             first_ms: retry.first_ms,
+            added_ms,
             replay: retry.replay.clone(),
             version: retry.version,
             has_own_reader: false,
@@ -362,6 +365,7 @@ impl Router<'_> {
         };
 
         let target = compiled.as_ref().and_then(|compiled| compiled.target(&retry.target));
+        let target = target.filter(|_| !retry.is_of_predecessor(record, added_ms));
         match target.zip(rule) {
             Some((target, rule)) => self.deliveries.resume(target, rule.state, job),
             None => self.deliveries.dead_letter_orphan(retry, job),

@@ -148,11 +148,20 @@ async fn store_deliveries(
 
         let queue = QUEUE.to_owned();
         let first_ms = clock::now_ms();
-        let delivery =
-            StoredDelivery { bus, rule, target, id, queue, first_ms, ..StoredDelivery::default() };
+        let plan = buses.configuration.plan();
+        let added_ms = Some(plan.added_ms(&compiled.rule, &target));
+        let delivery = StoredDelivery {
+            bus,
+            rule,
+            target,
+            id,
+            queue,
+            first_ms,
+            added_ms,
+            ..StoredDelivery::default()
+        };
         let (mut stored, body) = delivery.message(&event);
         properties::append(&mut stored, name::UNIQ_KEY, buses.message_id().as_bytes());
-        let plan = buses.configuration.plan();
         plan.standby.stamp_retry(plan.bus(&delivery.bus).as_ref(), &mut stored);
         messages.push((None, Entry { body, properties: stored, reconsume_times: 0 }));
     }

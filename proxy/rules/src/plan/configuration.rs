@@ -497,12 +497,19 @@ impl Configuration {
 
             has_new_sources |= kind == standby::SOURCE;
             let before = plan.targets_of(&key);
-            let after = plan.change(&key, value);
-            for target in &after {
-                self.observer.target_saved(target);
+            let added = Vec::from_iter(before.iter().map(|old| plan.added_ms_of(old)));
+            let saved = plan.change(&key, value);
+            let after = plan.targets_of(&key);
+
+            // A removal and a new target of the same name can arrive as one change.
+            for (old, added_ms) in before.iter().zip(added) {
+                let is_listed = after.iter().any(|new| new.path == old.path);
+                if !is_listed || plan.added_ms_of(old) != added_ms {
+                    self.observer.target_removed(old);
+                }
             }
-            for old in before.iter().filter(|old| after.iter().all(|new| new.path != old.path)) {
-                self.observer.target_removed(old);
+            for target in &saved {
+                self.observer.target_saved(target);
             }
         }
 

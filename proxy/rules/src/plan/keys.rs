@@ -1,9 +1,18 @@
 //! The keys and values of the event bridge's configuration records.
 
+use std::collections::BTreeMap;
+
 use json::Exact;
 
 /// The key prefix of the records that hold the time at which a schedule last fired.
 pub(crate) const CLAIM: &str = "claim";
+
+/// The key prefix of the records that hold the [`AddedTargets`] of a rule. Older proxies reject
+/// unknown fields in the rule's own record.
+pub(crate) const ADDED_TARGETS: &str = "added-targets";
+
+/// The times at which targets were added to an existing rule, by their names.
+pub(crate) type AddedTargets = BTreeMap<String, i64>;
 
 /// The key prefix of the records of archives.
 pub(crate) const ARCHIVE: &str = "archive";
