@@ -17,6 +17,12 @@ pub enum OpenError {
     #[error("{} is not a log file: {why}", path.display())]
     NotALog { path: PathBuf, why: String },
     #[error(
+        "the log lacks the positions {start} to {end}, so {} is missing; put the file back, or move the store away \
+         and let the broker copy it from another replica, or restore a backup",
+        path.display()
+    )]
+    MissingFile { path: PathBuf, start: u64, end: u64 },
+    #[error(
         "the log ends at position {end}, but it was durable up to {durable}; restore the missing files, or \
          remove {} to start with the remaining data",
         state.display()

@@ -70,8 +70,14 @@ pub(crate) fn segments(
         std::fs::remove_file(&last.path).map_err(OpenError::io("remove", &last.path))?;
     }
     for pair in found.windows(2) {
-        if pair[0].end() != pair[1].base {
-            let why = format!("the previous file ends at position {}", pair[0].end());
+        let (start, end) = (pair[0].end(), pair[1].base);
+        // A shorter gap is the end of a truncated file.
+        if pair[0].bytes > 0 && end.saturating_sub(start) >= pair[1].bytes.max(1) {
+            let path = dir.join(crate::log::segment::file_name(start));
+            return Err(OpenError::MissingFile { path, start, end });
+        }
+        if start != end {
+            let why = format!("the previous file ends at position {start}");
             return Err(OpenError::NotALog { path: pair[1].path.clone(), why });
         }
     }

@@ -118,5 +118,5 @@ fn a_log_that_lost_its_end_is_not_opened_silently() {
     assert!(matches!(error, OpenError::LogTooShort { .. }), "{error}");
     std::fs::remove_file(&bases[1]).unwrap();
     let error = Store::open(config(dir.path())).unwrap_err();
-    assert!(matches!(error, OpenError::NotALog { .. }), "{error}");
+    assert!(matches!(&error, OpenError::MissingFile { path, .. } if *path == bases[1]), "{error}");
 }
