@@ -67,6 +67,7 @@ pub fn plan_restore<'a>(
     let archive =
         if destination.without_archive { Archive::default() } else { image.archive.clone() };
     check_tier(&destination, &archive)?;
+    check_disk(&destination.store, image.files.last().map_or(0, |file| file.size))?;
     let others = groups_at(&backups, point).into_iter().filter(|name| *name != broker);
     let is_covered =
         |name| point.time_ms.is_none_or(|it| chain_for(&backups, None, name, it).is_ok());
@@ -103,6 +104,29 @@ fn check_empty(config: &store::Config) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Refuses a disk on which the broker could never free space. Its log files keep their size, and the last one can be
+/// deleted only if the next one and the reserve fit beside it.
+fn check_disk(config: &store::Config, file_bytes: u64) -> Result<(), Error> {
+    let next_bytes = if config.chooses_segment_bytes {
+        file_bytes
+    } else {
+        config.segment_bytes.min(file_bytes)
+    };
+    let needed_bytes = file_bytes + 2 * next_bytes;
+    let folder = std::path::absolute(&config.commit_log)?;
+    match folder.ancestors().find_map(|folder| config.disk.room(folder).ok()) {
+        Some(room) if room.total_bytes < needed_bytes => Err(Error::Invalid(format!(
+            "the backup has log files of {} MiB, so a broker could never free space on the {} MiB disk of {}; nothing \
+             was changed. Restore onto a disk of at least {} MiB",
+            file_bytes >> 20,
+            room.total_bytes >> 20,
+            folder.display(),
+            needed_bytes.div_ceil(1 << 20)
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// The contents of the marker file, which names the log folder that the restore may overwrite.
@@ -398,5 +422,18 @@ mod tests {
     #[test]
     fn the_golden_backup_of_format_2_is_restored() {
         assert_eq!(restored(&golden(2), &Point::default()), "one two three");
+    }
+
+    #[test]
+    fn a_disk_must_hold_three_log_files_of_the_backup() {
+        let room = store::DiskSpace { total_bytes: 256 << 20, available_bytes: 256 << 20 };
+        let config = store::Config {
+            chooses_segment_bytes: true,
+            disk: store::Disk::new(move |_| Ok(room)),
+            ..store::Config::new("store", store::Clock::new(|| 0, || 0))
+        };
+        assert!(check_disk(&config, 64 << 20).is_ok());
+        let error = check_disk(&config, 1 << 30).unwrap_err().to_string();
+        assert!(error.contains("at least 3072 MiB"), "{error}");
     }
 }
