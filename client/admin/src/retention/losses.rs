@@ -30,6 +30,8 @@ struct Loss {
     /// The new retention in words.
     retention: String,
     is_shorter: bool,
+    /// The broker groups on which nothing expires since a restore.
+    suspended: Vec<String>,
     stored: i64,
     deleted: i64,
     /// The part of `deleted` that each group has not consumed.
@@ -80,6 +82,12 @@ impl Change {
         let expired = self.count_expired(loss, cluster, retention).await?;
         if expired.is_empty() {
             return Ok(());
+        }
+
+        // A user who may not read the statistics still gets the numbers.
+        let runtime = cluster.runtime(&self.master.address).await.unwrap_or_default();
+        if runtime.contains_key("expirySuspended") {
+            loss.suspended.push(self.master.name.clone());
         }
         self.count_unread(loss, cluster, &expired).await
     }
@@ -182,8 +190,16 @@ impl Loss {
             return None;
         }
 
+        let when = if self.suspended.is_empty() {
+            "now".to_owned()
+        } else {
+            format!(
+                "(on {} only after `expirySuspended false`, because of a restore)",
+                listed(&self.suspended, ", ")
+            )
+        };
         let mut text = format!(
-            "limit the retention of {topic} to {retention}, and delete {deleted} of its {stored} stored messages now"
+            "limit the retention of {topic} to {retention}, and delete {deleted} of its {stored} stored messages {when}"
         );
         let unread = self.unread.iter().map(|(group, count)| format!("{count} by {group}"));
         let unread: Vec<_> = unread.collect();
