@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use broker_core::consume::offsets::write_pending;
+use broker_core::delay;
 use broker_state::events::Event;
 use protocol::fields::Fields;
 use protocol::reply::ReplyCode;
+use protocol::request::RequestCode;
 use remoting::clock;
-use store::{Disk, DiskSpace};
+use store::{Batch, Disk, DiskSpace, NewMessage};
 use tempfile::TempDir;
 
 use crate::consumer::{GROUP, TOPIC, pop_request};
@@ -69,6 +71,36 @@ async fn a_broker_starts_on_a_full_disk_and_what_was_popped_is_acknowledged_ther
     assert_eq!(next, [8]);
     let committed = stage.broker.state.offsets.committed(GROUP, TOPIC, 0);
     assert_eq!(committed, Some(5), "{}", clock::now_ms());
+}
+
+#[tokio::test]
+async fn a_full_disk_accepts_cancellations_and_only_the_other_delayed_messages_are_copied() {
+    let disk = FakeDisk::default();
+    let stage = disk.start(tempfile::tempdir().unwrap(), ROOM);
+    stage.topic(1).await;
+    let broker = &stage.broker;
+    let now_ms = clock::now_ms();
+    for id in 0..40 {
+        let key = if id % 10 == 0 { "stays" } else { "big" };
+        let mut properties = format!("KEYS\u{1}{key}\u{2}UNIQ_KEY\u{1}{id}\u{2}").into_bytes();
+        delay::wait_until(&mut properties, TOPIC, 0, now_ms + 3_600_000, now_ms);
+        let plain = NewMessage::plain(broker.store_host, now_ms, &[0; 30_000]);
+        let message = NewMessage { properties: &[&properties], ..plain };
+        let mut batch = Batch::new();
+        broker.store.push(&mut batch, broker.timers.queue, &message).unwrap();
+        broker.append(&mut batch).unwrap();
+    }
+    assert!(matches!(&delay::bytes_by_topic(broker)[..], [(topic, 1_200_000..)] if topic == TOPIC));
+
+    broker.store.ask_holders(u64::MAX);
+    disk.set_available(&stage, LITTLE);
+    let fields = Fields::default().with("topic", TOPIC).with("key", "big");
+    let answer = stage.call(request(RequestCode::CancelTimers.to_wire(), fields, b"")).await;
+    assert_eq!(answer.fields.get("cancelled"), Some("36"), "{:?}", answer.remark);
+
+    let before = broker.store.appended_position();
+    delay::deliver::step(broker).unwrap();
+    assert_eq!((broker.store.appended_position() - before) / 30_000, 4);
 }
 
 #[tokio::test]

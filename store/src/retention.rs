@@ -140,9 +140,14 @@ impl Store {
 
     /// Whether retention, here or on a replica, would delete a log file if this hold did not protect the file.
     pub fn is_wanted(&self, hold: &Hold) -> bool {
+        hold.position() < self.wanted_position()
+    }
+
+    /// The position to which holders are asked to move. A full disk has no room for the copies of later records.
+    pub fn wanted_position(&self) -> u64 {
         let holds = &self.core.holds;
         let own = holds.wanted.load(Ordering::Acquire);
-        hold.position() < own.max(holds.wanted_by_replica.load(Ordering::Acquire))
+        own.max(holds.wanted_by_replica.load(Ordering::Acquire))
     }
 
     /// The end of the log files that a cleanup waits to delete because they are held, or 0. The holders of a replica's
@@ -174,7 +179,7 @@ impl Store {
         self.core.unwrap_messages()?;
         let cleaned = self.core.delete_expired(cleaning, u64::MAX, now_ms);
         self.core.keep_reserve(self.core.is_cleanup_waiting());
-        self.core.note_largest(self.core.is_short_of_space())?;
+        self.core.note_largest()?;
         cleaned
     }
 

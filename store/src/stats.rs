@@ -32,6 +32,8 @@ pub struct Stats {
     /// The space on the log's disk at the last check.
     pub room: Option<DiskSpace>,
     pub disk_full: bool,
+    /// Whether the free space is close to `margin_bytes`, or below it.
+    pub is_near_margin: bool,
     /// Below this free space, the disk is full, whatever share of it that is.
     pub margin_bytes: u64,
     /// The duration of appends, including the wait for the log lock.
@@ -72,6 +74,7 @@ impl Store {
             kept_files: kept.len(),
             kept_bytes: kept.iter().map(|entry| entry.bytes).sum(),
             disk_full: core.disk_monitor.full().is_some(),
+            is_near_margin: core.disk_monitor.is_near_margin(),
             margin_bytes: core.disk_monitor.margin_bytes(),
             appends: core.append_ns.snapshot(),
             flushes: core.durable.flush_ns.snapshot(),

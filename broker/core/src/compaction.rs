@@ -73,7 +73,8 @@ pub fn step(broker: &Broker) -> Result<(), Refusal> {
         catch_up(store, *queue, &compaction.keys(*queue), go_on).map_err(unreadable)?;
     }
     while store.is_wanted(&compaction.hold) && !broker.shutdown.is_cancelled() {
-        let to = compaction.hold.position().saturating_add(STEP_BYTES).min(end);
+        let from = compaction.hold.position();
+        let to = store.wanted_position().clamp(from, from.saturating_add(STEP_BYTES)).min(end);
         for (topic, queue) in &queues {
             keep(broker, topic, *queue, to)?;
         }
@@ -156,6 +157,12 @@ fn keep_one(
     {
         return Ok(());
     }
+    // An earlier step may have made the copy before the disk was full, or the broker was restarted.
+    if keys.kept(offset).next().is_some_and(|(kept, copy)| kept == offset && copy.position >= to) {
+        return Ok(());
+    }
+
+    broker.store.check_own_room(bytes.len()).map_err(broker_state::error::refused)?;
     let message = NewMessage::plain(broker.store_host, now_ms, bytes);
     let mut batch = Batch::new();
     let queue = broker.queue(TOPIC, 0)?;

@@ -9,7 +9,7 @@ mod due;
 pub mod recall;
 pub mod save_index;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -26,11 +26,16 @@ use timer::{Clock, Entry, Files, Index, Progress};
 use tokio::sync::Notify;
 use tracing::warn;
 
+use crate::broker::Broker;
 use recall::{Recalled, SendNumbers};
 
 /// The index is saved after this many new records in the timer queue. This limits the number of
 /// records that a start must read.
 const UNSAVED_MAX: i64 = 16 * 1024;
+/// The number of cancelled messages whose space can wait to be freed at a time.
+const DISCARDED_MAX: usize = 1 << 20;
+/// The number of records of the timer queue from which the sizes of the topics are estimated.
+const SAMPLE: i64 = 128;
 
 /// The state of a broker's pending delayed messages.
 #[derive(Debug)]
@@ -61,6 +66,8 @@ pub struct Pending {
     /// entries.
     unsaved: bool,
     recalled: Recalled,
+    /// The log positions of cancelled messages that `roll` need not copy.
+    discarded: BTreeSet<u64>,
     /// The index has no messages that a deletion up to this log position has cancelled.
     swept: u64,
     /// The index is not searched for such messages before this running time.
@@ -107,6 +114,7 @@ impl Timers {
                 rolled: min,
                 unsaved: false,
                 recalled: Recalled::default(),
+                discarded: BTreeSet::new(),
                 swept: 0,
                 sweeps_from: Duration::ZERO,
                 now_ms: i64::MIN,
@@ -129,6 +137,19 @@ impl Timers {
     /// Wakes the delivery task, for example after a delayed message was stored.
     pub fn arrived(&self) {
         self.arrived.notify_one();
+    }
+
+    /// Frees the space of a message whose recall is in the log, if the disk needs it. The message otherwise stays until
+    /// it is due.
+    pub fn discard(&self, store: &Store, entry: &Entry) {
+        if !store.is_short_of_space() {
+            return;
+        }
+
+        let discarded = &mut self.pending.lock().discarded;
+        if discarded.len() < DISCARDED_MAX && discarded.insert(entry.position()) {
+            store.count_cancelled(entry.position(), entry.size);
+        }
     }
 
     /// The number of pending messages. Messages that are not yet indexed are not counted.
@@ -199,6 +220,30 @@ fn first_released(store: &Store) -> io::Result<Option<u64>> {
         return Ok(None);
     }
     Ok(Some(store.position_from(queue, first)?.unwrap_or(0)))
+}
+
+/// Estimates the size of each topic's pending messages from a sample. Reads the disk, and skips what it cannot read.
+pub fn bytes_by_topic(broker: &Broker) -> Vec<(String, u64)> {
+    let store = &broker.store;
+    let queue = broker.timers.queue;
+    let progress = broker.state.timers.lock().clone();
+    let pending_at = |offset| {
+        let unit = *store.units(queue, offset, 1).ok()?.1.first()?;
+        let bytes = store.appended_message_at(unit.position).ok()??;
+        let (record, _) = Record::decode(&bytes).ok()?;
+        let entry = entry(&record, unit.position, unit.size)?;
+        let is_pending = !progress.is_done(&entry) && !broker.deletions.cancels(&record);
+        let topic = properties::get_str(record.properties, property::REAL_TOPIC)?;
+        is_pending.then(|| (topic.to_owned(), u64::from(unit.size)))
+    };
+
+    let offsets = store.local_min_offset(queue)..store.max_offset(queue);
+    let step = ((offsets.end - offsets.start) / SAMPLE).max(1).unsigned_abs();
+    let mut by_topic = HashMap::<String, u64>::new();
+    for (topic, bytes) in offsets.step_by(step as usize).filter_map(pending_at) {
+        *by_topic.entry(topic).or_default() += bytes * step;
+    }
+    by_topic.into_iter().collect()
 }
 
 /// The hashes that the retries of consumer groups have in the index.

@@ -74,6 +74,7 @@ pub fn recall(context: &Context<'_>) -> Outcome {
         }
         let group = request.producer_group.unwrap_or_default();
         cancel(broker, &handle.topic, &sent, &group)?;
+        page.discard(broker, &sent);
     }
     let region = Some(config.region.clone());
     Ok(Command::reply(&RecallMessageReply { msg_id: handle.id.into_owned(), region }))
@@ -91,6 +92,8 @@ pub fn level_offsets(context: &Context<'_>) -> Outcome {
 pub fn cancel_by_key(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let CancelTimers { topic, key } = context.header()?;
+    broker.store.make_own_room();
+
     let mut cancelled = 0;
     let mut rest = Some(u64::MAX);
     let mut ids = HashSet::new();
@@ -98,14 +101,17 @@ pub fn cancel_by_key(context: &Context<'_>) -> Outcome {
     while let Some(before) = rest {
         let page = waiting(broker, &topic, &key, KeyKind::Any, before)?;
         rest = page.rest;
-        for sent in page.sends {
+        for sent in &page.sends {
             // A recall has the id of its message, but not its keys.
             if ids.insert(sent.id.clone()) {
                 recalls.extend(recalls_of(broker, &topic, &sent.id)?);
             }
-            if !sent.is_among(&recalls) && cancel_unless_due(broker, &topic, &sent)? {
+            if !sent.is_among(&recalls) && cancel_unless_due(broker, &topic, sent)? {
                 cancelled += 1;
-                recalls.insert(sent);
+                recalls.insert(sent.clone());
+            }
+            if sent.is_among(&recalls) {
+                page.discard(broker, sent);
             }
         }
     }
@@ -130,9 +136,20 @@ pub(super) fn cancel_unless_due(
 struct Page {
     /// The messages that are not delivered, the newest first. They may have been recalled.
     sends: Vec<Sent>,
+    /// The index entry of each of `sends`.
+    entries: Vec<Entry>,
     recalls: HashSet<Sent>,
     /// The log position at which to continue, if there may be more.
     rest: Option<u64>,
+}
+
+impl Page {
+    /// Frees the space of a send that has been recalled.
+    fn discard(&self, broker: &Broker, sent: &Sent) {
+        if let Some(at) = self.sends.iter().position(|it| it == sent) {
+            broker.timers.discard(&broker.store, &self.entries[at]);
+        }
+    }
 }
 
 fn recalls_of(broker: &Broker, topic: &str, id: &str) -> Result<HashSet<Sent>, Refusal> {
@@ -187,6 +204,7 @@ fn waiting(
         let sent = Sent::of(&record, entry.due_ms);
         if is_pending && !page.sends.contains(&sent) {
             page.sends.push(sent);
+            page.entries.push(entry);
         }
     }
     Ok(page)
@@ -222,7 +240,12 @@ fn cancel(broker: &Broker, topic: &str, sent: &Sent, producer_group: &str) -> Re
     if due_ms <= timers.now_ms().max(pending.now_ms) {
         return Err(refused("recall failed, timestamp invalid: the message was delivered already"));
     }
-    broker.append(&mut batch)?;
+    if broker.store.refusal().is_some() {
+        broker.store.check_own_room(batch.bytes()).map_err(broker_state::error::refused)?;
+        broker.append_own(&mut batch)?;
+    } else {
+        broker.append(&mut batch)?;
+    }
     timers.arrived();
     // Lists show the message until the recall is in the index.
     pending.follow(broker)

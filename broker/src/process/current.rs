@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use broker_core::broker::Broker;
-use broker_core::readers;
+use broker_core::{delay, readers};
 use broker_state::metrics::tiered::Counts;
 use parking_lot::Mutex;
 use protocol::naming::Name;
@@ -115,6 +115,21 @@ impl Owner for CurrentBroker {
 
     fn holders(&self, topic: &str) -> Vec<String> {
         self.broker().map(|broker| readers::holders(&broker, topic)).unwrap_or_default()
+    }
+
+    fn compacted_topics(&self) -> Vec<String> {
+        let Some(broker) = self.broker() else { return Vec::new() };
+        let special = broker.state.topics.special();
+        let compacted = special.iter().filter(|topic| topic.is_compacted);
+        compacted.map(|topic| topic.name.to_string()).collect()
+    }
+
+    fn preserved_bytes(&self, topic: &str) -> u64 {
+        self.broker().map_or(0, |it| it.state.compaction.preserved_bytes(&it.store, topic))
+    }
+
+    fn delayed_bytes(&self) -> Vec<(String, u64)> {
+        self.broker().map(|broker| delay::bytes_by_topic(&broker)).unwrap_or_default()
     }
 
     fn shares_first_offsets(&self, topic: &str) -> bool {

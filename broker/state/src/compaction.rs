@@ -100,12 +100,16 @@ impl Compaction {
     /// A message that was kept, unless it is of an earlier life of its topic.
     fn found(&self, store: &Store, kept: &Record<'_>, location: Location) -> io::Result<()> {
         let Ok((record, _)) = Record::decode(kept.body) else { return Ok(()) };
-        let Some(queue) = store.find_queue(record.topic, record.queue_id) else { return Ok(()) };
+        let Some(queue) = store.find_queue(record.topic, record.queue_id) else {
+            store.count_cancelled(location.position, location.size);
+            return Ok(());
+        };
         let offset = record.queue_offset;
         if offset >= store.local_min_offset(queue) {
             let (first, units) = store.units(queue, offset, 1)?;
             let position = units.first().map(|unit| unit.position.cast_signed());
             if first != offset || position != Some(record.physical_offset) {
+                store.count_cancelled(location.position, location.size);
                 return Ok(());
             }
         }
@@ -118,10 +122,21 @@ impl Compaction {
         self.queues.lock().entry(queue).or_default().clone()
     }
 
-    /// A topic was deleted, and its keys with it.
+    /// The size of the copies of a topic's last values.
+    pub fn preserved_bytes(&self, store: &Store, topic: &str) -> u64 {
+        let of_queue = |(_, queue)| {
+            self.keys(queue).lock().kept(0).map(|(_, copy)| u64::from(copy.size)).sum::<u64>()
+        };
+        store.queues_of(topic).into_iter().map(of_queue).sum()
+    }
+
+    /// A topic was deleted, and its keys with it. The copies of its values no longer need their space.
     pub fn forget(&self, store: &Store, topic: &str) {
         for (_, queue) in store.queues_of(topic) {
-            self.queues.lock().remove(&queue);
+            let Some(keys) = self.queues.lock().remove(&queue) else { continue };
+            for (_, copy) in keys.lock().kept(0) {
+                store.count_cancelled(copy.position, copy.size);
+            }
         }
     }
 

@@ -1,5 +1,6 @@
 //! Selects the messages of a log file that must outlive it, and moves them to a kept file.
 
+use std::collections::HashSet;
 use std::io;
 use std::ops::ControlFlow;
 
@@ -12,6 +13,7 @@ use crate::kept::sparse::is_worth_copying;
 use crate::log::segment::Segment;
 use crate::queue::{Queue, Unit, units};
 use crate::read::types::Access;
+use crate::retention::room::kept_file_bytes;
 use crate::shared::Core;
 use crate::tier::catalog::is_read_by_broker;
 use crate::tier::load::first_position;
@@ -169,13 +171,15 @@ impl Core {
         let of_lights =
             self.topics_of_light_readers(segment, if is_forced { &[] } else { &queues })?;
 
+        let only_preserved = self.topics_without_room(scope)?;
+
         let mut selected = Vec::new();
         for queue in queues {
             let topic = &*self.queues.topic(queue).name;
             let may_be_awaited = !light::is_light(topic)
                 && !is_held(topic)
                 && (!is_forced || awaits_operator(topic));
-            if self.is_in_scope(topic, scope)
+            if self.is_in_scope(topic, scope) && !only_preserved.contains(topic)
                 || of_lights.contains(topic)
                 || may_be_awaited && self.has_kept_messages(topic, queue)
             {
@@ -185,6 +189,48 @@ impl Core {
             }
         }
         Ok(selected)
+    }
+
+    /// The large compacted topics, if the disk cannot hold their messages twice. The log already has copies of their last
+    /// values, so only the messages that readers await go to a kept file.
+    fn topics_without_room(&self, scope: Scope) -> io::Result<HashSet<String>> {
+        let Some(owner) = self.config.owner.as_ref().filter(|_| scope == Scope::Unexpired) else {
+            return Ok(HashSet::new());
+        };
+        let mut topics = HashSet::new();
+        let mut all_bytes = 0;
+        for topic in owner.compacted_topics() {
+            let mut bytes = 0;
+            for (_, queue) in self.queues.of_topic(&topic) {
+                bytes += self.bytes_in_log(self.queues.queue(queue))?;
+            }
+            all_bytes += bytes;
+
+            // The reserve has room for a small topic.
+            let is_large = || bytes + owner.preserved_bytes(&topic) >= self.file_bytes() / 16;
+            if bytes > 0 && self.promised_ms(&topic).is_none() && is_large() {
+                topics.insert(topic);
+            }
+        }
+        let has_room = topics.is_empty() || self.check_spare_room(all_bytes).is_ok();
+        Ok(if has_room { HashSet::new() } else { topics })
+    }
+
+    /// Whether the disk has room for the kept file of a log file that is deleted before its time. Reads the queues.
+    pub(super) fn has_room_to_keep(&self, segment: &Segment) -> io::Result<bool> {
+        let available = self.disk_monitor.measure_root()?.available_bytes;
+        let mut bytes = 0;
+        for (queue, from) in self.queues_in_scope(segment, Scope::Unexpired)? {
+            let from = from.max(queue.state.lock().purged_end());
+            self.each_record(queue, from, &mut |_, unit| {
+                if unit.position >= segment.end() || kept_file_bytes(bytes) > available {
+                    return ControlFlow::Break(());
+                }
+                bytes += u64::from(unit.size);
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(kept_file_bytes(bytes) <= available)
     }
 
     /// Whether a queue begins in a kept file. Its next messages are kept too, even if its reader has just passed them,

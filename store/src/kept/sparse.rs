@@ -156,9 +156,15 @@ impl Core {
         let files: Vec<File> = followed.map(file).collect();
 
         let count = if self.is_full() { count_when_full(&files) } else { count(&files, is_short) };
-        let living = || files[0].bytes.saturating_sub(files[0].expired);
-        let fits = || self.check_free(kept_file_bytes(living())).is_ok();
-        Ok(if count > 0 && fits() { count } else { 0 })
+        if count == 0 {
+            return Ok(0);
+        }
+
+        // The estimate includes the records that holders copy to the log, which need no kept file.
+        let living = files[0].bytes.saturating_sub(files[0].expired);
+        let fits = self.check_free(kept_file_bytes(living)).is_ok()
+            || self.has_room_to_keep(&closed[0])?;
+        Ok(if fits { count } else { 0 })
     }
 
     /// Adds the messages that were purged since the last call.

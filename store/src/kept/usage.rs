@@ -1,7 +1,7 @@
 //! The disk space of the topics that name their retention or have awaited messages, and the topics that fill a disk.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,6 +12,7 @@ use crate::kept::select::is_held;
 use crate::queue::{Queue, units};
 use crate::read::types::Access;
 use crate::shared::{Core, Store};
+use crate::tier::settings::Owner;
 
 /// The number of a queue's newest messages whose mean size stands for all its messages in the log.
 const SAMPLE: usize = 128;
@@ -69,8 +70,8 @@ impl Core {
         Ok(largest_first(by_topic))
     }
 
-    /// The size of all topics, the largest first.
-    fn stored_bytes(&self) -> io::Result<Vec<TopicBytes>> {
+    /// The size of all topics, without the records that the broker holds for them.
+    fn stored_bytes(&self) -> io::Result<HashMap<&str, u64>> {
         let mut by_topic = HashMap::<&str, u64>::new();
         let mut in_log = Vec::new();
         for (topic, queue) in self.measurable_queues() {
@@ -88,7 +89,7 @@ impl Core {
         for (_, topic, queue) in in_log.into_iter().take(MEASURED_MAX) {
             *by_topic.entry(topic).or_default() += self.bytes_in_log(queue)?;
         }
-        Ok(largest_first(by_topic))
+        Ok(by_topic)
     }
 
     /// The size of a queue's kept ranges that end after an offset.
@@ -99,7 +100,7 @@ impl Core {
         spans.filter(|span| span.end > from).map(|span| u64::from(span.bytes)).sum()
     }
 
-    fn bytes_in_log(&self, queue: &Queue) -> io::Result<u64> {
+    pub(super) fn bytes_in_log(&self, queue: &Queue) -> io::Result<u64> {
         // A readable object store takes over the messages of the log.
         if self.readable_remote().is_some() {
             return Ok(0);
@@ -128,23 +129,78 @@ impl Core {
     }
 
     /// Prepares the part of the error for a full disk that names the largest topics. An append cannot measure them.
-    pub(crate) fn note_largest(&self, is_short: bool) -> io::Result<()> {
-        let mut topics = if is_short { self.stored_bytes()? } else { Vec::new() };
+    pub(crate) fn note_largest(&self) -> io::Result<()> {
+        let owner = self.config.owner.as_deref().filter(|_| self.is_filling());
+        let clause = owner.map(|owner| self.describe_largest(owner)).transpose()?.flatten();
+        *self.kept.largest.lock() = clause.map(Arc::from);
+        Ok(())
+    }
+
+    /// Whether sends are refused for lack of space, or may be soon.
+    pub(crate) fn is_filling(&self) -> bool {
+        self.is_short_of_space() || self.disk_monitor.is_near_margin()
+    }
+
+    fn describe_largest(&self, owner: &dyn Owner) -> io::Result<Option<String>> {
+        let compacted = owner.compacted_topics();
+        let delayed = owner.delayed_bytes();
+        let mut by_topic = self.stored_bytes()?;
+        for topic in &compacted {
+            *by_topic.entry(topic).or_default() += owner.preserved_bytes(topic);
+        }
+        for (topic, bytes) in &delayed {
+            *by_topic.entry(topic).or_default() += bytes;
+        }
+        let mut topics = largest_first(by_topic);
         topics.retain(|topic| topic.bytes >> 20 > 0);
 
-        let Some(owner) = &self.config.owner else { return Ok(()) };
-        let describe = |TopicBytes { topic, bytes }: &TopicBytes| {
+        let mut names = Vec::new();
+        let mut remedies = BTreeSet::new();
+        for TopicBytes { topic, bytes } in topics.iter().take(NAMED_MAX) {
+            let is_mostly_delayed = |it: &(String, u64)| *it.0 == **topic && it.1 >= bytes / 2;
+            let (kind, remedy) = if delayed.iter().any(is_mostly_delayed) {
+                (", delayed", Remedy::Cancel)
+            } else if compacted.iter().any(|it| **it == **topic) {
+                (", compacted", Remedy::Delete)
+            } else {
+                ("", Remedy::Purge)
+            };
+            remedies.insert(remedy);
+
             let mut holders = owner.holders(topic);
             holders.truncate(NAMED_MAX);
             let waiting = if holders.is_empty() { "" } else { ", waiting for " };
             let holders = holders.join(" and ");
-            format!("{} ({} MiB{waiting}{holders})", owner.shown_name(topic), bytes >> 20)
-        };
-        let names: Vec<_> = topics.iter().take(NAMED_MAX).map(describe).collect();
-        *self.kept.largest.lock() = (!names.is_empty()).then(|| {
-            let names = names.join(", ");
-            format!("; the largest topics are {names}. Purge them, shorten their retention, run or delete the readers for which they wait, or add disk space").into()
+            let name = owner.shown_name(topic);
+            names.push(format!("{name} ({} MiB{kind}{waiting}{holders})", bytes >> 20));
+        }
+        if names.is_empty() {
+            return Ok(None);
+        }
+
+        let advice = remedies.iter().map(|remedy| match remedy {
+            Remedy::Cancel => "cancel the delayed messages or delete their topic",
+            Remedy::Delete => "delete a compacted topic",
+            Remedy::Purge if remedies.len() == 1 => {
+                "purge them, shorten their retention, run or delete the readers for which they wait"
+            }
+            Remedy::Purge => {
+                "purge the other topics, shorten their retention, run or delete the readers for which they wait"
+            }
         });
-        Ok(())
+        let mut advice = Vec::from_iter(advice).join(", ");
+        advice[..1].make_ascii_uppercase();
+        Ok(Some(format!(
+            "; the largest topics are {}. {advice}, or add disk space",
+            names.join(", ")
+        )))
     }
+}
+
+/// The action that frees the space of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Remedy {
+    Cancel,
+    Delete,
+    Purge,
 }

@@ -278,17 +278,7 @@ impl Core {
         if let Some(full) = self.disk_monitor.full()
             && (origin == Origin::Clients || self.own_room(log) < bytes as u64)
         {
-            return Err(match full {
-                AppendError::DiskFull { used_percent, available_bytes, .. } => {
-                    let waits_for = self.waits_for_upload();
-                    let waits_for = waits_for.or_else(|| self.kept.largest.lock().clone());
-                    let waits_for = waits_for.or_else(|| {
-                        self.small_disk_remark(log).map(|remark| format!("; {remark}").into())
-                    });
-                    AppendError::DiskFull { used_percent, available_bytes, waits_for }
-                }
-                other => other,
-            });
+            return Err(self.explain_full(log, full));
         }
 
         // Internal state has twice the limit, so that consumers continue while producers wait for
@@ -299,6 +289,18 @@ impl Core {
             return Err(AppendError::Unsynced { unsynced_bytes, wait_for });
         }
         Ok(())
+    }
+
+    /// Adds the cause and the remedies to the error for a full disk.
+    pub(crate) fn explain_full(&self, log: &Log, full: AppendError) -> AppendError {
+        let AppendError::DiskFull { used_percent, available_bytes, waits_for: None } = full else {
+            return full;
+        };
+        let waits_for = self
+            .waits_for_upload()
+            .or_else(|| self.small_disk_remark(log).map(|remark| format!("; {remark}").into()))
+            .or_else(|| self.kept.largest.lock().clone());
+        AppendError::DiskFull { used_percent, available_bytes, waits_for }
     }
 
     /// Advice for a disk that cannot hold the current log file and the next one. Retention deletes
@@ -379,13 +381,19 @@ impl Core {
                 .map_err(|error| self.write_error(error))?;
         }
 
-        self.segments.push(next.clone());
+        self.add_file(next.clone());
         log.position = next.base;
         log.zeroed = next.base;
         log.segment = next;
         log.next_prepared = false;
         self.durable.set_appended(log.position);
         Ok(())
+    }
+
+    /// Adds a file to the log, and has the disk measured. A small one can fill between two periodic measurements.
+    pub(crate) fn add_file(&self, segment: Arc<Segment>) {
+        self.segments.push(segment);
+        self.sleep.wake();
     }
 
     /// Returns the log file that follows the current one, after allocating all blocks of the
@@ -404,7 +412,7 @@ impl Core {
         if !self.allocator.has_space(end) {
             if !self.disk_monitor.claim(bytes, borrowed) {
                 self.disk_monitor.await_file(bytes);
-                return Err(self.disk_monitor.mark_full());
+                return Err(self.explain_full(log, self.disk_monitor.mark_full()));
             }
             // The claim rests on the last measurement, and another program may have filled the disk since.
             if log.is_replica && self.check_free(bytes + kept_file_bytes(bytes)).is_ok() {
@@ -414,8 +422,6 @@ impl Core {
 
         let next = self.take_file(end, bytes)?;
         self.disk_monitor.await_file(0);
-        // A small disk can fill between two periodic measurements.
-        self.sleep.wake();
         Ok(next)
     }
 

@@ -415,7 +415,7 @@ impl Core {
         if file_size::may_continue(&self.config, file.bytes) {
             self.file_bytes.store(file.bytes, Ordering::Relaxed);
         }
-        self.segments.push(made.clone());
+        self.add_file(made.clone());
         log.position = position;
         log.zeroed = position;
         log.segment = made;

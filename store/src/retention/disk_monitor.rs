@@ -43,6 +43,8 @@ struct Measurement {
     margin_bytes: u64,
     /// The size of the queue entries and keys in memory, if failing checkpoints have let it exceed the limit.
     unwritten_bytes: Option<usize>,
+    /// Whether a write has failed since then, because the file system cannot have more files.
+    lacks_inodes: bool,
 }
 
 impl DiskMonitor {
@@ -98,6 +100,7 @@ impl DiskMonitor {
             reserve_bytes,
             margin_bytes,
             unwritten_bytes,
+            lacks_inodes: false,
         };
         if self.full.swap(full, Ordering::AcqRel) != full {
             if full {
@@ -116,6 +119,8 @@ impl DiskMonitor {
 
     /// Refuses appends until the next check, after a write has failed for lack of space.
     pub(crate) fn mark_full(&self) -> AppendError {
+        let stats = rustix::fs::statvfs(&self.log);
+        self.last.lock().lacks_inodes = stats.is_ok_and(|it| it.f_files > 0 && it.f_favail == 0);
         if !self.full.swap(true, Ordering::AcqRel) {
             warn!("a log write failed because the disk is full; appends are refused");
         }
@@ -130,6 +135,14 @@ impl DiskMonitor {
     /// The free space below which appends are refused, whatever share of the disk it is.
     pub(crate) fn margin_bytes(&self) -> u64 {
         self.last.lock().margin_bytes
+    }
+
+    /// Whether less than one and a half times the margin is free. On a small disk, that is far below any ratio.
+    pub(crate) fn is_near_margin(&self) -> bool {
+        let Measurement { least, margin_bytes, .. } = *self.last.lock();
+        least.is_some_and(|room| {
+            room.available_bytes < margin_bytes.saturating_add(margin_bytes / 2)
+        })
     }
 
     /// The size that the reserve should have.
@@ -191,7 +204,7 @@ impl DiskMonitor {
     }
 
     fn refusal(&self) -> AppendError {
-        let Measurement { least, unwritten_bytes, .. } = *self.last.lock();
+        let Measurement { least, unwritten_bytes, lacks_inodes, .. } = *self.last.lock();
         if let Some(bytes) = unwritten_bytes {
             return AppendError::Unwritten { bytes };
         }
@@ -199,7 +212,8 @@ impl DiskMonitor {
         AppendError::DiskFull {
             used_percent: (used * 100.0).round().clamp(0.0, 100.0) as u8,
             available_bytes: least.map_or(0, |room| room.available_bytes),
-            waits_for: None,
+            waits_for: lacks_inodes
+                .then(|| "; it has no free inodes, so delete other files on it".into()),
         }
     }
 }

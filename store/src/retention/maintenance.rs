@@ -17,6 +17,15 @@ const KEYS_TICK: Duration = Duration::from_millis(20);
 const CLEANING_PERIOD_MS: u64 = 10_000;
 const UNMAPPING_PERIOD_MS: u64 = 2_000;
 
+/// The state of a disk that is full or nearly so. After each change, other topics may be the largest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FillState {
+    is_full: bool,
+    expiries: u64,
+    min_position: u64,
+    files: usize,
+}
+
 impl Core {
     /// The maintenance thread.
     pub(crate) fn run_maintenance(&self) {
@@ -25,6 +34,7 @@ impl Core {
         let mut can_map = true;
         let mut last_checkpoint_ms = self.config.clock.now_ms();
         let mut last_unmapping_ms = last_checkpoint_ms;
+        let mut last_needs = (0, None);
         let mut pause = TICK;
         while self.sleep.wait(pause) {
             pause = if self.keys.buffer.lock().len() >= self.config.key_items_max {
@@ -34,6 +44,11 @@ impl Core {
             };
             let now_ms = self.config.clock.now_ms();
             self.observe();
+            // A small disk fills within one tick of the cleaner, which keeps the reserve and names the largest topics.
+            let needs = (self.disk_monitor.reserve_bytes(), self.fill_state());
+            if std::mem::replace(&mut last_needs, needs) != needs {
+                self.kept.tier.sleep.wake();
+            }
             if can_map && mapped::has_failed() {
                 can_map = false;
                 error!(
@@ -59,6 +74,7 @@ impl Core {
     pub(crate) fn run_cleaner(&self) {
         let mut cleaner = Cleaner::new(self.config.clock.now_ms());
         let mut measured_ms = 0;
+        let mut measured_state = None;
         while self.kept.tier.sleep.wait(TICK) {
             let now_ms = self.config.clock.now_ms();
             self.tidy_kept(now_ms);
@@ -66,11 +82,15 @@ impl Core {
                 warn!(%error, "cannot move preserved messages to kept files");
             }
 
-            let is_short = self.is_short_of_space();
-            let is_unexplained = is_short && self.kept.largest.lock().is_none();
-            if is_unexplained || now_ms.abs_diff(measured_ms) >= CLEANING_PERIOD_MS {
+            let state = self.fill_state();
+            let is_unexplained = self.is_filling() && self.kept.largest.lock().is_none();
+            if is_unexplained
+                || state != measured_state
+                || now_ms.abs_diff(measured_ms) >= CLEANING_PERIOD_MS
+            {
                 measured_ms = now_ms;
-                if let Err(error) = self.note_largest(is_short) {
+                measured_state = state;
+                if let Err(error) = self.note_largest() {
                     warn!(%error, "cannot measure the topics that name their retention");
                 }
             }
@@ -80,6 +100,16 @@ impl Core {
             }
             self.keep_reserve(self.is_cleanup_waiting());
         }
+    }
+
+    fn fill_state(&self) -> Option<FillState> {
+        let is_full = self.disk_monitor.full().is_some();
+        (is_full || self.disk_monitor.is_near_margin()).then(|| FillState {
+            is_full,
+            expiries: self.expiries.load(Ordering::Acquire),
+            min_position: self.segments.min_position(),
+            files: self.segments.count(),
+        })
     }
 
     fn checkpoint_is_due(&self, since: Duration) -> bool {

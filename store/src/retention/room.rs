@@ -10,6 +10,7 @@ use std::io;
 
 use tracing::warn;
 
+use crate::error::AppendError;
 use crate::retention::replaced;
 use crate::shared::{Core, Store};
 
@@ -24,6 +25,14 @@ impl Store {
     pub fn make_own_room(&self) {
         self.core.make_own_room();
     }
+
+    /// Fails if one of many records for [`Store::append_own`], such as a holder's copy, would leave a full disk's log
+    /// without room for a purge or a deletion.
+    pub fn check_own_room(&self, bytes: usize) -> Result<(), AppendError> {
+        let needed_bytes = bytes as u64 + self.core.file_bytes() / 32;
+        let full = self.core.disk_monitor.full().filter(|_| self.own_room() < needed_bytes);
+        full.map_or(Ok(()), |full| Err(self.core.explain_full(&self.core.log.lock(), full)))
+    }
 }
 
 impl Core {
@@ -32,8 +41,14 @@ impl Core {
         let has_older_files = || {
             self.segments.count() > 1 || !self.kept.tier.catalog.read().manifest.entries.is_empty()
         };
-        if self.config.owner.is_none() || !has_older_files() {
+        if self.config.owner.is_none() {
             return 0;
+        }
+        if !has_older_files() {
+            // The log can still move into a file that is allocated, after which a deletion needs a checkpoint.
+            let has_next =
+                self.segments.all().pop().is_some_and(|it| self.allocator.has_space(it.end()));
+            return if has_next { self.working_bytes() } else { 0 };
         }
 
         self.file_bytes() + kept_file_bytes(self.file_bytes()) + self.working_bytes()

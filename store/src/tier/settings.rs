@@ -123,6 +123,21 @@ pub trait Owner: Send + Sync {
         Vec::new()
     }
 
+    /// The topics whose last values the owner copies to the end of the log before their file is deleted.
+    fn compacted_topics(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The size of these copies for a compacted topic.
+    fn preserved_bytes(&self, _topic: &str) -> u64 {
+        0
+    }
+
+    /// The estimated size of the pending delayed messages, by the topic to which they were sent. Reads the disk.
+    fn delayed_bytes(&self) -> Vec<(String, u64)> {
+        Vec::new()
+    }
+
     /// Whether a full replica may purge a topic's queues up to their first offsets here. That excludes a topic that has
     /// messages before these offsets, or may get some.
     fn shares_first_offsets(&self, _topic: &str) -> bool {

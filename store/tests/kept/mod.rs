@@ -56,6 +56,10 @@ impl Owner for Topics {
         Vec::from_iter(self.readers.lock().contains_key(topic).then(|| "the group g".to_owned()))
     }
 
+    fn compacted_topics(&self) -> Vec<String> {
+        vec!["values".to_owned()]
+    }
+
     fn shares_first_offsets(&self, topic: &str) -> bool {
         topic != "compacted"
     }

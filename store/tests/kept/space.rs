@@ -104,6 +104,32 @@ fn the_cancelled_and_the_stored_messages_of_a_deleted_topic_add_up() {
 }
 
 #[test]
+fn a_compacted_topic_is_kept_in_full_only_if_the_disk_has_room_or_a_reader_awaits_it() {
+    for (disk_files, is_awaited, is_kept) in
+        [(1000, false, true), (19, true, true), (19, false, false)]
+    {
+        let site = Site::new(&[]);
+        site.disk_bytes.store(disk_files * FILE_BYTES, Ordering::SeqCst);
+        site.topics.readers.lock().extend(is_awaited.then(|| ("values".to_owned(), 0)));
+        let store = open(&site);
+        let mut values = Vec::new();
+        while store.appended_position() < 3 * FILE_BYTES {
+            values.push(offer(&store, "values").unwrap());
+        }
+        while store.appended_position() < 20 * FILE_BYTES && offer(&store, "logs").is_some() {}
+
+        purge(&store, "logs", i64::MAX);
+        clean(&store, NOW);
+        assert!(store.min_position() > 3 * FILE_BYTES, "{disk_files} {is_awaited}");
+        if is_kept {
+            assert_has(&store, "values", &values);
+        } else {
+            assert!(site.kept_bytes() < FILE_BYTES, "{}", site.kept_bytes());
+        }
+    }
+}
+
+#[test]
 fn a_deletion_that_a_failover_could_undo_frees_nothing() {
     let site = Site::new(&[]);
     let store = open(&site);

@@ -187,6 +187,26 @@ fn a_tombstone_is_read_for_as_long_as_its_log_file_is_there() {
 }
 
 #[test]
+fn only_the_values_of_the_wanted_files_are_copied_and_only_once() {
+    const FILE_BYTES: u64 = 1 << 20;
+
+    let dir = tempfile::tempdir().unwrap();
+    let broker = blank(dir.path());
+    let queue = topic(&broker);
+    (0..150).for_each(|key| write(&broker, queue, &key.to_string(), &[1; 30_000]));
+    let before = broker.store.appended_position();
+
+    broker.store.ask_holders(FILE_BYTES);
+    step(&broker).unwrap();
+    let after = broker.store.appended_position();
+    assert!((FILE_BYTES / 2..2 * FILE_BYTES).contains(&(after - before)), "{before} {after}");
+
+    broker.state.compaction.hold.move_to(0);
+    step(&broker).unwrap();
+    assert_eq!(broker.store.appended_position(), after);
+}
+
+#[test]
 fn queues_of_a_static_topic_that_are_elsewhere_do_not_stop_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let broker = blank(dir.path());

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_state::error::{not_pushed, topic_missing, unreadable};
+use broker_state::error::{not_pushed, refused, topic_missing, unreadable};
 use broker_state::events::Event;
 use broker_state::metrics::traffic::MessageType;
 use broker_state::stats::{counted_as, kind};
@@ -337,17 +337,21 @@ impl Pending {
             let waits = entry(&record, at.position, at.size);
             if waits.is_some_and(|entry| !progress.is_done(&entry)) {
                 has_pending = true;
-                if !broker.deletions.cancels(&record) {
+                if !broker.deletions.cancels(&record) && !self.discarded.contains(&at.position) {
                     write_again(broker, &mut batch, &record)?;
                 }
             }
         }
         // Without the event, a saved index could count cancelled messages after their deletion has left the log.
         if has_pending {
+            if !batch.is_empty() {
+                broker.store.check_own_room(batch.bytes()).map_err(refused)?;
+            }
             let change = Change::Rolled { from: 0, to };
             broker.append_own_with(&mut batch, &[Event::Timers(change)])?;
         }
         self.rolled = read.next_offset;
+        self.discarded = self.discarded.split_off(&to);
         // The queue does not show messages that the replicas have not confirmed, such as the new copies.
         let before = timers.hold.position();
         let end = broker.store.confirmed_position();
