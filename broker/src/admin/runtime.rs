@@ -287,6 +287,16 @@ fn disk(broker: &Broker, table: &mut Table, figures: &Stats) {
     if is_near_limit && room.available_bytes >= settings.free_bytes_enough {
         put(table, "diskSpaceIsEnough", true);
     }
+    if figures.disk_full {
+        put(table, "diskIsFull", true);
+    }
+    if figures.is_near_margin {
+        let limit = store::DiskSpace {
+            available_bytes: figures.margin_bytes.min(room.total_bytes),
+            ..room
+        };
+        put(table, "diskLimitPercent", (limit.used_ratio() * 100.0).round());
+    }
     let total = readable_bytes(room.total_bytes);
     let free = readable_bytes(room.available_bytes);
     put(table, "commitLogDirCapacity", format!("Total : {total}, Free : {free}."));

@@ -384,7 +384,16 @@ fn disk_of(report: &BrokerReport) -> Option<Finding> {
     let percent = disk_percent(report)?;
     let subject = format!("disk of {} ({})", report.name, report.address);
     let largest = report.runtime.get("largestTopics").map(|clause| format!("; {clause}"));
-    let message = format!("{percent} % full{}", largest.unwrap_or_default());
+    // A small disk is full far below any ratio, because a cleanup needs a fixed amount of space.
+    let is_full = report.runtime.contains_key("diskIsFull");
+    let near_limit = report.runtime.get("diskLimitPercent").and_then(|it| it.parse::<f64>().ok());
+    let is_nearly_full = near_limit.is_some();
+    let effect = match (is_full, is_nearly_full) {
+        (true, _) => ", and the broker refuses sends",
+        (_, true) => ", and the broker will soon refuse sends",
+        _ => "",
+    };
+    let message = format!("{percent} % full{effect}{}", largest.unwrap_or_default());
     let advice = match report.settings.get("cleanFileForciblyEnable").map(String::as_str) {
         Some("false") => {
             "enlarge the disk, add a broker group or enable tiered storage; the broker rejects new messages when the disk is full"
@@ -393,17 +402,18 @@ fn disk_of(report: &BrokerReport) -> Option<Finding> {
             "enlarge the disk, add a broker group or enable tiered storage; a broker that lacks space can delete unread messages, and rejects new ones when the disk is full"
         }
     };
-    let finding = if percent >= limit && !report.runtime.contains_key("diskSpaceIsEnough") {
-        Finding::problem(subject, message, advice)
-    } else if percent >= forced - 10.0 {
-        Finding::warning(subject, message, advice)
-    } else {
-        return Some(Finding::ok(subject, message));
-    };
+    let finding =
+        if is_full || percent >= limit && !report.runtime.contains_key("diskSpaceIsEnough") {
+            Finding::problem(subject, message, advice)
+        } else if is_nearly_full || percent >= forced - 10.0 {
+            Finding::warning(subject, message, advice)
+        } else {
+            return Some(Finding::ok(subject, message));
+        };
     Some(
         finding.coded(
             Code::DiskFilling,
-            json!({"percent": percent as i64, "limitPercent": limit as i64}),
+            json!({"percent": percent as i64, "limitPercent": near_limit.unwrap_or(limit).min(limit) as i64}),
         ),
     )
 }
@@ -633,6 +643,13 @@ mod tests {
             [of("0.2"), of("0.8"), of("0.95")],
             [Severity::Ok, Severity::Warning, Severity::Problem]
         );
+    }
+
+    #[test]
+    fn a_small_disk_is_judged_by_what_the_broker_does() {
+        let of = |given| disk_of(&broker(&[("commitLogDiskRatio", "0.5"), given])).unwrap();
+        assert_eq!(of(("diskLimitPercent", "60")).severity, Severity::Warning);
+        assert_eq!(of(("diskIsFull", "true")).severity, Severity::Problem);
     }
 
     #[test]
