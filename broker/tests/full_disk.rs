@@ -90,7 +90,9 @@ async fn a_full_disk_accepts_cancellations_and_only_the_other_delayed_messages_a
         broker.store.push(&mut batch, broker.timers.queue, &message).unwrap();
         broker.append(&mut batch).unwrap();
     }
-    assert!(matches!(&delay::bytes_by_topic(broker)[..], [(topic, 1_200_000..)] if topic == TOPIC));
+    assert!(
+        matches!(&delay::usage::bytes_by_topic(broker)[..], [(topic, 1_200_000..)] if topic == TOPIC)
+    );
 
     broker.store.ask_holders(u64::MAX);
     disk.set_available(&stage, LITTLE);

@@ -8,8 +8,9 @@ pub mod deliver;
 mod due;
 pub mod recall;
 pub mod save_index;
+pub mod usage;
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::io;
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,6 @@ use timer::{Clock, Entry, Files, Index, Progress};
 use tokio::sync::Notify;
 use tracing::warn;
 
-use crate::broker::Broker;
 use recall::{Recalled, SendNumbers};
 
 /// The index is saved after this many new records in the timer queue. This limits the number of
@@ -34,8 +34,6 @@ use recall::{Recalled, SendNumbers};
 const UNSAVED_MAX: i64 = 16 * 1024;
 /// The number of cancelled messages whose space can wait to be freed at a time.
 const DISCARDED_MAX: usize = 1 << 20;
-/// The number of records of the timer queue from which the sizes of the topics are estimated.
-const SAMPLE: i64 = 128;
 
 /// The state of a broker's pending delayed messages.
 #[derive(Debug)]
@@ -220,30 +218,6 @@ fn first_released(store: &Store) -> io::Result<Option<u64>> {
         return Ok(None);
     }
     Ok(Some(store.position_from(queue, first)?.unwrap_or(0)))
-}
-
-/// Estimates the size of each topic's pending messages from a sample. Reads the disk, and skips what it cannot read.
-pub fn bytes_by_topic(broker: &Broker) -> Vec<(String, u64)> {
-    let store = &broker.store;
-    let queue = broker.timers.queue;
-    let progress = broker.state.timers.lock().clone();
-    let pending_at = |offset| {
-        let unit = *store.units(queue, offset, 1).ok()?.1.first()?;
-        let bytes = store.appended_message_at(unit.position).ok()??;
-        let (record, _) = Record::decode(&bytes).ok()?;
-        let entry = entry(&record, unit.position, unit.size)?;
-        let is_pending = !progress.is_done(&entry) && !broker.deletions.cancels(&record);
-        let topic = properties::get_str(record.properties, property::REAL_TOPIC)?;
-        is_pending.then(|| (topic.to_owned(), u64::from(unit.size)))
-    };
-
-    let offsets = store.local_min_offset(queue)..store.max_offset(queue);
-    let step = ((offsets.end - offsets.start) / SAMPLE).max(1).unsigned_abs();
-    let mut by_topic = HashMap::<String, u64>::new();
-    for (topic, bytes) in offsets.step_by(step as usize).filter_map(pending_at) {
-        *by_topic.entry(topic).or_default() += bytes * step;
-    }
-    by_topic.into_iter().collect()
 }
 
 /// The hashes that the retries of consumer groups have in the index.

@@ -129,7 +129,7 @@ impl Owner for CurrentBroker {
     }
 
     fn delayed_bytes(&self) -> Vec<(String, u64)> {
-        self.broker().map(|broker| delay::bytes_by_topic(&broker)).unwrap_or_default()
+        self.broker().map(|broker| delay::usage::bytes_by_topic(&broker)).unwrap_or_default()
     }
 
     fn shares_first_offsets(&self, topic: &str) -> bool {
