@@ -173,15 +173,19 @@ type Probe = dyn Fn(&Path) -> io::Result<DiskSpace> + Send + Sync;
 
 /// The source of disk space measurements. Tests replace it.
 #[derive(Clone)]
-pub struct Disk(Arc<Probe>);
+pub struct Disk {
+    probe: Arc<Probe>,
+    /// Whether this process may write to the blocks that a file system reserves for root.
+    is_privileged: bool,
+}
 
 impl Disk {
     pub fn new(probe: impl Fn(&Path) -> io::Result<DiskSpace> + Send + Sync + 'static) -> Self {
-        Disk(Arc::new(probe))
+        Disk { probe: Arc::new(probe), is_privileged: false }
     }
 
     pub fn real() -> Self {
-        Disk::new(|path| {
+        let disk = Disk::new(|path| {
             #[cfg(target_os = "linux")]
             let (block_bytes, stats) = rustix::fs::statvfs(path).map(|it| (it.f_frsize, it))?;
             // The block counts of `statvfs` have only 32 bits on macOS.
@@ -192,11 +196,28 @@ impl Disk {
             let used = stats.f_blocks.saturating_sub(stats.f_bfree);
             let total_bytes = (used + stats.f_bavail) * block_bytes;
             Ok(DiskSpace { total_bytes, available_bytes: stats.f_bavail * block_bytes })
-        })
+        });
+        Disk {
+            is_privileged: cfg!(target_os = "linux") && rustix::process::geteuid().is_root(),
+            ..disk
+        }
     }
 
     pub fn room(&self, path: &Path) -> io::Result<DiskSpace> {
-        (self.0)(path)
+        (self.probe)(path)
+    }
+
+    /// The free bytes that this process can use beyond [`DiskSpace::available_bytes`]. If another program has taken
+    /// root's blocks too, the space that the store frees goes there first.
+    pub(crate) fn privileged_bytes(&self, path: &Path) -> io::Result<u64> {
+        if !self.is_privileged {
+            return Ok(0);
+        }
+
+        let stats = rustix::fs::statvfs(path)?;
+        // ext4 keeps 2 % of its blocks, and at most 4,096, even from root. Its count of them includes its own tables.
+        let unusable = (stats.f_blocks / 40).min(4096);
+        Ok(stats.f_bfree.saturating_sub(stats.f_bavail + unusable) * stats.f_frsize)
     }
 }
 

@@ -218,7 +218,7 @@ impl Core {
 
     /// Whether the disk has room for the kept file of a log file that is deleted before its time. Reads the queues.
     pub(super) fn has_room_to_keep(&self, segment: &Segment) -> io::Result<bool> {
-        let available = self.disk_monitor.measure_root()?.available_bytes;
+        let available = self.disk_monitor.cleanup_bytes()?;
         let mut bytes = 0;
         for (queue, from) in self.queues_in_scope(segment, Scope::Unexpired)? {
             let from = from.max(queue.state.lock().purged_end());

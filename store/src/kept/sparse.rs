@@ -162,7 +162,7 @@ impl Core {
 
         // The estimate includes the records that holders copy to the log, which need no kept file.
         let living = files[0].bytes.saturating_sub(files[0].expired);
-        let fits = self.check_free(kept_file_bytes(living)).is_ok()
+        let fits = kept_file_bytes(living) <= self.disk_monitor.cleanup_bytes()?
             || self.has_room_to_keep(&closed[0])?;
         Ok(if fits { count } else { 0 })
     }

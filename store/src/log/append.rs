@@ -415,7 +415,8 @@ impl Core {
                 return Err(self.explain_full(log, self.disk_monitor.mark_full()));
             }
             // The claim rests on the last measurement, and another program may have filled the disk since.
-            if log.is_replica && self.check_free(bytes + kept_file_bytes(bytes)).is_ok() {
+            let fits = |free: u64| free >= bytes + kept_file_bytes(bytes);
+            if log.is_replica && self.disk_monitor.free_bytes().is_ok_and(fits) {
                 self.make_way(bytes);
             }
         }

@@ -191,10 +191,21 @@ impl DiskMonitor {
         if missing > 0 { reserve.release(missing) } else { Ok(()) }
     }
 
-    /// The current space on the disk of the kept files.
-    pub(crate) fn measure_root(&self) -> io::Result<DiskSpace> {
+    /// The current free space on the disk of the kept files, including the reserve.
+    pub(crate) fn free_bytes(&self) -> io::Result<u64> {
         let reserve = self.reserve.lock();
-        self.measure(&self.root, reserve.bytes())
+        Ok(self.measure(&self.root, reserve.bytes())?.available_bytes)
+    }
+
+    /// The same for a cleanup, which may also use the blocks of root.
+    pub(crate) fn cleanup_bytes(&self) -> io::Result<u64> {
+        Ok(self.free_bytes()?.saturating_add(self.disk.privileged_bytes(&self.root)?))
+    }
+
+    /// The space on the log's disk at the last check, and the blocks of root that a cleanup may use there.
+    pub(crate) fn cleanup_bytes_for_log(&self) -> Option<u64> {
+        let privileged = self.disk.privileged_bytes(&self.log).unwrap_or(0);
+        Some(self.room()?.available_bytes.saturating_add(privileged))
     }
 
     fn measure(&self, path: &Path, reserved: u64) -> io::Result<DiskSpace> {

@@ -86,7 +86,8 @@ impl Core {
     }
 
     pub(crate) fn make_own_room(&self) {
-        let Some(room) = self.disk_monitor.full().and_then(|_| self.disk_monitor.room()) else {
+        let monitor = &self.disk_monitor;
+        let Some(free_bytes) = monitor.full().and_then(|_| monitor.cleanup_bytes_for_log()) else {
             return;
         };
 
@@ -101,7 +102,7 @@ impl Core {
         let bytes = self.file_bytes();
         let left = end - log.position;
         let needed_bytes = if left < bytes / 16 { bytes } else { bytes + kept_file_bytes(bytes) };
-        if left >= bytes / 2 || room.available_bytes < needed_bytes {
+        if left >= bytes / 2 || free_bytes < needed_bytes {
             return;
         }
 
@@ -116,28 +117,24 @@ impl Core {
     /// Fails if a new kept file would take the space that a cleanup or the broker's own state needs.
     pub(crate) fn check_spare_room(&self, bytes: u64) -> io::Result<()> {
         let free_bytes_min = self.retention.lock().free_bytes_min;
-        self.check_free(
-            kept_file_bytes(bytes) + free_bytes_min.max(self.disk_monitor.reserve_bytes()),
-        )
+        let needed = kept_file_bytes(bytes) + free_bytes_min.max(self.disk_monitor.reserve_bytes());
+        check_free(needed, self.disk_monitor.free_bytes()?)
     }
 
     /// Makes room for a kept file that lets the store free more space, or fails. It may use the reserve.
     pub(crate) fn check_room(&self, bytes: u64) -> io::Result<()> {
-        self.check_free(kept_file_bytes(bytes))?;
+        check_free(kept_file_bytes(bytes), self.disk_monitor.cleanup_bytes()?)?;
         // Small messages with many keys have much larger lookup tables.
         self.make_way(2 * bytes);
         Ok(())
     }
+}
 
-    /// Fails if the disk of the kept files has less free space, including the reserve.
-    pub(crate) fn check_free(&self, needed: u64) -> io::Result<()> {
-        let available = self.disk_monitor.measure_root()?.available_bytes;
-        if available < needed {
-            let why = format!(
-                "keeping its messages needs {needed} free bytes, and the disk has {available}"
-            );
-            return Err(io::Error::new(io::ErrorKind::StorageFull, why));
-        }
-        Ok(())
+fn check_free(needed: u64, available: u64) -> io::Result<()> {
+    if available < needed {
+        let why =
+            format!("keeping its messages needs {needed} free bytes, and the disk has {available}");
+        return Err(io::Error::new(io::ErrorKind::StorageFull, why));
     }
+    Ok(())
 }

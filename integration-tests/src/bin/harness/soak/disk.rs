@@ -71,7 +71,7 @@ pub(crate) fn adjust_ballast(disk: &Path, log_bytes: u64) -> Result<()> {
     Ok(fallocate(&ballast, FallocateFlags::empty(), 0, size)?)
 }
 
-/// Lets the ballast take every free block, until it is adjusted again.
+/// Lets the ballast take every free block, also those that ext4 reserves for root, until it is adjusted again.
 pub(crate) fn fill(disk: &Path) -> Result<()> {
     let ballast = File::options().create(true).append(true).open(disk.join(BALLAST))?;
     for step in [1 << 20, 4096] {
