@@ -51,8 +51,9 @@ function command(props: Props, to: Redirection): string {
   // The command line searches only for plain text.
   if (q) return curl("POST", ...request(props, to));
   const [since, until] = [fromMs, toMs].map((ms) => (ms === undefined ? ms : new Date(ms).toISOString()));
-  const receiver = { "to-rule": to.toRule, "to-target": to.toTarget };
-  return ferromq(`dead ${verb}`, [], { ...flagsOf(consumer), id: ids, topic, since, until, ...receiver });
+  const flags = { ...flagsOf(consumer), id: ids, topic, since, until };
+  if (verb === "purge") return ferromq("dead purge", [], flags);
+  return ferromq("dead redrive", [], { ...flags, "to-rule": to.toRule, "to-target": to.toTarget });
 }
 
 export function ChangeDialog(props: Props) {
