@@ -23,8 +23,7 @@ pub(crate) struct DiskMonitor {
     /// The directory of the queues and the key index, which may be on another file system than the log.
     root: PathBuf,
     is_one_disk: bool,
-    /// The lock is held during a measurement, which would otherwise count the same blocks twice, or not at all.
-    reserve: Mutex<Reserve>,
+    reserve: Reserve,
     /// The size of the next log file while the log needs it and it does not fit; otherwise 0.
     awaited_bytes: AtomicU64,
     full: AtomicBool,
@@ -56,7 +55,7 @@ impl DiskMonitor {
         DiskMonitor {
             disk,
             is_one_disk: device(&log) == device(&root),
-            reserve: Mutex::new(Reserve::open(&root)),
+            reserve: Reserve::open(&root),
             log,
             root,
             awaited_bytes: AtomicU64::new(0),
@@ -72,15 +71,13 @@ impl DiskMonitor {
         reserve_bytes: u64,
         unwritten_bytes: Option<usize>,
     ) -> Option<DiskSpace> {
-        let reserve = self.reserve.lock();
-        let measure = |path: &PathBuf, reserved: u64| {
-            self.measure(path, reserved).inspect_err(|error| {
+        let measure = |path: &PathBuf| {
+            self.measure(path).inspect_err(|error| {
                 warn!(path = %path.display(), %error, "cannot measure the free disk space");
             })
         };
-        let log = measure(&self.log, if self.is_one_disk { reserve.bytes() } else { 0 }).ok()?;
-        let root = measure(&self.root, reserve.bytes()).unwrap_or(log);
-        drop(reserve);
+        let log = measure(&self.log).ok()?;
+        let root = measure(&self.root).unwrap_or(log);
 
         let reserve_bytes =
             reserve_bytes.min(log.total_bytes.min(root.total_bytes) / RESERVE_SHARE);
@@ -171,30 +168,28 @@ impl DiskMonitor {
     /// Gives the reserve its size, but takes none of the last `spared` free bytes.
     pub(crate) fn fill_reserve(&self, spared: u64) -> io::Result<()> {
         let wanted = self.reserve_bytes();
-        let mut reserve = self.reserve.lock();
+        let reserved = self.reserve.bytes();
         let mut bytes = wanted;
-        if wanted > reserve.bytes() {
+        if wanted > reserved {
             let available = self.disk.room(&self.root)?.available_bytes;
-            bytes = wanted.min(reserve.bytes() + available.saturating_sub(spared));
+            bytes = wanted.min(reserved + available.saturating_sub(spared));
         }
-        reserve.resize(bytes)
+        self.reserve.resize(bytes)
     }
 
     /// Releases as much of the reserve as is needed for `bytes` to be free beside it.
     pub(crate) fn make_way(&self, bytes: u64) -> io::Result<()> {
-        let mut reserve = self.reserve.lock();
-        if reserve.bytes() == 0 {
+        if self.reserve.bytes() == 0 {
             return Ok(());
         }
 
         let missing = bytes.saturating_sub(self.disk.room(&self.root)?.available_bytes);
-        if missing > 0 { reserve.release(missing) } else { Ok(()) }
+        if missing > 0 { self.reserve.release(missing) } else { Ok(()) }
     }
 
     /// The current free space on the disk of the kept files, including the reserve.
     pub(crate) fn free_bytes(&self) -> io::Result<u64> {
-        let reserve = self.reserve.lock();
-        Ok(self.measure(&self.root, reserve.bytes())?.available_bytes)
+        Ok(self.measure(&self.root)?.available_bytes)
     }
 
     /// The same for a cleanup, which may also use the blocks of root.
@@ -208,9 +203,14 @@ impl DiskMonitor {
         Some(self.room()?.available_bytes.saturating_add(privileged))
     }
 
-    fn measure(&self, path: &Path, reserved: u64) -> io::Result<DiskSpace> {
+    /// Counts the reserve as free. If its size changes meanwhile, the larger one counts, so that no send is refused
+    /// for that.
+    fn measure(&self, path: &Path) -> io::Result<DiskSpace> {
+        let has_reserve = self.is_one_disk || path == self.root;
+        let reserved = || if has_reserve { self.reserve.bytes() } else { 0 };
+        let before = reserved();
         let room = self.disk.room(path)?;
-        let available_bytes = room.available_bytes.saturating_add(reserved);
+        let available_bytes = room.available_bytes.saturating_add(before.max(reserved()));
         Ok(DiskSpace { available_bytes, ..room })
     }
 

@@ -5,53 +5,51 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use parking_lot::Mutex;
+
 const FILE: &str = "ferromq/reserve";
 
 #[derive(Debug)]
 pub(crate) struct Reserve {
     path: PathBuf,
-    /// The allocated size of the file.
-    bytes: u64,
-    /// Whether space was released since the last call of [`Reserve::resize`].
-    is_lent: bool,
+    /// Whether space was released since the last call of [`Reserve::resize`]. The lock is held while the size changes,
+    /// which a stalled disk can delay for any time, so a measurement never takes it.
+    is_lent: Mutex<bool>,
 }
 
 impl Reserve {
     pub(crate) fn open(root: &Path) -> Reserve {
-        let path = root.join(FILE);
-        Reserve { bytes: allocated_bytes(&path), path, is_lent: false }
+        Reserve { path: root.join(FILE), is_lent: Mutex::new(false) }
     }
 
+    /// The allocated size. A copy of the file, and one on a file system that cannot preallocate, has fewer blocks than
+    /// its length says.
     pub(crate) fn bytes(&self) -> u64 {
-        self.bytes
+        fs::metadata(&self.path).map_or(0, |metadata| metadata.len().min(metadata.blocks() * 512))
     }
 
     /// Returns up to this many bytes to the file system.
-    pub(crate) fn release(&mut self, bytes: u64) -> io::Result<()> {
-        self.is_lent = true;
-        self.set_bytes(self.bytes.saturating_sub(bytes))
+    pub(crate) fn release(&self, bytes: u64) -> io::Result<()> {
+        let mut is_lent = self.is_lent.lock();
+        *is_lent = true;
+        self.set_bytes(self.bytes().saturating_sub(bytes))
     }
 
     /// Changes the size. The first call after a release does nothing, so that another thread has time to use the space.
-    pub(crate) fn resize(&mut self, bytes: u64) -> io::Result<()> {
-        if std::mem::take(&mut self.is_lent) { Ok(()) } else { self.set_bytes(bytes) }
+    pub(crate) fn resize(&self, bytes: u64) -> io::Result<()> {
+        let mut is_lent = self.is_lent.lock();
+        if std::mem::take(&mut *is_lent) { Ok(()) } else { self.set_bytes(bytes) }
     }
 
-    fn set_bytes(&mut self, bytes: u64) -> io::Result<()> {
-        if bytes == self.bytes {
+    fn set_bytes(&self, bytes: u64) -> io::Result<()> {
+        let before = self.bytes();
+        if bytes == before {
             return Ok(());
         }
 
+        // The length comes first, so that a measurement counts each block as soon as it is allocated.
         let file = File::options().write(true).create(true).truncate(false).open(&self.path)?;
-        let grown =
-            if bytes > self.bytes { machine::file::allocate(&file, 0..bytes) } else { Ok(()) };
-        let done = grown.and_then(|()| file.set_len(bytes));
-        self.bytes = allocated_bytes(&self.path);
-        done
+        file.set_len(bytes)?;
+        if bytes > before { machine::file::allocate(&file, 0..bytes) } else { Ok(()) }
     }
-}
-
-/// A copy of the file, and one on a file system that cannot preallocate, has fewer blocks than its length says.
-fn allocated_bytes(path: &Path) -> u64 {
-    fs::metadata(path).map_or(0, |metadata| metadata.len().min(metadata.blocks() * 512))
 }
