@@ -4,6 +4,7 @@
 mod tests;
 pub mod trim;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,6 +69,8 @@ pub fn step(broker: &Broker) -> Result<(), Refusal> {
         compaction.hold.move_to(end);
         return Ok(());
     }
+    // Before the keys are read, which know only the confirmed messages.
+    let confirmed = store.confirmed_position().min(end);
     let go_on = || !broker.shutdown.is_cancelled();
     for (_, queue) in &queues {
         catch_up(store, *queue, &compaction.keys(*queue), go_on).map_err(unreadable)?;
@@ -79,11 +82,46 @@ pub fn step(broker: &Broker) -> Result<(), Refusal> {
             keep(broker, topic, *queue, to)?;
         }
         compaction.hold.move_to(to);
+
+        // A full disk asks for one file at a time, so the hold also passes the following files that need no copy.
+        let mut next = to.saturating_add(STEP_BYTES).min(confirmed);
+        for (_, queue) in &queues {
+            next = next.min(first_to_keep(broker, *queue, to..next)?);
+        }
+        compaction.hold.move_to(next.max(to));
         if to == end {
             break;
         }
     }
     Ok(())
+}
+
+/// The first of these log positions whose message a deletion would have to copy, or the end of the range.
+fn first_to_keep(broker: &Broker, queue: QueueRef, positions: Range<u64>) -> Result<u64, Refusal> {
+    let store = &broker.store;
+    let keys = broker.state.compaction.keys(queue);
+    let end = keys.lock().kept(0).map(|(_, copy)| copy.position).fold(positions.end, u64::min);
+
+    let mut next = store.local_min_offset(queue);
+    loop {
+        let read = store.read(queue, next, LIMITS, Access::Blocking, store::EvenDamaged);
+        let read = read.map_err(unreadable)?;
+        let keys = keys.lock();
+        for (at, (offset, bytes)) in read.entries.iter().zip(read.records()) {
+            if at.position >= end {
+                return Ok(end);
+            }
+            let is_wanted =
+                |(record, _): (Record<'_>, _)| keys.is_wanted(key_of(&record), offset, at.position);
+            if at.position >= positions.start && Record::decode(bytes).is_ok_and(is_wanted) {
+                return Ok(at.position);
+            }
+        }
+        if read.next_offset <= next {
+            return Ok(end);
+        }
+        next = read.next_offset;
+    }
 }
 
 /// Writes the messages of a queue again that lie before this position and that the topic keeps.

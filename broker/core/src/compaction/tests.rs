@@ -207,6 +207,23 @@ fn only_the_values_of_the_wanted_files_are_copied_and_only_once() {
 }
 
 #[test]
+fn the_hold_passes_replaced_values_and_stops_at_the_next_last_value() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = blank(dir.path());
+    let queue = topic(&broker);
+    (0..150).for_each(|_| write(&broker, queue, "often", &[1; 30_000]));
+    write(&broker, queue, "once", b"value");
+    write(&broker, queue, "often", b"last");
+    let end = broker.store.appended_position();
+
+    broker.store.ask_holders(1 << 20);
+    step(&broker).unwrap();
+    assert_eq!(broker.store.appended_position(), end);
+    let once = broker.store.position_from(queue, 150).unwrap();
+    assert_eq!(Some(broker.state.compaction.hold.position()), once);
+}
+
+#[test]
 fn queues_of_a_static_topic_that_are_elsewhere_do_not_stop_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let broker = blank(dir.path());
