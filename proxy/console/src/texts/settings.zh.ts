@@ -103,7 +103,10 @@ export default new Map([
   ["haMasterAddress", "主节点的复制地址；未设置时从节点从 NameServer 获取"],
   ["haMaxGapNotInSync", "对 enableAutoInSyncReplicas 和 haStatus 而言，从节点仍算作同步的最大落后字节数"],
   ["brokerRole", "角色固定时 Broker 的角色：ASYNC_MASTER、SYNC_MASTER 或 SLAVE。未设置时，主节点等待跟得上的从节点"],
-  ["flushDiskType", "AUTO 在第二个副本收到消息后确认发送，没有副本时在刷盘后确认；SYNC_FLUSH 总是等待刷盘，ASYNC_FLUSH 从不等待"],
+  [
+    "flushDiskType",
+    "AUTO 在第二个副本收到消息后确认发送，没有副本时在刷盘后确认；SYNC_FLUSH 总是等待刷盘，ASYNC_FLUSH 从不等待",
+  ],
   ["syncFlushTimeout", "发送等待刷盘的时间（毫秒）"],
   ["slaveTimeout", "发送等待副本确认的时间（毫秒）"],
   ["messageDelayLevel", "延时级别 1、2、3 等对应的延时"],
