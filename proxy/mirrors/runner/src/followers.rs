@@ -22,7 +22,6 @@ use remoting::clock;
 
 use crate::context::Context;
 use crate::record::Host;
-pub(crate) use configuration::announce;
 pub(crate) use handover::Stopper;
 
 pub(crate) const TASK: &str = "followers";

@@ -25,6 +25,7 @@ use super::source::{Source, Survey};
 use super::status::{Fault, Status};
 use crate::checkpoints::Slot;
 use crate::context::{Context, Link};
+use crate::followers::configuration;
 use crate::{gaps, registration};
 
 /// The pause between two sessions if nothing has failed.
@@ -120,7 +121,7 @@ impl<'t> Task<'t> {
     /// Reads the checkpoint and compares it with the source queue. Returns `None` if the next
     /// session must read it again.
     async fn open(self) -> Result<Option<Opened>, Fault> {
-        Box::pin(crate::followers::announce(self.context)).await.map_err(Fault::state)?;
+        Box::pin(configuration::announce(self.context)).await.map_err(Fault::state)?;
 
         let permit = self.starting.acquire().await;
         let mut slot = Slot::read(self.context, self.link).await.map_err(Fault::state)?;
