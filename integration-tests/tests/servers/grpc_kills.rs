@@ -8,7 +8,11 @@ use std::time::Duration;
 
 use integration_tests::cluster::{self, Process, workspace};
 use integration_tests::suites::{self, Waits};
+use integration_tests::wire::Wire;
+use protocol::body::TopicStatsTable;
+use protocol::header::topic::GetTopicStatsInfo;
 
+const TOPIC: &str = "T-kill-send";
 /// How long the clients send.
 const SECONDS: u64 = 20;
 /// Those of a load that send, and those that receive.
@@ -25,8 +29,8 @@ struct History {
     acked: Vec<(u64, String)>,
     /// How often each message was received.
     got: HashMap<String, usize>,
-    /// How many were received although their acknowledgement had been answered.
-    back: usize,
+    /// The texts that were redelivered although an acknowledgement of them had been answered.
+    back: Vec<String>,
 }
 
 impl History {
@@ -51,7 +55,7 @@ impl History {
                 "got" => {
                     // As attempt 1 it is the same text stored twice: sent again when no answer came.
                     let again = words.next() != Some("1");
-                    history.back += usize::from(again && acked.contains(&body));
+                    history.back.extend((again && acked.contains(&body)).then(|| body.clone()));
                     *history.got.entry(body).or_default() += 1;
                 }
                 _ => {}
@@ -61,17 +65,30 @@ impl History {
     }
 
     /// Demands that all that was sent arrived, and not much of it twice.
-    fn whole(&self, kills: usize) {
+    fn whole(&self, kills: usize, broker: SocketAddr) {
         let lost: Vec<_> =
             self.sent.iter().filter(|(_, body)| !self.got.contains_key(body)).collect();
         assert!(lost.is_empty(), "{} of {} were lost: {lost:?}", lost.len(), self.sent.len());
         let again: usize = self.got.values().map(|times| times - 1).sum();
-        println!("{} sent, {again} came again, {} after their ack", self.sent.len(), self.back);
+        println!("{} sent, {again} came again, {:?} after an ack", self.sent.len(), self.back);
         // Each receiver may have a batch in hand, and each sender a message that was stored and not answered.
         let in_flight = kills * THREADS * (BATCH + 1);
-        assert_eq!(self.back, 0, "came again although their acknowledgement was answered");
+        // A repeated send stores a second message with the same text, which a killed proxy may have received.
+        let stored = stored_texts(broker);
+        assert!(stored.len() >= self.got.len(), "only {} messages are stored", stored.len());
+        for text in &self.back {
+            let copies = stored.iter().filter(|it| *it == text).count();
+            assert!(copies > 1, "{text} came again although its acknowledgement was answered");
+        }
         assert!(again <= in_flight, "{again} came again, {in_flight} were in flight");
     }
+}
+
+fn stored_texts(broker: SocketAddr) -> Vec<String> {
+    let mut wire = Wire::connect(broker).unwrap();
+    let (_, body) = wire.ask(&GetTopicStatsInfo { topic: TOPIC.to_owned() }).unwrap();
+    let stats: TopicStatsTable = protocol::json::read(&body).unwrap();
+    stats.offset_table.keys().flat_map(|queue| wire.bodies(TOPIC, queue.queue_id)).collect()
 }
 
 /// The longest time between two things in milliseconds.
@@ -87,7 +104,7 @@ fn load(nameserver: SocketAddr, endpoints: &str) -> Process {
     let plain = suites::cases().into_iter().find(|case| case.name == "send").unwrap();
     suites::prepare(nameserver, "kill", &[plain], Waits::Listed).unwrap();
     let mut command = Command::new(workspace().join("integration-tests/clients/run"));
-    command.args(["java5-load", "5.2.0", "--endpoints", endpoints, "--topic", "T-kill-send"]);
+    command.args(["java5-load", "5.2.0", "--endpoints", endpoints, "--topic", TOPIC]);
     command.args(["--group", "G-kill-send", "--seconds", &SECONDS.to_string()]);
     command.args(["--threads", &THREADS.to_string()]);
     Process::start(command).unwrap()
@@ -115,7 +132,7 @@ fn broker(data: &Path, nameserver: SocketAddr, port: &str) -> (Process, SocketAd
 fn clients_go_on_at_once_with_another_proxy_when_theirs_is_killed() {
     let data = tempfile::tempdir().unwrap();
     let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
-    let (_broker_process, _) = broker(&data.path().join("broker"), nameserver, "0");
+    let (_broker_process, address) = broker(&data.path().join("broker"), nameserver, "0");
     let (mut first, one) = cluster::proxy(nameserver, &[]).unwrap();
     let (_second, other) = cluster::proxy(nameserver, &[]).unwrap();
     let load = load(nameserver, &format!("{one};{other}"));
@@ -126,7 +143,7 @@ fn clients_go_on_at_once_with_another_proxy_when_theirs_is_killed() {
     let sending = longest_gap(&history.sent);
     let receiving = longest_gap(&history.acked);
     println!("no message was sent for {sending} ms, none acknowledged for {receiving} ms");
-    history.whole(1);
+    history.whole(1, address);
     assert!(sending < 1000 && receiving < 1000, "{sending} and {receiving} ms");
 }
 
@@ -147,5 +164,5 @@ fn a_broker_killed_under_receivers_loses_nothing() {
         (broker_process, _) = broker(&store, nameserver, &port);
     }
     goes_on(&load, 300);
-    done(&load).whole(KILLS);
+    done(&load).whole(KILLS, address);
 }
