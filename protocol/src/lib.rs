@@ -34,8 +34,9 @@ pub mod request;
 pub mod retention;
 pub mod spelling;
 pub mod sql;
+pub mod text;
 pub mod varint;
 pub mod whole_batch;
 pub mod wildcard;
 
-pub use ferromq_protocol::{compression, grpc, hex, mac, name, properties, text};
+pub use ferromq_protocol::{compression, grpc, hex, mac, name, properties};

@@ -195,7 +195,7 @@ fn read(file: &Path) -> Result<Option<Snapshot>, Failure> {
     } else {
         bytes = std::fs::read(file).map_err(|error| invalid(&error))?;
     }
-    let text = protocol::text::decode(&bytes);
+    let text = protocol::text::decode(&bytes).map_err(|error| invalid(&error))?;
     match Snapshot::read(&text) {
         // Earlier releases wrote the export format whatever the name of the file.
         Err(_) if is_yaml(file) && !text.trim_start().starts_with(['{', '[']) => Ok(None),

@@ -39,7 +39,9 @@ impl LocationFlags {
         if let Some(path) = &self.bucket_config {
             let file =
                 std::fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
-            for line in java_properties::lines(&text::decode(&file)) {
+            let file = text::decode_properties(&file)
+                .with_context(|| format!("cannot read {}", path.display()))?;
+            for line in java_properties::lines(&file) {
                 if !Location::is_key(&line.key) {
                     // The line is not quoted, because it may be a secret.
                     return Err(Failure::Wrong(format!(

@@ -85,14 +85,15 @@ fn the_data_of_an_event_is_read_from_a_file_as_windows_saves_it() {
     let ((_server, data), proxy, target) = start(TAKES);
     let file = data.path().join("order.json");
     let put = |text: &str| {
+        let text = format!("\u{feff}{text}");
         let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         std::fs::write(&file, wide).unwrap();
         said(proxy, &["event", "put", "-t", "order", "-f", file.to_str().unwrap()])
     };
     said(proxy, &["rule", "create", "r", "--http", &target.url()]);
-    assert!(put("\u{feff}{\"n\": 1,}").contains("order.json is not valid JSON"));
+    assert!(put("{\"n\": 1,}").contains("order.json is not valid JSON"));
     assert!(put("// exported\n{}").contains("order.json is not valid JSON"));
     assert!(put("").contains("order.json is empty"));
-    put("\u{feff}{\"é\": 1.10}\r\n");
+    put("{\"é\": 1.10}\r\n");
     assert_eq!(target.wait_for(1)[0].body, r#"{"é": 1.10}"#);
 }

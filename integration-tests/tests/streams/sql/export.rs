@@ -106,7 +106,8 @@ fn a_saved_query_is_read_and_only_a_csv_file_gets_a_byte_order_mark() {
         query.replace('\n', "\r"),
     ] {
         assert_eq!(output(&sql, &text, &["-ocsv"]), "city\n上海\n");
-        let wide = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let marked = format!("\u{feff}{}", text.trim_start_matches('\u{feff}'));
+        let wide = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [wide, text.into_bytes()] {
             std::fs::write(&saved, bytes).unwrap();
             let input = std::fs::File::open(&saved).unwrap();

@@ -35,7 +35,7 @@ pub fn text_of(path: &Path) -> std::io::Result<String> {
         );
         return Err(std::io::Error::new(std::io::ErrorKind::FileTooLarge, remark));
     }
-    Ok(protocol::text::decode(&std::fs::read(path)?).into_owned())
+    Ok(protocol::text::decode_properties(&std::fs::read(path)?)?.into_owned())
 }
 
 /// Parses a properties file and validates it with `check`. A line that `check` rejects is ignored with a note, and an

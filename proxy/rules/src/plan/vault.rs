@@ -36,8 +36,8 @@ impl Vault {
                  > {shown}` and copy it to every proxy"
             )
         })?;
-        Self::read(&protocol::text::decode(&bytes))
-            .with_context(|| format!("`eventKeyFile`: {shown}"))
+        let setting = || format!("`eventKeyFile`: {shown}");
+        Self::read(&protocol::text::decode(&bytes).with_context(setting)?).with_context(setting)
     }
 
     /// Parses a key file, which has one Base64 key on each line.

@@ -3,7 +3,7 @@
 use std::io::Read as _;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use clap::Args;
 use remoting::clock;
 use serde_json::Value;
@@ -32,11 +32,8 @@ pub(super) fn read_text(file: &Path) -> Result<String> {
     } else {
         std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?
     };
-    // JSON in UTF-16 contains zero bytes. Other encodings are not guessed, because a misread pattern would match
-    // nothing.
-    let is_unicode = bytes.contains(&0) || std::str::from_utf8(&bytes).is_ok();
-    ensure!(is_unicode, "cannot read {}: save it as UTF-8", file.display());
-    Ok(protocol::text::decode(&bytes).into_owned())
+    let text = protocol::text::decode(&bytes);
+    Ok(text.with_context(|| format!("cannot read {}", file.display()))?.into_owned())
 }
 
 pub(super) fn json_of(text: &str, what: &str) -> Result<Value> {
