@@ -28,10 +28,12 @@ const NEEDS_NEWER: &str = "this broker has messages in kept files, which this re
 pub(crate) fn begin(context: &Context<'_>) -> Outcome {
     takes_super(context, NEEDS_SUPER)?;
     let broker = context.broker;
-    let BackupBegin { users_key, kept } = context.body()?;
+    let BackupBegin { users_key, kept, level: supported } = context.body()?;
     check_master(broker)?;
     write_progress(broker);
     let view = broker.store.backup_view().map_err(unreadable)?;
+    let level = broker.store.level();
+    level.admit(supported).map_err(invalid)?;
     let has_kept = view.kept.archive.objects().next().is_some();
     if has_kept && !kept {
         return Err(invalid(NEEDS_NEWER));
@@ -49,6 +51,7 @@ pub(crate) fn begin(context: &Context<'_>) -> Outcome {
         // When a file is deleted, the later files have the whole state. An earlier process may have deleted the last one.
         complete_ms: if start == 0 { 0 } else { view.trimmed_ms.max(broker.started_ms) },
         has_kept,
+        level,
     };
     let session = Session {
         hold: view.hold,

@@ -22,7 +22,7 @@ use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use remoting::pool::Failed;
+use remoting::pool::{Failed, Pool};
 use serde::de::DeserializeOwned;
 use tracing::{debug, info};
 
@@ -105,7 +105,7 @@ struct Peers {
 impl Peers {
     /// Returns whether a nameserver lists this group.
     async fn round(&mut self, broker: &Arc<Broker>) -> bool {
-        let mut info = registered(broker).await;
+        let mut info = registered(&broker.pool, &nameservers(broker)).await;
         let is_registered =
             info.broker_addr_table.remove(&broker.config.load_full().name).is_some();
         let mut known = current(broker);
@@ -155,10 +155,9 @@ async fn store_in_background(broker: &Arc<Broker>, known: KnownGroups) {
 }
 
 /// The groups that any nameserver lists.
-async fn registered(broker: &Broker) -> ClusterInfo {
-    let addresses = nameservers(broker);
+pub(crate) async fn registered(pool: &Pool, nameservers: &[String]) -> ClusterInfo {
     let code = RequestCode::GetBrokerClusterInfo;
-    let asked = addresses.iter().map(|it| ask::<ClusterInfo>(broker, it, code, Vec::new()));
+    let asked = nameservers.iter().map(|it| ask::<ClusterInfo>(pool, it, code, Vec::new()));
     let mut all = ClusterInfo::default();
     for info in join_all(Vec::from_iter(asked)).await.into_iter().flatten() {
         all.broker_addr_table.extend(info.broker_addr_table);
@@ -176,7 +175,7 @@ async fn compare(
         return Err(Failed::Unreadable("the group has no master".to_owned()));
     };
     let is_unsupported = |error: &Failed| error.has_code(ReplyCode::RequestCodeNotSupported);
-    match ask::<KnownGroups>(broker, address, RequestCode::GetKnownGroups, Vec::new()).await {
+    match ask::<KnownGroups>(&broker.pool, address, RequestCode::GetKnownGroups, Vec::new()).await {
         Ok(theirs) => {
             let news = theirs.news_in(own);
             if news.groups.is_empty() {
@@ -184,14 +183,15 @@ async fn compare(
             }
             // If this fails, the group gets the entries in its own comparison.
             let news = json::write(&news, Dialect::Standard);
-            let merged = ask(broker, address, RequestCode::ShareKnownGroups, news).await;
+            let merged = ask(&broker.pool, address, RequestCode::ShareKnownGroups, news).await;
             Ok((merged.unwrap_or(theirs), true))
         }
         Err(error) if is_unsupported(&error) => {
-            let status = match ask(broker, address, RequestCode::GetGroupStatus, Vec::new()).await {
-                Err(error) if is_unsupported(&error) => GroupStatus::default(),
-                status => status?,
-            };
+            let status =
+                match ask(&broker.pool, address, RequestCode::GetGroupStatus, Vec::new()).await {
+                    Err(error) if is_unsupported(&error) => GroupStatus::default(),
+                    status => status?,
+                };
             // `own` is older than the answer, so this cannot overrule a later retirement.
             let mut known = own.clone();
             known.set_left(&peer.broker_name, status.phase == Phase::Retired);
@@ -218,13 +218,13 @@ async fn copy(broker: &Broker, nameserver: String) {
     }
 }
 
-async fn ask<T: DeserializeOwned>(
-    broker: &Broker,
+pub(crate) async fn ask<T: DeserializeOwned>(
+    pool: &Pool,
     address: &str,
     code: RequestCode,
     body: Vec<u8>,
 ) -> Result<T, Failed> {
-    let reply = broker.pool.ask_plain(address, code, body, TIMEOUT).await?;
+    let reply = pool.ask_plain(address, code, body, TIMEOUT).await?;
     json::read(&reply.body).map_err(|error| Failed::Unreadable(error.to_string()))
 }
 

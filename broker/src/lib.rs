@@ -8,6 +8,7 @@ pub mod figures;
 pub mod history;
 mod kafka_groups;
 mod known_groups;
+mod level;
 pub mod migration;
 pub mod monitoring;
 pub mod process;

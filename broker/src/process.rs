@@ -266,6 +266,10 @@ pub(crate) async fn serve(
     let calls = Shutdown::new();
     let pool = Pool::new(calls.clone()).with_tls(Connector::new(&config.tls)?);
     let pool = pool.signing_as(config.members.clone());
+    if !follows {
+        let chosen = Box::pin(crate::level::choose(&config, &pool, store)).await;
+        chosen.context("cannot save the cluster level")?;
+    }
     let opened = store.clone();
     let root = config.store_root.clone();
     let fast = config.port.checked_sub(2).map(|port| SocketAddr::new(config.bind_ip, port));

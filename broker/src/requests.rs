@@ -36,6 +36,7 @@ use crate::figures;
 use crate::history::requests as history;
 use crate::kafka_groups;
 use crate::known_groups;
+use crate::level;
 use crate::replica::{commits, epochs, log_range};
 use crate::scaling;
 
@@ -219,6 +220,9 @@ pub const TABLE: &[Request] = &[
     cluster(GET, Code::GetKnownGroups, AtOnce(known_groups::get)).names(Later),
     cluster(UPDATE, Code::ShareKnownGroups, Committed(known_groups::merge)).writes().routine(),
     cluster(UPDATE, Code::UpdateKnownGroups, Committed(known_groups::merge)).writes(),
+    // The cluster level. Every user may read it.
+    cluster(GET, Code::GetLevel, AtOnce(level::get)).names(Later),
+    cluster(UPDATE, Code::RaiseLevel, BlockingCommitted(level::raise)).writes_progress(),
     // Messages that wait for their time
     topic(GET, Code::ListTimers, Blocking(timers::list)),
     topic(UPDATE, Code::CancelTimers, BlockingCommitted(timers::cancel_by_key)).writes(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use protocol::frame::Command;
+use protocol::level::LevelReport;
 use protocol::reply::Refusal;
 use protocol::request::RequestCode as Code;
 use remoting::audit;
@@ -135,6 +136,7 @@ impl Connection {
 
             Code::UpdateNamesrvConfig => settings::update(server, request),
             Code::GetNamesrvConfig => settings::get(server),
+            Code::GetLevel => Ok(LevelReport::stateless_reply()),
 
             _ => Err(Refusal::unsupported(request.code)),
         }

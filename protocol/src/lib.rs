@@ -17,6 +17,7 @@ pub mod java_properties;
 pub mod json;
 pub mod kafka;
 pub mod language;
+pub mod level;
 pub mod light;
 pub mod message;
 pub mod mirrors;

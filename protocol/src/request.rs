@@ -301,6 +301,8 @@ requests! {
     300170  ListRoles:                         Empty                            => Empty,                     Broker;
     300171  ReplaceRole:                       Empty                            => Empty,                     Broker;
     300180  CancelPop:                         CancelPop                        => Empty,                     Broker;
+    300190  GetLevel:                          Empty                            => Empty,                     Broker;
+    300191  RaiseLevel:                        Empty                            => Empty,                     Broker;
 }
 
 impl RequestCode {

@@ -100,6 +100,7 @@ pub(crate) async fn run(
         name: proxy.gateway.config.name.clone(),
         addresses: addresses.iter().map(SocketAddr::to_string).collect(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        level: protocol::level::Level::NEWEST,
         started_ms: proxy.gateway.started_ms,
         urls,
         ..ProxyReport::default()

@@ -12,6 +12,7 @@ use crate::error::{OpenError, is_full};
 use crate::index::keys::Keys;
 use crate::kept::load::drop_truncated;
 use crate::kept::state::{FOLDER as KEPT_FOLDER, Kept};
+use crate::level::StoredLevel;
 use crate::log::append::Origin;
 use crate::log::confirmed::Confirmed;
 use crate::log::durable::Durable;
@@ -34,7 +35,7 @@ use crate::shared::{Core, Store};
 use crate::stats::histogram::Histogram;
 use crate::tier::restore::RESTORING;
 use crate::tier::state::Tier;
-use crate::{queue, recovery, stock};
+use crate::{migration, queue, recovery, stock};
 
 impl Store {
     /// Locks the directory for this process, recovers the store, and starts its threads.
@@ -68,6 +69,7 @@ impl Store {
 
 impl Core {
     fn open(mut config: Config) -> Result<Core, OpenError> {
+        let level = StoredLevel::open(&config.root)?;
         for dir in [&config.root, &config.commit_log] {
             std::fs::create_dir_all(dir).map_err(OpenError::io("create", dir))?;
         }
@@ -108,6 +110,7 @@ impl Core {
         let tier = tier.transpose().map_err(OpenError::io("open", &ours))?;
         let segment_room = usize::try_from(config.segment_bytes).unwrap_or(usize::MAX);
         let mut core = Core {
+            level,
             group_bytes_max: config.group_bytes_max.min(segment_room - 8),
             queues: queue::Table::new(config.queues_max),
             files,
@@ -159,6 +162,9 @@ impl Core {
         }
         if let Err(error) = self.abort.record(self.durable.position()) {
             warn!(%error, "cannot write the `abort` file, which marks a running broker; each flush tries again");
+        }
+        if let Err(error) = migration::bar_first_level(&self.config.root, self.level.get()) {
+            warn!(%error, "cannot mark the store with its cluster level; the next start tries again");
         }
         self.take_over_stock_queues()?;
         self.open_tier().map_err(OpenError::io("read", &self.config.root))?;

@@ -10,6 +10,7 @@ use crate::config::{Config, Retention};
 use crate::error::TooManyQueues;
 use crate::index::keys::Keys;
 use crate::kept::state::Kept;
+use crate::level::StoredLevel;
 use crate::log::confirmed::Confirmed;
 use crate::log::durable::Durable;
 use crate::log::end::Log;
@@ -41,6 +42,7 @@ pub struct Store {
 #[derive(Debug)]
 pub(crate) struct Core {
     pub(crate) config: Config,
+    pub(crate) level: StoredLevel,
     pub(crate) group_bytes_max: usize,
     pub(crate) queues: queue::Table,
     pub(crate) files: Files,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
+use protocol::level::{Feature, Level};
 use remoting::blocking::in_place;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -128,7 +129,8 @@ async fn of_ours(
     let proves = target.credentials.is_some();
     let id = target.id;
     let address = target.own_address.clone();
-    let hello = Hello { group, id, master_epoch, min, end, epochs, proves, address, offer };
+    let level = Level::NEWEST;
+    let hello = Hello { group, id, master_epoch, min, end, epochs, proves, address, offer, level };
     let mut input = BytesMut::new();
     let answer = introduce(target, &Frame::Hello(hello.clone()), &mut stream, &mut input).await?;
     let Frame::Welcome { epochs: theirs, start, synced, end: master_end, kept_from } = answer
@@ -193,11 +195,13 @@ async fn of_ours(
         never = Box::pin(kept.run(target, &hello)) => match never {},
     };
     copy.stop_expiry();
-    if copy.may_purge
-        && store.appended_position() == end
-        && let Err(reason) = Box::pin(purges::fetch(store, target, hello)).await
-    {
-        debug!(?reason, "cannot get the purges of the master");
+    if copy.may_purge && store.appended_position() == end {
+        if let Err(too_low) = store.level().require(Feature::PurgesAtFullSlave) {
+            return Err(Ended::Lost(format!("the disk is full; {too_low}")));
+        }
+        if let Err(reason) = Box::pin(purges::fetch(store, target, hello)).await {
+            debug!(?reason, "cannot get the purges of the master");
+        }
     }
     Err(ended)
 }
@@ -386,6 +390,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
                     self.store.continue_queue(&end)?;
                 }
             }
+            Frame::Level(level) => in_place(|| self.store.raise_level(level))?,
             Frame::Refused(reason) => return Err(Ended::Refused(reason)),
             Frame::Hello(_)
             | Frame::Welcome { .. }

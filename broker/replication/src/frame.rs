@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use protocol::level::Level;
 use store::{Epoch, Epochs, LogFile, LogRange, QueueEnd};
 
 /// The first bytes of a follower. A stock slave begins with the position it wants, which is never negative.
@@ -37,6 +38,8 @@ pub struct Hello {
     /// Where it serves clients. Followers of earlier versions leave it empty.
     pub address: String,
     pub offer: Offer,
+    /// The highest cluster level that it supports.
+    pub level: Level,
 }
 
 /// Whether the follower's log can be compared by its records.
@@ -138,8 +141,10 @@ pub enum Frame {
     /// The list of the kept files, or a part of one. Both have their own checksums.
     KeptBytes(Bytes),
     /// Begins a connection of a follower whose disk is too full for the log. The master answers with its purges, as
-    /// `QueueEnds`, and then with a `Beat`. Earlier releases close the connection.
+    /// `QueueEnds`, and then with a `Beat`. It needs [`Feature::PurgesAtFullSlave`](protocol::level::Feature).
     PurgesHello(Hello),
+    /// The log that follows has this cluster level. A master does not announce the first level.
+    Level(Level),
 }
 
 /// Bytes that are no frame.
@@ -212,6 +217,10 @@ impl Frame {
             }
             Self::KeptHello(hello) => put_hello(&mut out, 10, hello),
             Self::PurgesHello(hello) => put_hello(&mut out, 13, hello),
+            Self::Level(level) => {
+                out.put_u8(14);
+                out.put_u32(level.0);
+            }
             Self::ReadKept { name, range } => {
                 out.put_u8(11);
                 put_text(&mut out, name);
@@ -304,6 +313,7 @@ impl Frame {
             11 => Self::ReadKept { name: text(input)?, range: next(input)?..next(input)? },
             12 => Self::KeptBytes(std::mem::take(input)),
             13 => Self::PurgesHello(hello(input)?),
+            14 => Self::Level(Level(input.try_get_u32().map_err(short)?)),
             kind => return Err(FrameError::Kind(kind)),
         })
     }
@@ -320,6 +330,7 @@ fn put_hello(out: &mut BytesMut, kind: u8, hello: &Hello) {
     out.put_u8(hello.proves.into());
     put_text(out, &hello.address);
     put_offer(out, hello.offer);
+    out.put_u32(hello.level.0);
 }
 
 fn hello(input: &mut Bytes) -> Result<Hello, FrameError> {
@@ -334,6 +345,7 @@ fn hello(input: &mut Bytes) -> Result<Hello, FrameError> {
         proves: input.try_get_u8() == Ok(1),
         address: text(input).unwrap_or_default(),
         offer: offer(input)?,
+        level: input.try_get_u32().map_or(Level::FIRST, Level),
     })
 }
 
@@ -437,6 +449,7 @@ mod tests {
         let file = LogFile { base: 1024, bytes: 2048 };
         let range = LogRange { position: 1100, file, bytes: Bytes::from_static(b"records") };
         let hello = Hello {
+            level: Level::NEWEST,
             group: "broker-a".into(),
             id: 2,
             master_epoch: 4,
@@ -454,6 +467,7 @@ mod tests {
             Frame::Hello(Hello { offer: Offer::Willing, ..hello.clone() }),
             Frame::KeptHello(hello.clone()),
             Frame::PurgesHello(hello.clone()),
+            Frame::Level(Level::NEWEST),
             Frame::Hello(hello),
             Frame::Welcome {
                 epochs: epochs.clone(),

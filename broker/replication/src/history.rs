@@ -134,6 +134,7 @@ mod tests {
         let own = epochs(&[(1, 0), (3, 50)]);
         for (theirs, offer, looks_unrelated, expected) in cases {
             let hello = Hello {
+                level: Default::default(),
                 group: String::new(),
                 id: 2,
                 master_epoch: 3,

@@ -240,6 +240,7 @@ impl World {
         let defect = self.defect;
         let node = self.nodes.get_mut(&id).unwrap();
         let hello = Hello {
+            level: Default::default(),
             group: String::new(),
             id,
             master_epoch: epoch,

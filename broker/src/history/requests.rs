@@ -94,6 +94,7 @@ pub fn health(context: &Context<'_>) -> Outcome {
     let failing = reports.iter().flat_map(|(report, _)| &report.failing_targets);
     let rates = broker.history.recorder.lock().rates.clone();
     reply(&BrokerHealth {
+        level: broker.store.level(),
         rates,
         dead_letters: bus_dead_letters(broker),
         failing_targets: redacted(context, failing.take(FINDINGS_MAX).cloned().collect()),
@@ -108,6 +109,7 @@ fn summary(report: &ProxyReport) -> ProxyReport {
     ProxyReport {
         id: report.id.clone(),
         name: report.name.clone(),
+        level: report.level,
         certificates: report.certificates.clone(),
         urls: report.urls.clone(),
         clock_differences: report.clock_differences.clone(),

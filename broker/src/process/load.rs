@@ -45,6 +45,7 @@ pub fn load(
         commits::load(&broker);
         return Ok(Arc::new(broker));
     }
+    crate::level::take_over(&broker)?;
     crate::restore::take_over(&broker, clock::now_ms())?;
     for topic in broker.state.topics.special() {
         broker_core::moved::handover::apply_to_store(&broker, &topic)

@@ -9,6 +9,7 @@ use broker_state::error::{failed, invalid, unreadable};
 use bytes::Bytes;
 use protocol::frame::Command;
 use protocol::header::replication::{GetLogRange, GetLogRangeReply};
+use protocol::level::Level;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request as _;
 use remoting::pool::{Failed, Pool, read_reply, successful};
@@ -22,6 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const TOPIC: &str = "topic";
 const QUEUE_ID: &str = "queueId";
 const QUEUE_OFFSET: &str = "queueOffset";
+/// The highest cluster level that the caller supports.
+const LEVEL: &str = "level";
 const QUEUE_LIMITS: Limits = Limits { messages: 1024, bytes: 256 << 10, scan: 1024 };
 
 /// Code 300010. The log holds every topic and the broker's users, so no user may read it.
@@ -31,6 +34,9 @@ pub(crate) fn give(context: &Context<'_>) -> Outcome {
         let remark = "only a broker with innerClientAuthenticationCredentials may read the log";
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
+    let supported = context.request.fields.get(LEVEL).and_then(|level| level.parse().ok());
+    let admitted = broker.store.level().admit(supported.unwrap_or_default());
+    admitted.map_err(|error| Refusal::new(ReplyCode::NoPermission, error.to_string()))?;
     if let Some(topic) = context.request.fields.get(TOPIC) {
         return give_queue(context, topic);
     }
@@ -80,6 +86,12 @@ fn give_queue(context: &Context<'_>, topic: &str) -> Outcome {
     Ok(reply.with_body(read.map(|read| read.slices.concat()).unwrap_or_default()))
 }
 
+fn request(position: i64) -> Command<'static> {
+    let mut request = Command::request(GetLogRange::CODE.to_wire(), &GetLogRange { position });
+    request.fields = request.fields.with(LEVEL, Level::NEWEST.to_string());
+    request
+}
+
 /// The next records of a queue at another replica.
 pub(super) async fn ask_queue(
     pool: &Pool,
@@ -88,8 +100,7 @@ pub(super) async fn ask_queue(
     offset: i64,
 ) -> anyhow::Result<Fetched> {
     // A release that ignores the other fields finds no log at this position.
-    let request = GetLogRange { position: i64::MAX };
-    let mut request = Command::request(GetLogRange::CODE.to_wire(), &request);
+    let mut request = request(i64::MAX);
     request.fields = request
         .fields
         .with(TOPIC, topic)
@@ -104,8 +115,7 @@ pub(super) async fn ask_queue(
 
 /// The next records of a slave's log; nothing at its end.
 pub(super) async fn ask(pool: &Pool, slave: &str, from: u64) -> Result<Option<LogRange>, Failed> {
-    let request = GetLogRange { position: from.cast_signed() };
-    let request = Command::request(GetLogRange::CODE.to_wire(), &request);
+    let request = request(from.cast_signed());
     let (header, reply) = read_reply::<GetLogRange>(pool.download(slave, request, TIMEOUT).await?)?;
     let base = header.file_base.cast_unsigned();
     let bytes = header.file_bytes.cast_unsigned();

@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use broker_state::config::Config;
 use replication::incomplete;
-use store::{KEPT_FOLDER, OUTDATED};
+use store::{KEPT_FOLDER, LEVEL_FILE, OUTDATED};
 use tracing::warn;
 
 /// The store must be closed.
@@ -27,7 +27,9 @@ pub(super) fn all(config: &Config) -> Result<()> {
     }
     rename(&log, is_outdated)?;
 
-    ["ferromq", "epochFileCheckpoint"].iter().try_for_each(|derived| remove(&root.join(derived)))
+    [LEVEL_FILE, "ferromq", "epochFileCheckpoint"]
+        .iter()
+        .try_for_each(|derived| remove(&root.join(derived)))
 }
 
 fn rename(folder: &Path, is_outdated: bool) -> Result<()> {

@@ -14,6 +14,7 @@ use protocol::body::{
     TopicQueueMappingDetail,
 };
 use protocol::json::{self, Dialect};
+use protocol::level::Level;
 use store::Restore;
 use timer::Change;
 
@@ -124,6 +125,8 @@ pub enum Event {
     },
     /// The log was restored from a backup, or the operator has let it expire again.
     Restored(Restore),
+    /// The log may have the forms of this cluster level from here on.
+    Level(Level),
 }
 
 impl Event {
@@ -149,6 +152,7 @@ impl Event {
                 format!("popped {group} {topic} {queue_id} {offset}\n")
             }
             Self::Restored(restore) => restored_line(restore),
+            Self::Level(level) => format!("level {level}\n"),
             Self::UsersKey(sealed) => format!("users-key {sealed}\n"),
             // A name from `plain_acl.yml` or the configuration may hold any character.
             Self::UserDeleted(name) if name.is_empty() || name.contains(char::is_whitespace) => {
@@ -219,6 +223,7 @@ impl Event {
                 offset: word()?.parse().ok()?,
             },
             "restored" => Self::Restored(read_restored(rest)?),
+            "level" => Self::Level(word()?.parse().ok()?),
             "users-key" => Self::UsersKey(word()?),
             "user-deleted" => Self::UserDeleted(rest.to_owned()),
             "user-deleted-quoted" => Self::UserDeleted(json::read(rest.as_bytes()).ok()?),
@@ -397,6 +402,7 @@ mod tests {
     fn the_lines_of_a_retirement_and_of_kafka_clients_keep_their_format() {
         for line in [
             "mapping-removed t",
+            "level 2",
             "restored 900 5000,9000 7 true",
             "group-expires g",
             "group-idle g 21600000",

@@ -46,6 +46,7 @@ use parking_lot::Mutex;
 use protocol::body::SubscriptionGroupConfig;
 use protocol::body::mirrors::Registration;
 use protocol::body::scaling::GroupStatus;
+use protocol::level::Level;
 use protocol::name;
 use remoting::clock;
 use store::{Appended, Batch, Store};
@@ -96,6 +97,8 @@ pub struct State {
     pub dead_letters: dead_letters::Settled,
     pub scaling: scaling::Scaling,
     pub mirrors: mirrors::Mirrors,
+    /// The cluster level that the log names. The level of the store decides, and is never lower.
+    pub recorded_level: Mutex<Level>,
     pub journal: Journal,
     pub compaction: Compaction,
     /// Changes whenever the topic table does, for those who tell others.
@@ -131,6 +134,7 @@ impl State {
             dead_letters: dead_letters::Settled::default(),
             scaling: scaling::Scaling::default(),
             mirrors: mirrors::Mirrors::default(),
+            recorded_level: Mutex::default(),
             delay_offsets: Mutex::default(),
             timers: Mutex::default(),
             compaction: Compaction::open(store)?,
@@ -181,11 +185,12 @@ impl State {
 
     /// The tables of a follower whose role has ended.
     pub fn hand_over(&self) -> FollowerTables {
+        let level = Event::Level(*self.recorded_level.lock());
         FollowerTables {
             stats: self.stats.clone(),
             topics: self.topics.clone(),
             offsets: self.offsets.clone(),
-            others: self.events_of_small_tables().collect(),
+            others: self.events_of_small_tables().chain([level]).collect(),
             reading: std::mem::take(&mut self.reading.lock()),
         }
     }
@@ -514,11 +519,20 @@ impl State {
             Event::Imported(cursor) => self.scaling.set_cursor(cursor),
             Event::Mirror(change) => self.change_mirror(change),
             Event::Restored(restore) => self.store.set_restore(restore.clone()),
+            Event::Level(level) => self.set_level(*level),
             Event::Timers(change) => self.timers.lock().apply(*change),
             Event::Locked(held) => self.locks.put(held, now_ms),
             Event::Unlocked(held) => {
                 self.locks.unlock(&held.consumer_group, &held.client_id, &held.mq_set);
             }
+        }
+    }
+
+    /// The store lacks the level only if its log was copied without it, as by a master from its slaves.
+    fn set_level(&self, level: Level) {
+        *self.recorded_level.lock() = level;
+        if let Err(error) = self.store.raise_level(level) {
+            warn!(%error, "cannot save the cluster level; the next start tries again");
         }
     }
 
@@ -589,6 +603,7 @@ impl State {
         let mapped = topics.iter().filter_map(|topic| topic.mapping.as_deref().cloned());
         let mapped: Vec<_> = mapped.map(Event::StaticTopic).collect();
         let topics = topics.into_iter().map(|topic| Event::Topic(topic.config.clone()));
+        let level = Some(self.store.level()).filter(|level| !level.is_first()).map(Event::Level);
         let offsets = self.offsets.all().into_iter().flat_map(|(key, queues)| {
             queues.into_iter().filter_map(move |(queue_id, offset)| {
                 let (topic, group) = key.split_once('@')?;
@@ -601,6 +616,7 @@ impl State {
         // Growing the vector would copy it. Most groups have an offset or several.
         let all = topics.chain(mapped).chain(self.events_of_small_tables()).chain(offsets);
         let mut events = Vec::with_capacity(2 * all.size_hint().0);
+        events.extend(level);
         events.extend(all);
         events
     }

@@ -5,6 +5,7 @@ mod clocks;
 mod events;
 mod finding;
 mod groups;
+mod level;
 mod mirrors;
 mod nameservers;
 mod proxies;
@@ -193,6 +194,7 @@ impl Admin {
             replicas::add_lagging(broker, it, findings);
         }
         findings.extend(events::failing_targets(&health));
+        findings.extend(level::findings(&health));
         findings.extend(of_proxies.into_iter().chain(clocks::of_proxies(&health)));
         checkup.bus_dead_letters = events::dead_letters(&health, findings);
         checkup.delayed = health.iter().map(|(_, it)| it.delayed).reduce(|sum, it| sum + it);

@@ -126,6 +126,8 @@ pub enum Hazard {
         name: String,
         broker: String,
     },
+    /// The cluster level is raised.
+    EndedRollback,
     /// `compacted` are the compacted topics of the group.
     ForgottenBroker {
         broker: String,
@@ -260,6 +262,8 @@ impl Hazard {
             Self::ForgottenBroker { broker, compacted } => ("forgetsBroker", Confirmation,
                 format!("give up all messages, delayed messages, offsets and archived events on {broker}{}, so that queries, replays, exports and backups succeed without them",
                     if compacted.is_empty() { String::new() } else { format!(", and its compacted topics ({})", listed(compacted, ", ")) })),
+            Self::EndedRollback => ("endsRollback", Confirmation,
+                "make a rollback to the previous release impossible".to_owned()),
             Self::RemovedInSyncReplicas { broker } => ("removesInSyncReplicas", Refusal,
                 format!("risk the messages of {broker}: the group must have a master, and a replica that stays must be running and in sync; see `ferromq cluster broker replicas`")),
             Self::UnretiredBroker { broker, dependents } => ("removesUnretiredBroker", Refusal,

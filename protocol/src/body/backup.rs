@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::level::Level;
+
 /// The maximum number of bytes in one [`BackupRead`].
 pub const READ_BYTES_MAX: u64 = 4 << 20;
 
@@ -13,6 +15,8 @@ pub struct BackupBegin {
     pub users_key: bool,
     /// Whether the command copies kept files. A broker that has some refuses a command that does not.
     pub kept: bool,
+    /// The highest cluster level that the command supports.
+    pub level: Level,
 }
 
 /// The reply to `BeginBackup`: the log as it was at that moment.
@@ -32,6 +36,8 @@ pub struct BackupSession {
     pub complete_ms: i64,
     /// Whether the session includes [`BackupPart::Kept`].
     pub has_kept: bool,
+    /// The cluster level of the log up to `end`.
+    pub level: Level,
 }
 
 /// The data that a session offers.

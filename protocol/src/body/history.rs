@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::level::Level;
+
 /// The time between two samples.
 pub const SAMPLE_MS: i64 = 10_000;
 /// The time that one summary covers.
@@ -155,6 +157,8 @@ pub struct ProxyReport {
     /// The addresses of its listeners.
     pub addresses: Vec<String>,
     pub version: String,
+    /// The highest cluster level that it supports.
+    pub level: Level,
     pub started_ms: i64,
     /// The number of gRPC clients. `clients` has at most 10,000 of them.
     pub client_count: usize,
@@ -211,6 +215,8 @@ pub struct FailingTarget {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerHealth {
+    /// The cluster level of its store.
+    pub level: Level,
     /// The counts per second over the last 10 to 20 seconds, for the totals and the busiest series.
     pub rates: Vec<(SeriesKey, [f64; 3])>,
     pub dead_letters: Vec<UnhandledDeadLetters>,

@@ -11,6 +11,7 @@ mod directory;
 pub mod faults;
 pub mod handle;
 mod leaders;
+mod level;
 pub mod local;
 mod membership;
 pub mod message_types;

@@ -24,14 +24,16 @@ use crate::recovery::ReplayProgress;
 use crate::recovery::load::Coverage;
 use crate::recovery::state::{Marker, StateFile};
 use crate::shared::{Core, Store};
+use crate::{level, migration};
 
 /// The file that stores the position of a requested log truncation until the truncation is complete.
-const FILE: &str = "ferromq/cut";
+pub(crate) const FILE: &str = "ferromq/cut";
 
 impl Store {
     /// Makes the next open truncate the log at `position`, which must be the start of a record. The store must be closed.
     pub fn truncate(root: &Path, position: u64) -> io::Result<()> {
-        machine::atomic_file::write_atomically(&root.join(FILE), position.to_string().as_bytes())
+        let text = format!("{position}{}", migration::bar(level::read(root)?));
+        machine::atomic_file::write_atomically(&root.join(FILE), text.as_bytes())
     }
 }
 
@@ -43,8 +45,11 @@ pub(crate) fn wanted(root: &Path) -> Result<Option<u64>, OpenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(OpenError::io("read", path)(error)),
     };
-    let position = text.trim().parse();
-    position.map(Some).map_err(|_| OpenError::io("read", path)(io::ErrorKind::InvalidData.into()))
+    let position = Some(migration::without_bar(&text).trim()).filter(|text| !text.is_empty());
+    position
+        .map(str::parse)
+        .transpose()
+        .map_err(|_| OpenError::io("read", path)(io::ErrorKind::InvalidData.into()))
 }
 
 /// A summary of the part of the log that is being truncated.

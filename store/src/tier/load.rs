@@ -230,7 +230,9 @@ pub(crate) fn newest_of(remote: &dyn Remote) -> Result<Option<(Version, Manifest
         return Ok(None);
     };
     let bytes = remote.read(&version.to_string(), None)?;
-    Ok(Some((version, Manifest::decode(&bytes).map_err(io::Error::from)?)))
+    let manifest = Manifest::decode(&bytes).map_err(io::Error::from)?;
+    manifest.level.admit(protocol::level::Level::NEWEST).map_err(io::Error::other)?;
+    Ok(Some((version, manifest)))
 }
 
 /// Only logs a failure to save a local copy: the object store has the original, and a full disk must not stop uploads.

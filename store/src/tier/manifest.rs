@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::recovery::state::{i64_of, take, u32_of};
+use protocol::level::Level;
+
 use crate::tier::damaged::Damaged;
 use crate::tier::object::{Index, ObjectSummary};
 
@@ -97,6 +99,8 @@ pub(crate) struct Manifest {
     pub(crate) deleted: BTreeMap<Box<str>, u64>,
     /// The objects, sorted by log position.
     pub(crate) entries: Vec<Entry>,
+    /// The cluster level of the uploaded log.
+    pub(crate) level: Level,
 }
 
 impl Manifest {
@@ -171,6 +175,9 @@ impl Manifest {
         }
         out.extend_from_slice(&(self.entries.len() as u32).to_be_bytes());
         self.entries.iter().for_each(|entry| entry.encode(&mut out));
+        if !self.level.is_first() {
+            out.extend_from_slice(&self.level.0.to_be_bytes());
+        }
         let crc = crc32fast::hash(&out);
         out.extend_from_slice(&crc.to_be_bytes());
         out
@@ -197,7 +204,8 @@ impl Manifest {
             }
             let end = end.cast_unsigned();
             let needed_from = needed_from.cast_unsigned();
-            rest.is_empty().then_some(Manifest { log, end, needed_from, deleted, entries })
+            let level = if rest.is_empty() { Level::FIRST } else { Level(u32_of(&mut rest)?) };
+            rest.is_empty().then_some(Manifest { log, end, needed_from, deleted, entries, level })
         };
         read().ok_or(Damaged("the manifest (the list of uploaded log files) is malformed"))
     }
@@ -487,6 +495,7 @@ mod tests {
             newest_ms: -1,
         };
         let manifest = Manifest {
+            level: Level::NEWEST,
             log: u128::MAX / 3,
             end: 300,
             needed_from: 200,

@@ -132,6 +132,7 @@ pub fn restore(
     write_atomically(&root.join(LOG_ID), format!("{:032x}\n", manifest.log).as_bytes())?;
     let pending = format!("{} {newest_ms}\n", manifest.end);
     write_atomically(&root.join(PENDING_RESTORE), pending.as_bytes())?;
+    crate::write_level(root, manifest.level)?;
     copies.save_manifest(&LocalManifest { version, safe_end: manifest.end, manifest })?;
     std::fs::remove_file(root.join(RESTORING))?;
     sync_dir(root)?;

@@ -222,6 +222,7 @@ impl Core {
         let mut manifest = tier.catalog.read().manifest.clone();
         if let Some(segment) = self.next_file(tier, manifest.end, now_ms) {
             let (entry, index) = self.upload(tier, uploader, &segment)?;
+            manifest.level = manifest.level.max(self.level.get());
             // Topics may have been deleted during the upload.
             manifest.deleted = tier.catalog.read().manifest.deleted.clone();
             manifest.entries.push(entry);

@@ -7,6 +7,7 @@ use admin::cluster::{Cluster, Master};
 use protocol::body::backup::{
     BackupBegin, BackupEnd, BackupPart, BackupRead, BackupSession, READ_BYTES_MAX,
 };
+use protocol::level::Level;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::clock;
@@ -51,8 +52,8 @@ impl Session {
     ) -> Result<Self, Error> {
         let link = Link { cluster: cluster.clone(), master, runtime: runtime.clone() };
         let sent_ms = clock::now_ms();
-        let reply =
-            link.call(RequestCode::BeginBackup, &BackupBegin { users_key, kept: true }, TIMEOUT)?;
+        let begin = BackupBegin { users_key, kept: true, level: Level::NEWEST };
+        let reply = link.call(RequestCode::BeginBackup, &begin, TIMEOUT)?;
         let Master { name, address } = &link.master;
         let log: BackupSession = serde_json::from_slice(&reply).map_err(|error| {
             admin::Error::Unreadable { address: address.clone(), reason: error.to_string() }

@@ -8,6 +8,7 @@ pub mod context;
 pub(crate) mod dead_letters;
 mod found;
 pub mod group;
+pub mod level;
 pub mod message;
 mod permissions;
 pub mod removal;

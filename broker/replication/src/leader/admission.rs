@@ -138,6 +138,9 @@ impl Leader {
                 hello.group
             ));
         }
+        if let Err(unsupported) = self.store.level().admit(hello.level) {
+            return Some(unsupported.to_string());
+        }
         if hello.id == *id {
             return Some(format!(
                 "the master already uses broker id {id}; give the follower a different brokerId"

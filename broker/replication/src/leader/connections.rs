@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use protocol::level::Level;
 use remoting::detect::{self, Prefixed, Stream};
 use remoting::process::Shutdown;
 use remoting::tls::Acceptor;
@@ -289,8 +290,10 @@ impl Leader {
             hold.follow(held, end, sent.min(self.confirmed()))
         };
 
+        let mut announced = Level::FIRST;
         loop {
             let end = self.store.appended_position();
+            self.announce_level(writer, &mut announced).await?;
             if end > from {
                 let Some(range) = read_log(&self.store, from, writer).await? else {
                     // The rest of a file is blank, and the next one empty.
@@ -298,6 +301,8 @@ impl Leader {
                     continue;
                 };
                 from = range.end();
+                // The range can reach beyond `end`.
+                self.announce_level(writer, &mut announced).await?;
                 self.send_range(writer, plain.as_ref(), range, held_from(from)).await?;
                 continue;
             }
@@ -313,6 +318,18 @@ impl Leader {
                 }
             }
         }
+    }
+
+    async fn announce_level(
+        &self,
+        writer: &mut (impl AsyncWrite + Unpin),
+        announced: &mut Level,
+    ) -> std::io::Result<()> {
+        let level = self.store.level();
+        if std::mem::replace(announced, level) < level {
+            send(writer, &Frame::Level(level)).await?;
+        }
+        Ok(())
     }
 
     /// Sends one frame of the log. If the log is truncated while the kernel still refers to its

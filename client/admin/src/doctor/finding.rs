@@ -155,6 +155,10 @@ pub enum FindingCode {
     ControllerUnreachable,
     /// `proxy`, `address`, `error`
     ProxyUnreachable,
+    /// `level`, `newest`, `command` (raises it)
+    LevelNotRaised,
+    /// `proxy`, `level`
+    LevelNotSupported,
     /// `broker`
     BrokerDrained,
     /// `broker`, `address`, `error`

@@ -386,6 +386,7 @@ fn has(log: &[Record], number: u32) -> bool {
 /// The handshake. Each record takes one position.
 fn connect(follower: &Machine, master: &Machine, master_epoch: i32, bug: Bug) -> Option<Start> {
     let mut hello = Hello {
+        level: Default::default(),
         group: NAME.to_owned(),
         id: 0,
         master_epoch,

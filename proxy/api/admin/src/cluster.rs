@@ -4,6 +4,7 @@ mod brokers;
 mod changes;
 mod clients;
 mod groups;
+mod level;
 mod lists;
 pub(crate) mod partial;
 mod roles;
@@ -27,6 +28,7 @@ pub fn routes(context: &Context) -> Table {
     search::add_routes(&mut routes);
     brokers::add_routes(&mut routes);
     servers::add_routes(&mut routes);
+    level::add_routes(&mut routes);
     clients::add_routes(&mut routes);
     users::add_routes(&mut routes);
     roles::add_routes(&mut routes);

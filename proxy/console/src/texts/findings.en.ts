@@ -67,6 +67,14 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     "Electing a master needs a majority of the controllers.",
   ],
   proxyUnreachable: (v) => [`The proxy ${v("address")} does not answer`, `Error: ${v("error")}`],
+  levelNotRaised: (v) => [
+    `The cluster has level ${v("level")} of ${v("newest")}`,
+    `When all servers are upgraded and you no longer need a rollback, run: ${v("command")}`,
+  ],
+  levelNotSupported: (v) => [
+    `The proxy ${v("proxy")} does not support cluster level ${v("level")}`,
+    "It can misread what other servers store. Upgrade or stop it.",
+  ],
   brokerDrained: (v) => [`${v("broker")} is drained`, "Producers send nothing to it until it is resumed."],
   sendsRefused: (v) => [`${v("broker")} refuses all messages`, `${v("address")}: ${v("error")}`],
   noWritableBroker: () => ["No broker accepts messages", "Every broker group is drained or read-only."],

@@ -52,6 +52,14 @@ const sentences: typeof en = {
   unflushedWithoutReplica: (v) => [`${v("broker")} 没有副本，且使用异步刷盘`, "断电可能导致最新的已确认消息丢失。"],
   controllerUnreachable: (v) => [`Controller ${v("address")} 没有响应`, "选举主节点需要多数 Controller 可用。"],
   proxyUnreachable: (v) => [`Proxy ${v("address")} 没有响应`, `错误：${v("error")}`],
+  levelNotRaised: (v) => [
+    `集群级别为 ${v("level")}，最高为 ${v("newest")}`,
+    `所有服务器均已升级且不再需要回滚时，请运行：${v("command")}`,
+  ],
+  levelNotSupported: (v) => [
+    `Proxy ${v("proxy")} 不支持集群级别 ${v("level")}`,
+    "它可能误读其他服务器存储的数据。请升级或停止它。",
+  ],
   brokerDrained: (v) => [`${v("broker")} 已排空`, "恢复之前，生产者不会向它发送消息。"],
   sendsRefused: (v) => [`${v("broker")} 拒绝所有消息`, `${v("address")} 的错误：${v("error")}`],
   noWritableBroker: () => ["没有 Broker 接收消息", "所有 Broker 组均已排空或为只读。"],

@@ -6,8 +6,8 @@ use std::io::Write;
 use admin::Admin;
 use serde_json::json;
 
-use super::broker;
 use super::common::{Args, Common, Output};
+use super::{broker, level};
 use crate::bundle;
 use crate::failure::Failure;
 use crate::file_flags::OutputFile;
@@ -34,6 +34,9 @@ pub enum Command {
     /// List, configure, add and retire brokers
     #[command(subcommand)]
     Broker(broker::Command),
+    /// Show or raise the cluster level, which keeps a rollback possible after an upgrade
+    #[command(subcommand)]
+    Level(level::Command),
     /// Write the settings, statistics, topics, groups and clients of a cluster to one JSON file, without secrets or messages
     Bundle(OutputFile),
 }
@@ -45,6 +48,7 @@ pub async fn run(
     match command {
         Command::Listing(listing) => list(&common, listing, out).await,
         Command::Broker(command) => broker::run(&common, command, out).await,
+        Command::Level(command) => level::run(&common, command, out).await,
         Command::Bundle(file) => bundle::run(&common.target, file.path(), common.output, out).await,
     }
 }

@@ -1,0 +1,30 @@
+//! Makes release 0.5.0 refuse a store whose level was raised.
+//!
+//! That release does not read the file `level`. Before it recovers a store, it reads the request for a truncation, and
+//! stops unless that file holds only a number. A store above the first level therefore has a sentence there.
+
+use std::io;
+use std::path::Path;
+
+use machine::atomic_file::write_atomically;
+use protocol::level::Level;
+
+use crate::log::truncation::FILE;
+
+const BAR: &str = "The cluster level of this store was raised, so it needs FerroMQ 0.6.0 or later. Do not delete this file.\n";
+
+/// The text that the truncation file has after its position, or alone.
+pub(crate) fn bar(level: Level) -> &'static str {
+    if level.is_first() { "" } else { BAR }
+}
+
+/// The position in the text of a truncation file, or nothing.
+pub(crate) fn without_bar(text: &str) -> &str {
+    text.strip_suffix(BAR).unwrap_or(text)
+}
+
+/// No truncation may be pending.
+pub(crate) fn bar_first_level(root: &Path, level: Level) -> io::Result<()> {
+    let path = root.join(FILE);
+    if level.is_first() || path.exists() { Ok(()) } else { write_atomically(&path, BAR.as_bytes()) }
+}
