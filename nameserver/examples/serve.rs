@@ -20,7 +20,8 @@ async fn main() -> anyhow::Result<()> {
     let config = match file {
         None => Config::new(folder),
         Some(file) => {
-            let text = std::fs::read_to_string(file).with_context(|| format!("reading {file}"))?;
+            let text = remoting::settings::file::text_of(file.as_ref())
+                .with_context(|| format!("reading {file}"))?;
             let (config, without_effect) = Config::read(&text, folder)?;
             if !without_effect.is_empty() {
                 warn!(keys = ?without_effect, "these settings change nothing here");

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use bytes::Bytes;
 use encoding_rs::{Encoding, UTF_8};
 pub use ferromq_protocol::text::{pem, pem_of_ssl_cert_file};
 
@@ -26,6 +27,19 @@ pub fn decode(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark..]);
     let text = text.ok_or_else(|| NotText::Invalid(encoding.name()))?;
     if text.contains('\0') { Err(NotText::ZeroBytes) } else { Ok(text) }
+}
+
+/// Like [`decode`], for an HTTP body. A body in UTF-8 is not copied.
+pub fn decode_body(body: &Bytes) -> Result<Bytes, NotText> {
+    Ok(match decode(body)? {
+        Cow::Borrowed(text) => body.slice_ref(text.as_bytes()),
+        Cow::Owned(text) => text.into(),
+    })
+}
+
+/// Removes the mark from a file that is already text: a string in a request or a record, or the body of a message.
+pub fn unmarked(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}')
 }
 
 /// Decodes a file of Java properties like [`decode`], but also accepts Latin-1, which is the encoding of that format.
@@ -59,8 +73,10 @@ mod tests {
         ] {
             assert_eq!(decode(saved).unwrap(), TEXT, "{saved:x?}");
             assert_eq!(decode_properties(saved).unwrap(), TEXT, "{saved:x?}");
+            assert_eq!(decode_body(&saved.to_vec().into()).unwrap(), TEXT, "{saved:x?}");
         }
-        assert_eq!(decode(b"").unwrap(), "");
+        assert_eq!(decode_body(&"\u{feff}".into()).unwrap(), "");
+        assert_eq!(unmarked(&marked), TEXT);
     }
 
     #[test]

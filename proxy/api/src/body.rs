@@ -1,14 +1,21 @@
 //! The JSON body of a request, and the field in which parsing it failed.
 
+use bytes::Bytes;
 use events::unknown::{self, UnknownField};
 use schemars::JsonSchema;
 
 use crate::error::{Error, Result};
 
-/// The body without a byte order mark. An empty body is an empty object.
+/// Converts a body to UTF-8 without a byte-order mark, so that permissions and handlers read the same text.
+pub(crate) fn decode(body: &Bytes) -> Result<Bytes> {
+    protocol::text::decode_body(body).map_err(|error| {
+        Error::invalid(format!("cannot read the request body: {error}")).code("invalidBody")
+    })
+}
+
+/// An empty body is an empty object.
 pub(crate) fn text(body: &[u8]) -> &[u8] {
-    let text = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    if text.trim_ascii().is_empty() { b"{}" } else { text }
+    if body.trim_ascii().is_empty() { b"{}" } else { body }
 }
 
 /// Refuses a body with a field that `T` does not have. Other mistakes are left to the parser.
@@ -82,7 +89,7 @@ mod tests {
     fn an_error_names_its_field() {
         for (body, expected) in [
             (r#"{"a": [{"b": 1}, {"c\"[,": 2, "d": "x"}]}"#, "a[1].d"),
-            ("\u{feff}{\r\n\"a\": [],\r\n\"b\": [{\"c\": 300, \"d\": 1}]}", "b[0].c"),
+            ("{\r\n\"a\": [],\r\n\"b\": [{\"c\": 300, \"d\": 1}]}", "b[0].c"),
             (r#"{"a": true}"#, "a"),
             ("7", ""),
             (r#"{"a": ["#, ""),

@@ -71,7 +71,7 @@ impl Manifest {
     /// An error names the invalid entries, because line numbers are useless if the client converted the file from
     /// YAML.
     pub(crate) fn read(body: &Bytes, lists: &[List]) -> Result<Self> {
-        let text = body.slice_ref(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body));
+        let text = body.clone();
         let entries = find_entries(&text, lists).map_err(|error| {
             let names = unreadable_entries(&text, lists).map(|it| it + ": ").unwrap_or_default();
             Error::invalid(format!("{names}the request body is invalid: {error}"))

@@ -160,6 +160,7 @@ pub fn apply_route<S: Send + Sync + 'static>(
         .dry_run()
         .bodies
         .push(Content { media_type: JSON, schema });
+    route.has_text_body = true;
     Table::from(routes)
         .amend(move |it| it["components"]["schemas"]["ManifestCounts"] = counts.clone())
 }

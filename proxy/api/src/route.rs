@@ -83,6 +83,8 @@ pub struct Route {
     pub(crate) has_lists_of_names: bool,
     /// The table parses the body. Other bodies are messages, or definitions whose owners parse the names in them.
     pub(crate) has_typed_body: bool,
+    /// The body is decoded as text before anything reads it. Messages and events keep their bytes.
+    pub(crate) has_text_body: bool,
     pub(crate) is_for_senders: bool,
     pub(crate) is_always_signed: bool,
     pub(crate) is_documented: bool,
@@ -121,6 +123,7 @@ impl Route {
             reads_own_query: false,
             has_lists_of_names: false,
             has_typed_body: false,
+            has_text_body: false,
             is_for_senders: false,
             is_always_signed: false,
             is_documented: true,
@@ -198,11 +201,13 @@ impl Route {
         self
     }
 
-    /// Describes a JSON body that the handler parses itself.
+    /// Describes a JSON body that the handler parses itself. The handler gets it in UTF-8, without a byte-order mark.
     pub fn accepts<B: JsonSchema>(&mut self) -> &mut Self {
+        self.has_text_body = true;
         self.accepts_as::<B>(JSON)
     }
 
+    /// Describes a body that reaches the handler unchanged.
     pub fn accepts_as<B: JsonSchema>(&mut self, media_type: &'static str) -> &mut Self {
         self.bodies.push(Content::of::<B>(media_type));
         self

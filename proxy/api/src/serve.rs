@@ -24,7 +24,7 @@ use crate::owners::{self, Neighbours};
 use crate::permission::Permission;
 use crate::route::{Effect, Input, JSON, Route};
 use crate::table::{Amendment, Routes, Table};
-use crate::{openapi, origin, query, sign_in, single_sign_on};
+use crate::{body, openapi, origin, query, sign_in, single_sign_on};
 
 /// The interval at which the permission of an open stream is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -194,7 +194,11 @@ impl Endpoint {
         origin::check(&request, route.is_for_senders)?;
         let caller = self.authenticate(&request).await?;
 
-        // A signature covers the written names, and a permission must be checked for the stored ones.
+        // A signature covers the written bytes and names, and a permission must be checked for the stored ones.
+        let signed = route.is_stream.then(|| request.clone());
+        if route.has_text_body {
+            request.body = body::decode(&request.body)?;
+        }
         names.apply(route, &mut request, self.gate.settings.topics.as_deref()).await?;
         let mut caller = self.authorize(&request, caller).await?;
         caller.is_read_only =
@@ -213,7 +217,7 @@ impl Endpoint {
             true => Value::Null,
             false => query::read(route.parameters(), &request.query)?,
         };
-        let revoked = route.is_stream.then(|| Box::pin(self.clone().revoked(request.clone())) as _);
+        let revoked = signed.map(|it| Box::pin(self.clone().revoked(it, request.clone())) as _);
         Ok(Input { request, caller, query, dry_run, revoked })
     }
 
@@ -258,11 +262,11 @@ impl Endpoint {
     }
 
     /// Resolves when the caller of a stream has lost the permission, or when the proxy shuts down.
-    async fn revoked(self: Arc<Self>, request: Request) -> Error {
+    async fn revoked(self: Arc<Self>, signed: Request, request: Request) -> Error {
         let checking = async {
             loop {
                 tokio::time::sleep(RECHECK_INTERVAL).await;
-                let checked = match self.authenticate(&request).await {
+                let checked = match self.authenticate(&signed).await {
                     Ok(caller) => self.authorize(&request, caller).await,
                     refused => refused,
                 };
@@ -300,7 +304,8 @@ impl Endpoint {
         let by_path = || format!("{} {}", request.method, request.path);
         let name = amazon_operation(request).map_or_else(by_path, str::to_owned);
         let body = request.body.get(..AUDITED_BYTES_MAX).unwrap_or(&request.body[..]);
-        let body: Value = serde_json::from_slice(body).unwrap_or_default();
+        let body = protocol::text::decode(body).unwrap_or_default();
+        let body: Value = serde_json::from_str(&body).unwrap_or_default();
         let fields =
             AUDITED_FIELDS.iter().filter_map(|field| Some((*field, body[*field].as_str()?)));
         let is_known = |name: &str| self.route.parameters().iter().any(|it| it.name == name);

@@ -74,6 +74,8 @@ pub enum EventError {
     NoMode,
     #[error("the attribute `{name}` {what}")]
     Attribute { name: String, what: &'static str },
+    #[error("cannot read the request body: {0}")]
+    NotText(#[from] protocol::text::NotText),
     #[error("the event is {0}")]
     Json(#[from] json::JsonError),
     #[error("a CloudEvent in JSON must be an object, not {0}")]

@@ -154,7 +154,6 @@ pub fn read_file(text: &str) -> Result<Vec<Definition>, DefinitionError> {
         let reason = format!("the file is larger than {} MiB; split it", FILE_BYTES_MAX >> 20);
         return Err(DefinitionError::new("", 0, reason));
     }
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let documents = match json::parse(text.as_bytes()) {
         Ok(json) => {
             let breaks: Vec<usize> = memchr::memchr_iter(b'\n', text.as_bytes()).collect();

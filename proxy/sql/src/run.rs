@@ -70,7 +70,6 @@ pub fn run(
     if let Some(offset) = sql.find('\0') {
         return Err(Error::invalid("the query contains a zero byte").at(sql, offset));
     }
-    let sql = sql.trim_start_matches('\u{feff}');
     let checked = arithmetic::rewrite(&times::rewrite(sql));
     let rewrite = if options.has_pushdown { Rewrite::find(&checked) } else { Rewrite::default() };
     let fields = rewrite.fields.clone().into();

@@ -35,6 +35,37 @@ fn exact(answer: &Answer) -> Value {
 }
 
 #[test]
+fn a_body_is_read_as_windows_saves_it_or_refused_with_the_cause() {
+    let (_server, api, _data) = start(&[]);
+    let target = to_topic("out");
+    let source = json!({"type": "rocketmq", "config": {"topic": "in"}});
+    let schema = "\u{feff}{\"type\": \"string\"}";
+    for (method, path, body) in [
+        ("PUT", "/v1/topics/in", json!({})),
+        ("PUT", "/v1/topics/out", json!({})),
+        ("POST", "/v1/topics/in/messages", json!([{"body": "上海"}])),
+        ("PUT", "/v1/buses/default/rules/r", json!({"targets": target})),
+        ("PUT", "/v1/flows/f", json!({"source": source, "targets": target})),
+        ("POST", "/v1/apply", json!({"buses": [{"name": "a"}]})),
+        ("POST", "/v1/sql", json!({"sql": "\u{feff}SELECT '上海'"})),
+        ("PUT", "/v1/subjects/s", json!({"format": "avro", "schema": schema})),
+    ] {
+        let text = format!("\u{feff}{body:#}\n").replace('\n', "\r\n");
+        let wide = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+        for saved in [text.as_bytes(), &wide] {
+            let answer = api.send_bytes(method, path, "application/json", saved);
+            assert!(answer.status < 300, "{path}: {}", answer.text());
+        }
+
+        for saved in [&b"{\"name\": \"caf\xe9\"}"[..], &wide[2..]] {
+            let answer = api.send_bytes(method, path, "application/json", saved);
+            answer.error(400, "invalidBody");
+            assert!(answer.text().contains("save it as UTF-8"), "{path}: {}", answer.text());
+        }
+    }
+}
+
+#[test]
 fn events_keep_their_numbers_and_dry_runs_change_nothing() {
     let (server, api, _data) = start(&[("eventTargetNetworks", "127.0.0.0/8")]);
     // The proxy answers 404 for this path, so the events become dead letters.

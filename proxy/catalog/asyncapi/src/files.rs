@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use percent_encoding::percent_decode_str;
+use protocol::text::unmarked;
 use serde_json::Value;
 
 use crate::error::{Budget, DOCUMENT_BYTES_MAX, Error, Result};
@@ -47,7 +48,9 @@ pub(crate) fn parse(
     if all().any(|it| it.0.len() > NAME_BYTES_MAX) {
         return Err(Error::new(&"", format!("a file name can have {NAME_BYTES_MAX} bytes")));
     }
-    all().map(|(name, text)| Ok((name.to_owned(), tree::parse(name, text, budget)?))).collect()
+    all()
+        .map(|(name, text)| Ok((name.to_owned(), tree::parse(name, unmarked(text), budget)?)))
+        .collect()
 }
 
 /// The decoded path and fragment of a reference.

@@ -14,7 +14,6 @@ pub(crate) const VALUE_BYTES: usize = 48;
 
 /// Parses YAML or JSON. Invalid JSON is not parsed as YAML, which could give it another meaning.
 pub(crate) fn parse(name: &str, text: &str, budget: &Budget) -> Result<Value> {
-    let text = text.trim_start_matches('\u{feff}');
     let nodes = match text.trim_start().starts_with('{') {
         true => Node::from_json(text).map(|it| vec![it]),
         false => yaml::read(text, Dialect::Strict),

@@ -19,7 +19,7 @@ impl JsonCodec {
     pub(crate) fn new(text: &str, imports: &BTreeMap<String, String>) -> Result<Self, Invalid> {
         let invalid = |why| Invalid::new("schema", format!("is not valid JSON: {why}"));
         let mut bundled =
-            Exact::parse(text.trim_start_matches('\u{feff}').as_bytes()).map_err(invalid)?;
+            Exact::parse(protocol::text::unmarked(text).as_bytes()).map_err(invalid)?;
         let text = bundled.to_string();
         if !imports.is_empty() && bundled.is_object() {
             bundled = bundle::bundle(&bundled, imports).map_err(invalid)?;

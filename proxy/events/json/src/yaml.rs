@@ -22,7 +22,7 @@ type Checked<T> = Result<T, ReadError>;
 
 /// Reads all documents of a text. An error never quotes a value, because it may be a secret.
 pub fn read(text: &str, dialect: Dialect) -> Result<Vec<Node>, ReadError> {
-    let parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let parser = Parser::new_from_str(text);
     let mut reader = Reader { parser, dialect, anchors: HashMap::new(), bytes: 0 };
     let mut documents = Vec::new();
     while let Some(item) = reader.item(0)? {
@@ -33,7 +33,7 @@ pub fn read(text: &str, dialect: Dialect) -> Result<Vec<Node>, ReadError> {
 
 /// The lines with a tag that [`Dialect::Lenient`] ignores, such as `!env`.
 pub fn ignored_tags(text: &str) -> Vec<usize> {
-    let mut parser = Parser::new_from_str(text.trim_start_matches('\u{feff}'));
+    let mut parser = Parser::new_from_str(text);
     let mut lines = Vec::new();
     while let Some(Ok((event, span))) = parser.next_event() {
         if event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()) {

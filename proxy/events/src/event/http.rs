@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
+use protocol::text;
 
 use super::structured::is_core;
 use super::{Event, EventError, legacy, wrong};
@@ -10,8 +11,6 @@ use super::{Event, EventError, legacy, wrong};
 pub const STRUCTURED: &str = "application/cloudevents+json";
 pub const BATCH: &str = "application/cloudevents-batch+json";
 const PREFIX: &str = "ce-";
-/// How Windows begins a file in UTF-8.
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// What a request held: one event, or a batch in which each stands for itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,11 +32,9 @@ pub fn read<'a>(
         .map(|(_, value)| String::from_utf8_lossy(value));
     let essence = content_type.as_deref().and_then(|value| value.split(';').next());
     let essence = essence.unwrap_or_default().trim().to_ascii_lowercase();
-    let document =
-        || body.slice(if body.starts_with(BYTE_ORDER_MARK) { BYTE_ORDER_MARK.len() } else { 0 }..);
     match &*essence {
-        STRUCTURED => Event::from_json(&document()).map(Received::One),
-        BATCH => Event::from_json_batch(&document()).map(Received::Batch),
+        STRUCTURED => Event::from_json(&text::decode_body(&body)?).map(Received::One),
+        BATCH => Event::from_json_batch(&text::decode_body(&body)?).map(Received::Batch),
         other if other.starts_with("application/cloudevents") => {
             Err(EventError::ContentType(other.into()))
         }

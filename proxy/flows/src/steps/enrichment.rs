@@ -58,7 +58,7 @@ impl Enrichment {
                 let text = std::str::from_utf8(&bytes).map_err(|_| {
                     Failure::new("the fetched value is neither JSON nor UTF-8 text")
                 })?;
-                let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+                let text = protocol::text::unmarked(text);
                 match json::check(text) {
                     Ok(_) => store(text.trim_ascii()),
                     Err(_) => store(&quoted(text)),

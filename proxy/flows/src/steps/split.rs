@@ -68,7 +68,7 @@ impl Split {
         // The data is split as text even if it is JSON, because a message of JSON lines may have only one line.
         let whole = event.data.as_deref().filter(|_| self.path.text() == "$.data");
         let found = match whole.map(std::str::from_utf8) {
-            Some(Ok(text)) => Found::Text(text.strip_prefix('\u{feff}').unwrap_or(text)),
+            Some(Ok(text)) => Found::Text(protocol::text::unmarked(text)),
             Some(Err(_)) => return Err(self.wrong_type("UTF-8; convert it with a `parse` step")),
             None => self.path.require(&view)?,
         };

@@ -63,7 +63,7 @@ fn a_mistake_in_a_step_names_flow_step_field_and_line() {
         ),
     ] {
         let text = file(&[&["steps:", "- map: $.data"], lines].concat());
-        for text in [text.clone(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
+        for text in [text.clone(), text.replace('\n', "\r\n")] {
             let error = compile(&text).unwrap_err().to_string();
             let place = format!("flow `f`, step 2, field `steps[1].{field}`, line {line}: ");
             assert!(error.starts_with(&place) && error.contains(reason), "{place}\n{error}");

@@ -14,7 +14,7 @@ struct StartTime {
 }
 
 pub(crate) fn json_of(body: &[u8]) -> Result<Value> {
-    serde_json::from_slice(body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body))
+    serde_json::from_slice(body)
         .map_err(|error| Error::invalid(format!("the request body is not valid JSON: {error}")))
 }
 

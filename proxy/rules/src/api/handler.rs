@@ -186,18 +186,13 @@ pub(super) struct RangeQuery {
 }
 
 pub(super) fn body<T: DeserializeOwned>(request: &Request) -> Result<T> {
-    parse(without_mark(request))
+    parse(&request.body)
 }
 
 /// Like [`body`], but refuses unknown fields. The APIs of other products ignore them.
 pub(super) fn strict_body<T: DeserializeOwned + JsonSchema>(request: &Request) -> Result<T> {
     api::check_fields::<T>(&request.body)?;
     body(request)
-}
-
-/// The body without a byte order mark.
-fn without_mark(request: &Request) -> &[u8] {
-    request.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&request.body)
 }
 
 pub(super) fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
@@ -226,7 +221,7 @@ pub(super) fn named<T: DeserializeOwned + JsonSchema>(
 
 /// The first half of [`named`], for a handler that changes the fields.
 pub(super) fn named_fields(request: &Request, names: &[(&str, &str)]) -> Result<Fields> {
-    let json = if request.body.is_empty() { b"{}" } else { without_mark(request) };
+    let json = if request.body.is_empty() { b"{}" } else { &request.body[..] };
     let quoted = keep_exact(json);
     let given =
         Exact::parse(quoted.as_ref().map_or(json, String::as_bytes)).map_err(invalid_body)?;

@@ -171,7 +171,6 @@ mod tests {
         let entries = r#"{"Entries": [{"EventBusName": "arn:aws:events:r:1:event-bus/b"}, {}]}"#;
         for (permission, path, body, expected) in [
             (save_rule(CONNECTORS), "", targets, of_rule),
-            (save_rule(CONNECTORS), "", &format!("\u{feff}{targets}"), of_rule),
             (save_rule(CONNECTORS), "", "{", "everything"),
             (save_target(CONNECTORS), "", target, "Rule:b/r=Update Bus:b=Sub Destination:d=Pub"),
             (save_bus(), "", r#"{"topic": "t"}"#, "Bus:b=Create|Update Topic:t=Pub Topic:t=Sub"),

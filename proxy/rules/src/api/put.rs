@@ -88,7 +88,7 @@ pub(super) fn accepts_events(route: &mut Route) -> &mut Route {
     route
         .accepts_as::<CloudEvent>("application/cloudevents+json")
         .accepts_as::<Vec<CloudEvent>>("application/cloudevents-batch+json")
-        .accepts::<Value>()
+        .accepts_as::<Value>("application/json")
 }
 
 /// Parses the events in a request. Each malformed event of a batch yields its own error.

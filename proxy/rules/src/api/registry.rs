@@ -50,10 +50,12 @@ pub(super) fn routes(rows: &mut Rows) {
     for path in paths.into_iter().chain(ROOT_PATHS) {
         for method in [Method::GET, Method::PUT, Method::DELETE] {
             rows.add_with_caller(method, path, summary, permission(), serve)
+                .accepts::<Value>()
                 .undocumented()
                 .amend_refusals(add_error_code);
         }
         rows.add_with_caller(Method::POST, path, summary, permission(), serve)
+            .accepts::<Value>()
             .undocumented()
             .amend_refusals(add_error_code)
             .effect_by(|request| match &segments(request)[..] {

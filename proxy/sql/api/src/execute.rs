@@ -141,7 +141,13 @@ fn run(
         Options { now_ms: clock::now_ms(), has_pushdown: request.pushdown != Some(false) };
     let mut output = LineOutput::new(lines, request.limit.unwrap_or(u64::MAX));
     let meter = &source.requests.meter;
-    let result = sql::run(&request.sql, options, source.clone(), meter, &mut output);
+    let result = sql::run(
+        protocol::text::unmarked(&request.sql),
+        options,
+        source.clone(),
+        meter,
+        &mut output,
+    );
     drop(running);
     let last = result.and_then(|()| output.flush()).map(|()| {
         let totals = meter.totals();

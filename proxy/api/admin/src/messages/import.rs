@@ -133,7 +133,7 @@ impl Collector {
 
 fn drafts(text: &[u8], keeps_ids: bool, serializers: &Serializers) -> Result<Vec<Draft>> {
     let mut messages = Collector::default();
-    let read = messages.read(text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text));
+    let read = messages.read(text);
     let numbered = |index: usize, reason: String| {
         Error::invalid(format!("message {}: {reason}", index + 1)).with("number", index + 1)
     };
@@ -239,7 +239,7 @@ mod tests {
     fn arrays_and_lines_are_read_as_people_save_them() {
         for text in [
             "[{\"body\": \"a\"}, {\"bodyBase64\": \"/w==\"}]",
-            "\u{feff}{\"body\": \"a\", \"tag\": null}\r\n\r\n{\"bodyBase64\": \"/w==\", \"storedAt\": \"x\"}\r\n",
+            "{\"body\": \"a\", \"tag\": null}\r\n\r\n{\"bodyBase64\": \"/w==\", \"storedAt\": \"x\"}\r\n",
         ] {
             let bodies = drafts(text.as_bytes(), false, &Serializers::default())
                 .unwrap()

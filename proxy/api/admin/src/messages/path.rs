@@ -15,7 +15,7 @@ pub(crate) fn read_path(text: &str) -> Result<(Path, &str), String> {
 
 /// Parses a body, which may begin with a byte-order mark.
 pub(crate) fn document(body: &[u8]) -> Option<Json<'_>> {
-    json::parse(body.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(body)).ok()
+    json::parse(protocol::text::unmarked(str::from_utf8(body).ok()?).as_bytes()).ok()
 }
 
 #[cfg(test)]

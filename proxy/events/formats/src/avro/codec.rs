@@ -41,7 +41,7 @@ impl Conflict {
 impl AvroCodec {
     pub(crate) fn new(text: &str, imports: &BTreeMap<String, String>) -> Result<Self, Invalid> {
         let schema = Schema::parse(text, imports).map_err(|why| Invalid::new("schema", why))?;
-        let text = json::compact(text.trim_start_matches('\u{feff}'));
+        let text = json::compact(protocol::text::unmarked(text));
         Ok(Self { text, schema, conflict: None })
     }
 

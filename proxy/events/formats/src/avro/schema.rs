@@ -212,7 +212,7 @@ impl Properties {
 impl Parser {
     /// The JSON parser limits the depth of the recursion.
     fn document(&mut self, text: &str) -> Result<usize, String> {
-        let json = serde_json::from_str(text.trim_start_matches('\u{feff}'));
+        let json = serde_json::from_str(protocol::text::unmarked(text));
         self.parse(&json.map_err(|error| format!("is not valid JSON: {error}"))?, "")
     }
 

@@ -114,7 +114,7 @@ fn parse(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
 
 /// The result also has the parts that the compiler must not get.
 pub(super) fn parse_whole(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
-    let file = File::from_source(name, text.trim_start_matches('\u{feff}')).map_err(describe);
+    let file = File::from_source(name, protocol::text::unmarked(text)).map_err(describe);
     if file.as_ref().is_err_and(|why| why.contains("'package'") && why.ends_with("found 'edition'"))
     {
         check_syntax(name, Some("editions"))?;

@@ -178,8 +178,7 @@ fn given_sample(body: &[u8]) -> Result<Option<Vec<(Event, i64)>>> {
     if body.is_empty() {
         return Ok(None);
     }
-    let json = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    let Sample { sample } = serde_json::from_slice(json)
+    let Sample { sample } = serde_json::from_slice(body)
         .map_err(|error| Error::invalid(format!("`sample` is invalid: {error}")))?;
     let Some(sample) = sample else { return Ok(None) };
     if sample.len() > EVENTS_MAX {

@@ -52,8 +52,7 @@ struct DraftConnections {
 fn parse(body: &[u8]) -> Result<Node> {
     let text =
         std::str::from_utf8(body).map_err(|_| Error::invalid("the request body is not UTF-8"))?;
-    Node::from_json(text.trim_start_matches('\u{feff}'))
-        .map_err(|it| invalid(flow::DefinitionError::from(it)))
+    Node::from_json(text).map_err(|it| invalid(flow::DefinitionError::from(it)))
 }
 
 /// The definition in the body.
@@ -83,7 +82,7 @@ pub(super) fn connections(request: &Request) -> Result<Vec<Connection>> {
     if request.body.is_empty() {
         return Ok(Vec::new());
     }
-    let json = request.body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&request.body);
+    let json = &request.body;
     let body: serde_json::Value = serde_json::from_slice(json).unwrap_or_default();
     events::unknown::check::<Vec<Connection>>(&body["connections"])
         .map_err(|unknown| unknown.within("connections"))?;
