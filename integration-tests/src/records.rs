@@ -4,9 +4,9 @@ use anyhow::{Context as _, Result};
 use protocol::header::send::Send;
 use protocol::header::topic::CreateTopic;
 use protocol::message::BatchEntry;
+use protocol::properties;
 use protocol::record::sys_flag::{COMPRESSED, COMPRESSION_LZ4, COMPRESSION_ZLIB, COMPRESSION_ZSTD};
 use protocol::request::RequestCode;
-use protocol::{hex, properties};
 
 use crate::ask;
 use crate::wire::{Wire, success};
@@ -44,7 +44,7 @@ pub const RECORDS: [(&str, i32, &str); 8] = [
 pub fn store_bodies(wire: &mut Wire, topic: &str) -> Result<()> {
     create(wire, topic, "+cleanup.policy=COMPACTION")?;
     for (key, sys_flag, body) in RECORDS {
-        let body = hex::read(body).context("a body in hex")?;
+        let body = const_hex::decode(body).context("a body in hex")?;
         let text = String::from_utf8(properties::encode([("KEYS", key)]))?;
         let header = Send { sys_flag, properties: Some(&text), ..Send::plain("tests", topic, 0) };
         let request = ask::send(RequestCode::SendMessageV2, &header, body);

@@ -2,8 +2,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::hex;
-
 const V4_BYTES: usize = 16;
 const V6_BYTES: usize = 28;
 const MS_PER_DAY: i64 = 86_400_000;
@@ -24,7 +22,7 @@ pub fn encode_offset_id(store_host: SocketAddr, physical_offset: i64) -> String 
     let ip = put_ip(&mut bytes, store_host.ip());
     bytes[ip..ip + 4].copy_from_slice(&u32::from(store_host.port()).to_be_bytes());
     bytes[ip + 4..ip + 12].copy_from_slice(&physical_offset.to_be_bytes());
-    hex::upper(&bytes[..ip + 12])
+    const_hex::encode_upper(&bytes[..ip + 12])
 }
 
 /// The broker address and the log position an offset id stands for.
@@ -62,7 +60,7 @@ impl UniqueId {
         bytes[ip + 2..ip + 6].copy_from_slice(&self.loader.to_be_bytes());
         bytes[ip + 6..ip + 10].copy_from_slice(&self.ms_since_month_start.to_be_bytes());
         bytes[ip + 10..ip + 12].copy_from_slice(&self.counter.to_be_bytes());
-        hex::upper(&bytes[..ip + 12])
+        const_hex::encode_upper(&bytes[..ip + 12])
     }
 
     pub fn decode(id: &str) -> Result<Self, IdError> {
@@ -164,10 +162,10 @@ fn unhex(id: &str) -> Result<([u8; V6_BYTES], usize), IdError> {
     if id.len() != V4_BYTES * 2 && id.len() != V6_BYTES * 2 {
         return Err(IdError::Length(id.len()));
     }
-    let read = hex::read(id).ok_or(IdError::Digit)?;
     let mut bytes = [0; V6_BYTES];
-    bytes[..read.len()].copy_from_slice(&read);
-    Ok((bytes, read.len()))
+    let length = id.len() / 2;
+    const_hex::decode_to_slice(id, &mut bytes[..length]).map_err(|_| IdError::Digit)?;
+    Ok((bytes, length))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
 use crate::name::{GROUP_BYTES_MAX, TOPIC_BYTES_MAX};
-use crate::{attributes, flows, hex, properties};
+use crate::{attributes, flows, properties};
 
 /// The compacted topic with the state of groups. The master that has it is the coordinator.
 pub const COORDINATOR_TOPIC: &str = "KAFKA_COORDINATOR";
@@ -153,7 +153,7 @@ fn stored(name: &str, bytes_max: usize) -> String {
         return clean;
     }
     clean.truncate(bytes_max - 17);
-    format!("{clean}_{}", hex::lower(&Sha256::digest(name)[..8]))
+    format!("{clean}_{}", const_hex::encode(&Sha256::digest(name)[..8]))
 }
 
 /// The Kafka name of a stored topic or group, unless that name was shortened.

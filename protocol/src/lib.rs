@@ -40,4 +40,4 @@ pub mod varint;
 pub mod whole_batch;
 pub mod wildcard;
 
-pub use ferromq_protocol::{compression, grpc, hex, mac, name, properties};
+pub use ferromq_protocol::{compression, grpc, mac, name, properties};

@@ -127,8 +127,7 @@ mod tests {
             hash.update(format!("{path}\n").as_bytes());
             hash.update(&fs::read(root.join(path)).unwrap());
         }
-        let hash: String =
-            hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        let hash = const_hex::encode(hash.finish());
         let built = fs::read_to_string(root.join("dist/sources.sha256")).unwrap();
         assert_eq!(built.trim(), hash, "run `npm ci && npm run build` in proxy/console");
     }

@@ -39,9 +39,8 @@ fn golden() -> BTreeMap<String, BTreeMap<String, Golden>> {
         let text = std::fs::read_to_string(&path).unwrap();
         let (comments, lines): (Vec<_>, Vec<_>) =
             text.lines().partition(|line| line.starts_with('#'));
-        let digits: Vec<_> = lines.iter().flat_map(|line| line.split_whitespace()).collect();
-        let bytes: Vec<_> =
-            digits.iter().map(|digits| u8::from_str_radix(digits, 16).unwrap()).collect();
+        let digits: String = lines.iter().flat_map(|line| line.split_whitespace()).collect();
+        let bytes = const_hex::decode(digits).unwrap();
         let whole = comments.iter().find_map(|line| line.split_once("of a segment of "));
         let file_bytes = whole
             .map_or(bytes.len() as u64, |(_, size)| size.trim_end_matches('.').parse().unwrap());

@@ -99,7 +99,7 @@ pub(super) fn now(broker: &Broker) -> Now {
 /// Appends the changed transactions. After an error, the next call tries again.
 pub(super) fn save_transactions(broker: &Broker, table: &mut Table) -> Result<(), Refusal> {
     while let Some(id) = table.transactions.unsaved.first() {
-        let key = format!("transaction/{}", protocol::hex::lower(id.as_bytes()));
+        let key = format!("transaction/{}", const_hex::encode(id.as_bytes()));
         let value = table.transactions.get(id).map(encode).unwrap_or_default();
         table.transactions_end = append_values(broker, vec![(key, value)])?;
         table.transactions.unsaved.pop_first();

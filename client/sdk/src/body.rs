@@ -8,7 +8,6 @@ use flate2::write::GzEncoder;
 use md5::{Digest as _, Md5};
 use protocol::compression::{DecompressError, decompress};
 use protocol::grpc::{self, DigestType, Encoding};
-use protocol::hex;
 use sha1::Sha1;
 
 /// Why a received body cannot be used.
@@ -25,8 +24,8 @@ pub(crate) fn verify(body: &[u8], digest: Option<&grpc::Digest>) -> Result<(), B
     let Some(digest) = digest else { return Ok(()) };
     let (name, found) = match digest.r#type() {
         DigestType::Crc32 => ("CRC32", format!("{:08X}", crc32fast::hash(body))),
-        DigestType::Md5 => ("MD5", hex::upper(&Md5::digest(body))),
-        DigestType::Sha1 => ("SHA1", hex::upper(&Sha1::digest(body))),
+        DigestType::Md5 => ("MD5", const_hex::encode_upper(Md5::digest(body))),
+        DigestType::Sha1 => ("SHA1", const_hex::encode_upper(Sha1::digest(body))),
         DigestType::Unspecified => return Ok(()),
     };
 

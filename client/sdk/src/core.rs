@@ -13,7 +13,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::grpc::{self, Code, RECEIVE_ID_HEADER};
-use protocol::hex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
@@ -135,7 +134,8 @@ impl Core {
         let random = rand::random::<[u8; 6]>();
         let number = CLIENTS.fetch_add(1, Ordering::Relaxed);
         let hostname = hostname();
-        let client_id = format!("{hostname}@{process}@{number}@{}", hex::upper(&random));
+        let client_id =
+            format!("{hostname}@{process}@{number}@{}", const_hex::encode_upper(random));
 
         let group = match &role {
             Role::Producer { .. } => None,

@@ -2,8 +2,6 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use protocol::hex;
-
 /// 2021-01-01T00:00:00Z, from which the seconds of an id count.
 const EPOCH_SECONDS: i64 = 1_609_459_200;
 const VERSION: u8 = 1;
@@ -33,7 +31,7 @@ impl Ids {
         bytes[9..13].copy_from_slice(&seconds.to_be_bytes());
         let sequence = self.sequence.fetch_add(1, Ordering::Relaxed);
         bytes[13..].copy_from_slice(&sequence.to_be_bytes());
-        hex::upper(&bytes)
+        const_hex::encode_upper(bytes)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::setup::Site;
 fn each_recorded_request_is_answered_as_the_first_of_a_connection() {
     let site = Site::standalone(&[]);
     for line in include_str!("requests.hex").lines().filter(|it| !it.starts_with('#')) {
-        let request = protocol::hex::read(line).unwrap();
+        let request = const_hex::decode(line).unwrap();
         let mut client = site.client();
         client.write_frame(&request).unwrap();
         assert_eq!(client.read_frame().expect(line)[..4], request[4..8], "{line}");

@@ -68,7 +68,7 @@ fn every_version_of_kafka_3_9_is_served_or_is_an_exception_in_the_manual() {
 /// Sends a body, and compares the body of the response. Both are hexadecimal, because `kafka-protocol` lacks them.
 #[track_caller]
 pub(crate) fn check(client: &mut Client, key: ApiKey, version: u8, request: &str, response: &str) {
-    let bytes = |hex: &str| protocol::hex::read(&hex.replace(' ', "")).unwrap();
+    let bytes = |hex: &str| const_hex::decode(hex.replace(' ', "")).unwrap();
     let header = [0, key as u8, 0, version, 0, 0, 0, 7, 0, 0];
     client.write_frame(&[&header[..], &bytes(request)].concat()).unwrap();
     assert_eq!(client.read_frame().unwrap()[4..], bytes(response));
@@ -116,8 +116,8 @@ fn the_versions_that_kafka_4_has_removed_are_served() {
         );
     }
 
-    let key = format!("00000001 000e {}", protocol::hex::lower(b"cleanup.policy"));
-    let value = format!("0006 {}", protocol::hex::lower(b"delete"));
+    let key = format!("00000001 000e {}", const_hex::encode(b"cleanup.policy"));
+    let value = format!("0006 {}", const_hex::encode(b"delete"));
     let described = format!("00000000 00000001 0000 ffff 02 000174 {key} {value} 00 01 00");
     check(client, DescribeConfigs, 0, &format!("00000001 02 000174 {key}"), &described);
 

@@ -3,7 +3,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use protocol::frame::Command;
-use protocol::hex;
 use protocol::language::version;
 use ring::hmac;
 use subtle::ConstantTimeEq as _;
@@ -151,7 +150,7 @@ pub fn of_grpc<'a>(
     if (now_ms - signed_ms).abs() > WINDOW_MS {
         return Err(Wrong::Old);
     }
-    let code = hex::read(code).ok_or(Wrong::Malformed("it is not hexadecimal"))?;
+    let code = code_of(code).ok_or(Wrong::Malformed("it is not hexadecimal"))?;
     let content = Content::Text(date_time.as_bytes().to_vec());
     Ok(Claim { user, content, code, algorithm, scope: "" })
 }
@@ -173,7 +172,7 @@ pub fn of_amazon<'a>(
 ) -> Result<Claim<'a>, Wrong> {
     let rest = request.authorization.strip_prefix(AMAZON).ok_or(Wrong::Missing)?;
     let credential = part(rest, "Credential").ok_or(NO_CREDENTIAL)?;
-    let code = part(rest, "Signature").and_then(hex::read).ok_or(NO_SIGNATURE)?;
+    let code = part(rest, "Signature").and_then(code_of).ok_or(NO_SIGNATURE)?;
     let names = part(rest, "SignedHeaders").ok_or(Wrong::Malformed("SignedHeaders is missing"))?;
     let (user, scope) = credential.split_once('/').ok_or(NO_CREDENTIAL)?;
     let signed_ms =
@@ -218,7 +217,7 @@ fn part<'a>(text: &'a str, name: &str) -> Option<&'a str> {
 
 fn hash(bytes: &[u8]) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
-    hex::lower(digest.as_ref())
+    const_hex::encode(digest.as_ref())
 }
 
 impl Claim<'_> {
@@ -252,6 +251,11 @@ fn milliseconds(text: &str) -> Option<i64> {
 pub fn date_time(now_ms: i64) -> String {
     let time = jiff::Timestamp::from_millisecond(now_ms).unwrap_or_default();
     time.strftime("%Y%m%dT%H%M%SZ").to_string()
+}
+
+/// The decoder alone would also accept the prefix `0x`.
+fn code_of(digits: &str) -> Option<Vec<u8>> {
+    const_hex::decode(digits).ok().filter(|code| 2 * code.len() == digits.len())
 }
 
 #[cfg(test)]
@@ -298,7 +302,7 @@ mod tests {
         let secret = Secret::new("secret");
         let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, b"secret");
         let code = hmac::sign(&key, b"20000229T000000Z");
-        let code = hex::upper(code.as_ref());
+        let code = const_hex::encode_upper(code.as_ref());
         let text = format!(
             "MQv2-HMAC-SHA1 Credential=ann/x, SignedHeaders=x-mq-date-time, Signature={code}"
         );
@@ -323,7 +327,7 @@ mod tests {
         let claim = Claim {
             user: "AKIDEXAMPLE",
             content: Content::Text(b"AWS4-HMAC-SHA256\n20150830T123600Z\n20150830/us-east-1/iam/aws4_request\nf536975d06c0309214f805bb90ccff089219ecd68b2577efef23edd43b7e1a59".to_vec()),
-            code: hex::read("5d672d79c15b13162d9279b0855cfba6789a8edb4c82c400e06b5924a6f2b5d7").unwrap(),
+            code: const_hex::decode("5d672d79c15b13162d9279b0855cfba6789a8edb4c82c400e06b5924a6f2b5d7").unwrap(),
             algorithm: Algorithm::Sha256,
             scope: "20150830/us-east-1/iam/aws4_request",
         };

@@ -99,5 +99,5 @@ fn derive(cluster: &Secret, content: &str) -> (String, Secret) {
     let key = hmac::Key::new(hmac::HMAC_SHA384, cluster.reveal().as_bytes());
     let code = hmac::sign(&key, content.as_bytes());
     let code = code.as_ref();
-    (URL_SAFE_NO_PAD.encode(&code[..12]), Secret::new(protocol::hex::lower(&code[24..])))
+    (URL_SAFE_NO_PAD.encode(&code[..12]), Secret::new(const_hex::encode(&code[24..])))
 }

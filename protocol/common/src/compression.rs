@@ -48,7 +48,6 @@ fn decoder(body: &[u8]) -> io::Result<Box<dyn Read + '_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hex;
 
     /// What the compressors of RocketMQ 5.5.0 make of `order ` a thousand times: LZ4, Zstandard, zlib.
     const RECORDED: [&str; 3] = [
@@ -60,7 +59,7 @@ mod tests {
     #[test]
     fn what_the_java_client_compresses_is_read_and_half_of_it_is_refused() {
         for recorded in RECORDED {
-            let body = hex::read(recorded).unwrap();
+            let body = const_hex::decode(recorded).unwrap();
             assert_eq!(decompress(&body), Ok(b"order ".repeat(1000)), "{recorded}");
             assert!(decompress(&body[..body.len() / 2]).is_err(), "{recorded}");
         }

@@ -2,7 +2,6 @@
 
 pub mod compression;
 pub mod grpc;
-pub mod hex;
 pub mod mac;
 pub mod name;
 pub mod properties;

@@ -4,8 +4,6 @@ use std::fmt;
 
 use sha1::{Digest as _, Sha1};
 
-use crate::hex;
-
 /// A message authentication code (HMAC-SHA1, RFC 2104) of what was added to it. RocketMQ's clients sign every request
 /// with one, and `ring` takes several times as long for it as a processor with instructions for SHA-1.
 #[derive(Clone)]
@@ -44,7 +42,7 @@ impl Mac {
     /// The value of the `authorization` header for a gRPC request with this `x-mq-date-time`.
     pub fn authorization(mut self, access_key: &str, date_time: &str) -> String {
         self.add(date_time.as_bytes());
-        let code = hex::upper(&self.code());
+        let code = const_hex::encode_upper(self.code());
         format!(
             "MQv2-HMAC-SHA1 Credential={access_key}, SignedHeaders=x-mq-date-time, Signature={code}"
         )

@@ -8,7 +8,6 @@ use sha2::{Digest as _, Sha256};
 use super::{CONFIG_TOPIC, TopicRecord, partition_of, records};
 use crate::attributes::{KAFKA_ID, KAFKA_NAME, KEY_PARTITIONER, is_compacted};
 use crate::body::known_groups::KnownGroups;
-use crate::hex;
 use crate::record::Record;
 use crate::reply::ReplyCode;
 
@@ -40,7 +39,7 @@ pub fn has_kafka_placement(
 
 /// The id for a topic that existed before a Kafka client used it. `previous` is the id of a deleted namesake, or empty.
 pub fn derived_id(topic: &str, previous: &str) -> String {
-    hex::lower(&Sha256::digest(format!("{topic}/{previous}"))[..16])
+    const_hex::encode(&Sha256::digest(format!("{topic}/{previous}"))[..16])
 }
 
 /// The partition for the key that a Kafka consumer gets from a message. `None` if the record has no key.

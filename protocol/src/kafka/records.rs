@@ -16,7 +16,6 @@ pub use self::headers::{Header, is_shared, merge as merge_headers};
 use super::field::{put_field, take_field};
 use super::{BINARY_KEY_PREFIX, EMPTY_BODY, HEADERS_PROPERTY, NULL_MARK, PROPERTY};
 use crate::compression::{DecompressError, decompress};
-use crate::hex;
 use crate::properties::{self, NAME_END, VALUE_END, name};
 use crate::record::{Record as Stored, sys_flag};
 
@@ -168,7 +167,7 @@ pub fn key_bytes(text: &[u8]) -> Cow<'_, [u8]> {
 
 /// The text that stands for a key which is too long.
 pub fn hashed_key(key: &[u8]) -> String {
-    format!("{HASHED_KEY_PREFIX}{}", hex::lower(&Sha256::digest(key)))
+    format!("{HASHED_KEY_PREFIX}{}", const_hex::encode(Sha256::digest(key)))
 }
 
 /// The value of `KEYS` for a key. Different keys get different values.

@@ -44,19 +44,8 @@ impl fmt::Display for Context {
 
 /// Decodes exactly `2 * N` lower-case hexadecimal digits.
 fn hex<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
-    let digit = |byte: u8| match byte {
-        b'0'..=b'9' => Some(byte - b'0'),
-        b'a'..=b'f' => Some(byte - b'a' + 10),
-        _ => None,
-    };
-    if text.len() != 2 * N {
-        return None;
-    }
-    let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
-    }
-    Some(bytes)
+    let is_canonical = text.len() == 2 * N && !text.iter().any(u8::is_ascii_uppercase);
+    const_hex::decode_to_array(text).ok().filter(|_| is_canonical)
 }
 
 /// The operation that a span describes.

@@ -40,6 +40,6 @@ pub(crate) fn frames(folder: &Path) -> Vec<Golden> {
 fn frame(folder: &Path, name: String) -> Golden {
     let text = fs::read_to_string(folder.join(format!("{name}.hex"))).unwrap();
     let digits = text.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
-    let bytes = digits.map(|digits| u8::from_str_radix(digits, 16).unwrap()).collect();
+    let bytes = const_hex::decode(String::from_iter(digits)).unwrap();
     Golden { name, bytes }
 }

@@ -224,7 +224,7 @@ pub fn precision_warning(kind: &str, schema: &Exact) -> Option<String> {
 
 fn hash(text: &str) -> String {
     let hash = digest(&SHA256, text.as_bytes());
-    protocol::hex::lower(&hash.as_ref()[..16])
+    const_hex::encode(&hash.as_ref()[..16])
 }
 
 fn write_sorted(value: &Value, out: &mut String) {

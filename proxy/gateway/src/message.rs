@@ -9,7 +9,6 @@ use md5::{Digest as _, Md5};
 use protocol::grpc::{
     DeadLetterQueue, Digest, DigestType, Encoding, Message, MessageType, Resource, SystemProperties,
 };
-use protocol::hex;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
@@ -263,7 +262,7 @@ fn encoding(flags: i32) -> Encoding {
 
 /// The checksum that every client supports: MD5 in upper-case hexadecimal digits.
 pub(crate) fn digest(body: &[u8]) -> Digest {
-    Digest { r#type: DigestType::Md5.into(), checksum: hex::upper(&Md5::digest(body)) }
+    Digest { r#type: DigestType::Md5.into(), checksum: const_hex::encode_upper(Md5::digest(body)) }
 }
 
 #[cfg(test)]

@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn an_export_of_the_go_client_keeps_its_labels_and_buckets() {
-        let bytes = protocol::hex::read(RECORDED).unwrap();
+        let bytes = const_hex::decode(RECORDED).unwrap();
         let metric =
             to_otlp(Export::decode(&bytes[..]).unwrap())[0].scope_metrics[0].metrics[0].clone();
         assert_eq!(metric.name, "rocketmq_send_cost_time");

@@ -12,7 +12,7 @@ use protocol::header::topic::CreateTopic;
 use protocol::json::{self, Dialect};
 use protocol::message::BatchEntry;
 use protocol::record::Record;
-use protocol::{hex, light, properties};
+use protocol::{light, properties};
 
 use crate::common::*;
 
@@ -272,7 +272,12 @@ pub(crate) async fn a_client_gets_only_the_compression_that_it_reads(stage: Stag
     stage.topic("t", "NORMAL", 1).await;
     let zlib = "785eedc4211100000804b02a8403fd77f41784c06e62d99eadd8b66ddbb66ddbb6edc7078a23bad9";
     let zstd = "28b52ffd0058740000306f726465722001006797be1401010000";
-    let stored = [gzip(), hex::read(zlib).unwrap(), hex::read(zstd).unwrap(), b"damaged".to_vec()];
+    let stored = [
+        gzip(),
+        const_hex::decode(zlib).unwrap(),
+        const_hex::decode(zstd).unwrap(),
+        b"damaged".to_vec(),
+    ];
     let clients = [
         ("RUST", "5.2.0", [true, true, true, true]),
         ("RUST", "5.0.0", [false; 4]),
@@ -314,7 +319,7 @@ pub(crate) async fn a_client_gets_only_the_compression_that_it_reads(stage: Stag
 
 /// `order ` a thousand times.
 fn gzip() -> Vec<u8> {
-    hex::read("1f8b0800000000000203edc4211100000804b02a8403fd77f41784c06e62d99eadd8b66ddbb66ddbb6edc70773b3911970170000").unwrap()
+    const_hex::decode("1f8b0800000000000203edc4211100000804b02a8403fd77f41784c06e62d99eadd8b66ddbb66ddbb6edc70773b3911970170000").unwrap()
 }
 
 async fn create(stage: &Stage, topic: &str, attributes: &str, queues: i32) {

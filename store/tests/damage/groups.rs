@@ -80,7 +80,7 @@ fn a_group_has_its_documented_bytes() {
         "8000000079f7bbdd", // the end of the group
         "00000001320175000441016202",
     );
-    assert_eq!(protocol::hex::lower(&log), expected);
+    assert_eq!(const_hex::encode(log), expected);
 }
 
 /// The releases 42c0bcc and 4282886 wrote these stores, and crashed after a checkpoint and three more messages. Each
@@ -94,7 +94,7 @@ fn stores_of_formats_1_and_2_open_and_accept_groups() {
                 panic!("{line}")
             };
             let path = dir.path().join(path);
-            let mut bytes = protocol::hex::read(hex).unwrap();
+            let mut bytes = const_hex::decode(hex).unwrap();
             bytes.resize(size.parse().unwrap(), 0);
             std::fs::create_dir_all(path.parent().unwrap()).unwrap();
             std::fs::write(path, bytes).unwrap();

@@ -12,8 +12,8 @@ use opentelemetry::trace::{
     SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId, TraceState,
 };
 use opentelemetry::{Context, global};
+use protocol::grpc;
 use protocol::properties::is_reserved;
-use protocol::{grpc, hex};
 use tracing::debug;
 
 use crate::delivery::Delivery;
@@ -97,7 +97,7 @@ fn parse(traceparent: &str) -> Option<SpanContext> {
     fn bytes<const N: usize>(text: Option<&str>) -> Option<[u8; N]> {
         let text =
             text.filter(|digits| digits.len() == 2 * N && !digits.contains(char::is_uppercase))?;
-        hex::read(text)?.try_into().ok()
+        const_hex::decode_to_array(text).ok()
     }
 
     let mut parts = traceparent.split('-');

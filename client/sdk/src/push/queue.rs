@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use protocol::{grpc, hex};
+use protocol::grpc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -153,5 +153,5 @@ impl Reader {
 }
 
 fn new_attempt_id() -> String {
-    hex::upper(&rand::random::<[u8; 16]>())
+    const_hex::encode_upper(rand::random::<[u8; 16]>())
 }

@@ -16,7 +16,6 @@ mod schemas;
 #[path = "../../../../fuzz/targets/mod.rs"]
 mod targets;
 
-use std::fmt::Write;
 use std::panic::resume_unwind;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -158,16 +157,12 @@ fn run(name: &str, target: Target, seed: u64, rounds: usize) {
 }
 
 fn show(input: &[u8]) -> String {
-    let mut text = format!("the input is {}\nor, as hex, ", input.escape_ascii());
-    input.iter().for_each(|byte| write!(text, "{byte:02x}").unwrap());
-    text
+    format!("the input is {}\nor, as hex, {}", input.escape_ascii(), const_hex::encode(input))
 }
 
 /// Reads pairs of hexadecimal digits, and ignores white space.
 fn hex(text: &str) -> Vec<u8> {
-    let digits: String = text.split_whitespace().collect();
-    let byte = |at: usize| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
-    (0..digits.len()).step_by(2).map(byte).collect()
+    const_hex::decode(String::from_iter(text.split_whitespace())).unwrap()
 }
 
 /// Concatenates the parts of a seed.

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use crate::contract::{PASSWORD, Security, USER};
-use crate::support::{Daemon, Folder, certificates, free_port, run, unhex};
+use crate::support::{Daemon, Folder, certificates, free_port, run};
 
 pub(super) struct Mosquitto {
     /// A subscriber with a persistent session. It prints each message below `out/`.
@@ -60,7 +60,10 @@ impl Mosquitto {
         let log = self.observer.log();
         let lines = log.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
         let messages = lines.filter_map(|line| line.rsplit_once(' '));
-        messages.filter(|(name, _)| *name == topic).map(|(_, body)| unhex(body)).collect()
+        messages
+            .filter(|(name, _)| *name == topic)
+            .map(|(_, body)| const_hex::decode(body).unwrap())
+            .collect()
     }
 
     pub(super) fn client(&self, program: &str) -> Command {

@@ -13,7 +13,7 @@ use kafka_wire::batch::Record;
 use protocol::header::pull::PullMessage;
 use protocol::kafka::records::key_text;
 use protocol::record::{Record as Stored, sys_flag};
-use protocol::{compression, hex, properties};
+use protocol::{compression, properties};
 use serde_json::Value;
 
 use super::client::{Answer, Client};
@@ -258,7 +258,8 @@ fn sql(server: &Server, topic: &Topic, _count: usize) -> Vec<Seen> {
     );
     let rows = server.shell.ok(&format!("sql - -o jsonl --proxy {}", server.shell.proxy), &query);
 
-    let bytes = |column: &Value| column.as_str().map(|text| Bytes::from(hex::read(text).unwrap()));
+    let bytes =
+        |column: &Value| column.as_str().map(|text| Bytes::from(const_hex::decode(text).unwrap()));
     let header = |header: &Value| {
         (field(&header["name"]).unwrap(), field(&header["value"]).or_else(|| field(header)))
     };

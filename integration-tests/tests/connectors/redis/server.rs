@@ -52,7 +52,7 @@ impl Redis {
               all[i] = entry[2][2]:gsub('.', function(c) return string.format('%02x', c:byte()) end) \
             end return all";
         let lines = run(self.cli().args(["EVAL", SCRIPT, "1", stream]), "");
-        lines.split_whitespace().map(crate::support::unhex).collect()
+        lines.split_whitespace().map(|digits| const_hex::decode(digits).unwrap()).collect()
     }
 
     fn cli(&self) -> Command {

@@ -91,9 +91,3 @@ pub(crate) fn try_wait<O: Observation>(mut check: impl FnMut() -> O) -> Option<O
         pause = (pause * 3 / 2).min(PAUSE_MAX);
     }
 }
-
-/// The bytes that pairs of hexadecimal digits stand for.
-pub(crate) fn unhex(digits: &str) -> Vec<u8> {
-    let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).unwrap();
-    (0..digits.len()).step_by(2).map(byte).collect()
-}

@@ -145,7 +145,7 @@ fn no_marked_secret_is_in_any_answer_log_metric_or_file() {
     for path in found {
         search.saw(&path.display().to_string(), std::fs::read(&path).unwrap());
     }
-    let mut wanted = vec![MARK.to_owned(), protocol::hex::lower(MARK.as_bytes())];
+    let mut wanted = vec![MARK.to_owned(), const_hex::encode(MARK.as_bytes())];
     // In Base64 a text has one of three forms, by where it begins.
     wanted.extend((0..3).map(|at| BASE64_STANDARD.encode(&MARK[at..at + 9])));
     wanted.extend([admin(), members()].map(|user| user.secret.reveal().to_owned()));

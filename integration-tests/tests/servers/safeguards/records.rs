@@ -12,7 +12,7 @@ use protocol::header::query::{QueryMessage, ViewMessage};
 use protocol::header::send::ConsumerSendMsgBack;
 use protocol::language::Language;
 use protocol::record::{Record, sys_flag};
-use protocol::{compression, hex, properties};
+use protocol::{compression, properties};
 
 use crate::safeguards::server::Server;
 
@@ -67,7 +67,10 @@ fn every_way_of_reading_returns_bodies_that_the_client_decodes() {
     records::store_bodies(wire, "t").unwrap();
     let (_, stored) = wire.ask(&PullMessage::everything("own", "t", 0, 0, 32)).unwrap();
     let unchanged: Vec<_> = all(&stored).iter().map(|it| (it.sys_flag, it.body.to_vec())).collect();
-    assert_eq!(unchanged, RECORDS.map(|(_, flags, body)| (flags, hex::read(body).unwrap())));
+    assert_eq!(
+        unchanged,
+        RECORDS.map(|(_, flags, body)| (flags, const_hex::decode(body).unwrap()))
+    );
 
     let long = b"order ".repeat(1000);
     let expected: [&[u8]; 8] = [b"a", b"", &long, &long, &long, &long, b"damaged", b"b"];

@@ -9,7 +9,6 @@ use connector::ColumnKind;
 use serde::{Deserialize, Serialize};
 
 use crate::charset::Charset;
-use crate::hex;
 use crate::session::quote;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -145,7 +144,7 @@ impl Kind {
     /// The text of a value of the kind `Uuid` or `Inet`.
     pub(crate) fn address_text(self, value: &[u8]) -> Option<String> {
         Some(match <[u8; 16]>::try_from(value) {
-            Ok(bytes) if self == Self::Uuid => hex::uuid(&bytes),
+            Ok(bytes) if self == Self::Uuid => uuid(&bytes),
             Ok(bytes) => Ipv6Addr::from(bytes).to_string(),
             Err(_) => Ipv4Addr::from(<[u8; 4]>::try_from(value).ok()?).to_string(),
         })
@@ -199,6 +198,10 @@ fn without_zerofill(mut decimal: &str) -> &str {
         decimal = &decimal[1..];
     }
     decimal
+}
+
+pub(crate) fn uuid(bytes: &[u8; 16]) -> String {
+    [0..4, 4..6, 6..8, 8..10, 10..16].map(|part| const_hex::encode(&bytes[part])).join("-")
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ mod binlog;
 mod charset;
 mod column;
 pub mod fuzz;
-mod hex;
 mod schema;
 mod select;
 mod session;

@@ -3,7 +3,6 @@
 use mysql_async::Value;
 
 use crate::column::{Column, Kind, TableName};
-use crate::hex;
 use crate::schema::Definition;
 use crate::session::{Failure, RawRow, quote};
 use crate::target::value::bind;
@@ -104,8 +103,11 @@ impl Select {
         if after.is_empty() || !self.key_labels().eq(after.iter().map(|(label, _)| label.clone())) {
             return Ok("TRUE".to_owned());
         }
-        let literals =
-            self.key.iter().zip(after).map(|(at, (_, it))| self.literal(*at, &hex::decode(it)?));
+        let literals = self
+            .key
+            .iter()
+            .zip(after)
+            .map(|(at, (_, it))| self.literal(*at, &const_hex::decode(it).ok()?));
         let literals: Option<Vec<String>> = literals.collect();
         let literals =
             literals.ok_or_else(|| Failure::new("the stored key is invalid; reset the flow"))?;
@@ -113,13 +115,13 @@ impl Select {
     }
 
     pub(crate) fn key_of(&self, row: &RawRow) -> Key {
-        let values = row.iter().skip(self.columns.len()).flatten().map(|it| hex::encode(it));
+        let values = row.iter().skip(self.columns.len()).flatten().map(const_hex::encode);
         self.key_labels().zip(values).collect()
     }
 
     /// The key of a row, for the id of its event.
     pub(crate) fn key_text(&self, row: &RawRow) -> String {
-        let values = row.iter().skip(self.columns.len()).flatten().map(|it| hex::encode(it));
+        let values = row.iter().skip(self.columns.len()).flatten().map(const_hex::encode);
         values.collect::<Vec<_>>().join("-")
     }
 
@@ -150,7 +152,7 @@ impl Select {
                     definition.label_number(field.value.text()?).map(|it| it.to_string())
                 }
                 Kind::Text(_) => {
-                    let text = hex::encode(&bytes);
+                    let text = const_hex::encode(bytes);
                     Some(format!("CONVERT(_utf8mb4 X'{text}' USING {charset}) COLLATE {collation}"))
                 }
                 Kind::Uuid | Kind::Inet => Some(format!("'{}'", only(&bytes, "-:.abcdefABCDEF")?)),
@@ -219,11 +221,13 @@ impl Select {
                 Some(format!("'{}'", only(bytes, "-:. ")?))
             }
             Kind::Uuid | Kind::Inet => Some(format!("'{}'", column.kind.address_text(bytes)?)),
-            Kind::Text(_) => {
-                Some(format!("_{} X'{}'", self.definitions[index].charset, hex::encode(bytes)))
-            }
+            Kind::Text(_) => Some(format!(
+                "_{} X'{}'",
+                self.definitions[index].charset,
+                const_hex::encode(bytes)
+            )),
             Kind::Binary | Kind::Json | Kind::Geometry => {
-                Some(format!("X'{}'", hex::encode(bytes)))
+                Some(format!("X'{}'", const_hex::encode(bytes)))
             }
         }
     }
@@ -314,7 +318,7 @@ mod tests {
         let select = Select::new(&table, definitions, &["b".into(), "a`".into()]).unwrap();
         let behind = |label: &str, number: &[u8]| {
             select.behind(&vec![
-                (label.into(), hex::encode(number)),
+                (label.into(), const_hex::encode(number)),
                 ("a` varchar".into(), "27".into()),
             ])
         };

@@ -353,10 +353,7 @@ fn key_value(field: &Field<'_>, kind: Type) -> Option<String> {
             format!("{{{}}}", list(items))
         }
         _ if kind.is_array => text.to_owned(),
-        (_, Scalar::Bytes) => {
-            let digits = field.bytes().ok()?.into_iter().map(|byte| format!("{byte:02x}"));
-            ["\\x".to_owned()].into_iter().chain(digits).collect()
-        }
+        (_, Scalar::Bytes) => format!("\\x{}", const_hex::encode(field.bytes().ok()?)),
         (Value::Bool(truth), Scalar::Bits(_) | Scalar::Number) => u8::from(*truth).to_string(),
         (Value::Number(_), Scalar::Bits(width)) => {
             format!("{:0width$b}", text.parse::<u64>().ok()?)

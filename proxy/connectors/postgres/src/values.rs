@@ -151,12 +151,9 @@ fn is_json_number(text: &[u8]) -> bool {
 }
 
 fn decode_hex(text: &str, out: &mut Vec<u8>) -> Option<()> {
-    out.clear();
-    let digit = |byte: &u8| char::from(*byte).to_digit(16);
-    for pair in text.strip_prefix("\\x")?.as_bytes().chunks(2) {
-        out.push((digit(pair.first()?)? * 16 + digit(pair.get(1)?)?) as u8);
-    }
-    Some(())
+    let digits = text.strip_prefix("\\x")?;
+    out.resize(digits.len() / 2, 0);
+    const_hex::decode_to_slice(digits, out).ok()
 }
 
 /// The digits of `-$1,234.50` are the stored integer, whatever the database's currency is.

@@ -23,7 +23,7 @@ pub(crate) fn prefix(text: &str, bytes: usize) -> &str {
 
 /// The first half of the SHA-256 hash, as 32 hexadecimal digits.
 pub(crate) fn hash(bytes: &[u8]) -> String {
-    protocol::hex::lower(&digest(&SHA256, bytes).as_ref()[..16])
+    const_hex::encode(&digest(&SHA256, bytes).as_ref()[..16])
 }
 
 /// Validates a JSON object and puts it on one line. All values keep their bytes.

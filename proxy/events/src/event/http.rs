@@ -1,8 +1,7 @@
 //! Events in HTTP messages: attributes as `ce-` headers with the data as the body, or JSON in the body.
 
-use std::fmt::Write as _;
-
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use protocol::text;
 
 use super::structured::is_core;
@@ -108,16 +107,8 @@ impl Event {
 
 /// Everything but printable ASCII is percent-encoded, and so are blank, quote and percent.
 fn encode(value: &str) -> String {
-    let mut out = String::with_capacity(value.len());
-    for byte in value.bytes() {
-        match byte {
-            b'!' | b'#'..=b'$' | b'&'..=b'~' => out.push(char::from(byte)),
-            _ => {
-                let _ = write!(out, "%{byte:02X}");
-            }
-        }
-    }
-    out
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+    utf8_percent_encode(value, ESCAPED).to_string()
 }
 
 /// A value may also be quoted, as old senders do.
@@ -133,13 +124,13 @@ fn decode(name: &str, value: &str) -> Result<String, EventError> {
                 rest = after;
                 *escaped
             }
-            (b'%', [high, low, after @ ..])
-                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
-            {
-                rest = after;
-                let digit = |digit: u8| char::from(digit).to_digit(16).unwrap_or_default() as u8;
-                digit(*high) * 16 + digit(*low)
-            }
+            (b'%', [high, low, after @ ..]) => match const_hex::decode_to_array([*high, *low]) {
+                Ok([byte]) => {
+                    rest = after;
+                    byte
+                }
+                Err(_) => b'%',
+            },
             _ => *first,
         });
     }

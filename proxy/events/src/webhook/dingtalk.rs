@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::outcome::{Answer, Rejection, Verified};
 use super::request::Request;
-use super::signature::{base64, check_time, decrypt, hash, hex, hmac, matches, require};
+use super::signature::{base64, check_time, decrypt, hash, hmac, matches, require};
 use super::source::Verify;
 
 /// DingTalk pads to twice the block size of AES.
@@ -66,7 +66,7 @@ pub(super) fn verify(
     let reply = event["Random"].as_str().filter(|_| is_handshake).unwrap_or("success");
     let sealed = seal(&key, random, &Message { content: reply.into(), owner });
     let sealed = sealed.ok_or(Rejection::Mismatch)?;
-    let signature = hex(&sign([token, timestamp, nonce, &sealed]));
+    let signature = const_hex::encode(sign([token, timestamp, nonce, &sealed]));
     let answer = json!({"msg_signature": signature, "timeStamp": timestamp, "nonce": nonce,
         "encrypt": sealed})
     .to_string();

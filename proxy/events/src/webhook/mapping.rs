@@ -4,7 +4,7 @@ use json::{Json, Value};
 
 use super::form::{Form, PAYLOAD};
 use super::request::Request;
-use super::signature::{hex, sha256};
+use super::signature::sha256;
 use super::source::{Scheme, Source};
 use super::template::{self, Part};
 use crate::event::Event;
@@ -118,7 +118,7 @@ fn defaults(scheme: Scheme) -> (&'static [&'static str], &'static [&'static str]
 fn usable_id(id: &str) -> String {
     let is_separator = |it: char| it.is_whitespace() || it.is_control();
     match id.len() > VALUE_BYTES_MAX || id.contains(is_separator) {
-        true => hex(&sha256(&[id.as_bytes()])[..16]),
+        true => const_hex::encode(&sha256(&[id.as_bytes()])[..16]),
         false => id.to_owned(),
     }
 }
@@ -128,7 +128,7 @@ fn content_id(scheme: Scheme, kind: &str, request: &Request) -> String {
     // DingTalk's query has a new signature and nonce in each attempt.
     let query = (scheme != Scheme::Dingtalk).then_some(&request.query);
     let head = serde_json::json!([kind, request.method, query]).to_string();
-    hex(&sha256(&[head.as_bytes(), &request.body])[..16])
+    const_hex::encode(&sha256(&[head.as_bytes(), &request.body])[..16])
 }
 
 /// The values to which a template can refer.

@@ -31,7 +31,8 @@ pub(super) fn sha256(parts: &[&[u8]]) -> Vec<u8> {
 
 /// Whether a signature, in hexadecimal or Base64, equals the expected bytes. The comparison takes constant time.
 pub(super) fn matches(given: &str, expected: &[u8]) -> bool {
-    let is_hex = given.to_ascii_lowercase().as_bytes().ct_eq(hex(expected).as_bytes());
+    let is_hex =
+        given.to_ascii_lowercase().as_bytes().ct_eq(const_hex::encode(expected).as_bytes());
     is_hex.into() || base64(given).is_some_and(|given| given.ct_eq(expected).into())
 }
 
@@ -42,11 +43,6 @@ pub(super) fn is_same_secret(given: &str, secret: &str) -> bool {
 
 pub(super) fn require(is_match: bool) -> Result<(), Rejection> {
     if is_match { Ok(()) } else { Err(Rejection::Mismatch) }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
 }
 
 /// Decodes either Base64 alphabet, with or without padding and line breaks. Unused bits may be set, as they are in

@@ -282,7 +282,7 @@ fn dingtalk_gets_encrypted_and_signed_answers() {
         parts.sort_unstable();
         let hash =
             signature::hash(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, &parts.map(str::as_bytes));
-        assert_eq!(field("msg_signature"), signature::hex(&hash));
+        assert_eq!(field("msg_signature"), const_hex::encode(hash));
     }
 }
 
@@ -344,7 +344,7 @@ fn handshakes_are_answered_and_not_stored() {
     let body = r#"{"type":"url_verification","challenge":"c\"1"}"#;
     let tag =
         signature::hmac(ring::hmac::HMAC_SHA256, b"hush", &[b"v0:1700000000:", body.as_bytes()]);
-    let signed = format!("v0={}", signature::hex(&tag));
+    let signed = format!("v0={}", const_hex::encode(tag));
     let headers = [("x-slack-request-timestamp", "1700000000"), ("x-slack-signature", &signed)];
     let slack = source(json!({"type": "slack", "secret": "hush"}));
     let Receipt { event, answer } = at(NOW, &slack, &request(&headers, body)).unwrap();

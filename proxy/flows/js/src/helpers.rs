@@ -1,7 +1,5 @@
 //! The functions for bytes, hashes and formatted times that scripts can call.
 
-use std::fmt::Write as _;
-
 use jiff::Timestamp;
 use jiff::fmt::strtime;
 use jiff::tz::TimeZone;
@@ -110,9 +108,5 @@ fn bytes(call: &Call<'_>, index: usize) -> Result<Vec<u8>, Thrown> {
 }
 
 fn hex<'a>(call: &Call<'a>, bytes: &[u8]) -> Result<Value<'a>, Thrown> {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        write!(text, "{byte:02x}").expect("writing to a string succeeds");
-    }
-    call.engine.string(text)
+    call.engine.string(const_hex::encode(bytes))
 }

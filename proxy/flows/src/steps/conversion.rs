@@ -1,7 +1,5 @@
 //! The edits that convert one string, number or boolean: `mask`, `replace`, `cast`, `lower`, `upper` and `hash`.
 
-use std::fmt::Write as _;
-
 use json::edit::{Convert, mask};
 use json::number::{self, LongDecimal};
 use json::scan;
@@ -84,11 +82,7 @@ impl Convert for Conversion {
                 let mut context = digest::Context::new(&digest::SHA256);
                 context.update(salt.as_bytes());
                 context.update(text.as_bytes());
-                out.push('"');
-                for byte in context.finish().as_ref() {
-                    let _ = write!(out, "{byte:02x}");
-                }
-                out.push('"');
+                json::write_text(&const_hex::encode(context.finish()), out);
             }
             Self::Cast(to) => cast(text, *to, out)?,
         }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use api::{Call, Error, Json, Result};
 use protocol::grpc::{Message, SendMessageRequest, SystemProperties};
-use protocol::hex;
 use proxy_gateway::grpc::direct::send_message;
 use proxy_gateway::grpc::{access, time};
 use remoting::clock;
@@ -225,5 +224,5 @@ fn new_id(now_ms: i64) -> String {
     static COUNTER: AtomicU32 = AtomicU32::new(0);
     let seconds = ((now_ms / 1000 - EPOCH_SECONDS) as u32).to_be_bytes();
     let counter = COUNTER.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-    hex::upper(&[&[1][..], &*PROCESS, &seconds, &counter].concat())
+    const_hex::encode_upper([&[1][..], &*PROCESS, &seconds, &counter].concat())
 }

@@ -62,5 +62,5 @@ fn hex(comments: &[String], bytes: &[u8]) -> String {
 
 fn bytes(hex: &str) -> Result<Vec<u8>> {
     let digits = hex.lines().filter(|line| !line.starts_with('#')).flat_map(str::split_whitespace);
-    digits.map(|digits| Ok(u8::from_str_radix(digits, 16)?)).collect()
+    Ok(const_hex::decode(String::from_iter(digits))?)
 }

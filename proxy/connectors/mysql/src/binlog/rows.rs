@@ -92,7 +92,7 @@ mod tests {
         000000000101000000000000000000f03f000000000000004002070000000161010078b902000000000000";
 
     fn bytes(hex: &str) -> Vec<u8> {
-        crate::hex::decode(hex).expect("valid hex")
+        const_hex::decode(hex).expect("valid hex")
     }
 
     fn decode(map: &[u8], rows: &[u8]) -> Decoded<Vec<(String, Vec<u8>)>> {

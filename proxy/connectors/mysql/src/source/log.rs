@@ -16,7 +16,6 @@ use crate::binlog::ddl::Effect;
 use crate::binlog::rows::RowEvent;
 use crate::binlog::statement::Statement;
 use crate::column::TableName;
-use crate::hex;
 use crate::session::Failure;
 
 const QUERY: u8 = 2;
@@ -234,7 +233,7 @@ impl<'a> Log<'a> {
             GTID | TAGGED_GTID => {
                 let gtid = event.read_event::<GtidEvent>().map_err(|error| error.to_string())?;
                 let tag = gtid.tag().map(|tag| format!(":{}", tag.as_str())).unwrap_or_default();
-                let origin = hex::uuid(&gtid.sid()) + &tag;
+                let origin = crate::column::uuid(&gtid.sid()) + &tag;
                 let number = gtid.gno();
                 let label = format!("\"{origin}:{number}\"");
                 self.begin(Group { gtid: Some((origin, number)), label, ..Group::anonymous() })?;

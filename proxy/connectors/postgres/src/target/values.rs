@@ -139,9 +139,7 @@ fn scalar<'f>(field: &'f Field<'_>, kind: Scalar) -> Result<Option<Cow<'f, str>>
     Ok(match kind {
         Scalar::Json => field.json(),
         Scalar::Bytes if field.value != Value::Null => {
-            let digits = field.bytes()?.into_iter().flat_map(|byte| [byte >> 4, byte & 15]);
-            let digits = digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]));
-            Some("\\x".chars().chain(digits).collect())
+            Some(format!("\\x{}", const_hex::encode(field.bytes()?)).into())
         }
         Scalar::Bits(width) => match bits_as_number(field, width) {
             Some(number) => Some(format!("{number:0width$b}").into()),

@@ -16,12 +16,11 @@ const GOLDEN: &str =
 
 fn golden(name: &str) -> Vec<u8> {
     let lines: BTreeMap<_, _> = GOLDEN.lines().filter_map(|line| line.split_once(' ')).collect();
-    let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
-    lines[name].as_bytes().chunks(2).map(byte).collect()
+    const_hex::decode(lines[name]).unwrap()
 }
 
 fn check(name: &str, record: &[u8]) {
-    let hex: String = record.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = const_hex::encode(record);
     assert!(record == golden(name), "the format has changed: {name} {hex}");
 }
 
