@@ -5,6 +5,8 @@ use std::io::Write as _;
 use bytes::Bytes;
 use flate2::write::ZlibEncoder;
 
+use crate::fnv;
+
 /// The property of a packed message, whose body is the event's properties followed by its data, compressed together.
 /// The value is the length of the properties in bytes.
 pub const PACKED: &str = "EB_PACKED";
@@ -32,12 +34,7 @@ pub fn pack(stored: &[u8], body: &[u8]) -> (Vec<u8>, Bytes) {
 
 /// FNV-1a over the parts, with a separator after each. Receivers store delivery ids, so this function must never change.
 pub fn hash(parts: &[&str]) -> u64 {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let mut hash = 0xcbf2_9ce4_8422_2325;
-    for part in parts {
-        hash = part.bytes().fold(hash, step);
-        hash = step(hash, 0xff);
-    }
+    let hash = fnv::hash64(fnv::separated(parts.iter().map(|part| part.as_bytes())));
     // The low bits of FNV depend on only a few input bits, so the high bits are mixed in.
     hash ^ hash >> 29
 }

@@ -1,5 +1,6 @@
 //! The names of the topics and groups that flows manage. Clusters store these names, so they must not change.
 
+use crate::fnv;
 use crate::name::TOPIC_BYTES_MAX;
 
 /// The consumer group in which proxies register. Its offsets mark the finished messages of outboxes and shuffles.
@@ -54,11 +55,7 @@ pub fn broker_tag(broker: &str) -> String {
 
 /// Hashes parts with FNV-1a and mixes the result. Partitions, owners and ids depend on it, so it must never change.
 pub fn hash(parts: &[&[u8]]) -> u64 {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let mut hash = 0xcbf2_9ce4_8422_2325;
-    for part in parts {
-        hash = step(part.iter().copied().fold(hash, step), 0xff);
-    }
+    let mut hash = fnv::hash64(fnv::separated(parts.iter().copied()));
     hash = (hash ^ hash >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93);
     hash = (hash ^ hash >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93);
     hash ^ hash >> 32

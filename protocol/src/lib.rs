@@ -9,6 +9,7 @@ pub mod deliveries;
 pub mod duration;
 pub mod fields;
 pub mod flows;
+pub mod fnv;
 pub mod frame;
 pub mod header;
 pub mod id;

@@ -75,13 +75,12 @@ pub struct FiguresPage<T> {
 
 /// A digest of a set of names that does not depend on their order.
 pub fn names_digest<'n>(names: impl Iterator<Item = &'n str>) -> i64 {
-    let fnv = |name: &str| {
-        let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        let hash = name.bytes().fold(0xcbf2_9ce4_8422_2325, step);
+    let digest = |name: &str| {
+        let hash = crate::fnv::hash64(name.bytes());
         // Without this step, similar names would cancel each other out in the sum.
         (hash ^ (hash >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9).rotate_left(31)
     };
-    names.map(fnv).fold(0, u64::wrapping_add).cast_signed()
+    names.map(digest).fold(0, u64::wrapping_add).cast_signed()
 }
 
 /// The figures of a topic or a lite topic on one broker.

@@ -1,6 +1,7 @@
 //! Records which tables of sources write to a table, so that the truncation of one does not delete the rows of others.
 
 use connector::{Place, SinkError};
+use protocol::fnv;
 
 use crate::reader::Change;
 
@@ -47,8 +48,13 @@ impl Origin {
 
 /// FNV-1a. Targets store the value, so it must be the same in every release.
 pub(crate) fn hash<'t>(texts: impl IntoIterator<Item = &'t str>) -> u64 {
-    let bytes = texts.into_iter().flat_map(|text| text.bytes().chain([0xff]));
-    bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
+    fnv::hash64(fnv::separated(texts.into_iter().map(str::as_bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_hash_that_targets_store_never_changes() {
+        assert_eq!(super::hash(["orders", "", "上海"]), 0xc723_be03_ddd6_0467);
+    }
 }

@@ -587,8 +587,7 @@ fn digest(shape: &Shape) -> u32 {
 
 /// FNV-1a. Positions store it, so it must be the same in every release.
 fn hash<'a>(parts: impl IntoIterator<Item = &'a String>) -> u32 {
-    let bytes = parts.into_iter().flat_map(|part| part.bytes().chain([0]));
-    bytes.fold(0x811c_9dc5, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193))
+    protocol::fnv::hash32(parts.into_iter().flat_map(|part| part.bytes().chain([0])))
 }
 
 #[cfg(test)]

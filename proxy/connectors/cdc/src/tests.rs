@@ -53,6 +53,18 @@ fn only_debeziums_key_becomes_the_key_of_the_message() {
 }
 
 #[test]
+fn the_hash_of_a_long_key_never_changes() {
+    let mut row = Row::new(Envelope::Debezium);
+    row.bytes(&[0; 600]);
+    row.absent();
+    row.absent();
+
+    let header = Header { id: "1".into(), op: Op::Delete, changed_ms: 5, now_ms: 6, log: "" };
+    let event = writer(Envelope::Debezium).event(header, Some(&row), None);
+    assert_eq!(event.attribute("partitionkey"), Some("public.t:#a982d9326c11a53c4a01c2db704374ad"));
+}
+
+#[test]
 fn an_update_has_the_documented_form_and_is_read_back() {
     for (envelope, key, expected) in [
         (

@@ -294,12 +294,7 @@ impl Writer {
         let values = &key[self.subject.len()..];
         if values.len() > KEY_BYTES_MAX || values.contains(char::is_control) {
             // FNV-1a. The value selects a queue, so it must be the same in every release.
-            let hash = values.bytes().fold(
-                0x6c62_272e_07bb_0142_62b8_2175_6295_c58d,
-                |hash: u128, byte| {
-                    (hash ^ u128::from(byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b)
-                },
-            );
+            let hash = protocol::fnv::hash128(values.bytes());
             return format!("{}:#{hash:032x}", self.subject);
         }
         key

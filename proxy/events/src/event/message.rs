@@ -85,10 +85,7 @@ impl Event {
             return Cow::Borrowed(&self.kind);
         }
         // FNV-1a: short, and the same in every release and language.
-        let hash = self.kind.bytes().fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
-            (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-        });
-        format!("{hash:016x}").into()
+        format!("{:016x}", protocol::fnv::hash64(self.kind.bytes())).into()
     }
 
     /// The key that a producer, a source or a step has given to the event.

@@ -1,5 +1,7 @@
 //! The time and the origin of an event, which decide its place in the order of events.
 
+use protocol::fnv;
+
 /// An event that is further ahead of its store time has a wrong date.
 pub const FUTURE_MS_MAX: i64 = 3_600_000;
 
@@ -37,9 +39,14 @@ impl Stamp {
 
 /// A hash that is the same in every release: 128-bit FNV-1a, with a separator after each part.
 pub fn hash(parts: &[&[u8]]) -> u128 {
-    const PRIME: u128 = 0x0100_0000_0000_0000_0000_013b;
-    let bytes = parts.iter().flat_map(|part| part.iter().copied().chain([0xff]));
-    bytes.fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, |hash, byte| {
-        (hash ^ u128::from(byte)).wrapping_mul(PRIME)
-    })
+    fnv::hash128(fnv::separated(parts.iter().copied()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_hash_that_state_stores_never_changes() {
+        let parts = ["orders", "", "上海"].map(str::as_bytes);
+        assert_eq!(super::hash(&parts), 0xd1f7_87f4_e0a3_3167_b660_577b_d6c5_89a7);
+    }
 }

@@ -12,6 +12,7 @@ use backend::{Backend, Failed};
 use protocol::body::{
     ConsumeType, ConsumerData, GetConsumerListByGroupResponseBody, HeartbeatData, MessageModel,
 };
+use protocol::fnv;
 use protocol::frame::Command;
 use protocol::header::client::{GetConsumerListByGroup, UnregisterClient};
 use protocol::json::{self, Dialect};
@@ -179,8 +180,7 @@ async fn fetch_members(member: &Member, broker: &str) -> Result<Vec<String>, Fai
 ///
 /// Do not change this algorithm: proxies of different releases share tasks during an upgrade.
 fn owner<'m>(members: &'m [String], task: &str, index: usize) -> Option<&'m String> {
-    let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    let hash = task.bytes().chain([0xff]).fold(0xcbf2_9ce4_8422_2325, step);
+    let hash = fnv::hash64(fnv::separated([task.as_bytes()]));
     // The low bits of an FNV hash depend on few input bits, so higher bits are mixed in.
     let first = (hash ^ hash >> 29) as usize;
     members.get(first.wrapping_add(index).checked_rem(members.len())?)

@@ -206,3 +206,8 @@ fn a_job_that_waits_goes_behind_those_of_other_tables() {
     assert_eq!(snapshots.table(), Some(other));
     assert!(snapshots.is_pending(&table()));
 }
+
+#[test]
+fn the_hash_that_positions_store_never_changes() {
+    assert_eq!(hash(&["orders", "", "上海"].map(String::from)), 0xdf03_5d70);
+}

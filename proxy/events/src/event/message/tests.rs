@@ -346,3 +346,8 @@ fn an_attribute_with_outer_blanks_is_read_from_a_kafka_record_and_can_be_removed
     event.unset("card");
     assert_eq!(copy(&event).record().headers, headers(&required));
 }
+
+#[test]
+fn the_tag_of_a_type_with_a_blank_never_changes() {
+    assert_eq!(Event::new("1", "s", "order paid").tag(), "d4a2bbffdd48a6d7");
+}

@@ -63,9 +63,8 @@ impl Origin {
         let mut shift = 0;
         if delivery.is_retry {
             // Every proxy derives the same offset for a message, and none that another record has.
-            let mix = |hash: u32, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
             let name = broker.bytes().chain(delivery.queue_id.to_be_bytes());
-            let slot = i64::from(name.fold(0x811c_9dc5, mix)) % RETRY_SLOTS;
+            let slot = i64::from(protocol::fnv::hash32(name)) % RETRY_SLOTS;
             shift = RETRIES_FROM + (slot << RETRY_OFFSET_BITS);
         }
         Self { partition, broker, delivery, shift }
@@ -196,6 +195,12 @@ mod tests {
 
     fn origin(index: i32, broker: &str, delivery: Delivery) -> Arc<Origin> {
         Arc::new(Origin::new(PartitionId { topic: 1, index }, broker.to_owned(), delivery))
+    }
+
+    #[test]
+    fn the_offsets_of_a_retry_queue_never_change() {
+        let delivery = Delivery { is_retry: true, queue_id: 3, ..Delivery::default() };
+        assert_eq!(origin(0, "broker-a", delivery).shift, (1 << 62) + (448_027 << 42));
     }
 
     #[test]
