@@ -136,12 +136,9 @@ fn request(client: &HttpClient, auth: &Auth) -> Result<Request, String> {
     // Users of Amazon's API set `grant_type` in the parameters themselves, and servers reject duplicate fields.
     form.retain(|(name, _)| !parameters.contains_key(*name));
     form.extend(parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-    let form: Vec<String> = form
-        .iter()
-        .map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)))
-        .collect();
+    let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
     let endpoint = client.endpoint(endpoint).map_err(|error| error.message)?;
-    Ok(Request { method: Method::POST, endpoint, headers, body: form.join("&").into() })
+    Ok(Request { method: Method::POST, endpoint, headers, body: form.into() })
 }
 
 #[cfg(test)]
@@ -166,7 +163,7 @@ mod tests {
         };
         let (header, form) = ask("body");
         assert_eq!(header, None);
-        let all = "grant_type=client_credentials&client_id=we%3A1&client_secret=a%20b&audience=x";
+        let all = "grant_type=client_credentials&client_id=we%3A1&client_secret=a+b&audience=x";
         assert_eq!(form, all);
         let (header, form) = ask("header");
         assert_eq!(header.unwrap(), format!("Basic {}", BASE64.encode("we%3A1:a%20b")).as_str());

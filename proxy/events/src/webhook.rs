@@ -96,7 +96,9 @@ fn remove_secrets(verify: &Verify, request: &mut Request) {
     };
     request.query.retain(|(_, value)| !reveals(value));
     request.headers.retain(|(name, value)| {
-        !is_credential(name) && !reveals(value) && !reveals(&form::decode(value.as_bytes()))
+        let spaced = value.replace('+', " ");
+        let decoded = percent_encoding::percent_decode_str(&spaced).decode_utf8_lossy();
+        !is_credential(name) && !reveals(value) && !reveals(&decoded)
     });
     // Feishu sends its verification token in the body.
     if verify.scheme == Scheme::Feishu {

@@ -5,7 +5,6 @@ use std::ffi::OsString;
 use clap::Command;
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use protocol::spelling::distance;
 
 use super::{GLOBAL_FLAGS, path_of, visible_commands};
 
@@ -151,7 +150,7 @@ fn edits(word: &str, name: &str) -> usize {
         name.chars().eq(swapped)
     });
     let is_abbreviated = letters.len() >= 3 && name.starts_with(word);
-    if is_swapped || is_abbreviated { 1 } else { distance(&letters, name) }
+    if is_swapped || is_abbreviated { 1 } else { strsim::levenshtein(word, &name.to_lowercase()) }
 }
 
 #[cfg(test)]

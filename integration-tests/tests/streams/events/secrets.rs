@@ -88,7 +88,7 @@ fn a_token_is_asked_for_once_and_again_when_it_counts_no_more() {
     let got = target.wait_for(EVENTS);
     let tokens: Vec<_> = got.iter().filter(|got| got.path == "/token").collect();
     assert_eq!(tokens.len(), 1, "one asks for all");
-    let form = "grant_type=client_credentials&client_id=we&client_secret=a%20%26%20b&scope=events";
+    let form = "grant_type=client_credentials&client_id=we&client_secret=a+%26+b&scope=events";
     assert_eq!(tokens[0].body, form);
     // The server forgets what it gave out.
     target.forget();

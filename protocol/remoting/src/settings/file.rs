@@ -102,9 +102,8 @@ pub fn protects(key: &str, value: &str) -> bool {
     // Stock servers take some of these keys as JVM options.
     let key = key.trim_start_matches("-D").to_lowercase();
     let family = key.split(|letter: char| !letter.is_alphabetic()).find(|word| !word.is_empty());
-    let letters: Vec<char> = key.chars().collect();
     family.is_some_and(|family| FAMILIES.contains(&family))
-        || KEYS.iter().any(|known| protocol::spelling::distance(&letters, known) <= TYPOS_MAX)
+        || KEYS.iter().any(|known| strsim::levenshtein(&key, &known.to_lowercase()) <= TYPOS_MAX)
 }
 
 fn pairs_of(lines: &[Line]) -> Vec<(String, String)> {

@@ -297,13 +297,8 @@ impl Provider {
                 form.extend(secret.map(|it| ("client_secret", it)));
             }
         }
-        let pairs = Vec::from_iter(form.iter().map(|(name, it)| format!("{name}={}", escaped(it))));
-        fetch(
-            request
-                .header("content-type", "application/x-www-form-urlencoded")
-                .body(pairs.join("&")),
-        )
-        .await
+        let body = form_urlencoded::Serializer::new(String::new()).extend_pairs(form).finish();
+        fetch(request.header("content-type", "application/x-www-form-urlencoded").body(body)).await
     }
 }
 

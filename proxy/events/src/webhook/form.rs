@@ -64,11 +64,9 @@ impl Form {
     }
 
     fn add_encoded(&mut self, body: &[u8]) -> Option<()> {
-        for pair in body.split(|byte| *byte == b'&').filter(|pair| !pair.is_empty()) {
-            let mut halves = pair.splitn(2, |byte| *byte == b'=');
-            self.add(decode(halves.next()?), decode(halves.next().unwrap_or_default()))?;
-        }
-        Some(())
+        form_urlencoded::parse(body)
+            .into_owned()
+            .try_for_each(|(name, value)| self.add(name, value))
     }
 
     /// Adds the text fields of a multipart body (RFC 7578). Files are skipped.
@@ -102,13 +100,6 @@ impl Form {
         self.fields.entry(name).or_default().push(value);
         (self.count <= FIELDS_MAX && self.bytes <= FORM_BYTES_MAX).then_some(())
     }
-}
-
-/// Decodes `+` and percent-escapes.
-pub(super) fn decode(bytes: &[u8]) -> String {
-    let spaced: Vec<u8> =
-        bytes.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
-    percent_encoding::percent_decode(&spaced).decode_utf8_lossy().into_owned()
 }
 
 fn is_document(text: &str) -> bool {
