@@ -1,10 +1,12 @@
 //! The PROXY protocol header (versions 1 and 2), in which a load balancer passes on the client's address.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+
+use ppp::{PartialResult as _, v1, v2};
 
 /// The second version's first bytes. No frame begins so: they would claim 218 MB.
-const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-const START: &[u8; 6] = b"PROXY ";
+const SIGNATURE: &[u8] = v2::PROTOCOL_PREFIX;
+const START: &[u8] = b"PROXY ";
 /// A line of the first version with its end.
 const LINE_BYTES_MAX: usize = 107;
 const HEAD_BYTES: usize = 16;
@@ -35,9 +37,9 @@ pub struct Origin {
 }
 
 /// A header that is begun and makes no sense.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the PROXY protocol header {0}")]
-pub struct Malformed(&'static str);
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("the PROXY protocol header is invalid: {0:?}")]
+pub struct Malformed(String);
 
 /// Looks the first bytes of a connection over.
 pub fn read(bytes: &[u8]) -> Result<Start, Malformed> {
@@ -53,115 +55,67 @@ pub fn read(bytes: &[u8]) -> Result<Start, Malformed> {
 
 /// A header of the second version that says whose a connection is, and which address was asked for.
 pub fn write(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
-    let mut bytes = SIGNATURE.to_vec();
-    bytes.push(0x21);
-    match (from.ip(), to.ip()) {
-        (IpAddr::V4(from), IpAddr::V4(to)) => {
-            bytes.extend([0x11, 0, 12]);
-            bytes.extend(from.octets());
-            bytes.extend(to.octets());
+    let mapped = |address: SocketAddr| -> Ipv6Addr {
+        match address.ip() {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+            IpAddr::V6(ip) => ip,
         }
-        (from, to) => {
-            bytes.extend([0x21, 0, 36]);
-            for ip in [from, to] {
-                let mapped = match ip {
-                    IpAddr::V4(ip) => ip.to_ipv6_mapped(),
-                    IpAddr::V6(ip) => ip,
-                };
-                bytes.extend(mapped.octets());
-            }
-        }
-    }
-    bytes.extend(from.port().to_be_bytes());
-    bytes.extend(to.port().to_be_bytes());
-    bytes
+    };
+    let addresses: v2::Addresses = match from.is_ipv4() == to.is_ipv4() {
+        true => (from, to).into(),
+        false => v2::IPv6::new(mapped(from), mapped(to), from.port(), to.port()).into(),
+    };
+    let command = v2::Version::Two | v2::Command::Proxy;
+    let header = v2::Builder::with_addresses(command, v2::Protocol::Stream, addresses);
+    header.build().expect("two addresses fit into a header")
 }
 
 fn line(bytes: &[u8]) -> Result<Start, Malformed> {
-    let line = &bytes[..bytes.len().min(LINE_BYTES_MAX)];
-    let Some(end) = line.windows(2).position(|pair| pair == b"\r\n") else {
-        let too_long = bytes.len() >= LINE_BYTES_MAX;
-        return if too_long {
-            Err(Malformed("is too long or has no line ending"))
-        } else {
-            Ok(Start::Unfinished)
-        };
+    // The parser takes some unfinished lines for invalid ones, and some invalid lines for unfinished ones.
+    let bytes = &bytes[..bytes.len().min(LINE_BYTES_MAX)];
+    let length = match bytes.windows(2).position(|pair| pair == b"\r\n") {
+        Some(end) => end + 2,
+        None if bytes.len() < LINE_BYTES_MAX => return Ok(Start::Unfinished),
+        None => return Err(Malformed("the line is too long or has no end".to_owned())),
     };
-    let text = std::str::from_utf8(&bytes[..end]).map_err(|_| Malformed("is not valid UTF-8"))?;
-    let mut words = text.split(' ').skip(1);
-    let addresses = match words.next() {
-        Some("TCP4" | "TCP6") => {
-            let mut word = || words.next().ok_or(Malformed("is missing a field"));
-            let [from, to, from_port, to_port] = [word()?, word()?, word()?, word()?];
-            Some((address(from, from_port)?, address(to, to_port)?))
-        }
-        Some("UNKNOWN") => None,
-        _ => return Err(Malformed("has an unknown address family")),
-    };
-    Ok(Start::Header(end + 2, Origin { addresses, notes: Vec::new() }))
-}
 
-fn address(ip: &str, port: &str) -> Result<SocketAddr, Malformed> {
-    let ip: IpAddr = ip.parse().map_err(|_| Malformed("has an invalid address"))?;
-    let port = port.parse().map_err(|_| Malformed("has an invalid port"))?;
-    Ok(SocketAddr::new(ip, port))
+    let header = v1::Header::try_from(&bytes[..length]);
+    let header = header.map_err(|error| Malformed(error.to_string()))?;
+    let addresses = match header.addresses {
+        v1::Addresses::Tcp4(pair) => Some(ipv4(pair)),
+        v1::Addresses::Tcp6(pair) => Some(ipv6(pair)),
+        v1::Addresses::Unknown => None,
+    };
+    Ok(Start::Header(length, Origin { addresses, notes: Vec::new() }))
 }
 
 fn binary(bytes: &[u8]) -> Result<Start, Malformed> {
-    let Some((head, rest)) = bytes.split_at_checked(HEAD_BYTES) else {
-        return Ok(Start::Unfinished);
+    let header = match v2::Header::try_from(bytes) {
+        Ok(header) => header,
+        Err(error) if error.is_incomplete() => return Ok(Start::Unfinished),
+        Err(error) => return Err(Malformed(error.to_string())),
     };
-    let len = usize::from(u16::from_be_bytes([head[14], head[15]]));
-    if head[12] >> 4 != 2 {
-        return Err(Malformed("has an unknown version"));
-    }
-    let Some(payload) = rest.get(..len) else { return Ok(Start::Unfinished) };
-    let whole = |origin| Ok(Start::Header(HEAD_BYTES + len, origin));
-    match head[12] & 0xf {
-        // The balancer asks on its own behalf, usually whether anybody listens.
-        0 => return whole(Origin::default()),
-        1 => {}
-        _ => return Err(Malformed("has an unknown command")),
-    }
-    let (addresses, notes) = match head[13] {
-        0x11 => pair::<4>(payload, |ip| Ipv4Addr::from(ip).into())?,
-        0x21 => pair::<16>(payload, |ip| Ipv6Addr::from(ip).into())?,
-        // Unspecified, datagrams or local sockets: nothing that could be shown.
-        _ => return whole(Origin::default()),
+    let addresses = match (header.command, header.protocol, header.addresses) {
+        (v2::Command::Proxy, v2::Protocol::Stream, v2::Addresses::IPv4(pair)) => ipv4(pair),
+        (v2::Command::Proxy, v2::Protocol::Stream, v2::Addresses::IPv6(pair)) => ipv6(pair),
+        // A health check of the balancer, datagrams or local sockets: there is no address to show.
+        _ => return Ok(Start::Header(header.len(), Origin::default())),
     };
-    whole(Origin { addresses: Some(addresses), notes: texts(notes) })
+
+    // Notes that are not plain text are for other programs.
+    let texts = header.tlvs().map_while(Result::ok).filter(|note| note.value.is_ascii());
+    let notes = texts.map(|note| (note.kind, String::from_utf8_lossy(&note.value).into_owned()));
+    Ok(Start::Header(header.len(), Origin { addresses: Some(addresses), notes: notes.collect() }))
 }
 
-type Addresses = (SocketAddr, SocketAddr);
-
-fn pair<const N: usize>(
-    payload: &[u8],
-    ip: impl Fn([u8; N]) -> IpAddr,
-) -> Result<(Addresses, &[u8]), Malformed> {
-    let short = Malformed("is too short for its addresses");
-    let (from, rest) = payload.split_first_chunk::<N>().ok_or(short)?;
-    let (to, rest) = rest.split_first_chunk::<N>().ok_or(short)?;
-    let (ports, rest) = rest.split_first_chunk::<4>().ok_or(short)?;
-    let [a, b, c, d] = *ports;
-    let from = SocketAddr::new(ip(*from), u16::from_be_bytes([a, b]));
-    let to = SocketAddr::new(ip(*to), u16::from_be_bytes([c, d]));
-    Ok(((from, to), rest))
+fn ipv4(pair: v2::IPv4) -> (SocketAddr, SocketAddr) {
+    let from = (pair.source_address, pair.source_port);
+    (from.into(), (pair.destination_address, pair.destination_port).into())
 }
 
-/// The notes that are plain text; others are for other programs.
-fn texts(mut rest: &[u8]) -> Vec<(u8, String)> {
-    let mut notes = Vec::new();
-    while let [kind, high, low, more @ ..] = rest {
-        let len = usize::from(u16::from_be_bytes([*high, *low]));
-        let Some((value, more)) = more.split_at_checked(len) else { break };
-        if let Ok(text) = std::str::from_utf8(value)
-            && text.is_ascii()
-        {
-            notes.push((*kind, text.to_owned()));
-        }
-        rest = more;
-    }
-    notes
+fn ipv6(pair: v2::IPv6) -> (SocketAddr, SocketAddr) {
+    let from = (pair.source_address, pair.source_port);
+    (from.into(), (pair.destination_address, pair.destination_port).into())
 }
 
 #[cfg(test)]
@@ -226,6 +180,9 @@ mod tests {
     #[test]
     fn a_balancer_that_speaks_for_itself_names_nobody() {
         assert_eq!(check(b"PROXY UNKNOWN\r\n"), Origin::default());
+        assert_eq!(check(b"PROXY UNKNOWN ::1 ::1 1 2\r\n"), Origin::default());
+        assert_eq!(check(&second_version(0x20, 0x11, &addresses())), Origin::default());
+        assert_eq!(check(&second_version(0x21, 0x12, &addresses())), Origin::default());
         assert_eq!(check(&second_version(0x20, 0, &[])), Origin::default());
         assert_eq!(check(&second_version(0x21, 0x31, &[0; 216])), Origin::default());
     }
