@@ -19,8 +19,6 @@ backup: {schedule: 0 3 * * *, location: s3://given-bucket/mq, secret: given-keys
 nameserver:
   settings: {productEnvName: given-environment}
   nodeSelector: {pool: given-pool}
-  # The values of chart 0.4.0 still work.
-  memory: 100Mi
 controller:
   storageClass: given-small-disks
   tolerations: [{key: given-taint, operator: Exists}]
@@ -38,15 +36,12 @@ broker:
     nodeAffinity:
       requiredDuringSchedulingIgnoredDuringExecution:
         nodeSelectorTerms: [{matchExpressions: [{key: given-disk, operator: Exists}]}]
-  cpu: "1"
-  memoryLimit: 8Gi
+  resources: {requests: {cpu: "1"}, limits: {memory: 8Gi}}
 proxy:
   replicasMax: 8
   flowLagSeconds: 30
-  serviceType: LoadBalancer
   serviceAnnotations: {note: given-service-note}
-  kafkaAdvertise: given-kafka.example.com:9092
-  settings: {httpHosts: given-host.example.com}
+  settings: {httpHosts: given-host.example.com, kafka.advertise: "given-kafka.example.com:9092"}
   env: [{name: REGION, value: given-region}]
   envFrom: [{configMapRef: {name: given-variables}}]
   volumes: [{name: given-volume, emptyDir: {}}]

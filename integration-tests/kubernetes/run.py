@@ -1,6 +1,6 @@
 """run.py upgrades|scaling   operates the Helm chart on a real Kubernetes, under load.
 
-CARGO_BIN_EXE_ferromq names the program. FERROMQ_BEFORE may name that of release 0.4.0, which the
+CARGO_BIN_EXE_ferromq names the program. FERROMQ_BEFORE may name that of release 0.5.0, which the
 chart of that release then starts. With KEEP=1, the cluster keeps running at the end.
 """
 
@@ -27,7 +27,7 @@ from support import (
     until,
 )
 
-RELEASED = "414b7172"
+PREVIOUS_COMMIT = "cb7948be"
 EXTERNAL = f"{NODE_ADDRESS}:30081"
 MAIN = Release("events", "mq")
 SECOND = Release("copy", "mq", prefix="copy-")
@@ -57,9 +57,9 @@ class Scenario:
 
         current = os.environ["CARGO_BIN_EXE_ferromq"]  # noqa: SIM112
         shutil.copy(os.environ.get("FERROMQ_BEFORE", current), self.program)
-        load_image("ferromq:0.4.0", self.program)
-        shutil.copy(current, self.program)
         load_image("ferromq:0.5.0", self.program)
+        shutil.copy(current, self.program)
+        load_image("ferromq:0.6.0", self.program)
 
     def create_the_secrets_for_users_and_tls(self) -> None:
         made = self.folder / "made"
@@ -82,12 +82,12 @@ class Scenario:
         self.start_the_inside_load()
         self.start_the_outside_load()
 
-    def install_the_released_chart(self) -> None:
-        archive = self.folder / "released.tar"
-        run("git", "-C", ROOT, "archive", "-o", archive, f"{RELEASED}:deploy/helm")
+    def install_the_previous_chart(self) -> None:
+        archive = self.folder / "previous.tar"
+        run("git", "-C", ROOT, "archive", "-o", archive, f"{PREVIOUS_COMMIT}:deploy/helm")
         run("tar", "-xf", archive, "--one-top-level", "-C", self.folder)
-        values = "--set=image=ferromq:0.4.0,broker.cpu=100m,proxy.cpu=100m"
-        MAIN.helm("install", MAIN.name, self.folder / "released/ferromq", values, "--wait")
+        values = "--set=image=ferromq:0.5.0,broker.resources.requests.cpu=100m"
+        MAIN.helm("install", MAIN.name, self.folder / "previous/ferromq", values, "--wait")
         self.start_the_inside_load()
 
     def start_the_inside_load(self) -> None:
@@ -120,7 +120,6 @@ class Scenario:
         assert before <= identities(MAIN.get(kinds)["items"]), "an object was replaced"
         MAIN.await_replicas(3)
 
-        # The released chart gave remoting clients the address of a pod, which is now gone.
         self.loads.settle(may_fail=True)
         self.start_the_outside_load()
 
@@ -288,7 +287,7 @@ def identities(objects: list[dict[str, dict[str, str]]]) -> set[str]:
 
 SCENARIOS = {
     "upgrades": [
-        Scenario.install_the_released_chart,
+        Scenario.install_the_previous_chart,
         Scenario.upgrade_to_this_chart,
         Scenario.use_the_release,
         Scenario.change_a_setting,

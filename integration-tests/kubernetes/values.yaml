@@ -1,5 +1,5 @@
 # The values of the release under load.
-image: ferromq:0.5.0
+image: ferromq:0.6.0
 broker:
   # Two groups must fit on two cores.
   resources: {requests: {cpu: 100m}}

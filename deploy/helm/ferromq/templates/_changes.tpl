@@ -60,7 +60,7 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
   {{- fail (printf "backup.restore needs a new release without volumes, but the claim %s exists. Install with another namePrefix or in another namespace" $controllers.metadata.name) -}}
 {{- end -}}
 
-{{- /* The list is written after `cluster broker add` has succeeded. A release of chart 0.4.0 has none. */ -}}
+{{- /* The list is written after `cluster broker add` has succeeded. It is missing if the installation has failed. */ -}}
 {{- $list := lookup "v1" "ConfigMap" .Release.Namespace (print $prefix "ferromq-groups") -}}
 {{- $known := ternary (dig "data" "groups" "" $list | splitList " ") $running (not (empty $list)) -}}
 {{- $added := list -}}

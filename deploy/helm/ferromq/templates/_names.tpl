@@ -1,7 +1,7 @@
 {{/* The names, labels and addresses of a release. */}}
 
 {{/*
-The start of every name. The first release in a namespace has none, like those of chart 0.4.0.
+The start of every name. The first release in a namespace has none.
 A release that has once used its own name keeps it, also when only its volumes are left.
 */}}
 {{- define "ferromq.prefix" -}}

@@ -60,10 +60,6 @@ affinity:
 {{- define "ferromq.container" -}}
 {{- $values := .root.Values -}}
 {{- $own := get $values .role -}}
-{{- $resources := deepCopy ($own.resources | default dict) -}}
-{{- /* Chart 0.4.0 had `cpu`, `memory` and `memoryLimit` in place of `resources`. */ -}}
-{{- with pick $own "cpu" "memory" }}{{ $resources = merge (dict "requests" .) $resources }}{{ end -}}
-{{- with $own.memoryLimit }}{{ $resources = merge (dict "limits" (dict "memory" .)) $resources }}{{ end -}}
 - name: {{ .name }}
   image: {{ quote $values.image }}
   {{- with $values.imagePullPolicy }}
@@ -88,7 +84,7 @@ affinity:
     {{- range $own.env }}
     - {{ toJson . }}
     {{- end }}
-  resources: {{ toJson $resources }}
+  resources: {{ toJson ($own.resources | default dict) }}
   securityContext: {{ toJson $values.securityContext }}
   volumeMounts:
     - {name: secrets, mountPath: /run/secrets/ferromq}

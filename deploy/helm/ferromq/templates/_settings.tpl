@@ -3,7 +3,7 @@
 {{/*
 The section of a role in its configuration file. Takes the root and the role.
 Variables replace its short host names with full ones, which commands in other namespaces need.
-The file is complete without them, because it is checked alone, and older pods may still read it.
+The file is complete without them, because it is checked alone, and pods that await their replacement may still read it.
 */}}
 {{- define "ferromq.section" -}}
 {{- $root := first . -}}
@@ -90,7 +90,7 @@ Servers reload certificates by themselves. Takes the root and the role.
 {{- $settings := lookup "v1" "Secret" $root.Release.Namespace (include "ferromq.settingsSecret" $root) -}}
 {{- $files := lookup "v1" "Secret" $root.Release.Namespace (include "ferromq.filesSecret" $root) -}}
 {{- $shared := pick $root.Values "image" "imagePullPolicy" "imagePullSecrets" "commonLabels" "clusterDomain" "logFormat" "priorityClassName" "podSecurityContext" "securityContext" "secrets" "monitoring" -}}
-{{- $own := omit (get $root.Values (last .)) "groups" "replicas" "replicasMax" "flowLagSeconds" "partition" "storage" "serviceAnnotations" "serviceType" -}}
+{{- $own := omit (get $root.Values (last .)) "groups" "replicas" "replicasMax" "flowLagSeconds" "partition" "storage" "serviceAnnotations" -}}
 {{- $read := list (include "ferromq.section" .) $shared $own -}}
 {{- $read = append $read ($settings.data | default dict) -}}
 {{- $read = append $read (omit ($files.data | default dict) "tls.crt" "tls.key") -}}

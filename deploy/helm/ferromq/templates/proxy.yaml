@@ -5,7 +5,7 @@
 
 {{- /* Remoting and Kafka clients get the Service's address, which outlives every pod. */ -}}
 {{- $service := printf "%s.$(POD_NAMESPACE).svc" $name -}}
-{{- $keys := dict "kafka.advertise" ($proxy.kafkaAdvertise | default (print $service ":9092")) -}}
+{{- $keys := dict "kafka.advertise" (print $service ":9092") -}}
 {{- $_ := set $keys "namesrvAddr" (printf "%s:9876" (include "ferromq.host" (list . "nameserver"))) -}}
 {{- with .Values.external.address -}}
   {{- $grpc := dict "name" "grpc" "bind" "0.0.0.0:8081" -}}
@@ -28,7 +28,7 @@ metadata:
   annotations: {{ toJson . }}
   {{- end }}
 spec:
-  type: {{ $proxy.serviceType | default "ClusterIP" }}
+  type: ClusterIP
   selector: {{ $selector }}
   ports: [{name: grpc, port: 8081}, {name: remoting, port: 8080}, {name: kafka, port: 9092, targetPort: 8081}]
 ---
