@@ -12,7 +12,7 @@ test("an archive is browsed, queried and replayed, and its deletion says what is
   await tab.audit("archive-new");
   await tab.click("Create");
   await tab.see("3 days");
-  await cluster.cli(["archive", "create", "audit", "--days", "2", "--pattern", '{"type": ["order.paid"]}']);
+  await cluster.cli(["event", "archive", "create", "audit", "--days", "2", "--pattern", '{"type": ["order.paid"]}']);
   await cluster.cli(["event", "put", "--type", "order.paid", "--id", "e1", '{"total": 1249.90}']);
   await cluster.cli(["event", "put", "--type", "order.sent", "--id", "e2", '{"total": 7}']);
   await until("the copy", async () => (await cluster.api("GET", "/v1/archives/audit/status")).events === 1);

@@ -33,7 +33,7 @@ test("a setting that differs is shown, and four clicks change it on every replic
   await tab.see("The setting fileReservedTime was saved.");
   assert.equal(tab.clicks, 4);
   for (const { address } of (await group()).replicas) {
-    assert.match(await replicated.cli(["broker", "config", address, "fileReservedTime"]), /\b24\b/);
+    assert.match(await replicated.cli(["cluster", "broker", "config", address, "fileReservedTime"]), /\b24\b/);
   }
 });
 
@@ -78,7 +78,7 @@ test("four clicks elect a master, and the election is among the recent changes",
   await tab.see(`${address} is the new master.`);
   assert.equal(tab.clicks, 4);
   const master = new RegExp(`broker-a +0 +${address}`);
-  await until("the new master", async () => master.test(await replicated.cli(["admin", "clusterList"])));
+  await until("the new master", async () => master.test(await replicated.cli(["tools", "admin", "clusterList"])));
   await tab.visit("Cluster");
   await tab.see("Leader");
   await tab.audit("brokers");
@@ -100,7 +100,7 @@ test("three clicks create a viewer, and the check names the deciding entry", asy
   await tab.enter();
   await tab.see("only the permissions of its roles");
   assert.equal(tab.clicks, 3);
-  assert.match(await secured.cli(["role", "list"]), /viewer.*auditor/);
+  assert.match(await secured.cli(["user", "role", "list"]), /viewer.*auditor/);
 
   await tab.fill("Resource", "orders");
   await tab.see("No entry matches.");

@@ -20,7 +20,8 @@ const sources = async () => (await cluster.api("GET", "/v1/dead-letters")).items
 const dies = (name, count) =>
   until(`the dead letters of ${name}`, async () => (await sources()).find((it) => it.name === name)?.count === count);
 const receive = async () => (await cluster.api("POST", "/v1/groups/mailer/receive?topic=mails&max=32")).messages;
-const keysOfDead = async () => (await cluster.cli(["group", "dead", "mailer", "-o", "json"])).match(/mail-\d/g) ?? [];
+const keysOfDead = async () =>
+  (await cluster.cli(["dead", "list", "--group", "mailer", "-o", "json"])).match(/mail-\d/g) ?? [];
 
 test("one chosen dead letter of a group is redriven in four clicks, and the others are discarded", async (t) => {
   const tab = await open(t, cluster, "#/dead-letters");
@@ -132,7 +133,7 @@ test("the dead letters of a rule and a flow show their reasons, and are redriven
 });
 
 test("the dead letter of a deleted rule stays until another rule is chosen", async (t) => {
-  await cluster.cli(["bus", "create", "moved"]);
+  await cluster.cli(["event", "bus", "create", "moved"]);
   await cluster.cli(["rule", "create", "former", "-b", "moved", "--stdout", "--body", "$.data.absent"]);
   await cluster.cli(["event", "put", "-b", "moved", "--type", "paid", "7"]);
   await dies("former", 1);

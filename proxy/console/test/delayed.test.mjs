@@ -24,7 +24,9 @@ test("a delayed message is cancelled in five clicks", async (t) => {
   await tab.see("Cancelled 1 message.");
   assert.equal(tab.clicks, 5);
   await tab.gone("offer-1");
-  assert.deepEqual((await cluster.cli(["timer", "list", "--topic", "offers"])).match(/offer-\d/g), ["offer-2"]);
+  assert.deepEqual((await cluster.cli(["message", "timer", "list", "--topic", "offers"])).match(/offer-\d/g), [
+    "offer-2",
+  ]);
 });
 
 test("an open transaction is checked again in five clicks", async (t) => {
@@ -43,7 +45,7 @@ test("an open transaction is checked again in five clicks", async (t) => {
   assert.equal(tab.clicks, 5);
   const command = await tab.command();
   await cluster.shell(command);
-  assert.ok((await cluster.cli(["transaction", "list"])).includes(command.split(" ")[4]));
+  assert.ok((await cluster.cli(["message", "transaction", "list"])).includes(command.split(" ")[4]));
 });
 
 test("a Kafka transaction shows why it cannot complete", async (t) => {

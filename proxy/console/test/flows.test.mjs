@@ -73,16 +73,16 @@ test("a new filter is an expression, and a warning about it is in view while typ
   await warnings.waitFor({ state: "detached" });
 });
 
-test("a filter in an older language is edited in that language, or replaced by an expression", async (t) => {
+test("a filter in another language is edited in that language, or replaced by an expression", async (t) => {
   const steps = [
     { filter: { tags: "paid" } },
     { filter: { cesql: "tags = 'paid'" } },
     { filter: { expr: "$.data.total > 1\nAND $.data.total < 500" } },
   ];
-  const older = definition(steps, "older");
-  older.source.config.sql = "TAGS = 'paid'";
-  await cluster.api("PUT", "/v1/flows/older?paused=true", older);
-  const tab = await open(t, cluster, "#/flows/older/edit");
+  const tagged = definition(steps, "tagged");
+  tagged.source.config.sql = "TAGS = 'paid'";
+  await cluster.api("PUT", "/v1/flows/tagged?paused=true", tagged);
+  const tab = await open(t, cluster, "#/flows/tagged/edit");
   const input = (name) => stage(tab, name).getByRole("textbox", { name: "Expression" });
   assert.equal(await tab.page.getByLabel("SQL92 filter on properties").inputValue(), "TAGS = 'paid'");
   await input("1. Filter").fill("paid || sent");
@@ -91,9 +91,9 @@ test("a filter in an older language is edited in that language, or replaced by a
   await input("3. Filter").press("Control+End");
   await tab.page.keyboard.type("0");
   await tab.click("Save flow");
-  await tab.see("The flow older has been saved.");
-  const saved = (await cluster.api("GET", "/v1/flows/older")).definition;
-  assert.deepEqual(saved.source, older.source);
+  await tab.see("The flow tagged has been saved.");
+  const saved = (await cluster.api("GET", "/v1/flows/tagged")).definition;
+  assert.deepEqual(saved.source, tagged.source);
   assert.deepEqual(saved.steps, [
     { filter: { tags: "paid || sent" } },
     { filter: { expr: "$.tags = 'paid'" } },

@@ -3,7 +3,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { open, startCluster, until } from "./harness/index.mjs";
 
-/** The entries of the menu, with the addresses and the titles of their pages. Released addresses must stay. */
+/** The entries of the menu, with the addresses and the titles of their pages. */
 const MENU = {
   Overview: { overview: "Overview" },
   Topics: { topics: "Topics", delayed: "Delayed" },

@@ -105,7 +105,7 @@ test("a subgroup of the same name has no role", async (t) => {
 
 test("ferromq context login gets keys", async (t) => {
   const ann = await connect(cluster.nameserver, cluster.proxy);
-  const login = startProcess(["login"], { env: ann.env });
+  const login = startProcess(["context", "login"], { env: ann.env });
   const tab = await open(t, cluster);
   await tab.page.goto(await login.line(/open (\S+) in a browser/));
   await enterAccount(tab, "ann");

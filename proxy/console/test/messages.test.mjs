@@ -13,7 +13,7 @@ const send = async (topic, messages) => {
   return (await cluster.api("POST", `/v1/topics/${topic}/messages`, messages)).ids;
 };
 const stored = async (topic) => {
-  const lines = await cluster.cli(["sub", "--from", "start", "--no-follow", "-o", "json", "--", topic]);
+  const lines = await cluster.cli(["sub", "--since", "start", "--no-follow", "-o", "json", "--", topic]);
   return lines
     .split("\n")
     .filter(Boolean)
@@ -74,7 +74,7 @@ test("the newest messages are two clicks away, and a filter is one more", async 
   await tab.page.getByRole("columnheader", { name: "$.city" }).waitFor();
   await tab.click("Remove tag:paid");
   await tab.click("Remove $.total > 1100");
-  await tab.click("Show older");
+  await tab.click("Show earlier");
   await countRows(tab, 100);
 
   await tab.fill("Filter", "$.total > cheap");
@@ -104,7 +104,7 @@ test("a message shows its exact body and its state in each group", async (t) => 
   await body.getByText('"杭州"').click();
   await tab.click("Filter by value");
   await tab.see("40 matches");
-  await tab.click("Older message");
+  await tab.click("Earlier message");
   await body.getByText("1180.90").waitFor({ state: "detached" });
   await tab.page.keyboard.press("Escape");
   await tab.page.locator(".detail").waitFor({ state: "detached" });
@@ -306,7 +306,7 @@ test("the browser reads from the oldest message or an offset, excludes terms, an
   await tab.click("Newest first");
   await tab.click("Oldest first");
   await first("parcel-0.");
-  await tab.click("Show newer");
+  await tab.click("Show later");
   await countRows(tab, 60);
   await tab.click("Oldest first");
   await tab.click("Go to an offset…");

@@ -1,4 +1,4 @@
-// The menu, old addresses, the search box, and the pages that join several kinds of objects.
+// The menu, the search box, and the pages that join several kinds of objects.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
@@ -34,26 +34,16 @@ const address = (tab) => decodeURIComponent(new URL(tab.page.url()).hash);
 const heading = (tab, name) => tab.page.getByRole("heading", { level: 1, name, exact: true }).waitFor();
 const openTab = (tab, name) => tab.click(tab.page.locator(".tabs").getByRole("link", { name }));
 
-test("the addresses of earlier releases lead to the present pages, and Back leaves them", async (t) => {
-  const tab = await open(t, cluster, "#/rules?tab=buses&name=acme-shop");
+test("the address of a channel leads to its topic, and Back leaves it", async (t) => {
+  const tab = await open(t, cluster, "#/buses?name=acme-shop");
   await heading(tab, "Buses");
-  assert.equal(address(tab), "#/buses?name=acme-shop");
-  for (const [old, present, title] of [
-    ["#/rules?tab=webhooks&bus=acme-shop", "#/buses?tab=webhooks&bus=acme-shop", "Webhook sources"],
-    ["#/rules?tab=archives", "#/archives", "Archives"],
-    ["#/rules?tab=replays", "#/archives?tab=replays", "Replays"],
-    ["#/rules/archive?name=acme-audit&q=id", "#/archives/acme-audit?q=id", "Archives / acme-audit"],
-    ["#/rules?tab=connections", "#/connections", "Connections"],
-    ["#/rules?tab=destinations", "#/connections?tab=destinations", "API destinations"],
-    ["#/users?tab=roles", "#/roles", "Roles"],
-    ["#/brokers?tab=changes", "#/changes", "Recent changes"],
-    ["#/catalog?tab=graph&focus=bus:acme-shop", "#/graph?focus=bus:acme-shop", "Graph"],
+  for (const [channel, topic, title] of [
     ["#/catalog/bus:acme-shop", "#/topics/sales/about", "Topics / sales"],
     ["#/catalog/topic:idle", "#/topics/idle/about", "Topics / idle"],
   ]) {
-    await tab.go(old);
+    await tab.go(channel);
     await heading(tab, title);
-    assert.equal(address(tab), present);
+    assert.equal(address(tab), topic);
     await tab.back();
     await heading(tab, "Buses");
   }

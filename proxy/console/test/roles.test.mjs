@@ -15,9 +15,12 @@ const cluster = await startCluster({
 async function member(user, role) {
   const password = "CANARY-password";
   await cluster.cli(["user", "create", user], password);
-  await cluster.cli(["role", "grant", role, "--user", user]);
+  await cluster.cli(["user", "role", "grant", role, "--user", user]);
   const own = await connect(cluster.nameserver, cluster.proxy);
-  await own.cli(["context", "set", "test", "-n", own.nameserver, "--proxy", own.proxy, "--access-key", user], password);
+  await own.cli(
+    ["context", "create", "test", "-n", own.nameserver, "--proxy", own.proxy, "--access-key", user],
+    password,
+  );
   const headers = { authorization: `Basic ${btoa(`${user}:${password}`)}` };
   return {
     user,
@@ -139,11 +142,11 @@ test("a viewer sees lag and settings with the command line, and a reader also se
     "topic show pay",
     "group lag pay",
     "group show pay",
-    "admin getBrokerConfig -c DefaultCluster",
+    "tools admin getBrokerConfig -c DefaultCluster",
   ]) {
     assert.doesNotMatch(await viewer.cli(words), /CANARY/);
   }
-  for (const words of ["message find pay --key pay", "admin printMsg -t pay"]) {
+  for (const words of ["message find pay --key pay", "tools admin printMsg -t pay"]) {
     assert.match(await reader.cli(words), /CANARY/);
     assert.doesNotMatch(await viewer.cli(words).catch(({ stdout }) => stdout), /CANARY/);
   }
@@ -183,7 +186,7 @@ test("the buttons follow Kafka's ACLs", async (t) => {
 });
 
 test("a limited role cannot widen itself", async () => {
-  await cluster.cli(["role", "create", "team", "--base", "admin", "--names", "team-*"]);
+  await cluster.cli(["user", "role", "create", "team", "--base", "admin", "--names", "team-*"]);
   const [team, operator] = [await member("tom", "team"), await member("olga", "operator")];
   for (const words of [
     "topic create team-a",
@@ -191,14 +194,14 @@ test("a limited role cannot widen itself", async () => {
     "pub team-a x",
     "group delete team-a --yes",
     "topic delete team-a --yes",
-    "bus create team-bus",
+    "event bus create team-bus",
   ]) {
     await team.cli(words);
   }
   for (const user of [team, operator]) {
     for (const words of [
-      "role grant admin --user tom",
-      "role update team --names p*",
+      "user role grant admin --user tom",
+      "user role update team --names p*",
       "user allow tom *",
       "user create new",
       "user password rita",
@@ -217,7 +220,7 @@ test("a limited role cannot widen itself", async () => {
   // The permission to change users does not reach a user who is a super user through a role.
   await (await member("ada", "admin")).cli("user allow olga Cluster:* --actions All");
   await operator.cli("user create helper");
-  for (const words of ["user password ada", "user delete ada --yes", "role grant admin --user olga"])
+  for (const words of ["user password ada", "user delete ada --yes", "user role grant admin --user olga"])
     await assert.rejects(operator.cli(words), /super user/);
   await assert.rejects(operator.api("PUT", "/v1/users/ada", { password: "taken" }), /superUserRequired/);
 });
@@ -245,7 +248,7 @@ test("a role is created, changed and deleted in the console", async (t) => {
   await tab.audit("user-roles");
   await tab.click("shop");
   await tab.see("Role shop");
-  await cluster.cli(["role", "revoke", "shop", "--user", "vera"]);
+  await cluster.cli(["user", "role", "revoke", "shop", "--user", "vera"]);
   await tab.fill("Provider groups", "shop");
   await tab.fill("Limited to names", "");
   await tab.see("+ operator: *");
@@ -265,14 +268,14 @@ test("files carry roles to another cluster, and a mirror copies their permission
   await cluster.cli(["apply", "-f", file({ roles: [{ name: "support", base: "reader", policies }] })]);
   const support = await member("sue", "support");
   await assert.rejects(support.api("GET", "/v1/topics/pay/messages"), / 403 /);
-  await assert.rejects(support.api("GET", "/v1/flows/pay/dead-letters"), / 403 /);
-  const delayed = "admin printMsg -t rmq_sys_wheel_timer";
+  await assert.rejects(support.api("GET", "/v1/dead-letters/flows/pay"), / 403 /);
+  const delayed = "tools admin printMsg -t rmq_sys_wheel_timer";
   assert.match(await reader.cli(delayed), /CANARY/);
   assert.doesNotMatch(await support.cli(delayed).catch(({ stdout }) => stdout), /CANARY/);
   const other = await startCluster({ auth: true, settings: { brokerClusterName: "Other" } });
-  for (const name of ["all.yaml", "all.toml"]) {
+  for (const name of ["all.yaml", "all.json"]) {
     const path = `${newFolder()}/${name}`;
-    await cluster.cli(["export", path, "--no-events"]);
+    await cluster.cli(["export", "--out", path, "--no-events"]);
     assert.match(readFileSync(path, "utf8"), /support/);
     await other.cli(["apply", "-f", path]);
     assert.deepEqual(await other.api("GET", "/v1/roles"), await cluster.api("GET", "/v1/roles"));
@@ -291,6 +294,6 @@ test("files carry roles to another cluster, and a mirror copies their permission
   const read = (topic) => other.api("GET", `/v1/topics/${topic}/messages`, undefined, support.headers);
   await until("the copied user", () => read("out"));
   await assert.rejects(read("pay"), / 403 /);
-  await cluster.cli(["role", "revoke", "support", "--user", "sue"]);
+  await cluster.cli(["user", "role", "revoke", "support", "--user", "sue"]);
   await until("the revocation", async () => (await other.api("GET", "/v1/users/sue")).policies.length === 0);
 });

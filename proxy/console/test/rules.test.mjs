@@ -130,7 +130,7 @@ test("the form offers the fields of real events, and corrects a field that they 
   assert.deepEqual([await field(1), await field(2)], ["$.data.id", "$.data.total"]);
 });
 
-test("older events that match become the samples, and a request shows its ce- headers", async (t) => {
+test("earlier events that match become the samples, and a request shows its ce- headers", async (t) => {
   await cluster.api("PUT", "/v1/buses/rare", {});
   const put = (type, data) => cluster.cli(["event", "put", "--bus", "rare", "--type", type, data]);
   await put("refund", '{"id": 9007199254740993}');

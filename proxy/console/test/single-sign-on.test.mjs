@@ -27,7 +27,11 @@ async function start(words, keys) {
     innerClientAuthenticationCredentials: JSON.stringify(MEMBERS),
     ...keys,
   };
-  const server = startProcess([...words, ...Object.entries(all).map(([key, value]) => `--set=${key}=${value}`)]);
+  const server = startProcess([
+    "server",
+    ...words,
+    ...Object.entries(all).map(([key, value]) => `--set=${key}=${value}`),
+  ]);
   return { ...server, address: await server.line(new RegExp(`${words[0]}(?: is)? ready.*?(127\\.0\\.0\\.1:\\d+)`)) };
 }
 
@@ -65,8 +69,8 @@ async function startProxy(keys) {
 const [first, second, brief] = [await startProxy(), await startProxy(), await startProxy({ oidcSessionSeconds: 15 })];
 provider.redirects = [first.url, second.url, brief.url];
 await provider.start();
-await until("the broker", () => first.cli(["role", "grant", "viewer", "--group", "staff"]));
-await first.shell(`ferromq user role grant admin --group platform &&
+await until("the broker", () => first.cli(["user", "role", "grant", "viewer", "--sso-group", "staff"]));
+await first.shell(`ferromq user role grant admin --sso-group platform &&
   ferromq user role create shop --base operator --names 'shop-*' --sso-group '${SHOP}' &&
   ferromq topic create shop-orders && ferromq topic create salaries`);
 
@@ -142,7 +146,7 @@ test("a person without a role sees the reason, and a blocked person loses all ac
   await signIn(tab, "dan");
   await tab.see("shop-orders");
   const keys = await keysOf(provider.token("dan"));
-  await first.cli(["role", "grant", "blocked", "--user", "sso:dan@example.com"]);
+  await first.cli(["user", "role", "grant", "blocked", "--user", "sso:dan@example.com"]);
   await assert.rejects(run(keys, ["pub", "shop-orders", "x"]), /is blocked/);
   await refused(() => topics(second, basic(keys)), /is blocked/);
   await refused(() => keysOf(provider.token("dan")), /noRole/);
@@ -159,7 +163,7 @@ test("sign-ins and keys expire, and a disabled account gets no new ones", async 
   await tab.see("Your sign-in has ended.");
   await assert.rejects(topics(first, basic(keys)), /keys have expired/);
   await assert.rejects(run(keys, ["pub", "shop-orders", "x"]), /keys have expired/);
-  await assert.rejects(run(keys, ["admin", "brokerStatus", "-b", broker.address]), /keys have expired/);
+  await assert.rejects(run(keys, ["tools", "admin", "brokerStatus", "-b", broker.address]), /keys have expired/);
   // The provider still has its session, so one click is enough.
   await signIn(tab);
   await tab.gone("Your sign-in has ended.");
@@ -193,7 +197,7 @@ test("an address has its roles and its block in any letter case, but an id does 
   const token = provider.token("", { email: "Fay.Lee@Example.com" });
   const check = () => first.json(["user", "check", "sso:FAY.LEE@example.com", "Topic:salaries", "Sub"]);
   const both = ["--user", "sso:fay.lee@example.com", "--user", "sso:Fay.Lee@example.com"];
-  await first.cli(["role", "grant", "reader", ...both]);
+  await first.cli(["user", "role", "grant", "reader", ...both]);
   const keys = await until("the role", () => keysOf(token));
   assert.deepEqual([keys.user, keys.roles], ["sso:Fay.Lee@Example.com", ["reader"]]);
   assert.equal((await check())[0].allowed, true);
@@ -204,7 +208,7 @@ test("an address has its roles and its block in any letter case, but an id does 
   await until("the id", () => keysOfId("fay.lee@example.com"));
   await assert.rejects(keysOfId("FAY.lee@example.com"), /noRole/);
 
-  await first.cli(["role", "grant", "blocked", ...both]);
+  await first.cli(["user", "role", "grant", "blocked", ...both]);
   await assert.rejects(run(keys, ["topic", "list"]), /is blocked/);
   await refused(() => topics(second, basic(keys)), /is blocked/);
   assert.equal((await check())[0].reason, "disabled");
@@ -219,7 +223,7 @@ test("an address has its roles and its block in any letter case, but an id does 
   await until("the change", async () => (await members("blocked")).length < 2);
   assert.deepEqual(await members("blocked"), ["sso:fay.lee@example.com"]);
 
-  await first.cli(["role", "revoke", "reader", "--user", "sso:FAY.LEE@EXAMPLE.COM"]);
+  await first.cli(["user", "role", "revoke", "reader", "--user", "sso:FAY.LEE@EXAMPLE.COM"]);
   assert.deepEqual(await members("reader"), []);
 });
 
@@ -228,7 +232,7 @@ test("a person whose groups the provider has left out is told so, and passes no 
   for (const token of tokens) await assert.rejects(keysOf(token), /403.*left out the groups of sso:gil@example.com/);
   await assert.rejects(keysOf(provider.token("gil", { _claim_names: { address: "src1" } })), /noRole/);
 
-  await first.cli(["role", "grant", "reader", "--user", "sso:gil@example.com"]);
+  await first.cli(["user", "role", "grant", "reader", "--user", "sso:gil@example.com"]);
   const keys = await until("the role", () => keysOf(tokens[0]));
   const policies = [{ resource: "Topic:salaries", actions: ["All"], allow: false }];
   await first.api("PUT", "/v1/roles/interns", { policies, grant: { groups: ["interns"] } });
@@ -295,7 +299,7 @@ test("during an outage of the provider, sessions, tokens and passwords still wor
   await tab.see("salaries");
   await assert.rejects(topics(first, bearer(provider.token("ann", {}, newKey()))), /signature/);
   await run(await keysOf(token), ["pub", "shop-orders", "x"]);
-  await assert.rejects(first.cli(["login", "--print"]), /identity provider is not available/);
+  await assert.rejects(first.cli(["context", "login", "--print"]), /identity provider is not available/);
 
   await tab.click("Sign out");
   await signIn(tab);
@@ -322,12 +326,12 @@ test("a standalone server verifies the certificate of the provider", async () =>
   const token = secure.token("ann", { realm: { roles: ["staff"] } });
   const proxy = { ...secure.settings, oidcTrustCertPath: cert, oidcGroupsClaim: "realm.roles" };
   const [trusting, doubting] = [await startCluster({ auth: true, proxy }), await startProxy(secure.settings)];
-  await trusting.cli(["role", "grant", "viewer", "--group", "staff"]);
-  await trusting.cli(["login", "--dry-run", "--token-file", "-"], token);
+  await trusting.cli(["user", "role", "grant", "viewer", "--sso-group", "staff"]);
+  await trusting.cli(["context", "login", "--dry-run", "--token-file", "-"], token);
   // The context still has the keys of the super user.
-  await trusting.cli(["role", "grant", "viewer", "--group", "guests"]);
-  await trusting.cli(["login", "--yes", "--token-file", "-"], token);
-  assert.match(await trusting.cli(["role", "list"]), /staff/);
+  await trusting.cli(["user", "role", "grant", "viewer", "--sso-group", "guests"]);
+  await trusting.cli(["context", "login", "--yes", "--token-file", "-"], token);
+  assert.match(await trusting.cli(["user", "role", "list"]), /staff/);
   await assert.rejects(keysOf(token, doubting), /certificate/);
   await assert.rejects(topics(first, basic(await keysOf(token, trusting))), / 401 /);
   await assert.rejects(startCluster({ proxy }), /oidcIssuer requires auth.enabled=true/);
@@ -335,9 +339,9 @@ test("a standalone server verifies the certificate of the provider", async () =>
 });
 
 test("ferromq context login saves keys, and the broker's audit log names the person", async (t) => {
-  await assert.rejects(first.cli(["login"]), /replace the saved secret key/);
+  await assert.rejects(first.cli(["context", "login"]), /replace the saved secret key/);
   const person = await connect(namesrvAddr, second.address);
-  const login = startProcess(["login"], { env: person.env });
+  const login = startProcess(["context", "login"], { env: person.env });
   const tab = await open(t, first);
   const { deviceCode } = await first.api("POST", "/v1/sign-in/device");
   await assert.rejects(second.api("POST", "/v1/credentials", { deviceCode }), / 409 /);
@@ -352,7 +356,7 @@ test("ferromq context login saves keys, and the broker's audit log names the per
     return items.some(({ user, object }) => user === "sso:ann@example.com" && object.includes("shop-by-ann"));
   });
   assert.deepEqual(provider.namedTwice, []);
-  await person.cli(["logout"]);
+  await person.cli(["context", "logout"]);
   await assert.rejects(person.cli(["topic", "list"]), /not signed/);
 });
 
@@ -403,17 +407,17 @@ test("official clients and mqadmin work with a temporary pair", { timeout: 600_0
 });
 
 test("roles survive a crash and reach a new broker group, and a revocation ends issued keys", async () => {
-  const [roles, keys] = [await first.json(["role", "list"]), await keysOf(provider.token("robot"))];
+  const [roles, keys] = [await first.json(["user", "role", "list"]), await keysOf(provider.token("robot"))];
   await broker.stop();
   broker = await start(["broker"], firstKeys);
-  assert.deepEqual(await until("the restart", () => first.json(["role", "list"])), roles);
+  assert.deepEqual(await until("the restart", () => first.json(["user", "role", "list"])), roles);
   const added = await start(["broker"], await brokerKeys("broker-b"));
-  const status = () => run(keys, ["admin", "brokerStatus", "-b", added.address]);
+  const status = () => run(keys, ["tools", "admin", "brokerStatus", "-b", added.address]);
   await until("the difference", async () => (await first.api("GET", "/v1/roles/shop")).differing.includes("broker-b"));
   await assert.rejects(status, /has no role/);
-  await run(MEMBERS, ["broker", "add", "broker-b", "--yes"]);
+  await run(MEMBERS, ["cluster", "broker", "add", "broker-b", "--yes"]);
   await status();
-  await first.cli(["role", "revoke", "shop", "--group", SHOP]);
+  await first.cli(["user", "role", "revoke", "shop", "--sso-group", SHOP]);
   await assert.rejects(status, /has no role/);
   await refused(() => topics(second, basic(keys)), /has no role/);
 });

@@ -47,7 +47,7 @@ export const json: Notation = {
   },
 };
 
-/** The condition of a flow in one line: an expression, or the JSON of an older language. */
+/** The condition of a flow in one line: an expression, or the JSON of another language. */
 export const condition: Notation = {
   show: (value) => textOf(get(value, ["expr"]) ?? value),
   read: (text) => (text.trim().startsWith("{") ? json.read(text) : text.trim() ? { expr: text } : undefined),

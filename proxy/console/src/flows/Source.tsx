@@ -138,18 +138,17 @@ export function Settings({ name, isSaved, fields }: { name: string; isSaved: boo
             <Choice name="onGap" label={t.onGap} options={Object.entries(t.onGapKinds)} />
             <Text name="backlogBytesMax" label={t.backlogBytesMax} notation={number} placeholder="1073741824" />
           </div>
-          {readsDatabase && <IndependentTables isSaved={isSaved} />}
+          {readsDatabase && <IndependentTables />}
         </More>
       </div>
     </Card>
   );
 }
 
-/** The default depends on the release that created the flow, so both values can be chosen. */
-function IndependentTables({ isSaved }: { isSaved: boolean }) {
+function IndependentTables() {
   const { value, set, error } = useValue("independentTables");
   return (
-    <Field label={t.independentTables} hint={isSaved ? t.independentTablesHint : undefined} error={error}>
+    <Field label={t.independentTables} hint={t.independentTablesHint} error={error}>
       <Select
         value={value === undefined ? "default" : textOf(value)}
         options={Object.entries(t.independentTablesKinds)}

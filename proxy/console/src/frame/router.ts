@@ -1,14 +1,13 @@
 // The address after `#`: the page, its object, and the filters and selection of the view.
 import { computed, signal } from "@preact/signals";
 import { shownName } from "../api/names";
-import { moved } from "./moved";
 import { decode } from "./segment";
 
 export type Params = Record<string, string | number | boolean | null | undefined>;
 
-const address = signal(presentAddress());
+const address = signal(location.hash);
 addEventListener("hashchange", () => {
-  address.value = presentAddress();
+  address.value = location.hash;
 });
 
 /** The decoded segments and parameters of the current address. */
@@ -17,14 +16,6 @@ export const route = computed(() => parse(address.value));
 function parse(hash: string) {
   const [path = "", ...query] = hash.replace(/^#\/?/, "").split("?");
   return { path: path.split("/").filter(Boolean).map(decode), params: new URLSearchParams(query.join("?")) };
-}
-
-/** Replaces an address of an earlier release, so that the browser's Back button does not return to it. */
-function presentAddress(): string {
-  const { path, params } = parse(location.hash);
-  const to = moved(path, params);
-  if (to) history.replaceState(null, "", href(to.path, { ...Object.fromEntries(params), ...to.changes }));
-  return location.hash;
 }
 
 /**
@@ -54,7 +45,7 @@ export function hrefWith(changes: Params): string {
 export function go(to: string, { replace = false } = {}) {
   if (replace) location.replace(to);
   else location.hash = to;
-  address.value = presentAddress();
+  address.value = location.hash;
 }
 
 /** Returns a parameter of the address, or "". A component that calls it is rendered again when the address changes. */

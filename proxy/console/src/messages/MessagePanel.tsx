@@ -58,14 +58,14 @@ export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
       <Button
         kind="quiet"
         icon={ChevronUp}
-        label={steps.oldestFirst ? t.older : t.newer}
+        label={steps.oldestFirst ? t.earlier : t.later}
         disabled={!steps.above}
         onClick={steps.above}
       />
       <Button
         kind="quiet"
         icon={ChevronDown}
-        label={steps.oldestFirst ? t.newer : t.older}
+        label={steps.oldestFirst ? t.later : t.earlier}
         disabled={!steps.below}
         onClick={steps.below}
       />

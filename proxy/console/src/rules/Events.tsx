@@ -140,7 +140,7 @@ function EventPanel({ rule, id, source }: { rule: Rule; id: string; source: stri
             <section class="event-part">
               <h3>{explanation.matched ? t.whyMatch : t.whyNoMatch}</h3>
               <Explained explanation={explanation} event={trace.event} />
-              {trace.storedMs < rule.modifiedMs && <p class="muted small">{t.olderThanRule}</p>}
+              {trace.storedMs < rule.modifiedMs && <p class="muted small">{t.predatesRule}</p>}
             </section>
             <Attempts
               attempts={trace.attempts.filter((attempt) => attempt.rule === rule.name)}

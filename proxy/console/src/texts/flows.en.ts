@@ -24,7 +24,7 @@ export default {
   lateEvents: (count: string) => `${count} late events in total`,
   notRedriven: "not redriven yet",
   atLeastOnce:
-    "A broker runs RocketMQ or an older FerroMQ. The flow can repeat messages after a failure, and has no figures for its steps.",
+    "A broker runs RocketMQ. The flow can repeat messages after a failure, and has no figures for its steps.",
   skipped: (count: string) => `Retention deleted ${count} messages before the flow had read them.`,
   compacted: (count: string) =>
     `Compaction removed ${count} replaced values before the flow had read them. To keep them longer, raise compaction.lag.ms of the source topic.`,
@@ -89,7 +89,7 @@ export default {
   },
   resetEffects: {
     earliest: "The flow processes all stored messages again, so its targets get their results a second time.",
-    time: "The flow processes the messages since this time. It repeats those that it has processed, and skips older ones that still wait.",
+    time: "The flow processes the messages since this time. It repeats those that it has processed, and skips earlier ones that still wait.",
     latest: "The flow skips all messages that wait in its source.",
     start: "The flow begins again as its definition says, which can repeat or skip messages.",
     current: "The flow keeps its positions and discards only its state.",
@@ -167,7 +167,7 @@ export default {
     true: "The other tables continue",
     false: "All tables wait",
   },
-  independentTablesHint: "By default the other tables continue, unless release 0.4.0 or earlier created the flow.",
+  independentTablesHint: "By default the other tables continue.",
 
   addStep: "Add a step",
   stepTitle: (number: number, kind: string) => `${number}. ${kind}`,

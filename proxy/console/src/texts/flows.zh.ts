@@ -25,7 +25,7 @@ export default {
   waitsInside: "只有步骤之间有消息在等待",
   lateEvents: (count) => `累计 ${count} 个迟到事件`,
   notRedriven: "尚未重新投递",
-  atLeastOnce: "有 Broker 运行的是 RocketMQ 或较旧的 FerroMQ。故障后数据流可能重复消息，且没有各步骤的统计。",
+  atLeastOnce: "有 Broker 运行的是 RocketMQ。故障后数据流可能重复消息，且没有各步骤的统计。",
   skipped: (count) => `有 ${count} 条消息在数据流读取之前已过期删除。`,
   compacted: (count) =>
     `有 ${count} 个被替换的值在数据流读取之前已被压缩删除。如需保留更久，请调大源主题的 compaction.lag.ms。`,
@@ -163,7 +163,7 @@ export default {
     true: "其他表继续",
     false: "所有表都等待",
   },
-  independentTablesHint: "默认情况下其他表继续，除非数据流由 0.4.0 或更早的版本创建。",
+  independentTablesHint: "默认情况下其他表继续。",
 
   addStep: "添加步骤",
   stepTitle: (number, kind) => `${number}. ${kind}`,

@@ -82,19 +82,19 @@ export default {
   searchedAll: (total: number) => `in ${messages(total)}; the search is complete`,
   listedAll: "in total",
   searchFurther: "Search further",
-  showMore: "Show older",
+  showMore: "Show earlier",
   stop: "Stop",
   searchAllTime: "Search all time",
   noMatch: (filter: string, period: string) => `No message matches “${filter}”. Period: ${period}.`,
-  noMatchYet: "No message has matched so far. Older messages have not been searched yet.",
+  noMatchYet: "No message has matched so far. Earlier messages have not been searched yet.",
   noMessage: (period: string) => `No message was found. Period: ${period}.`,
 
   forwards: {
     searchedPart: (scanned: number, total: number, time: string) =>
       `in the oldest ${count(scanned)} of ${compact(total)} messages, up to ${time}`,
     listedPart: (_scanned: number, total: number, time: string) => `of ${count(total)}, up to ${time}`,
-    showMore: "Show newer",
-    noMatchYet: "No message has matched so far. Newer messages have not been searched yet.",
+    showMore: "Show later",
+    noMatchYet: "No message has matched so far. Later messages have not been searched yet.",
   },
   hasHidden: "Some messages are not shown or searched, because they come from a topic that you may not read.",
 
@@ -116,8 +116,8 @@ export default {
   waiting: "Waiting for the first message.",
   waitingFor: (filter: string) => `Waiting for a message that matches “${filter}”.`,
 
-  newer: "Newer message",
-  older: "Older message",
+  later: "Later message",
+  earlier: "Earlier message",
   id: "Id",
   copyId: "Copy the id",
   offsetId: "Offset id",

@@ -113,8 +113,8 @@ export default {
   waiting: "正在等待第一条消息。",
   waitingFor: (filter) => `正在等待匹配“${filter}”的消息。`,
 
-  newer: "较新的消息",
-  older: "较早的消息",
+  later: "较新的消息",
+  earlier: "较早的消息",
   id: "消息 ID",
   copyId: "复制消息 ID",
   offsetId: "位点 ID",

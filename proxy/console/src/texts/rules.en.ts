@@ -49,7 +49,7 @@ export default {
   noMatch: "No match",
   whyMatch: "The rule matches this event",
   whyNoMatch: "The rule does not match this event",
-  olderThanRule: "The event is older than the last change of the rule. This is the result of the current filter.",
+  predatesRule: "The event was published before the last change of the rule. This is the result of the current filter.",
   met: "Met",
   notMet: "Not met",
   actual: (values: string) => `the event has ${values}`,

@@ -49,7 +49,7 @@ export default {
   noMatch: "不匹配",
   whyMatch: "该规则匹配此事件",
   whyNoMatch: "该规则不匹配此事件",
-  olderThanRule: "此事件早于规则的最近一次修改。这里显示的是当前过滤条件的结果。",
+  predatesRule: "此事件早于规则的最近一次修改。这里显示的是当前过滤条件的结果。",
   met: "满足",
   notMet: "不满足",
   actual: (values) => `事件中的值为 ${values}`,

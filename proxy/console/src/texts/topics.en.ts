@@ -125,7 +125,7 @@ export default {
   retentionModes: { default: "Default of the broker", limited: "A duration", unlimited: "Unlimited" },
   retentionHints: {
     default: "The broker’s time applies.",
-    limited: "Older messages are deleted, even unread ones.",
+    limited: "Messages are deleted after this time, even unread ones.",
     unlimited: "Messages do not expire with age.",
   },
   keepFor: "Keep messages for",

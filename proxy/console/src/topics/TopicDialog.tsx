@@ -30,7 +30,7 @@ const ACCESSES = ["read-write", "read", "write", "none"] as const;
 const OWN_FIELDS = ["message.type", "cleanup.policy", "kafka.id", "kafka.name"];
 const NAME_BYTES_MAX = 127;
 
-/** Compacted topics, topics of the type LITE and those on older brokers have only attributes for their retention. */
+/** Compacted topics, topics of the type LITE and those on RocketMQ's brokers have only attributes for their retention. */
 const canHaveLimits = (topic: Schema<"TopicDetail"> | undefined) =>
   !topic || (topic.retention != null && topic.kind !== "lite");
 

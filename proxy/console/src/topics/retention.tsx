@@ -188,8 +188,8 @@ export function DeadLetterRetention({ group, onClose }: { group: string; onClose
 }
 
 /** The retention in a few words, or nothing if it is unknown. */
-export function retentionSummary({ retention, retentionMs, compacted }: Topic): string | false {
-  if (!retention) return retentionMs != null && !compacted && t.keptFor(format.duration(retentionMs));
+export function retentionSummary({ retention }: Topic): string | false {
+  if (!retention) return false;
 
   const time = retention.timeMs == null ? t.keptAlways : t.keptFor(format.duration(retention.timeMs));
   return retention.bytes == null ? time : t.keptUpTo(time, format.bytes(retention.bytes));
@@ -198,13 +198,13 @@ export function retentionSummary({ retention, retentionMs, compacted }: Topic): 
 export const timeText = ({ timeMs }: Retention) =>
   timeMs == null ? t.retentionModes.unlimited : format.duration(timeMs);
 
-export function RetentionFact({ topic: { retention, retentionMs, tiered } }: { topic: Topic }) {
+export function RetentionFact({ topic: { retention, tiered } }: { topic: Topic }) {
   const ofBroker = tiered ? t.tieredRetention : t.retentionSource;
   const promise = retention && (retention.promised ? t.promised : !tiered && t.notPromised);
-  const notes = [(retention?.defaultTime ?? retentionMs != null) && ofBroker, promise].filter(Boolean);
+  const notes = [retention?.defaultTime && ofBroker, promise].filter(Boolean);
   return (
     <>
-      {retention ? timeText(retention) : format.duration(retentionMs)}{" "}
+      {retention ? timeText(retention) : format.UNKNOWN}{" "}
       {notes.length > 0 && <span class="muted">· {notes.join(" ")}</span>}
     </>
   );

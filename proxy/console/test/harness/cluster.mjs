@@ -98,14 +98,14 @@ export function startProcess(words, { env = {}, program = BINARY } = {}) {
  * Starts `ferromq server standalone`. `settings` are keys of the broker, and `proxy` are keys of the proxy.
  * With `auth`, access control is on, and `cli` and `api` act as the user ADMIN.
  */
-export async function startCluster({ settings = {}, proxy = {}, auth = false, command = "standalone" } = {}) {
+export async function startCluster({ settings = {}, proxy = {}, auth = false, command = "server standalone" } = {}) {
   const account = JSON.stringify({ username: ADMIN.user, password: ADMIN.password });
   const keys = { httpPort: "off", ...(auth && { "auth.enabled": true, initAuthenticationUser: account }), ...settings };
   const variable = (key) => `FERROMQ_PROXY__${key.replace(/[A-Z]/g, "_$&").toUpperCase()}`;
   const env = Object.fromEntries(Object.entries(proxy).map(([key, value]) => [variable(key), String(value)]));
   const ports = ["--nameserver-port", "0", "--broker-port", "0", "--proxy-port", "0"];
   const sets = Object.entries(keys).flatMap(([key, value]) => ["--set", `${key}=${value}`]);
-  const server = startProcess([command, ...ports, "--data", newFolder(), ...sets], { env });
+  const server = startProcess([...command.split(" "), ...ports, "--data", newFolder(), ...sets], { env });
   const nameserver = await server.line(/^ {2}nameserver +(\S+)/m);
   return { ...server, ...(await connect(nameserver, await server.line(/^ {2}proxy +(\S+)/m), auth)) };
 }
@@ -121,7 +121,9 @@ export async function startShop() {
 export async function startReplicas() {
   const start = async (words, keys) => {
     const sets = Object.entries({ httpPort: "off", ...keys }).map(([key, value]) => `--set=${key}=${value}`);
-    return startProcess([...words, ...sets]).line(new RegExp(`${words[0]}(?: is)? ready.*?(127\\.0\\.0\\.1:\\d+)`));
+    return startProcess(["server", ...words, ...sets]).line(
+      new RegExp(`${words[0]}(?: is)? ready.*?(127\\.0\\.0\\.1:\\d+)`),
+    );
   };
   const controllerAddr = `127.0.0.1:${await freePort()}`;
   const controller = {
@@ -154,7 +156,7 @@ export async function connect(nameserver, proxy, auth = false) {
   };
   // With a context, no command falls back to the default ports.
   const key = auth ? ["--access-key", ADMIN.user] : [];
-  await run(BINARY, ["context", "set", "test", "-n", nameserver, "--proxy", proxy, ...key], ADMIN.password);
+  await run(BINARY, ["context", "create", "test", "-n", nameserver, "--proxy", proxy, ...key], ADMIN.password);
   await run(BINARY, ["context", "use", "test"]);
   const basic = auth ? { authorization: `Basic ${btoa(`${ADMIN.user}:${ADMIN.password}`)}` } : {};
   return {
