@@ -67,7 +67,7 @@ def unpack(folder: Path) -> None:
 
     # Cargo compiles a crate if a source is newer than the output, and a checkout makes every
     # source new. An unchanged source therefore gets its recorded time. One fixed early time would
-    # be wrong, because target/debug can also contain outputs of older sources.
+    # be wrong, because target/debug can also contain outputs of previous sources.
     times = json.loads((folder / TIMES).read_text())
     for path, version in versions().items():
         recorded = times.get(path)

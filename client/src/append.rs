@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
+use ferromq_client::{Code, Credentials, Error, Message};
 use parking_lot::Mutex;
 use protocol::append::{self, GroupEntry};
 pub use protocol::append::{Condition, Placement};
@@ -27,8 +28,6 @@ use remoting::peer::CallError;
 use remoting::pool::{Failed, Pool};
 use remoting::process::Shutdown;
 use siphasher::sip::SipHasher24;
-
-use crate::{Code, Credentials, Error, Message};
 
 /// Longer than a broker waits for its disk or its replicas by default.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -408,7 +407,7 @@ fn refusal(code: i32, reason: String) -> Error {
             Error::StoredUnsafely { code: Code::SlavePersistenceTimeout, reason }
         }
         Some(ReplyCode::RequestCodeNotSupported) => {
-            let reason = "group appends need a FerroMQ release with storage format 3".to_owned();
+            let reason = "group appends need a broker of FerroMQ".to_owned();
             Error::Refused { code, reason }
         }
         _ => Error::Refused { code, reason },

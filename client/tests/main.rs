@@ -1,4 +1,3 @@
-//! The SDK in front of scripted proxies, and programs written for earlier releases.
+//! The SDK in front of scripted proxies.
 
 mod proxies;
-mod released;

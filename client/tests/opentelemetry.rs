@@ -11,8 +11,8 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use client::{Filter, Message, Options, Outcome, Producer, PushConsumer, SimpleConsumer};
 use fake::{Answer, Call, Proxy, one, status, usual};
+use ferromq_client::{Filter, Message, Options, Outcome, Producer, PushConsumer, SimpleConsumer};
 use opentelemetry::baggage::BaggageExt as _;
 use opentelemetry::propagation::TextMapCompositePropagator;
 use opentelemetry::trace::{Span as _, SpanKind, Status, TraceContextExt as _, Tracer as _};

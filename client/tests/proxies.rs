@@ -11,11 +11,11 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{
+use fake::{Answer, Call, Proxy, Told, Turns, one, status, usual};
+use ferromq_client::{
     Credentials, Error, Filter, Message, Options, Outcome, Producer, PushConsumer, SimpleConsumer,
     Topic,
 };
-use fake::{Answer, Call, Proxy, Told, Turns, one, status, usual};
 use prost::Message as _;
 use protocol::grpc::telemetry_command::Command;
 use protocol::grpc::{self, Code, settings::PubSub};

@@ -308,7 +308,7 @@ impl Standalone {
     /// The command line, on free ports.
     pub fn command(data: &Path, settings: &[(&str, &str)]) -> Command {
         let mut command = ferromq();
-        command.args(["standalone", "--nameserver-port", "0", "--broker-port", "0"]);
+        command.args(["server", "standalone", "--nameserver-port", "0", "--broker-port", "0"]);
         command.args(["--proxy-port", "0", "--data"]);
         command.arg(data);
         set(&mut command, settings);
@@ -367,7 +367,7 @@ pub fn nameserver(data: &Path) -> Result<(Process, SocketAddr)> {
 /// The same with settings of its own.
 pub fn nameserver_with(data: &Path, settings: &[(&str, &str)]) -> Result<(Process, SocketAddr)> {
     let mut command = ferromq();
-    command.arg("nameserver").arg("--data").arg(data).args(["--set", "listenPort=0"]);
+    command.args(["server", "nameserver"]).arg("--data").arg(data).args(["--set", "listenPort=0"]);
     set(&mut command, settings);
     if access::user().is_some() {
         set(&mut command, &access::of_others());
@@ -399,7 +399,7 @@ pub fn broker(
     settings: &[(&str, &str)],
 ) -> Result<(Process, SocketAddr)> {
     let mut command = ferromq();
-    command.args(["broker", "--namesrv", namesrv, "--set", "listenPort=0", "--set"]);
+    command.args(["server", "broker", "--namesrv", namesrv, "--set", "listenPort=0", "--set"]);
     command.arg(format!("storePathRootDir={}", data.display()));
     if HAS_SMALL_LOG_FILES.load(Ordering::Relaxed) {
         set(&mut command, &[SMALL_LOG_FILES]);
@@ -419,14 +419,14 @@ pub fn proxy(namesrv: SocketAddr, settings: &[(&str, &str)]) -> Result<(Process,
     proxy_of(ferromq(), namesrv, settings)
 }
 
-/// Like [`proxy`]. If `number` is odd, the proxy is of the older release whose program `FERROMQ_BEFORE` names, if any.
+/// Like [`proxy`]. If `number` is odd, the proxy is of the previous release whose program `FERROMQ_BEFORE` names, if any.
 pub fn mixed_proxy(
     number: usize,
     namesrv: SocketAddr,
     settings: &[(&str, &str)],
 ) -> Result<(Process, SocketAddr)> {
-    let older = std::env::var_os("FERROMQ_BEFORE").filter(|_| number % 2 == 1);
-    proxy_of(older.map_or_else(ferromq, program), namesrv, settings)
+    let previous = std::env::var_os("FERROMQ_BEFORE").filter(|_| number % 2 == 1);
+    proxy_of(previous.map_or_else(ferromq, program), namesrv, settings)
 }
 
 fn proxy_of(
@@ -434,7 +434,7 @@ fn proxy_of(
     namesrv: SocketAddr,
     settings: &[(&str, &str)],
 ) -> Result<(Process, SocketAddr)> {
-    command.args(["proxy", "--namesrv", &namesrv.to_string()]);
+    command.args(["server", "proxy", "--namesrv", &namesrv.to_string()]);
     for port in ["grpcServerPort=0", "remotingListenPort=0"] {
         command.args(["--set", port]);
     }
@@ -459,7 +459,7 @@ pub fn ferromq() -> Command {
     program(BUILT.get_or_init(|| build().expect("the tests cannot run without the binary")))
 }
 
-/// A `ferromq` binary, such as that of an earlier release.
+/// A `ferromq` binary, such as that of the previous release.
 pub fn program(path: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(path);
     // What it logs is read here.

@@ -67,7 +67,7 @@ impl Demo {
         let mut command = cluster::ferromq();
         command.envs(variables.iter().copied());
         command.args(["demo", "cluster", "--data"]).arg(data.path());
-        command.args(["--first-port", &first.to_string(), "--again", "2", "--send", "0"]);
+        command.args(["--first-port", &first.to_string(), "--again", "2s", "--send", "0"]);
         for (key, value) in settings {
             command.arg("--set").arg(format!("{key}={value}"));
         }

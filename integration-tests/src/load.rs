@@ -1,7 +1,7 @@
 //! A light, continuous load from the official Java client, and the checks that it loses nothing and keeps its order.
 //!
 //! The body of a message is `{"number":N}`, and its message key is `nN`. `clients/run` lists all flags. Among the flags,
-//! `CLIENT=4.9.8` chooses the older client, and any other `NAME=VALUE` sets an environment variable.
+//! `CLIENT=4.9.8` chooses RocketMQ's 4.x client, and any other `NAME=VALUE` sets an environment variable.
 
 #![expect(
     clippy::unwrap_used,

@@ -229,17 +229,8 @@ impl Pod {
         self.start_program(cluster::ferromq())
     }
 
-    /// Removes an environment variable, for a release that does not know it.
-    pub fn unset(&mut self, name: &str) {
-        self.environment.retain(|it| it.0 != name);
-    }
-
     /// Starts it as with another image.
     pub fn start_program(&mut self, mut command: Command) -> Result<()> {
-        // The manifests of release 0.4.0 name the role without `server`, which that release does not know.
-        let is_earlier = command.get_program() != cluster::ferromq().get_program();
-        let arguments = self.arguments.iter().skip_while(|word| is_earlier && *word == "server");
-
         if self.home.join("hosts").exists() {
             let inner = std::mem::replace(&mut command, Command::new("unshare"));
             command.args(WITH_HOSTS).arg(inner.get_program()).args(inner.get_args());
@@ -247,7 +238,7 @@ impl Pod {
             // Lets glibc return every address of a name in the file.
             command.env("RESOLV_MULTI", "on");
         }
-        command.args(arguments).current_dir(&self.home);
+        command.args(&self.arguments).current_dir(&self.home);
         command.envs(self.environment.iter().cloned()).envs([SMALL_FILES]);
         self.process = Some(Process::start(command)?);
         Ok(())

@@ -10,6 +10,10 @@ use tempfile::TempDir;
 
 use crate::cluster::{Process, Standalone, ferromq, wait_until};
 
+/// The commands that work on a proxy, which they would otherwise have to discover.
+const WITH_PROXY: [&str; 8] =
+    ["apply", "connector", "doctor", "event", "export", "flow", "rule", "schema"];
+
 /// The addresses and the user with which commands run.
 #[derive(Debug, Clone, Copy)]
 pub struct Shell {
@@ -36,6 +40,14 @@ pub fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
+/// Keeps one row of `topic show -o json` for each broker group. It has the settings and the size of the topic there.
+pub fn broker_groups(queues: &Value) -> Vec<Value> {
+    let mut rows = queues.as_array().unwrap().clone();
+    rows.sort_by_key(|row| row["broker"].to_string());
+    rows.dedup_by_key(|row| row["broker"].clone());
+    rows
+}
+
 impl Shell {
     /// Runs a command whose arguments are separated by spaces.
     pub fn run(&self, line: &str, input: &str) -> Output {
@@ -46,20 +58,9 @@ impl Shell {
     pub fn run_with(&self, mut command: Command, line: &str, input: &str) -> Output {
         command.args(line.split(' ')).env("FERROMQ_CONTEXTS", "/nonexistent");
         command.env("NAMESRV_ADDR", self.nameserver.to_string());
-        let with_proxy = [
-            "flow",
-            "apply",
-            "archive",
-            "bus",
-            "export",
-            "import",
-            "doctor",
-            "connection",
-            "rule",
-            "event",
-            "catalog",
-        ];
-        if with_proxy.contains(&line.split(' ').next().unwrap()) {
+        let words = Vec::from_iter(line.split(' '));
+        let needs_proxy = WITH_PROXY.contains(&words[0]) || words.contains(&"--flow");
+        if needs_proxy && !words.contains(&"--proxy") {
             command.args(["--proxy", &self.proxy.to_string()]);
         }
         if let Some((name, secret)) = self.user {
@@ -118,7 +119,7 @@ impl Shell {
 
     /// The bodies of all messages in a topic, or nothing if it does not exist yet.
     pub fn read(&self, topic: &str) -> Vec<String> {
-        let output = self.run(&format!("sub {topic} --from start --no-follow"), "");
+        let output = self.run(&format!("sub {topic} --since start --no-follow"), "");
         String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect()
     }
 

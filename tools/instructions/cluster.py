@@ -80,7 +80,7 @@ class Cluster:
     def spawn(self, name: str, port: int, arguments: str, counted: bool = True) -> None:
         if is_open(port):
             raise CountError(f"port {port} is in use; set FIRST_PORT to the first of 30 free ports")
-        command = [str(self.program), *arguments.split(), "--set", "httpPort=off"]
+        command = [str(self.program), "server", *arguments.split(), "--set", "httpPort=off"]
         if counted:
             self.counted.append(name)
             options = ["--instr-atstart=no", f"--callgrind-out-file={name}.counts"]
@@ -111,7 +111,7 @@ class Cluster:
     def bench(self, load: str, seconds: int = WAIT_SECONDS_MAX // 2) -> int:
         """Runs a load, and returns the number of its messages."""
         load = load.format(broker=f"127.0.0.1:{self.broker}", proxy=f"127.0.0.1:{self.proxy}")
-        arguments = f"bench {load} --warmup 0 --duration {seconds} --output json"
+        arguments = f"tools bench {load} --warmup 0 --duration {seconds} --output json"
         result = json.loads(self.run(str(self.generator), *arguments.split()).splitlines()[-1])
         if result["errors"] or not result["messages"]:
             raise self.error(f"'bench {load}' failed: {result}")

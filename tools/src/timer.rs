@@ -1,21 +1,23 @@
 //! `ferromq message timer`: lists and cancels pending delayed messages.
 
 use std::io::Write;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use admin::Admin;
-use admin::cluster::Cluster;
-use admin::pending::{CancelPlan, Selection};
+use admin::pending::{CancelPlan, PendingTimer, Selection};
 use anyhow::Result;
 use clap::{Args as ClapArgs, Subcommand};
 use cli::failure::Failure;
 use cli::output::{Format, Table};
 use cli::printable::one_line;
 use cli::time::Moment;
-use client::timers::{Query, Timer, Timers, Waiting};
 use remoting::clock;
-use remoting::peer::CallError;
 use serde_json::json;
+
+/// The messages that one request asks each broker for.
+const PAGE: usize = 1000;
+/// The broker id of a master.
+const MASTER: i64 = 0;
 
 /// List and cancel pending delayed messages.
 #[derive(Debug, ClapArgs)]
@@ -61,6 +63,27 @@ enum Command {
     },
 }
 
+/// Selects pending messages.
+#[derive(Debug, Default)]
+struct Query<'a> {
+    topic: Option<&'a str>,
+    /// A message id or a key.
+    key: Option<&'a str>,
+    from_ms: Option<i64>,
+    until_ms: Option<i64>,
+    /// 0 means no limit.
+    max: usize,
+}
+
+/// The result of a [`Query`].
+#[derive(Debug)]
+struct Waiting {
+    /// Ordered by due time.
+    timers: Vec<PendingTimer>,
+    /// The number of pending messages, regardless of the query.
+    pending: u64,
+}
+
 pub(crate) async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let cluster = args.target.cluster()?;
     if let Command::List { topic: Some(topic), .. } | Command::Cancel { topic, .. } =
@@ -69,17 +92,15 @@ pub(crate) async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
         cli::names::resolve(&cluster, topic).await?;
     }
 
-    let timers = Timers::new(&cluster.nameservers.join(";"))?.over(cluster.connections());
+    let admin = Admin::from(cluster.clone());
     let mut rounds = args.watch.rounds();
     match args.command {
         Command::List { topic, since, until, limit: max } => loop {
-            let time = |ms: i64| SystemTime::UNIX_EPOCH + Duration::from_millis(ms.max(0) as u64);
             let now_ms = clock::now_ms();
-            let [from, until] = [since, until].map(|it| Some(time(it?.at(now_ms))));
-            let now = time(now_ms);
-            let of_all = topic.is_none() && from.is_none() && until.is_none();
-            let query = Query { topic: topic.clone(), from, until, max };
-            let mut waiting = match list(&timers, &cluster, &query).await {
+            let [from_ms, until_ms] = [since, until].map(|moment| Some(moment?.at(now_ms)));
+            let of_all = topic.is_none() && from_ms.is_none() && until_ms.is_none();
+            let query = Query { topic: topic.as_deref(), key: None, from_ms, until_ms, max };
+            let mut waiting = match list(&admin, &query).await {
                 Ok(waiting) => waiting,
                 Err(error) => {
                     let pause = rounds.pause_after(error.as_ref()).ok_or(error)?;
@@ -98,7 +119,7 @@ pub(crate) async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
             let warnings = cli::missing_groups(&cluster, &[]).await;
             args.watch.clear(out)?;
             match args.output {
-                Format::Table => write!(out, "{}", table(&waiting, now))?,
+                Format::Table => write!(out, "{}", table(&waiting, now_ms))?,
                 format => fields(&waiting).print(format, out)?,
             }
             out.flush()?;
@@ -107,30 +128,40 @@ pub(crate) async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
             tokio::time::sleep(pause).await;
         },
         Command::Cancel { topic, key, dry_run } => {
-            let plan = Admin::from(cluster.clone()).plan_cancel_timers(&topic, &key).await;
-            let said =
-                cancel(&timers, &cluster, &topic, plan.map_err(Failure::from)?, dry_run).await?;
+            let plan = admin.plan_cancel_timers(&topic, &key).await.map_err(Failure::from)?;
+            let said = cancel(&admin, &topic, plan, dry_run).await?;
             args.output.print_change(!dry_run, &said, out)?;
         }
     }
     Ok(())
 }
 
-/// The pending messages of the selected cluster. `timers` lists those of all clusters of the nameservers.
-async fn list(timers: &Timers, cluster: &Cluster, query: &Query) -> Result<Waiting> {
-    if cluster.scope.name().is_none() {
-        return timers.list(query).await.map_err(with_status);
+/// Reads pages until the query has its messages. Fails if a registered master does not answer.
+async fn list(admin: &Admin, query: &Query<'_>) -> Result<Waiting> {
+    let Query { topic, key, from_ms, until_ms, max } = *query;
+    let max = if max == 0 { usize::MAX } else { max };
+    let groups = admin.cluster().info().await.map_err(Failure::from)?.broker_addr_table;
+    let has_master =
+        |name: &str| groups.get(name).is_some_and(|it| it.broker_addrs.contains_key(&MASTER));
+
+    let mut timers = Vec::new();
+    let mut next = None;
+    loop {
+        let limit = PAGE.min(max - timers.len());
+        let after = next.as_deref();
+        let selection = Selection { topic, key, after, limit, is_visible: &|_| true };
+        let page = admin.timers(selection, from_ms, until_ms).await.map_err(Failure::from)?;
+        if let Some(silent) = page.missing.into_iter().find(|group| has_master(&group.broker)) {
+            return Err(Failure::from(admin::Error::from(silent)).into());
+        }
+
+        timers.extend(page.items);
+        if page.next.is_none() || timers.len() >= max {
+            timers.sort_by_key(|timer| timer.due_ms);
+            return Ok(Waiting { timers, pending: page.total });
+        }
+        next = page.next;
     }
-    let own = cluster.info().await.map_err(Failure::from)?.broker_addr_table;
-    let mut waiting = timers.list(&Query { max: 0, ..query.clone() }).await.map_err(with_status)?;
-    waiting.timers.retain(|it| own.contains_key(&it.broker));
-    if query.max > 0 {
-        waiting.timers.truncate(query.max);
-    }
-    let first = Selection { topic: None, key: None, after: None, limit: 1, is_visible: &|_| true };
-    let page = Admin::from(cluster.clone()).timers(first, None, None).await;
-    waiting.pending = page.map_err(Failure::from)?.total;
-    Ok(waiting)
 }
 
 /// Parses a due time. A duration lies in the future, and a small number without a unit means seconds.
@@ -146,21 +177,14 @@ fn due(text: &str) -> Result<Moment, String> {
 }
 
 /// Cancels the messages, and describes the result.
-async fn cancel(
-    timers: &Timers,
-    cluster: &Cluster,
-    topic: &str,
-    plan: CancelPlan,
-    dry_run: bool,
-) -> Result<String> {
+async fn cancel(admin: &Admin, topic: &str, plan: CancelPlan, dry_run: bool) -> Result<String> {
     for hazard in &plan.hazards {
         cli::notice(&format!("warning: this change will {}", hazard.summary().effect));
     }
     let key = plan.key.clone();
     let count = if dry_run {
-        let query = Query { topic: Some(topic.to_owned()), ..Query::default() };
-        let all = list(timers, cluster, &query).await?.timers;
-        all.iter().filter(|it| it.message_id == key || it.keys.contains(&key)).count()
+        let query = Query { topic: Some(topic), key: Some(&key), ..Query::default() };
+        list(admin, &query).await?.timers.len()
     } else {
         plan.apply().await.map_err(Failure::from)?
     };
@@ -174,32 +198,13 @@ async fn cancel(
     }
 }
 
-/// An error of the SDK as the failure that has its exit status.
-fn with_status(error: client::Error) -> anyhow::Error {
-    match error {
-        client::Error::Unreachable { endpoints: address, reason } => {
-            let reason = reason.replace(&format!("cannot connect to {address}: "), "");
-            Failure::Admin(CallError::Connect { address, reason }.into()).into()
-        }
-        client::Error::Refused { code, reason: remark } => Failure::Admin(admin::Error::Refused {
-            address: String::new(),
-            request: 0,
-            code,
-            remark,
-        })
-        .into(),
-        other => other.into(),
-    }
-}
-
 fn fields(waiting: &Waiting) -> Table {
     let mut table = Table::new("due topic id keys tag bytes broker");
     for it in &waiting.timers {
-        let due = it.due.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         table.row([
-            json!(cli::time::text(due.as_millis() as i64)),
+            json!(cli::time::text(it.due_ms)),
             json!(it.topic),
-            json!(it.message_id),
+            json!(it.id),
             json!(it.keys.join(" ")),
             json!(it.tag),
             json!(it.bytes),
@@ -209,13 +214,13 @@ fn fields(waiting: &Waiting) -> Table {
     table
 }
 
-fn table(waiting: &Waiting, now: SystemTime) -> String {
+fn table(waiting: &Waiting, now_ms: i64) -> String {
     let mut text = format!("{} wait\n", waiting.pending);
-    for Timer { due, topic, message_id, keys, bytes, broker, .. } in &waiting.timers {
-        let left = due.duration_since(now).unwrap_or_default();
+    for PendingTimer { due_ms, topic, id, keys, bytes, broker, .. } in &waiting.timers {
+        let left = Duration::from_millis((due_ms - now_ms).max(0).unsigned_abs());
         let keys = keys.join(" ");
         let left = rounded(left);
-        let line = format!("in {left:>9}  {topic}  {message_id}  {keys}  {bytes} bytes  {broker}");
+        let line = format!("in {left:>9}  {topic}  {id}  {keys}  {bytes} bytes  {broker}");
         text += &one_line(&line);
         text.push('\n');
     }
@@ -231,8 +236,6 @@ fn rounded(left: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cli::failure::Exit;
-
     use super::*;
 
     #[test]
@@ -240,14 +243,5 @@ mod tests {
         for (ms, text) in [(44_378, "45s"), (119_780, "2m"), (172_799_806, "2d")] {
             assert_eq!(rounded(Duration::from_millis(ms)), text);
         }
-    }
-
-    #[test]
-    fn failures_have_the_exit_status_of_other_commands() {
-        let exit = |error| with_status(error).downcast::<Failure>().unwrap().exit();
-        let away = client::Error::Unreachable { endpoints: String::new(), reason: String::new() };
-        assert_eq!(exit(away), Exit::Unreachable);
-        let refused = client::Error::Refused { code: 16, reason: String::new() };
-        assert_eq!(exit(refused), Exit::NotAllowed);
     }
 }

@@ -40,7 +40,7 @@ const RECONNECT: Backoff = Backoff::Exponential {
     max: Duration::from_secs(5),
     multiplier: 2.0,
 };
-/// The limit on one response: a message with its properties, or a batch from an old server.
+/// The limit on one response: a message with its properties, or a batch from RocketMQ's proxy.
 const ANSWER_BYTES_MAX: usize = 128 << 20;
 
 /// The state of the telemetry stream. It is up once the proxy has sent its settings.

@@ -89,7 +89,7 @@ impl SimpleConsumer {
     /// within the await duration.
     ///
     /// The call can be cancelled, for example in `select!`. Messages that were on their way are
-    /// then released to the group, and keep their number of attempts.
+    /// then returned to the group, and keep their number of attempts.
     ///
     /// # Errors
     ///

@@ -11,7 +11,7 @@ import (
 	"github.com/apache/rocketmq-client-go/v2/producer"
 )
 
-// The stock broker asks every 30 s about what is older than 6 s, and takes its time.
+// The stock broker asks every 30 s about transactions that began more than 6 s ago, and takes its time.
 const checkSeconds = 120
 
 var transactionCases = []testCase{

@@ -231,7 +231,7 @@ fn a_new_group_skips_older_messages_in_every_queue_and_no_later_ones() {
     let mut member = stage.wire("a");
     assert_eq!(member.call(ask::heartbeat("c", "pushing", "t")).unwrap().code, 0);
     assert_eq!(stage.offset("a", "pushing", 1), Some(3));
-    stage.run("admin deleteSubGroup -c DefaultCluster -g slow -r true");
+    stage.run("tools admin deleteSubGroup -c DefaultCluster -g slow -r true");
     assert_eq!(stage.pop("a", "slow", 1), ["2"], "a deleted group is new again");
 }
 
@@ -251,13 +251,13 @@ fn a_group_reads_its_retry_topic_from_the_start() {
 #[test]
 fn a_group_reads_all_segments_of_a_static_queue_that_was_added_and_moved() {
     let stage = Stage::new(&["a", "b"]);
-    stage.run("admin updateStaticTopic -t t -qn 1 -b a");
+    stage.run("tools admin updateStaticTopic -t t -qn 1 -b a");
     assert!(stage.pop("a", "popping", -1).is_empty());
     stage.commit("a", "pulling", 0, 0);
     // The new queue goes to the broker group with the fewest.
-    stage.run("admin updateStaticTopic -t t -qn 2 -b a,b");
+    stage.run("tools admin updateStaticTopic -t t -qn 2 -b a,b");
     stage.send("b", 1, &["1", "2"]);
-    stage.run("topic move t --queue 1 --to a");
+    stage.run("topic move t --queue 1 --to-broker a");
     stage.send("a", 1, &["3", "4"]);
     assert_eq!(stage.offset("a", "pulling", 1), Some(0));
     assert_eq!(stage.pop("b", "popping", -1), ["1", "2"]);

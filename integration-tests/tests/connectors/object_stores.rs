@@ -103,10 +103,11 @@ fn a_signature_that_only_allows_writing_is_enough_and_stays_secret() {
     );
     let rows = || server.reader.query("rows", "SELECT json FROM read_ndjson_objects(FILES)");
     cluster.wait("rows", "a file", || rows() == ["[1]"]);
-    assert!(cluster.ok("flow check rows", "").contains("the target only writes"));
+    assert!(cluster.ok("flow test --connections rows", "").contains("the target only writes"));
     server.daemon.kill();
     cluster.publish("rows", ["[2]"]);
     let shown = cluster.wait_for_reason("rows", "cannot write to az://lake/rows/");
-    let shown = shown + &printed(&cluster.run("flow check rows", "")) + &cluster.logs();
+    let shown =
+        shown + &printed(&cluster.run("flow test --connections rows", "")) + &cluster.logs();
     assert!(!shown.contains("sig="), "{shown}");
 }

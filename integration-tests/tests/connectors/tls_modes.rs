@@ -21,8 +21,13 @@ fn check(cluster: &Cluster, kind: &str, config: &Value, authority: &str, problem
         "flows": [{"name": "rows", "source": source, "targets": [target]}],
     });
     let folder = Folder::new();
-    let output = cluster
-        .run(&format!("flow check {}", folder.write("f.json", file.to_string()).display()), "");
+    let output = cluster.run(
+        &format!(
+            "flow test --connections -f {}",
+            folder.write("f.json", file.to_string()).display()
+        ),
+        "",
+    );
     let text = printed(&output);
     assert!(
         output.status.success() == problem.is_empty() && text.contains(problem),

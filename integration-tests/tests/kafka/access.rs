@@ -52,7 +52,10 @@ fn every_request_needs_its_permission() {
     retry(|| signed_in(&site, "root").create("other", 1, &[]));
     let mut users = ["Pub", "Sub", "Get", "Create", "Update", "Delete"].map(|name| {
         site.shell.ok(&format!("user create {name}"), "secret");
-        site.shell.ok(&format!("user allow {name} Topic:a%b Cluster:DefaultCluster -a {name}"), "");
+        site.shell.ok(
+            &format!("user allow {name} Topic:a%b Cluster:DefaultCluster --actions {name}"),
+            "",
+        );
         (name, signed_in(&site, name))
     });
     for (row, (actions, call)) in table.into_iter().enumerate() {
@@ -74,9 +77,11 @@ fn every_request_needs_its_permission() {
 #[test]
 fn the_dead_letters_of_a_denied_topic_are_denied() {
     let site = secured(&[("auth.mode", "permissive")]);
-    for line in
-        ["topic create %DLQ%g --yes --queues 1", "user create ann", "user allow ann Topic:* -a Sub"]
-    {
+    for line in [
+        "topic create %DLQ%g --yes --queues 1",
+        "user create ann",
+        "user allow ann Topic:* --actions Sub",
+    ] {
         site.shell.ok(line, "secret");
     }
     let mut wire = Wire::connect(master_address(site.shell.nameserver).unwrap()).unwrap();
@@ -87,7 +92,7 @@ fn the_dead_letters_of_a_denied_topic_are_denied() {
     assert_eq!(wire.call(request).unwrap().code, 0);
     let mut client = signed_in(&site, "ann");
     assert_eq!(client.values(".DLQ.g", 0), ["x"]);
-    site.shell.ok("user deny ann Topic:hr.pay -a Sub", "");
+    site.shell.ok("user deny ann Topic:hr.pay --actions Sub", "");
     assert_eq!(client.read(".DLQ.g", 0, 0), Err(TopicAuthorizationFailed));
 }
 
@@ -149,7 +154,7 @@ fn kafka_names_in_policies_decide_alike_for_kafka_and_remoting_clients() {
         site.shell.ok(&format!("user revoke ann Topic:{allowed} Topic:{denied}"), "");
     }
 
-    site.shell.ok("role create hr --base reader --names hr.* --user ann", "");
+    site.shell.ok("user role create hr --base reader --names hr.* --user ann", "");
     site.shell.ok("user allow ann Topic:hr%pay", "");
     site.shell.ok("user deny ann Topic:hr.pay", "");
     assert_eq!(ann_reads(&site, "hr.bus", "hr|bus"), [true; 3]);
@@ -249,7 +254,7 @@ fn temporary_keys_have_the_roles_of_their_person() {
     retry(|| signed_in(&site, "root").create("pay", 1, &[]));
     let issuer = auth::Access::new(Some(cluster));
     for (role, read) in [("viewer", Err(TopicAuthorizationFailed)), ("reader", Ok(()))] {
-        site.shell.ok(&format!("role grant {role} --user sso:{role}"), "");
+        site.shell.ok(&format!("user role grant {role} --user sso:{role}"), "");
         let [expired, valid] = [1, i64::MAX].map(|ms| issuer.issue(role, &[], ms).unwrap());
         assert!(site.client().log_in(&expired.access_key, expired.secret.reveal()).is_err());
         let mut client = site.client();

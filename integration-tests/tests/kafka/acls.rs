@@ -81,14 +81,18 @@ fn a_listing_needs_the_permission_to_read_policies() {
         assert_eq!(listed, expected, "{commands:?} {acls:?}");
     };
 
-    assert_lists(&["user allow ann Topic:* -a All"], &[], false);
+    assert_lists(&["user allow ann Topic:* --actions All"], &[], false);
     assert_lists(&[], &["ann Allow Describe Cluster:kafka-cluster"], true);
-    assert_lists(&["user deny ann Cluster:Default* -a Get"], &[], false);
+    assert_lists(&["user deny ann Cluster:Default* --actions Get"], &[], false);
     assert_lists(&["user revoke ann Cluster:Default*"], &[], true);
     for actions in ["Get", "View", "Update", "KafkaAlter"] {
-        assert_lists(&[&format!("user allow ann Cluster:* -a {actions}")], &[], true);
+        assert_lists(&[&format!("user allow ann Cluster:* --actions {actions}")], &[], true);
     }
-    assert_lists(&["user allow ann * -a All", "user deny ann Cluster:* -a Update"], &[], true);
+    assert_lists(
+        &["user allow ann * --actions All", "user deny ann Cluster:* --actions Update"],
+        &[],
+        true,
+    );
     assert_lists(&[], &["ann Deny Describe Cluster:kafka-cluster"], false);
 }
 
@@ -97,12 +101,12 @@ fn changes_need_the_permission_to_change_policies_and_are_audited() {
     let site = secured_with(&[("auth.mode", "permissive")], &["ann"]);
     let mut ann = sign_in(site.shell.proxy, "ann");
     assert_all_refused(&mut site.client(), ClusterAuthorizationFailed, "sign in");
-    site.shell.ok("user allow ann Cluster:* Topic:* -a Get,List,Create,Delete,Pub,Sub", "");
+    site.shell.ok("user allow ann Cluster:* Topic:* --actions Get,List,Create,Delete,Pub,Sub", "");
     let created = ann.create_acls(&["ann Allow All Topic:*"]).remove(0);
     assert_refused(created, ClusterAuthorizationFailed, "Update");
     assert_refused(ann.delete_acls(EVERYTHING), ClusterAuthorizationFailed, "Update");
 
-    site.shell.ok("user allow ann Cluster:* -a Update", "");
+    site.shell.ok("user allow ann Cluster:* --actions Update", "");
     ann.grant(&["ann Deny Write Topic:pay* 10.0.0.7"]);
     ann.delete_acls("ann Deny _ _:_ _").unwrap();
     let acl = "subject=User:ann decision=Deny operation=Write host=10.0.0.7 pattern=Prefixed \
@@ -248,11 +252,11 @@ fn a_denial_wins_over_entries_and_roles_in_any_order() {
     for topic in ["pay.in", "pay.out", "hr"] {
         retry(|| root.create(topic, 1, &[]));
     }
-    site.shell.ok("user allow ann Topic:pay.in -a Sub", "");
+    site.shell.ok("user allow ann Topic:pay.in --actions Sub", "");
     root.grant(&["ann Deny Read Topic:pay*"]);
-    site.shell.ok("user allow ann Topic:pay.out -a All", "");
+    site.shell.ok("user allow ann Topic:pay.out --actions All", "");
     site.shell.ok("user role grant reader --user ann", "");
-    site.shell.ok("user deny ann Topic:h* -a Sub", "");
+    site.shell.ok("user deny ann Topic:h* --actions Sub", "");
     root.grant(&["ann Allow Read Topic:hr"]);
 
     for topic in ["pay.in", "pay.out", "hr"] {
@@ -268,7 +272,7 @@ fn a_denial_wins_over_entries_and_roles_in_any_order() {
 fn a_listing_follows_the_changes_of_other_tools() {
     let (site, mut root, _) = start();
     root.grant(&["ann Allow Read Topic:a.b", "ann Allow Read Group:g"]);
-    site.shell.ok("user allow ann Topic:a%b -a Pub,Update", "");
+    site.shell.ok("user allow ann Topic:a%b --actions Pub,Update", "");
     site.shell.ok("user revoke ann Group:g", "");
     site.shell.ok("user allow ann Bus:b Topic:%RETRY%g", "");
     let acls = [
@@ -300,11 +304,11 @@ fn a_listing_follows_the_changes_of_other_tools() {
 fn a_denial_with_an_exception_is_not_listed_and_neither_is_what_it_limits() {
     let (site, mut root, _) = start();
     root.grant(&["ann Allow Read Topic:pay.in"]);
-    site.shell.ok("user allow ann Topic:* -a Pub,Sub", "");
-    site.shell.ok("user deny ann Topic:pay* -a Sub", "");
+    site.shell.ok("user allow ann Topic:* --actions Pub,Sub", "");
+    site.shell.ok("user deny ann Topic:pay* --actions Sub", "");
     assert_eq!(root.acls(EVERYTHING).unwrap().len(), 4);
 
-    site.shell.ok("user allow ann Topic:pay.out -a Sub", "");
+    site.shell.ok("user allow ann Topic:pay.out --actions Sub", "");
     let listed = set(&["ann Allow Write Topic:*", "ann Allow Read Topic:pay.out"]);
     assert_eq!(root.acls(EVERYTHING), Ok(listed));
     let created = root.create_acls(&["ann Allow Read Topic:pay.fees"]).remove(0);
@@ -354,6 +358,6 @@ fn acls_are_exported_and_imported_with_their_users() {
 
     let other = secured_with(&[], &["ann"]);
     let [from, to] = [&site, &other].map(|site| site.shell);
-    to.ok("import -", &from.ok("export", ""));
+    to.ok("apply -f -", &from.ok("export", ""));
     assert_eq!(sign_in(to.proxy, "root").acls(EVERYTHING), Ok(set(&acls)));
 }

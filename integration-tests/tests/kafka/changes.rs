@@ -14,7 +14,8 @@ use crate::setup::Site;
 
 pub(crate) const UNLIMITED: &[(&str, &str)] = &[("retention.ms", "-1")];
 pub(crate) const COMPACT: &[(&str, &str)] = &[("cleanup.policy", "compact")];
-pub(crate) const RETIRE: &str = "broker retire broker-0 --grace 0s --wait --timeout 120s --yes";
+pub(crate) const RETIRE: &str =
+    "cluster broker retire broker-0 --grace 0s --wait --timeout 120s --yes";
 
 #[test]
 fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
@@ -34,7 +35,7 @@ fn a_retirement_keeps_members_offsets_and_the_records_of_a_running_producer() {
     retry(|| client.commit(&member, "a.t", 0, 1));
     retry(|| client.commit(&member, "table", 0, 2));
     site.brokers.push(site.start_broker(1));
-    site.shell.ok("broker add broker-1", "");
+    site.shell.ok("cluster broker add broker-1", "");
     let id = retry(|| client.producer_id());
     let mut sent = 0;
     std::thread::scope(|scope| {
@@ -84,7 +85,7 @@ pub(crate) fn delete_log(site: &Site, name: &str) {
     retry(|| client.create("filler", 1, &[]));
     wait_until("the deletion of the log files", || {
         retry(|| client.produce("filler", 0, plain(&large)));
-        site.shell.ok(&format!("admin deleteExpiredCommitLog -b 127.0.0.1:{port}"), "");
+        site.shell.ok(&format!("tools admin deleteExpiredCommitLog -b 127.0.0.1:{port}"), "");
         retry(|| client.offset("filler", 0, -2)) > 0
     });
     client.delete("filler").unwrap();
@@ -170,13 +171,17 @@ fn plans_name_the_keys_that_move_and_the_records_that_stay() {
         retry(|| client.produce(topic, 0, plain(&[record(0)])));
     }
     site.brokers.push(site.start_broker(1));
-    site.shell.fails("broker add broker-1", "", &["move order keys to other queues in ordinary,"]);
     site.shell.fails(
-        "broker retire broker-0",
+        "cluster broker add broker-1",
+        "",
+        &["move order keys to other queues in ordinary,"],
+    );
+    site.shell.fails(
+        "cluster broker retire broker-0",
         "",
         &["leave the records of ordinary on broker-0", "sends to ordinary until"],
     );
-    let plan = site.shell.json("broker retire broker-0 --dry-run");
+    let plan = site.shell.json("cluster broker retire broker-0 --dry-run");
     for (kind, name, action) in [
         ("partitions", "ordinary", "move"),
         ("unconsumed", "ordinary", "manual"),
@@ -188,7 +193,7 @@ fn plans_name_the_keys_that_move_and_the_records_that_stay() {
             "{plan}"
         );
     }
-    site.shell.ok("broker drain broker-0 --yes", "");
+    site.shell.ok("cluster broker drain broker-0 --yes", "");
     for topic in ["ordinary", "history"] {
         assert_eq!(retry(|| client.produce(topic, 0, plain(&[record(1)]))), 1);
         retry(|| client.commit(OUTSIDER, topic, 0, 1));
@@ -204,7 +209,7 @@ fn a_moved_partition_is_read_and_purged_across_its_segments() {
         if number == 2 {
             retry(|| client.commit(OUTSIDER, "t", 0, 0));
             site.brokers.push(site.start_broker(1));
-            site.shell.ok("topic move t --queue 0 --to broker-1 --yes", "");
+            site.shell.ok("topic move t --queue 0 --to-broker broker-1 --yes", "");
         }
         assert_eq!(retry(|| client.produce("t", 0, plain(&[record(number)]))), number);
     }
@@ -221,14 +226,18 @@ fn a_moved_partition_is_read_and_purged_across_its_segments() {
 }
 
 #[test]
-fn an_import_changes_a_topic_and_keeps_its_kafka_id() {
+fn an_edited_export_changes_a_topic_and_keeps_its_kafka_id() {
     let site = Site::standalone(&[]);
     retry(|| site.client().create("table", 1, COMPACT));
-    let describe = || site.shell.json("topic describe table")[0].take();
+    let describe = || site.shell.json("topic show table")[0].take();
     let before = describe();
-    let file = site.data.path().join("export.toml");
-    std::fs::write(&file, site.shell.ok("export", "").replace("perm = 6", "perm = 4")).unwrap();
-    site.shell.ok(&format!("import {} --yes", file.display()), "");
+    let file = site.data.path().join("export.yaml");
+    std::fs::write(
+        &file,
+        site.shell.ok("export", "").replace("access: read-write", "access: read"),
+    )
+    .unwrap();
+    site.shell.ok(&format!("apply -f {} --yes", file.display()), "");
     assert_ne!(describe()["access"], before["access"]);
     assert_eq!(describe()["attributes"], before["attributes"]);
 }

@@ -249,7 +249,7 @@ fn the_serializers_of_confluent_use_the_registry_and_obey_an_enforced_schema() {
     let shell = site.shell;
     let proxy = site.shell.proxy;
     shell.ok("user create shop", "secret");
-    shell.ok("user allow shop Topic:shop%* Group:shop%* -a Pub,Sub,Update", "");
+    shell.ok("user allow shop Topic:shop%* Group:shop%* --actions Pub,Sub,Update", "");
     for format in ["avro", "json", "protobuf"] {
         let exchange = |mode: &str| {
             let python = program(path("connectors/target/kafka-serializers/bin/python"));
@@ -260,7 +260,9 @@ fn the_serializers_of_confluent_use_the_registry_and_obey_an_enforced_schema() {
         };
         exchange("");
         shell.ok(
-            &format!("subject update shop.{format}-value --enforce reject --proxy {proxy}"),
+            &format!(
+                "schema update --subject shop.{format}-value --enforce reject --proxy {proxy}"
+            ),
             "",
         );
         exchange("enforced");

@@ -51,7 +51,7 @@ fn every_command_takes_and_shows_kafka_names() {
             "topic show a.t",
             &["PARTITION BROKER START", "cleanup.policy delete", "retention.ms 7200000"],
         ),
-        ("topic describe a.t", &["PARTITIONS", "retention.ms 7200000"]),
+        ("topic show a.t", &["PARTITIONS"]),
         ("topic groups a.t", &["a.g 0 2", "app:v1 0 2"]),
         ("topic create a.t", &["the topic `a.t` already exists"]),
         ("topic show no.such", &["the topic `no.such` does not exist"]),
@@ -63,11 +63,11 @@ fn every_command_takes_and_shows_kafka_names() {
         ("group lag app:v1 --topic a.t", &["TOPIC PARTITION CONSUMED", "a.t 0 1 3 2"]),
         ("group show a.g", &["a.g true", "a.t 0 1 3 2"]),
         ("group show no.such", &["the group `no.such` does not exist"]),
-        ("group dead a.g --topic a.t", &["DIED"]),
+        ("dead list --group a.g --topic a.t", &["DIED"]),
         ("group forget a.g --topic a.t --dry-run", &["a.g forget the topic a.t"]),
         ("group reset app:v1 --topic a.t --to end --yes", &["OFFSET"]),
         ("group lag app:v1", &["a.t 0 3 3 0"]),
-        ("transaction list --topic a.t a.g", &["BEGIN"]),
+        ("message transaction list --topic a.t a.g", &["BEGIN"]),
         ("pub a.t later --delay 1h --key k", &["a.t: queue"]),
         ("group delete a.g --yes", &["deleted a.g"]),
     ];
@@ -76,12 +76,14 @@ fn every_command_takes_and_shows_kafka_names() {
     }
 
     site.shell.fails("sub a/t", "", &["the topic `a/t` has characters other than"]);
-    wait_until("the channel", || site.shell.ok("catalog list", "").contains("topic:a.t"));
+    wait_until("the channel", || site.shell.ok("event catalog list", "").contains("topic:a.t"));
     site.shell.ok("group create a.late", "");
     site.shell.ok("group reset a.late --topic a.t --to start --yes", "");
     wait_until("the finding", || printed(&site.shell.run("doctor", "")).contains("group a.late"));
-    wait_until("the timer", || site.shell.ok("timer list --topic a.t", "").contains(" a.t "));
-    assert_prints(&site.shell, "timer cancel --topic a.t k", &["1 cancelled"]);
+    wait_until("the timer", || {
+        site.shell.ok("message timer list --topic a.t", "").contains(" a.t ")
+    });
+    assert_prints(&site.shell, "message timer cancel --topic a.t k", &["1 cancelled"]);
 }
 
 #[test]
@@ -109,7 +111,7 @@ fn a_user_who_is_no_super_user_finds_the_member_of_a_lagging_partition() {
     retry(|| client.commit(&member, "a.t", 0, 2));
 
     site.shell.ok("user create ann", "secret");
-    site.shell.ok("user allow ann Topic:* Group:* Cluster:* -a Get -a List", "");
+    site.shell.ok("user allow ann Topic:* Group:* Cluster:* --actions Get --actions List", "");
     let ann = Shell { user: Some(("ann", "secret")), ..site.shell };
     wait_until("the member", || printed(&ann.run("group lag g", "")).contains(&member.0));
 
@@ -161,16 +163,17 @@ fn an_export_has_kafka_names_and_changes_nothing_when_it_is_applied() {
     site.shell.ok("topic create by.command", "");
     site.shell.ok("group create by.command", "");
 
-    let manifest = site.shell.ok("export --manifest", "");
+    let manifest = site.shell.ok("export", "");
     assert!(manifest.contains("app:v1") && !manifest.contains('%'), "{manifest}");
-    let applied = site.shell.ok("apply -f - --prune -o json", &manifest);
-    let applied: serde_json::Value = serde_json::from_str(&applied).unwrap();
-    let changes = applied["changes"].as_array().unwrap();
-    assert!(changes.iter().all(|change| change["change"] == "none"), "{applied}");
 
-    for format in ["table", "json"] {
-        let file = site.shell.ok(&format!("export -o {format}"), "");
-        assert_eq!(site.shell.ok("import - --prune -o json", &file).trim(), "[]");
+    for file in [manifest, site.shell.ok("export -o json", "")] {
+        let plan = site.shell.ok("apply -f - --prune --dry-run", &file);
+        assert!(plan.contains("create 0, update 0 and delete 0"), "{plan}");
+
+        let applied = site.shell.ok("apply -f - --prune -o json", &file);
+        let applied: serde_json::Value = serde_json::from_str(&applied).unwrap();
+        let changes = applied["changes"].as_array().unwrap();
+        assert!(changes.iter().all(|change| change["change"] == "none"), "{applied}");
     }
 }
 
@@ -255,8 +258,8 @@ fn the_dead_letters_of_a_flow_name_their_source_as_kafka_does() {
     });
     site.shell.apply(&json!({"flows": [flow]}).to_string());
 
-    wait_until("a dead letter", || site.shell.ok("flow dead f", "").contains("three"));
-    assert_prints(&site.shell, "flow dead f", &[" a.t/"]);
+    wait_until("a dead letter", || site.shell.ok("dead list --flow f", "").contains("three"));
+    assert_prints(&site.shell, "dead list --flow f", &[" a.t/"]);
 }
 
 #[test]
@@ -265,9 +268,9 @@ fn a_new_bus_with_the_name_of_a_kafka_topic_must_name_its_topic() {
     let mut client = site.client();
     retry(|| client.create("a.t", 1, &[]));
 
-    site.shell.fails("bus create a.t", "", &["`--topic a.t`"]);
-    site.shell.ok("bus create a.t --topic a.t", "");
-    site.shell.ok("bus create a.other", "");
+    site.shell.fails("event bus create a.t", "", &["`--topic a.t`"]);
+    site.shell.ok("event bus create a.t --topic a.t", "");
+    site.shell.ok("event bus create a.other", "");
     assert!(!site.shell.ok("topic list", "").contains("a|t"));
 }
 

@@ -255,7 +255,7 @@ fn a_subscription_has_only_the_topics_that_its_user_may_read() {
         retry(|| root.create(name, 1, &[]));
     }
     site.shell.ok("user create ann", "secret");
-    site.shell.ok("user allow ann Topic:a.open Topic:a.later Topic:not.a.open -a Sub", "");
+    site.shell.ok("user allow ann Topic:a.open Topic:a.later Topic:not.a.open --actions Sub", "");
     let ann = &mut signed_in(&site, "ann");
 
     let mut member = Consumer::with_pattern("m", r"\Qa.\E\w+");
@@ -263,7 +263,7 @@ fn a_subscription_has_only_the_topics_that_its_user_may_read() {
     assert_eq!(ann.share_beat("s", 0).map(drop), Err(E::GroupAuthorizationFailed));
     assert_eq!(ann.describe_consumers().map(drop), Err(E::GroupAuthorizationFailed));
 
-    site.shell.ok("user allow ann Group:g -a Sub", "");
+    site.shell.ok("user allow ann Group:g --actions Sub", "");
     wait_until("the permission", || member.beat(ann).is_ok());
     assert_eq!(member.owned, ["a.open:0"]);
     assert_eq!(Consumer::new("n", &["a.secret"]).beat(ann), Err(E::TopicAuthorizationFailed));

@@ -180,7 +180,7 @@ fn a_person_sees_a_record_and_a_pipe_gets_the_stored_bytes() {
 #[test]
 fn a_kafka_consumer_gets_exactly_the_written_parts() {
     let (site, mut client) = start(&["source", "by-pub", "by-http"]);
-    let flags = format!("--timestamp {TIME_MS} -H b=1 -H a -H b=");
+    let flags = format!("--timestamp {TIME_MS} --header b=1 --header a --header b=");
     site.shell.ok(&format!("pub by-pub {flags} --key-separator :"), "New York:x\nempty:\n");
     site.shell.ok(&format!("pub by-pub {flags} -k 7 --key-format int64 --tombstone"), "");
 

@@ -63,7 +63,7 @@ fn a_flow_reads_looks_up_and_creates_topics_by_their_kafka_names() {
     let result: Value = serde_json::from_str(&shell.wait_for("db%eu%orders", 1)[0]).unwrap();
     assert_eq!(result["price"], 3);
     wait_until("the Kafka name", || shell.ok("topic list", "").contains("db.eu.orders"));
-    for line in ["flow check f", "flow show f", "export"] {
+    for line in ["flow test --connections f", "flow show f", "export"] {
         let text = shell.ok(line, "");
         assert!(text.contains("shop.prices") && !text.contains("shop%"), "{text}");
     }
@@ -117,11 +117,11 @@ fn a_kafka_name_means_the_topic_of_a_bus_and_needs_the_permission_for_it() {
     let site = secured(&[]);
     let root = site.shell;
     retry(|| signed_in(&site, "root").create("shop.out", 1, &[]));
-    root.ok("bus create shop.events", "");
+    root.ok("event bus create shop.events", "");
     root.publish("shop|events", ["first"]);
     root.ok("user create ann", "secret");
     root.ok(
-        "user allow ann Flow:* Rule:* Bus:default Topic:shop.out Topic:shop%* Topic:hr%* -a All",
+        "user allow ann Flow:* Rule:* Bus:default Topic:shop.out Topic:shop%* Topic:hr%* --actions All",
         "",
     );
     root.ok("user deny ann Topic:hr%pay", "");
@@ -134,10 +134,10 @@ fn a_kafka_name_means_the_topic_of_a_bus_and_needs_the_permission_for_it() {
     ann.fails("apply -f -", &reading("shop.events"), &["no permission"]);
 
     // The topic of a bus `shop.later` could be created after the definition is saved.
-    ann.fails("rule create r --topic shop.later", "", &["no permission"]);
+    ann.fails("rule create r --to-topic shop.later", "", &["no permission"]);
     ann.fails("apply -f -", &flow("f", "hr.news", &json!([]), "shop.later"), &["no permission"]);
     for topic in ["shop%later", "shop.out"] {
-        ann.ok(&format!("rule create r --topic {topic}"), "");
+        ann.ok(&format!("rule create r --to-topic {topic}"), "");
     }
 
     let query = "SELECT text FROM topic('shop.events')";
@@ -203,9 +203,9 @@ fn cloud_events_of_kafka_producers_match_rules_and_reach_kafka_consumers() {
     for topic in ["shop.events", "shop.paid", "shop.keys", "shop.types"] {
         retry(|| client.create(topic, 1, &[]));
     }
-    shell.ok("bus create shop --topic shop.events", "");
+    shell.ok("event bus create shop --topic shop.events", "");
     for (flags, topic) in [(" -o table", "shop.events"), ("", "shop%events")] {
-        let shown = shell.ok(&format!("bus show shop{flags}"), "");
+        let shown = shell.ok(&format!("event bus show shop{flags}"), "");
         assert!(shown.contains(topic), "{shown}");
     }
 
@@ -265,4 +265,5 @@ fn cloud_events_of_kafka_producers_match_rules_and_reach_kafka_consumers() {
     {
         assert!(found.headers.contains(&(name.into(), Some(value.into()))), "{found:?}");
     }
+    assert!(!found.headers.iter().any(|(name, _)| name.starts_with(b"CE_")), "{found:?}");
 }

@@ -93,7 +93,7 @@ fn a_producer_follows_a_partition_that_moves_away_and_back() {
     confirm(&mut clients[0], "t", id, 0);
     for sequence in 1..5 {
         let number = sequence as usize % 2;
-        site.shell.ok(&format!("topic move t --queue 0 --to broker-{number} --yes"), "");
+        site.shell.ok(&format!("topic move t --queue 0 --to-broker broker-{number} --yes"), "");
         confirm(&mut clients[number], "t", id, sequence - 1);
         confirm(&mut clients[number], "t", id, sequence);
         let skipping = clients[number].produce("t", 0, numbered(id, sequence + 2));
@@ -110,9 +110,9 @@ fn a_repeated_batch_waits_for_the_group_that_had_its_partition_in_between() {
     retry(|| unaware.create("t", 1, &[]));
     let id = unaware.producer_id().unwrap();
     confirm(&mut unaware, "t", id, 0);
-    site.shell.ok("topic move t --queue 0 --to broker-1 --yes", "");
+    site.shell.ok("topic move t --queue 0 --to-broker broker-1 --yes", "");
     confirm(&mut other, "t", id, 1);
-    site.shell.ok("topic move t --queue 0 --to broker-0 --yes", "");
+    site.shell.ok("topic move t --queue 0 --to-broker broker-0 --yes", "");
     retry(|| unaware.create("elsewhere", 1, &[]));
     site.brokers[1].kill();
     // The proxy learns that the group is down, and keeps its old table of `t`.

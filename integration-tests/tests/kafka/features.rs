@@ -57,7 +57,7 @@ fn people_see_binary_keys_and_headers_decoded_and_programs_see_the_stored_form()
         &[r" \x00id\xff ", "trace=\\", "xff, none"],
     );
     assert_has(
-        &site.shell.ok("sub a%t --from start --no-follow -o wide", ""),
+        &site.shell.ok("sub a%t --since start --no-follow -o wide", ""),
         &[r"key=\x00id\xff "],
     );
     assert_eq!(site.shell.json(find)[0]["keys"], "base64:AGlk/w==");
@@ -74,10 +74,10 @@ fn sql_the_catalogue_and_the_metrics_see_records_and_groups() {
     let rows = shell.ok(&format!("sql - -o csv --proxy {}", shell.proxy), query);
     assert_eq!(Vec::from_iter(rows.lines().skip(1)), [",,", "paid,5,eu", "paid,200,eu"]);
     let types = wait_until("the type and its consumer", || {
-        Some(shell.json("catalog list").to_string())
+        Some(shell.json("event catalog list").to_string())
             .filter(|it| it.contains("paid") && it.contains("\"consumerCount\":1"))
     });
-    assert_has(&shell.ok("catalog infer a%t paid", ""), &["total"]);
+    assert_has(&shell.ok("schema infer paid --topic a%t", ""), &["total"]);
     for list in
         [types, shell.ok("topic list", ""), shell.ok("group list", ""), shell.ok("export", "")]
     {
@@ -153,7 +153,7 @@ fn a_proxy_header_gives_the_address_for_permissions() {
     let site = secured(&[]);
     retry(|| signed_in(&site, "root").create("t", 1, &[]));
     site.shell.ok("user create near", "secret");
-    site.shell.ok("user allow near Topic:t -a Pub --from 192.0.2.7", "");
+    site.shell.ok("user allow near Topic:t --actions Pub --source-ip 192.0.2.7", "");
     let cases: [(&[u8], bool); 4] = [
         (b"PROXY TCP4 192.0.2.7 127.0.0.1 4711 9092\r\n", true),
         (b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x07\x7f\0\0\x01\x12\x67\x23\x84", true),
@@ -184,7 +184,7 @@ fn a_mirror_of_all_topics_leaves_out_the_internal_ones_and_clients_continue_afte
     let sites = format!("--from-site a --from-nameserver {} --to-site b", source.shell.nameserver);
     mirror(&format!("create m {sites} --topics * --read-only"));
     target.shell.wait_for("a%t", 4);
-    let topics = target.shell.ok("admin topicList", "");
+    let topics = target.shell.ok("tools admin topicList", "");
     assert!(topics.contains("a%t") && !topics.contains("KAFKA_"), "{topics}");
     assert_eq!(retry(|| to.read("a.t", 0, 0)), retry(|| from.read("a.t", 0, 0)));
     mirror("promote m --yes");
@@ -199,7 +199,7 @@ fn a_restored_cluster_has_the_partitions_settings_members_and_transactions_of_it
     let mut site = Site::cluster(2, 1);
     let mut client = site.client();
     retry(|| client.create("a.t", 2, &[("max.message.bytes", "5000")]));
-    site.shell.ok("topic move a%t --queue 0 --to broker-1 --yes", "");
+    site.shell.ok("topic move a%t --queue 0 --to-broker broker-1 --yes", "");
     let id = retry(|| client.producer_id());
     let member = retry(|| client.join(""));
     retry(|| client.produce("a.t", 0, numbered(id, 0)));
@@ -259,7 +259,7 @@ fn sql_reads_a_compacted_topic_while_its_former_group_still_runs() {
     retry(|| client.create("keys", 1, &[("cleanup.policy", "compact")]));
     retry(|| client.produce("keys", 0, plain(&[record("kept")])));
     site.brokers.push(site.start_broker(1));
-    shell.ok("broker retire broker-0 --grace 0s --wait --timeout 120s --yes", "");
+    shell.ok("cluster broker retire broker-0 --grace 0s --wait --timeout 120s --yes", "");
     let line = format!("sql - --proxy {}", shell.proxy);
     assert_has(&shell.ok(&line, "SELECT text FROM topic('keys')"), &["kept"]);
 }

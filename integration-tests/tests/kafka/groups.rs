@@ -208,7 +208,7 @@ fn every_role_reads_offsets_and_only_an_admin_deletes() {
 
     for role in ["viewer", "reader", "operator"] {
         site.shell.ok(&format!("user create {role}"), "secret");
-        site.shell.ok(&format!("role grant {role} --user {role}"), "");
+        site.shell.ok(&format!("user role grant {role} --user {role}"), "");
         let mut client = signed_in(&site, role);
 
         let found = client.call(3, &FindCoordinatorRequest::default().with_key(text("g")));
@@ -251,7 +251,7 @@ fn every_request_of_a_group_needs_its_permission() {
     retry(|| root.commit(OUTSIDER, "a.t", 0, 1));
     for name in ["Pub", "Sub", "Get", "Delete"] {
         site.shell.ok(&format!("user create {name}"), "secret");
-        site.shell.ok(&format!("user allow {name} Group:g -a {name}"), "");
+        site.shell.ok(&format!("user allow {name} Group:g --actions {name}"), "");
         let mut client = signed_in(&site, name);
         let request = DescribeGroupsRequest::default().with_groups(vec![text("g")]);
         let group = &client.call(5, &request.with_include_authorized_operations(true)).groups[0];
@@ -337,7 +337,7 @@ fn operators_see_pause_and_reset_a_group_on_every_broker() {
     for broker in ["broker-0", "broker-1"] {
         let address = integration_tests::demo::master_address_of(shell.nameserver, broker).unwrap();
         wait_until("the report", || {
-            prints(&format!("admin consumerConnection -g g -b {address}"), &member.0)
+            prints(&format!("tools admin consumerConnection -g g -b {address}"), &member.0)
         });
     }
     wait_until("the assignment", || prints("group members g", "a.t:0"));

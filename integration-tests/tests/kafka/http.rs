@@ -173,8 +173,8 @@ fn a_denial_applies_to_each_spelling_in_a_request() {
     fill(&mut signed_in(&site, "root"));
     site.shell.ok("group create g", "");
     site.shell.ok("user create ann", "secret");
-    site.shell.ok("user allow ann Topic:* Group:* -a All", "");
-    site.shell.ok("user deny ann Topic:a%t -a All", "");
+    site.shell.ok("user allow ann Topic:* Group:* --actions All", "");
+    site.shell.ok("user deny ann Topic:a%t --actions All", "");
 
     let ann = Api::new(&site, Some("ann"));
     for (written, in_url) in [("a.t", "a.t"), ("a%t", "a%25t")] {
@@ -195,8 +195,8 @@ fn a_denial_applies_to_each_spelling_in_a_request() {
     }
     assert_eq!(ann.get("kafka-names?stored=a%25t")["topics"], json!({}));
 
-    site.shell.ok("user allow ann Flow:* -a All", "");
-    site.shell.ok("user deny ann Group:a%g -a All", "");
+    site.shell.ok("user allow ann Flow:* --actions All", "");
+    site.shell.ok("user deny ann Group:a%g --actions All", "");
     let flow = json!({
         "source": {"type": "rocketmq", "config": {"topic": "in", "group": "a.g"}},
         "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "out"}}],
@@ -237,7 +237,7 @@ fn a_group_behind_an_open_transaction_has_a_lag_until_an_operator_aborts_it() {
     });
 
     site.shell.ok("user create ann", "secret");
-    site.shell.ok("user allow ann Topic:* -a All", "");
+    site.shell.ok("user allow ann Topic:* --actions All", "");
     let ann = Api::new(&site, Some("ann"));
     let abort = format!("POST transactions/abort?id=job-1&beginMs={}", transaction["beginMs"]);
     assert_eq!(ann.send(&abort, &Value::Null).0, 403);
@@ -245,7 +245,7 @@ fn a_group_behind_an_open_transaction_has_a_lag_until_an_operator_aborts_it() {
     assert_eq!(root.ok(&format!("{abort}&dryRun=true"), &Value::Null)["groups"], json!(["g"]));
     assert_eq!(producer.state().unwrap(), "Ongoing");
 
-    site.shell.ok("user allow ann Group:g -a Update", "");
+    site.shell.ok("user allow ann Group:g --actions Update", "");
     ann.ok(&abort, &Value::Null);
     assert_eq!(retry(|| client.stable_offset("a.t")), -1);
     assert_eq!(producer.end(true), Err(ResponseError::ProducerFenced));
@@ -262,11 +262,11 @@ fn the_command_line_aborts_a_transaction_after_a_confirmation() {
     let mut producer = Producer::start(site.client(), "job-1");
     producer.send("a.t", 0, "dropped");
 
-    site.shell.fails("transaction abort job-1", "", &["--yes"]);
-    site.shell.ok("transaction abort job-1 --yes", "");
+    site.shell.fails("message transaction abort job-1", "", &["--yes"]);
+    site.shell.ok("message transaction abort job-1 --yes", "");
     wait_until("the end", || producer.state().unwrap() == "CompleteAbort");
     assert_eq!(client.values("a.t", 0).len(), 20);
-    site.shell.fails("transaction abort job-1 --yes", "", &["is not open"]);
+    site.shell.fails("message transaction abort job-1 --yes", "", &["is not open"]);
 }
 
 #[test]

@@ -57,7 +57,7 @@ fn a_side_reads_the_topic_that_another_flow_writes() {
         assert!(!apply(&site, name, &["clean", "shop.films"], &steps).contains("warning"));
         assert_eq!(site.shell.wait_for(name, 1), [JOINED], "{name}");
 
-        let preview = site.shell.json(&format!("flow preview {name}"));
+        let preview = site.shell.json(&format!("flow test --stored {name}"));
         assert_eq!(
             preview[0]["targets"][0]["events"][0]["data"]["row"]["title"], "Seven",
             "{name}"
@@ -98,7 +98,7 @@ fn a_join_decodes_avro_and_integer_keys_or_says_what_it_needs() {
     ] {
         save(name, topic, "$.data.film".into(), Value::Null);
         let dead = wait_until("a dead letter", || {
-            shell.json(&format!("flow dead {name}")).get(0).cloned()
+            shell.json(&format!("dead list --flow {name}")).get(0).cloned()
         });
         assert!(dead["reason"].as_str().unwrap().contains(reason), "{dead}");
     }
@@ -170,7 +170,7 @@ fn a_lookup_finds_avro_and_integer_keys_or_says_what_it_needs() {
     ] {
         save(name, topic, "$.data.film".into(), format);
         let dead = wait_until("a dead letter", || {
-            shell.json(&format!("flow dead {name}")).get(0).cloned()
+            shell.json(&format!("dead list --flow {name}")).get(0).cloned()
         });
         assert!(dead["reason"].as_str().unwrap().contains(reason), "{dead}");
     }

@@ -72,7 +72,7 @@ fn a_flow_places_keys_as_javas_producer_does_on_every_broker_group() {
     retry(|| client.grow("moved", 5));
     for (queue, broker) in [(1, "broker-0"), (2, "broker-1"), (3, "broker-0"), (4, "broker-1")] {
         // The topic is on one of the groups, so half of these commands have nothing to do.
-        site.shell.run(&format!("topic move moved --queue {queue} --to {broker} --yes"), "");
+        site.shell.run(&format!("topic move moved --queue {queue} --to-broker {broker} --yes"), "");
     }
     site.shell.ok("topic create shop.out --queues 3", "");
 
@@ -154,7 +154,7 @@ fn a_key_waits_while_its_partition_is_down() {
     let mut site = Site::cluster(2, 1);
     let mut client = site.client();
     retry(|| client.create("in", 1, &[]));
-    site.shell.run("topic move in --queue 0 --to broker-0 --yes", "");
+    site.shell.run("topic move in --queue 0 --to-broker broker-0 --yes", "");
     site.shell.ok("topic create shop.out --queues 2", "");
     let targets = json!([target("out", &json!({"topic": "shop.out"}))]);
     site.shell.apply(&flow("copy", "in", &json!([]), &targets));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use integration_tests::cluster::{self, wait_until};
+use integration_tests::shell::broker_groups;
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::*;
 
@@ -32,8 +33,8 @@ fn sizes(client: &mut Client, named: Option<(&str, &[i32])>) -> Answer<BTreeMap<
 
 /// The size of a topic on all broker groups, as the command line shows it.
 fn described(site: &Site, topic: &str) -> i64 {
-    let groups = site.shell.json(&format!("topic describe {topic}"));
-    groups.as_array().unwrap().iter().map(|group| group["bytes"].as_i64().unwrap()).sum()
+    let groups = broker_groups(&site.shell.json(&format!("topic show {topic}")));
+    groups.iter().map(|group| group["bytes"].as_i64().unwrap()).sum()
 }
 
 #[test]
@@ -87,8 +88,8 @@ fn each_partition_is_reported_once_by_its_leader_with_all_its_messages() {
 
     let of_topic = Vec::from_iter((0..8).map(|partition| all[&format!("a.t-{partition}")]));
     assert!(of_topic[0] == 0 && of_topic.is_sorted_by(|small, large| small < large), "{all:?}");
-    let groups = site.shell.json("topic describe a.t");
-    assert!(groups[0]["bytes"] != 0 && groups[1]["bytes"] != 0, "{groups}");
+    let groups = broker_groups(&site.shell.json("topic show a.t"));
+    assert!(groups[0]["bytes"] != 0 && groups[1]["bytes"] != 0, "{groups:?}");
     assert_eq!(of_topic.iter().sum::<i64>(), described(&site, "a.t"));
     assert_eq!(all["unused-0"] + all["unused-1"], described(&site, "unused"));
 }
@@ -119,7 +120,7 @@ fn every_version_selects_partitions_and_needs_only_the_permission_for_the_cluste
     let [mut monitor, mut reader] = [("monitor", "Cluster:DefaultCluster"), ("reader", "Topic:t")]
         .map(|(user, resource)| {
             site.shell.ok(&format!("user create {user}"), "secret");
-            site.shell.ok(&format!("user allow {user} {resource} -a Get"), "");
+            site.shell.ok(&format!("user allow {user} {resource} --actions Get"), "");
             signed_in(&site, user)
         });
 

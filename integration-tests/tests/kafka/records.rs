@@ -84,9 +84,9 @@ fn each_protocol_reads_the_messages_of_the_other() {
     let tag = (Bytes::from("TAGS"), Some(Bytes::from("paid")));
     let tagged = Record { headers: vec![tag.clone()], ..record("hat") };
     client.produce("shop.orders", 0, plain(&[tagged, record("coat")])).unwrap();
-    assert_eq!(shell.ok("sub shop%orders --from start --no-follow -t paid", ""), "hat\n");
+    assert_eq!(shell.ok("sub shop%orders --since start --no-follow --tags paid", ""), "hat\n");
 
-    shell.ok("pub shop%orders -t paid -k order-7 shoe", "");
+    shell.ok("pub shop%orders --tag paid -k order-7 shoe", "");
     let read = &client.read("shop.orders", 0, 2).unwrap()[0];
     assert_eq!((&read.key, &read.value), (&Some("order-7".into()), &Some("shoe".into())));
     assert_eq!((read.headers.len(), &read.headers[0]), (2, &tag), "{read:?}");
@@ -106,7 +106,7 @@ fn every_record_gets_its_own_message_id() {
     for count in [1, 129, 70] {
         client.produce("t", 0, plain(&vec![record(1); count])).unwrap();
     }
-    let printed = site.shell.ok("sub t --from start --no-follow -o json", "");
+    let printed = site.shell.ok("sub t --since start --no-follow -o json", "");
     let id =
         |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap()["id"].to_string();
     assert_eq!(BTreeSet::from_iter(printed.lines().map(id)).len(), 200);

@@ -80,7 +80,7 @@ fn groups_flows_rules_archives_and_mirrors_continue_after_a_restore() {
     for topic in ["of-flow", "of-rule"] {
         shell.ok(&format!("topic create {topic}"), "");
     }
-    shell.ok("bus create shop", "");
+    shell.ok("event bus create shop", "");
     let definitions = json!({
         "flows": [{"name": "copy", "source": source, "targets": to_topic("of-flow")}],
         "rules": [{"bus": "shop", "name": "all", "targets": to_topic("of-rule")}],
@@ -127,7 +127,7 @@ fn groups_flows_rules_archives_and_mirrors_continue_after_a_restore() {
     assert_eq!(consume(&site), 10);
     wait_until("no lag", || lag(&site, "billing") == 0);
     assert_eq!(
-        site.shell.json("archive show audit").to_string().matches("\"missed\":0").count(),
+        site.shell.json("event archive show audit").to_string().matches("\"missed\":0").count(),
         1
     );
 }

@@ -28,7 +28,7 @@ use crate::transactions::producer::Producer;
 
 /// `shared` is an ordinary topic on all groups, and `single` one on `broker-0`. The last three keep their records.
 const TOPICS: [&str; 6] = ["shared", "single", "static", "table", "history", "kept"];
-const ONE_ROUND: &str = "broker retire broker-0 --grace 0s --yes";
+const ONE_ROUND: &str = "cluster broker retire broker-0 --grace 0s --yes";
 
 /// A cluster in which partition 0 of each of [`TOPICS`] is on `broker-0`.
 fn start(groups: usize, proxies: usize) -> Site {
@@ -146,15 +146,15 @@ fn partitions_offsets_and_order_survive_every_change_under_load() {
         let proxies = [0, 1].map(|it| site.proxies[it].1);
         let loads = TOPICS.map(|topic| scope.spawn(move || load(proxies, topic, id, is_done)));
         let changes = [
-            "broker drain broker-0 --yes",
-            "broker resume broker-0 --yes",
-            "topic move static --queue 0 --to broker-1 --yes",
-            "topic move history --queue 0 --to broker-1 --yes",
-            "topic move history --queue 0 --to broker-2 --yes",
-            "topic move history --queue 0 --to broker-0 --yes",
+            "cluster broker drain broker-0 --yes",
+            "cluster broker resume broker-0 --yes",
+            "topic move static --queue 0 --to-broker broker-1 --yes",
+            "topic move history --queue 0 --to-broker broker-1 --yes",
+            "topic move history --queue 0 --to-broker broker-2 --yes",
+            "topic move history --queue 0 --to-broker broker-0 --yes",
             RETIRE,
-            "broker add broker-2 --yes",
-            "broker retire broker-1 --grace 0s --wait --timeout 120s --yes",
+            "cluster broker add broker-2 --yes",
+            "cluster broker retire broker-1 --grace 0s --wait --timeout 120s --yes",
         ];
         let failure =
             changes.iter().map(|it| site.shell.run(it, "")).find(|it| !it.status.success());
@@ -177,10 +177,10 @@ fn a_queue_that_has_returned_counts_each_offset_once_and_can_be_retired() {
     let id = fill(&mut client, 3);
     let moved = ["static", "history"];
     for topic in moved {
-        site.shell.ok(&format!("topic move {topic} --queue 0 --to broker-1 --yes"), "");
+        site.shell.ok(&format!("topic move {topic} --queue 0 --to-broker broker-1 --yes"), "");
         (3..7).for_each(|it| send(&mut client, topic, id, it));
         // The new segment stays empty, so the retirement removes it from the mapping.
-        site.shell.ok(&format!("topic move {topic} --queue 0 --to broker-0 --yes"), "");
+        site.shell.ok(&format!("topic move {topic} --queue 0 --to-broker broker-0 --yes"), "");
     }
     wait_until("a lag of four in each topic", || {
         scrape::get(site.shell.proxy, "/v1/groups/g").unwrap().matches(r#""offsetLag":4,"#).count()
@@ -249,8 +249,12 @@ fn a_slow_group_reads_across_both_queues_also_after_a_cancellation() {
     let id = fill(&mut client, 1);
     let before = counts(&mut client);
     site.shell.fails(ONE_ROUND, "", &["g in single", "g in shared"]);
-    site.shell.ok("broker retire broker-0 --cancel --yes", "");
-    site.shell.fails("broker retire broker-1 --yes", "", &["a cancelled retirement has closed it"]);
+    site.shell.ok("cluster broker retire broker-0 --cancel --yes", "");
+    site.shell.fails(
+        "cluster broker retire broker-1 --yes",
+        "",
+        &["a cancelled retirement has closed it"],
+    );
     site.brokers[0].kill();
     site.brokers[0] = site.start_broker(0);
     for topic in TOPICS {
@@ -434,12 +438,12 @@ fn producers_offsets_and_a_transaction_survive_failovers_of_both_groups_during_a
     let shell = Shell { nameserver: demo.nameserver, proxy: demo.proxy, user: None };
     let mut client = Client::connect(demo.proxy);
     let topics = ["shared", "static", "table", "history"];
-    shell.ok("broker drain broker-b --yes", "");
+    shell.ok("cluster broker drain broker-b --yes", "");
     for (topic, settings) in [("static", &[][..]), ("table", COMPACT), ("history", UNLIMITED)] {
         retry(|| client.create(topic, 2, settings));
     }
     let mut open = Producer::start(Client::connect(demo.proxy), "open");
-    shell.ok("broker resume broker-b --yes", "");
+    shell.ok("cluster broker resume broker-b --yes", "");
     shell.ok("topic create shared --queues 2", "");
     let id = retry(|| client.producer_id());
     for topic in topics {
@@ -447,7 +451,7 @@ fn producers_offsets_and_a_transaction_survive_failovers_of_both_groups_during_a
         retry(|| client.commit(OUTSIDER, topic, 0, 3));
         open.send(topic, 1, "before");
     }
-    let retire = "broker retire broker-a --grace 0s --wait --timeout 120s --yes";
+    let retire = "cluster broker retire broker-a --grace 0s --wait --timeout 120s --yes";
     let on_target =
         |topic| printed(&shell.run(&format!("topic show {topic} -o csv"), "")).contains("broker-b");
     assert!(!on_target("static") && !on_target("KAFKA_COORDINATOR"));

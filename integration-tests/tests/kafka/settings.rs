@@ -3,6 +3,7 @@
 use integration_tests::cluster::{self, Process, wait_until};
 use integration_tests::demo::master_address_of;
 use integration_tests::image::freeze;
+use integration_tests::shell::broker_groups;
 use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError::*;
 use protocol::frame::Command;
@@ -59,10 +60,10 @@ fn the_retention_is_the_same_for_kafka_clients_and_the_command_line() {
 
     retry(|| client.set("t", "retention.ms", "604800000"));
     retry(|| client.set("t", "retention.bytes", "1000000"));
-    let described = site.shell.ok("topic describe t -o json", "");
-    let described: serde_json::Value = serde_json::from_str(&described).unwrap();
-    for group in 0..2 {
-        let attributes = &described[group]["attributes"];
+    let groups = broker_groups(&site.shell.json("topic show t"));
+    assert_eq!(groups.len(), 2);
+    for group in groups {
+        let attributes = &group["attributes"];
         assert_eq!(keys.map(|key| attributes[key].clone()), ["604800000", "1000000"]);
     }
 

@@ -414,21 +414,23 @@ fn a_member_needs_the_permission_for_its_group_and_for_its_topic() {
     let mut root = signed_in(&site, "root");
     retry(|| root.create("t", 1, &[]));
     produce(&mut root, 0, 0..1);
-    for line in
-        [&format!("group create g {EARLIEST}"), "user create ann", "user allow ann Topic:t -a Get"]
-    {
+    for line in [
+        &format!("group create g {EARLIEST}"),
+        "user create ann",
+        "user allow ann Topic:t --actions Get",
+    ] {
         site.shell.ok(line, "secret");
     }
 
     let mut member = Member::new(signed_in(&site, "ann"), "g", "t");
     assert_eq!(member.fetch(Duration::ZERO), Err(E::GroupAuthorizationFailed));
-    site.shell.ok("user allow ann Group:g -a Sub", "");
+    site.shell.ok("user allow ann Group:g --actions Sub", "");
     assert_eq!(member.fetch(Duration::ZERO), Err(E::TopicAuthorizationFailed));
-    site.shell.ok("user allow ann Topic:t -a Sub", "");
+    site.shell.ok("user allow ann Topic:t --actions Sub", "");
     let held = member.available();
     assert_eq!(shown(&held), "0#1");
 
-    site.shell.ok("user deny ann Topic:t -a Sub", "");
+    site.shell.ok("user deny ann Topic:t --actions Sub", "");
     assert_eq!(member.settle(&held, REJECT), Err(E::TopicAuthorizationFailed));
 
     // The dead letters of a denied topic are denied too, and stay available to others.
@@ -437,7 +439,7 @@ fn a_member_needs_the_permission_for_its_group_and_for_its_topic() {
     let held = member.take(1);
     member.settle(&held, REJECT).unwrap();
     site.shell.ok(&format!("group create h {EARLIEST}"), "");
-    site.shell.ok("user allow ann Topic:* Group:h -a Sub", "");
+    site.shell.ok("user allow ann Topic:* Group:h --actions Sub", "");
     let mut denied = Member::new(signed_in(&site, "ann"), "h", ".DLQ.g");
     assert_eq!(denied.fetch(Duration::ZERO), Err(E::TopicAuthorizationFailed));
     assert_eq!(Member::new(member.client, "h", ".DLQ.g").take(1)[0].value(), "0");

@@ -73,7 +73,7 @@ fn only_committed_records_and_offsets_appear_in_every_version_and_for_both_proto
         }
     }
     assert_eq!(reader.committed(None).unwrap(), "4note");
-    let read = site.shell.ok("sub t --from start --no-follow", "");
+    let read = site.shell.ok("sub t --since start --no-follow", "");
     assert!(expected.iter().all(|it| read.contains(it)) && !read.contains("false"), "{read}");
 }
 
@@ -150,8 +150,8 @@ fn a_stale_member_cannot_add_offsets_and_the_end_of_a_changelog_waits_for_those_
         .map(|(mut it, topic)| std::thread::spawn(move || retry(|| it.offset(topic, 0, -1))));
     assert_eq!(producer.client.producers("log"), Ok(vec![producer.id.0]));
     assert_eq!(producer.client.transactions("Ongoing"), ["p"]);
-    assert!(site.shell.ok("transaction list -t log", "").contains("Ongoing"));
-    assert!(site.shell.ok("transaction list -t t g", "").contains("Ongoing"));
+    assert!(site.shell.ok("message transaction list -t log", "").contains("Ongoing"));
+    assert!(site.shell.ok("message transaction list -t t g", "").contains("Ongoing"));
     producer.end(true).unwrap();
     assert_eq!(
         (ends.map(|it| it.join().unwrap()), producer.client.producers("log")),
@@ -177,7 +177,7 @@ fn every_request_needs_its_permission_and_an_open_transaction_belongs_to_its_use
         site.shell.ok(&format!("user create {name}"), "secret");
         site.shell.ok(
             &format!(
-                "user allow {name} Topic:t Topic:KAFKA* Group:g Cluster:DefaultCluster -a {name}"
+                "user allow {name} Topic:t Topic:KAFKA* Group:g Cluster:DefaultCluster --actions {name}"
             ),
             "",
         );
@@ -200,7 +200,7 @@ fn every_request_needs_its_permission_and_an_open_transaction_belongs_to_its_use
         let sees = [it.state().is_ok(), it.client.transactions("Ongoing").contains(&first.name)];
         assert_eq!(sees, [name == "Get"; 2]);
     }
-    let line = "sub KAFKA_STAGED_broker-a --from start --no-follow";
+    let line = "sub KAFKA_STAGED_broker-a --since start --no-follow";
     assert!(printed(&site.shell.run(line, "")).contains("private"));
     let shell = |name| Shell { user: Some((name, "secret")), ..site.shell };
     let denied = printed(&shell("Sub").run(line, ""));
@@ -217,20 +217,20 @@ fn only_a_user_who_may_write_takes_over_an_id_between_its_transactions() {
         site.shell.ok(&format!("user allow {name} {policy}"), "");
         Producer::resume(signed_in(&site, name), "p", (-1, -1))
     };
-    let mut former = create("former", "Topic:t -a Pub");
+    let mut former = create("former", "Topic:t --actions Pub");
     former.init(600_000).unwrap();
     former.send("t", 0, "first");
     former.end(true).unwrap();
 
     let mut readers = [
-        create("reader", "Topic:t Group:g -a Sub"),
-        create("member", "Group:* -a All"),
-        create("remote", "Topic:t -a Pub --from 192.0.2.1"),
+        create("reader", "Topic:t Group:g --actions Sub"),
+        create("member", "Group:* --actions All"),
+        create("remote", "Topic:t --actions Pub --source-ip 192.0.2.1"),
     ];
     for reader in &mut readers {
         assert_eq!(reader.init(600_000), Err(TransactionalIdAuthorizationFailed));
     }
-    let mut next = create("next", "Topic:t* -a Pub");
+    let mut next = create("next", "Topic:t* --actions Pub");
     assert_eq!(former.send("t", 0, "second"), 1);
     assert_eq!(next.init(600_000), Err(TransactionalIdAuthorizationFailed));
     former.end(true).unwrap();

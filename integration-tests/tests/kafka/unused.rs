@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use integration_tests::cluster::wait_until;
+use integration_tests::shell::broker_groups;
 use kafka_protocol::error::ResponseError::*;
 use kafka_wire::batch::Record;
 use remoting::clock;
@@ -36,8 +37,8 @@ fn an_empty_topic_becomes_compacted_grows_and_then_moves_like_any_other() {
     site.brokers[0] = site.start_broker(0);
     wait_until("five partitions", || client.leaders("a.t") == Ok(vec![true; 5]));
 
-    let described = site.shell.json("topic describe a.t");
-    assert_eq!(described.as_array().unwrap().len(), 1, "{described}");
+    let described = broker_groups(&site.shell.json("topic show a.t"));
+    assert_eq!(described.len(), 1, "{described:?}");
     assert_eq!(described[0]["attributes"]["compaction.retention.ms"], "86400000");
     assert_eq!(policy(&mut client, "a.t"), "compact,delete");
     assert_eq!(retry(|| client.committed(Some("a.t"))), "-1 0note");

@@ -156,7 +156,14 @@ fn rocketmq_reads_a_store_with_groups_and_refuses_the_request() {
     groups::send_batch(&mut wire, TOPIC, 2).unwrap();
     counter.append(&mut wire, TOPIC, 3).unwrap();
     stop(process);
-    assert!(cluster::ferromq().args(["store", "export"]).arg(&root).status().unwrap().success());
+    assert!(
+        cluster::ferromq()
+            .args(["server", "store", "export"])
+            .arg(&root)
+            .status()
+            .unwrap()
+            .success()
+    );
 
     let (process, address) =
         stock::broker_with(home.path(), namesrv, "one", &[cluster::SMALL_LOG_FILES]).unwrap();

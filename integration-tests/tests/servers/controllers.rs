@@ -79,7 +79,8 @@ fn admin(command: &str, names: &[(&str, SocketAddr)]) -> String {
     for &(name, address) in names {
         line = line.replace(name, &address.to_string());
     }
-    let output = cluster::ferromq().arg("admin").args(line.split(' ')).output().unwrap();
+    let output =
+        cluster::ferromq().args(["tools", "admin"]).args(line.split(' ')).output().unwrap();
     let mut printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     for &(name, address) in names {
         printed = printed.replace(&address.to_string(), name);
@@ -127,7 +128,7 @@ fn with_full_disk(role: &str, data: &Path) -> Process {
     let address = free_address();
     let mut command = Command::new("sh");
     command.args(["-c", r#"trap "" XFSZ && ulimit -f 16 && exec "$@""#, "sh"]);
-    command.arg(cluster::ferromq().get_program()).args([role, "--data"]).arg(data);
+    command.arg(cluster::ferromq().get_program()).args(["server", role, "--data"]).arg(data);
     let peers = format!("controllerDLegerPeers=n0-{address}");
     for setting in ["enableControllerInNamesrv=true", "listenPort=0", "httpPort=0", &peers] {
         command.args(["--set", setting]);
@@ -178,7 +179,7 @@ fn the_leader_logs_one_line_when_a_controller_goes_and_one_when_it_returns() {
     let peers: Vec<String> = (0..3).map(|at| format!("n{at}-{}", addresses[at])).collect();
     let start = |at: usize| {
         let mut command = cluster::ferromq();
-        command.args(["controller", "--set=httpPort=0", "--data"]).arg(data.path());
+        command.args(["server", "controller", "--set=httpPort=0", "--data"]).arg(data.path());
         command.arg(format!("--set=controllerDLegerPeers={}", peers.join(";")));
         command.arg(format!("--set=controllerDLegerSelfId=n{at}"));
         Process::start(command).unwrap()

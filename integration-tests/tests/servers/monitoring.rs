@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Filter, Message, Options, Producer, SimpleConsumer};
+use ferromq_client::{Filter, Message, Options, Producer, SimpleConsumer};
 use integration_tests::ask;
 use integration_tests::cluster::{
     Process, Standalone, a_moment, ferromq, until, wait_until, workspace,

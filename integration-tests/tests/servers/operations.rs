@@ -37,7 +37,7 @@ fn what_is_in_force_includes_the_stock_variable_and_changes_at_run_time() {
     std::fs::create_dir_all(&kept).unwrap();
     std::fs::write(kept.join("broker.changed.conf"), "fileReservedTime=5").unwrap();
     let mut command = cluster::ferromq();
-    command.current_dir(data.path()).args(["config", "show", "-o", "csv"]);
+    command.current_dir(data.path()).args(["server", "config", "show", "-o", "csv"]);
     command.env("NAMESRV_ADDR", "a:1").env("FERROMQ_PROXY__NAMESRV_ADDR", "b:2");
     command.env("LATIN_1", OsStr::from_bytes(b"\xe9"));
     let shown = String::from_utf8(command.output().unwrap().stdout).unwrap();
@@ -56,7 +56,7 @@ fn a_broker_is_drained_by_its_address_although_a_nameserver_is_down() {
     cluster::until("the drain", || {
         run(
             format!("127.0.0.1:0;{}", server.nameserver),
-            &format!("broker drain {} -y", server.broker),
+            &format!("cluster broker drain {} -y", server.broker),
         );
         is_drained().then_some(())
     })
@@ -106,29 +106,30 @@ fn a_quiet_time_before_a_message_is_no_lag() {
 }
 
 #[test]
-fn an_import_gives_a_new_broker_the_topics_only_when_asked_to() {
+fn apply_gives_a_new_broker_the_topics_only_when_asked_to() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
     let nameserver = server.nameserver.to_string();
     let ask = |line: &str| run(&nameserver, line);
     let file = data.path().join("setup").display().to_string();
     ask("topic create orders");
-    ask(&format!("export {file} -o json"));
+    ask(&format!("export --out {file} -o json"));
     let (_new, second) =
         cluster::broker(&data.path().join("b"), &nameserver, &[("brokerName", "broker-b")])
             .unwrap();
-    cluster::until("the new broker", || ask("broker list").find("broker-b")).unwrap();
-    assert_eq!(ask(&format!("import {file} -o json")).trim(), "[]");
-    ask(&format!("import {file} --every-broker"));
+    cluster::until("the new broker", || ask("cluster broker list").find("broker-b")).unwrap();
+    ask(&format!("apply -f {file}"));
+    assert!(!ask("topic list -o wide").contains("broker-b"));
+    ask(&format!("apply -f {file} --every-broker"));
     assert!(ask("topic list -o wide").contains("broker-b"));
 
     // A broker that has the topic keeps its own number of queues.
-    ask(&format!("admin updateTopic -b {second} -t orders -r 16 -w 16"));
+    ask(&format!("tools admin updateTopic -b {second} -t orders -r 16 -w 16"));
     let _third =
         cluster::broker(&data.path().join("c"), &nameserver, &[("brokerName", "broker-c")])
             .unwrap();
-    cluster::until("the third broker", || ask("broker list").find("broker-c")).unwrap();
-    ask(&format!("import {file} --every-broker"));
+    cluster::until("the third broker", || ask("cluster broker list").find("broker-c")).unwrap();
+    ask(&format!("apply -f {file} --every-broker"));
     let queues = cluster::until("the route", || {
         let queues = ask("topic show orders -o csv");
         (queues.contains("broker-b") && queues.contains("broker-c")).then_some(queues)
@@ -159,19 +160,19 @@ fn commands_that_print_sentences_print_fields_for_programs() {
     cluster::until("the route", || run(server.nameserver, "topic show t").find("broker-a"))
         .unwrap();
     for (line, wanted) in [
-        ("store inspect other -o csv", "status,item,path,detail\nimported,commit log,"),
+        ("server store inspect other -o csv", "status,item,path,detail\nimported,commit log,"),
         ("pub t a,b -o csv", "topic,queue,offset,id\nt,"),
         ("pub t x", "t: queue "),
         ("pub t -o csv", "topic,messages\nt,0\n"),
-        ("sub t --from start --count 2 -o csv", ",\"a,b\",\n"),
-        ("sub t --from start --count 1 -o yaml", "- {\""),
-        ("explain 17", "17 TopicNotExist: "),
-        ("explain ferromq_events_dead_total", "ferromq_events_dead_total: "),
-        ("explain eventKeyFile", "eventKeyFile: The file with the key"),
-        ("explain 17 -o csv", "\ncode,17,TopicNotExist,"),
-        ("config check f.toml -o json", "[]"),
-        ("context set c -n 127.0.0.1:0 -o csv", "changed,message\ntrue,"),
-        ("store export other -o csv", "changed,message\ntrue,"),
+        ("sub t --since start --limit 2 -o csv", ",\"a,b\",\n"),
+        ("sub t --since start --limit 1 -o yaml", "- {\""),
+        ("tools explain 17", "17 TopicNotExist: "),
+        ("tools explain ferromq_events_dead_total", "ferromq_events_dead_total: "),
+        ("tools explain eventKeyFile", "eventKeyFile: The file with the key"),
+        ("tools explain 17 -o csv", "\ncode,17,TopicNotExist,"),
+        ("server config check -f f.toml -o json", "[]"),
+        ("context create c -n 127.0.0.1:0 -o csv", "changed,message\ntrue,"),
+        ("server store export other -o csv", "changed,message\ntrue,"),
     ] {
         let mut command = command(server.nameserver, line);
         command.current_dir(data.path()).env("FERROMQ_CONTEXTS", data.path().join("contexts"));
@@ -184,7 +185,8 @@ fn commands_that_print_sentences_print_fields_for_programs() {
 fn a_watched_list_of_timers_shows_a_new_one() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
-    let watching = Process::start(command(server.nameserver, "timer list --watch 1")).unwrap();
+    let watching =
+        Process::start(command(server.nameserver, "message timer list --watch 1s")).unwrap();
     watching.line(|line| line.find("0 wait")).unwrap();
     run(server.nameserver, "pub t x -k reminder --delay 1h");
     watching.line(|line| line.find("reminder")).unwrap();
@@ -195,7 +197,7 @@ fn a_watched_command_that_blocks_leaves_ctrl_c_to_the_system() {
     const SIGINT_BIT: u64 = 0b10;
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
-    let list = format!("bus list --proxy {}", server.proxy);
+    let list = format!("event bus list --proxy {}", server.proxy);
     cluster::until("the buses", || run(server.nameserver, &list).find("default")).unwrap();
     for _ in 0..8 {
         let watching =
@@ -210,7 +212,7 @@ fn a_watched_command_that_blocks_leaves_ctrl_c_to_the_system() {
 
 #[test]
 fn a_bundle_of_nothing_is_a_failure() {
-    let output = command("127.0.0.1:0", "debug bundle").output().unwrap();
+    let output = command("127.0.0.1:0", "cluster bundle").output().unwrap();
     assert_eq!(output.status.code(), Some(4));
     assert!(String::from_utf8_lossy(&output.stderr).contains("no nameserver could be reached"));
     let bundle: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -239,12 +241,12 @@ fn brokers_whose_users_differ_are_named() {
     let (_process, second) =
         cluster::broker(&data.path().join("b"), &nameserver, &[("brokerName", "broker-b")])
             .unwrap();
-    cluster::until("the new broker", || ask("broker list").find("broker-b")).unwrap();
-    ask(&format!("admin createUser -b {second} -u shop -p sesame"));
+    cluster::until("the new broker", || ask("cluster broker list").find("broker-b")).unwrap();
+    ask(&format!("tools admin createUser -b {second} -u shop -p sesame"));
     assert!(ask("user list -o csv").contains("\nshop,false,true\n"));
     assert_eq!(warned("user list"), "the user `shop` is missing on broker-a\n");
     ask("user allow shop Topic:a");
-    ask(&format!("admin createUser -b {} -u shop -p sesame", server.broker));
+    ask(&format!("tools admin createUser -b {} -u shop -p sesame", server.broker));
     assert_eq!(warned("user list"), "");
     assert_eq!(
         warned("user show shop"),
@@ -260,10 +262,11 @@ fn a_change_of_users_that_misses_a_group_without_a_master_names_it() {
     let nameserver = server.nameserver.to_string();
     let slave = [("brokerName", "broker-b"), ("brokerId", "1"), ("brokerRole", "SLAVE")];
     let _slave = cluster::broker(&data.path().join("b"), &nameserver, &slave).unwrap();
-    cluster::until("the slave", || run(&nameserver, "broker list").find("broker-b")).unwrap();
-    run(&nameserver, &format!("admin createUser -b {} -u shop -p sesame", server.broker));
-    std::fs::write(data.path().join("empty.json"), "{}").unwrap();
-    for line in ["import empty.json", "user deny shop Topic:a", "user delete shop -y"] {
+    cluster::until("the slave", || run(&nameserver, "cluster broker list").find("broker-b"))
+        .unwrap();
+    run(&nameserver, &format!("tools admin createUser -b {} -u shop -p sesame", server.broker));
+    std::fs::write(data.path().join("topics.json"), r#"{"topics": [{"name": "t"}]}"#).unwrap();
+    for line in ["apply -f topics.json", "user deny shop Topic:a", "user delete shop -y"] {
         let output = command(&nameserver, line).current_dir(data.path()).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(

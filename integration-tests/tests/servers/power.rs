@@ -17,34 +17,42 @@ use protocol::request::RequestCode;
 
 /// A command line, its standard input, and a text that the change adds to the state (`+`) or removes from it (`-`).
 const CHANGES: &[(&str, &str, &str)] = &[
-    ("topic create orders", "", "+[topics.orders]"),
-    ("topic set orders --queues 11", "", "+readQueues = 11"),
-    ("group create billing", "", "+[groups.billing]"),
-    ("group set billing --retries 77", "", "+retries = 77"),
-    ("import -", "[topics.imported]", "+[topics.imported]"),
-    ("import -", "[groups.imported]", "+[groups.imported]"),
-    ("user create ann", "sesame", "+[users.ann]"),
+    ("topic create orders", "", "+name: orders\n"),
+    ("topic update orders --queues 11", "", "+queues: 11"),
+    ("group create billing", "", "+name: billing\n"),
+    ("group update billing --retries 77", "", "+retries: 77"),
+    ("apply -f -", "topics: [{name: applied}]", "+name: applied\n"),
+    ("apply -f -", "groups: [{name: imported}]", "+name: imported\n"),
+    ("user create ann", "sesame", "+name: ann\n"),
     ("user allow ann Topic:orders", "", "+Topic:orders"),
-    ("user delete ann --yes", "", "-[users.ann]"),
-    ("admin setConsumeMode -c DefaultCluster -t orders -g billing -m POP -q 2", "", "+\"POP\""),
-    ("group reset billing --topic log --to end --yes", "", "+billing is at 3"),
-    ("admin cloneGroupOffset -s billing -d imported -t log", "", "+imported is at 3"),
-    ("group reset billing --topic log --to start --yes", "", "-billing is at 3"),
-    ("group delete billing --yes", "", "-[groups.billing]"),
-    ("topic delete orders --yes", "", "-[topics.orders]"),
+    ("user delete ann --yes", "", "-name: ann\n"),
     (
-        "admin updateBrokerConfig -c DefaultCluster -k fileReservedTime -v 77",
+        "tools admin setConsumeMode -c DefaultCluster -t orders -g billing -m POP -q 2",
+        "",
+        "+\"POP\"",
+    ),
+    ("group reset billing --topic log --to end --yes", "", "+billing is at 3"),
+    ("tools admin cloneGroupOffset -s billing -d imported -t log", "", "+imported is at 3"),
+    ("group reset billing --topic log --to start --yes", "", "-billing is at 3"),
+    ("group delete billing --yes", "", "-name: billing\n"),
+    ("topic delete orders --yes", "", "-name: orders\n"),
+    (
+        "tools admin updateBrokerConfig -c DefaultCluster -k fileReservedTime -v 77",
         "",
         "+fileReservedTime=77",
     ),
-    ("admin updateNamesrvConfig -k orderMessageEnable -v true", "", "+orderMessageEnable=true"),
-    ("admin updateKvConfig -s space -k key -v blue", "", "+key is blue"),
-    ("admin deleteKvConfig -s space -k key", "", "-key is blue"),
-    ("bus create shop", "", "+shop = "),
-    ("rule create paid --bus shop", "", "+shop/paid"),
-    ("rule delete paid --bus shop --yes", "", "-shop/paid"),
-    ("connection save crm", r#"{"type": "bearer", "token": "secret"}"#, "+crm"),
-    ("schema save order.created --file -", r#"{"type": "object"}"#, "+order.created"),
+    (
+        "tools admin updateNamesrvConfig -k orderMessageEnable -v true",
+        "",
+        "+orderMessageEnable=true",
+    ),
+    ("tools admin updateKvConfig -s space -k key -v blue", "", "+key is blue"),
+    ("tools admin deleteKvConfig -s space -k key", "", "-key is blue"),
+    ("event bus create shop --topic sales", "", "+name: shop\n"),
+    ("rule create paid --bus shop", "", "+name: paid\n"),
+    ("rule delete paid --bus shop --yes", "", "-name: paid\n"),
+    ("connector connection create crm", r#"{"type": "bearer", "token": "secret"}"#, "+crm"),
+    ("schema create order.created --file -", r#"{"type": "object"}"#, "+order.created"),
 ];
 
 #[test]
@@ -107,7 +115,7 @@ fn cut_power(mut server: Standalone, disk: &Image) -> Standalone {
 fn run(server: &Standalone, line: &str, input: &str) -> Result<String> {
     let mut command = cluster::ferromq();
     command.args(line.split(' ')).env("NAMESRV_ADDR", server.nameserver.to_string());
-    if ["bus", "rule", "connection", "schema", "export"].iter().any(|it| line.starts_with(it)) {
+    if ["event", "rule", "connector", "schema", "export"].iter().any(|it| line.starts_with(it)) {
         command.args(["--proxy", &server.proxy.to_string()]);
     }
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -122,7 +130,7 @@ fn run(server: &Standalone, line: &str, input: &str) -> Result<String> {
 fn state(server: &Standalone) -> String {
     let read = || {
         let mut text = String::new();
-        for line in ["export", "connection list", "schema list"] {
+        for line in ["export", "connector connection list", "schema list"] {
             text += &run(server, line, "")?;
         }
         let mut broker = Wire::connect(server.broker)?;

@@ -238,7 +238,7 @@ fn an_unknown_key_is_refused_with_the_one_that_was_probably_meant() {
     std::fs::write(&conf, "listenPort=0\nscanNotActiveBrokerIntervall=1\n").unwrap();
     let nameserver = || {
         let mut command = cluster::ferromq();
-        command.arg("nameserver").arg("-c").arg(&conf).arg("-d").arg(data.path());
+        command.args(["server", "nameserver"]).arg("-c").arg(&conf).arg("-d").arg(data.path());
         command
     };
     let started = Process::start(nameserver()).unwrap();

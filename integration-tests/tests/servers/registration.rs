@@ -287,7 +287,7 @@ fn found(names: &mut Wire, topic: &str, wanted: i32) {
 fn a_broker_finds_a_nameserver_that_takes_encrypted_connections_only() {
     let data = tempfile::tempdir().unwrap();
     let mut command = cluster::ferromq();
-    command.arg("nameserver").arg("--data").arg(data.path().join("nameserver"));
+    command.args(["server", "nameserver"]).arg("--data").arg(data.path().join("nameserver"));
     command.args(["--set", "listenPort=0", "--set", "tls.server.mode=enforcing"]);
     let name_server = cluster::Process::start(command).unwrap();
     let namesrv = name_server

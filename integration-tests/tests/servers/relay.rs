@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use client::{Filter, Options, SimpleConsumer};
+use ferromq_client::{Filter, Options, SimpleConsumer};
 use integration_tests::ask;
 use integration_tests::cluster::{self, PATIENCE, Process, wait_until};
 use integration_tests::stock;
@@ -286,9 +286,10 @@ fn tools_list_the_grpc_consumers_of_every_proxy_until_that_proxy_stops() {
     wait_until("every server lists both", || servers.iter().all(|it| connections(*it).len() == 2));
     let members = connections(cluster.proxy);
     assert!(members.iter().all(|it| it.language == "RUST"), "{members:?}");
-    for words in
-        [&["group", "members", "group"][..], &["admin", "consumerConnection", "-g", "group"]]
-    {
+    for words in [
+        &["group", "members", "group"][..],
+        &["tools", "admin", "consumerConnection", "-g", "group"],
+    ] {
         // The command needs the route of the group's retry topic, which brokers register in the background.
         wait_until(&format!("{words:?} lists both"), || {
             let nameserver = cluster.nameserver.to_string();

@@ -131,7 +131,7 @@ fn a_slave_reads_its_file_again_and_leaves_the_figures_of_groups_to_its_master()
         let id = format!("brokerId={id}");
         let namesrv = namesrv.to_string();
         let mut command = cluster::ferromq();
-        command.args(["broker", "-n", &namesrv, "-c"]).arg(&file);
+        command.args(["server", "broker", "-n", &namesrv, "-c"]).arg(&file);
         let settings = [&*root, &role, &id, "brokerName=broker-a", "listenPort=0", "httpPort=0"];
         let settings =
             settings.iter().chain(&["haListenPort=0", "mappedFileSizeCommitLog=1048576"]);

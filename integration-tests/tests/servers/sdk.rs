@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use client::{
+use ferromq_client::{
     Delivery, Error, Filter, Message, Outcome, Producer, PushConsumer, Resolution, SimpleConsumer,
 };
 use ground::{Ground, Kind};
@@ -298,7 +298,7 @@ async fn what_cannot_be_sent_is_told_apart() -> Result<()> {
     let large = Message::builder(&topic, vec![0; (4 << 20) + 1]).build()?;
     assert!(matches!(producer.send(&large).await, Err(Error::Invalid { .. })));
     let started = clock::instant();
-    let nobody = client::Options::new("127.0.0.1:1")?.plaintext();
+    let nobody = ferromq_client::Options::new("127.0.0.1:1")?.plaintext();
     let nobody = nobody.request_timeout(Duration::from_millis(100));
     let unreachable = Producer::builder(nobody).start().await;
     assert!(matches!(unreachable, Err(Error::Unreachable { .. })), "{unreachable:?}");
@@ -310,11 +310,11 @@ async fn what_cannot_be_sent_is_told_apart() -> Result<()> {
 async fn a_certificate_is_looked_at_only_if_wanted() -> Result<()> {
     let ground = Ground::shared()?;
     let topic = ground.topic("tls", Kind::Normal)?;
-    let options = ground.options()?.security(client::Security::Unverified);
+    let options = ground.options()?.security(ferromq_client::Security::Unverified);
     let producer = Producer::builder(options.clone()).topic(&topic).start().await?;
     producer.send(&Message::builder(&topic, "secret").build()?).await?;
     producer.shutdown().await;
-    let strict = options.security(client::Security::SystemRoots);
+    let strict = options.security(ferromq_client::Security::SystemRoots);
     let refused =
         Producer::builder(strict.request_timeout(Duration::from_millis(100))).start().await;
     // A machine without certificate authorities says so.

@@ -145,7 +145,8 @@ fn there_and_back(release: Release) {
     let by_ours = half(&mut wire, "begun by ours, ended by ours");
     drop(wire);
     stop(&mut process);
-    let exported = cluster::ferromq().args(["store", "export"]).arg(&root).status().unwrap();
+    let exported =
+        cluster::ferromq().args(["server", "store", "export"]).arg(&root).status().unwrap();
     assert!(exported.success());
 
     // Stock: finds all that, adds to it, ends one transaction and begins another.
@@ -236,7 +237,8 @@ fn a_killed_store_with_gaps_moves_to_a_stock_broker_with_light_queues_and_back()
     ask::make_group(&mut wire, &consumed.0).unwrap();
     wire.ask(&ask::update_offset(&consumed, 11)).unwrap();
     process.kill();
-    let exported = cluster::ferromq().args(["store", "export"]).arg(&root).output().unwrap();
+    let exported =
+        cluster::ferromq().args(["server", "store", "export"]).arg(&root).output().unwrap();
     let said = String::from_utf8_lossy(&exported.stdout);
     assert!(exported.status.success() && said.contains("middle (8)"), "{exported:?}");
 

@@ -106,7 +106,7 @@ fn a_queue_of_a_static_topic_has_one_number_and_one_broker() {
         a_moment();
     }
     let mut make = ferromq();
-    make.args(["admin", "updateStaticTopic", "-n", &namesrv, "-c", "DefaultCluster"]);
+    make.args(["tools", "admin", "updateStaticTopic", "-n", &namesrv, "-c", "DefaultCluster"]);
     let made = make.args(["-t", "fixed", "-qn", "4"]).output().unwrap();
     assert!(made.status.success(), "{made:?}");
     for restarted in [false, true] {

@@ -16,7 +16,7 @@ fn start() -> (impl Sized, Shell, Shell) {
     let boss = anonymous.signed_in("boss", "open-sesame");
     boss.ok("user create ada", "her-own-secret\n");
     wait_until("the event bridge", || {
-        boss.run("bus create shop --topic sales", "").status.success()
+        boss.run("event bus create shop --topic sales", "").status.success()
     });
     (server, boss, Shell { user: Some(("ada", "her-own-secret")), ..boss })
 }

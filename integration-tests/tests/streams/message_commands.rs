@@ -1,7 +1,6 @@
 //! `ferromq dead`, `message find --text`, `sub --since` and `topic show`.
 
 use std::io::BufRead as _;
-use std::process::Output;
 
 use integration_tests::cluster::{self, wait_until};
 use integration_tests::shell::{Shell, printed, start};
@@ -21,21 +20,13 @@ fn fail_in_group(shell: &Shell, bodies: &[&str]) {
     shell.publish("t", bodies);
     wait_until("the dead letters of the group", || {
         shell.run("sub t --group g --no-follow --exec false", "");
-        shell.json("group dead")[0]["count"] == bodies.len()
+        shell.json("dead list -g g").as_array().unwrap().len() == bodies.len()
     });
 }
 
 /// Runs a command that works on a proxy, which it would otherwise have to discover.
 fn on_proxy(shell: &Shell, line: &str) -> String {
     format!("{line} --proxy {}", shell.proxy)
-}
-
-#[track_caller]
-fn assert_same(shell: &Shell, earlier: &str, now: &str) {
-    let run = |line| -> Output { shell.run(line, "") };
-    let expected = run(earlier);
-    assert!(expected.status.success(), "{earlier}: {}", printed(&expected));
-    assert_eq!(run(now), expected, "{now}");
 }
 
 #[test]
@@ -52,10 +43,11 @@ fn the_dead_letters_of_a_group_need_no_proxy() {
     assert_eq!(overview["count"], 3);
     assert!(printed(&shell.run("dead list", "")).contains("buses and flows are not listed"));
 
-    assert_same(&shell, "group dead g", "dead list -g g");
-    assert_same(&shell, "group dead g --limit 1 -o json", "dead list --group g --limit 1 -o json");
-    assert_same(&shell, "group redrive g --dry-run", "dead redrive -g g --dry-run");
-    assert_same(&shell, "group purge-dead g --dry-run", "dead purge -g g --dry-run");
+    assert_eq!(shell.json("dead list -g g --limit 1").as_array().unwrap().len(), 1);
+    for verb in ["redrive", "purge"] {
+        let plan = shell.ok(&format!("dead {verb} -g g --dry-run"), "");
+        assert!(plan.contains(&format!("would {verb} 3")), "{plan}");
+    }
 
     shell.fails("dead purge", "", &["--group, --bus or --flow"]);
     shell.fails("dead list -g g --flow f", "", &["cannot be used with"]);
@@ -79,7 +71,7 @@ fn the_dead_letters_of_a_bus_are_selected_across_its_rules() {
     let dead = |line: &str| on_proxy(&shell, &format!("dead {line}"));
     wait_until("the dead letters", || column(&shell, &dead("list"), "count") == json!([3, 3]));
     assert_eq!(column(&shell, &dead("list"), "rule"), json!(["a", "b"]));
-    assert_same(&shell, "event redrive --rule a --dry-run", &dead("redrive --rule a --dry-run"));
+    assert!(shell.ok(&dead("redrive --rule a --dry-run"), "").contains("would redrive 3"));
     for line in ["redrive --rule nope", "redrive --target nope", "list --rule a --target nope"] {
         assert_eq!(shell.run(&dead(line), "").status.code(), Some(3), "{line}");
     }
@@ -131,7 +123,7 @@ fn the_dead_letters_of_a_flow_are_listed_whole_and_selected_by_text() {
     assert_eq!(column(&shell, &dead("list"), "kind"), json!(["group", "flow"]));
     let oldest = &shell.json(&dead("list --flow f"))[0];
     assert_eq!([&oldest["body"], &oldest["failedAt"]], [long.as_str(), "step 1 (js), line 1"]);
-    assert_same(&shell, "flow redrive f --dry-run", &dead("redrive --flow f --dry-run"));
+    assert!(shell.ok(&dead("redrive --flow f --dry-run"), "").contains("would redrive 3"));
 
     shell.apply(&file("?."));
     shell.ok(&dead("purge --flow f --text LAMP --yes"), "");
@@ -202,9 +194,11 @@ fn people_see_the_queues_and_the_settings_of_a_topic_in_one_answer() {
     let shown = wait_until("the route", || {
         Some(printed(&shell.run("topic show t", ""))).filter(|text| text.starts_with("BROKER"))
     });
-    assert!(shown.ends_with(&format!("\n\n{}", shell.ok("topic describe t", ""))), "{shown}");
+    let (_queues, settings) = shown.split_once("\n\n").unwrap();
+    assert!(settings.contains("KIND") && settings.contains("fifo"), "{shown}");
+    assert_eq!(shell.json("topic show t")[0]["kind"], "fifo");
 
     let csv = shell.ok("topic show t -o csv", "");
-    assert!(csv.starts_with("broker,queue,start,end,messages,lastStored,retention\n"), "{csv}");
+    assert!(csv.starts_with("broker,queue,start,end,messages,lastStored,retention,"), "{csv}");
     assert!(!csv.contains("\n\n"), "{csv}");
 }

@@ -97,7 +97,9 @@ fn flows_and_rules_keep_order_and_count_while_queues_move_on_and_back() {
     assert_arrived(&site, &TARGETS, 0, 1);
     let mut moves = Vec::new();
     for (from, to) in [("a", "b"), ("b", "c"), ("c", "a"), ("a", "c")] {
-        let line = |topic| format!("topic move {topic} --from broker-{from} --to broker-{to}");
+        let line = |topic| {
+            format!("topic move {topic} --from-broker broker-{from} --to-broker broker-{to}")
+        };
         moves.extend(["in"].into_iter().chain(TARGETS).map(line));
     }
     let mut round = under_load(&site, 1, &moves);
@@ -116,7 +118,7 @@ fn flows_and_rules_continue_after_the_origin_of_their_queues_is_retired() {
     let mut site = start("a", 2, 1);
     publish(&site, 0);
     assert_arrived(&site, &TARGETS, 0, 1);
-    let retire = "broker retire broker-a --grace 1s --skip-unconsumed --wait --yes";
+    let retire = "cluster broker retire broker-a --grace 1s --skip-unconsumed --wait --yes";
     let round = under_load(&site, 1, &[retire.to_owned()]);
     site.kill_broker(0);
     publish(&site, round);
@@ -136,7 +138,10 @@ fn a_standby_takes_over_flows_and_rules_whose_queues_have_moved_at_both_sites() 
     let a = start("a", 2, 1);
     let b = start("b", 2, 1);
     let move_all = |site: &Site, from: &str, to: &str| {
-        site.ok(&format!("topic move in --from broker-{from} --to broker-{to} --yes"), "");
+        site.ok(
+            &format!("topic move in --from-broker broker-{from} --to-broker broker-{to} --yes"),
+            "",
+        );
     };
     move_all(&a, "a", "b");
     move_all(&b, "b", "a");
@@ -164,7 +169,7 @@ fn queries_and_a_subscriber_read_all_segments() {
     let subscriber = Process::start(site.command("sub in --since start -o body")).unwrap();
     publish(&site, 0);
     subscriber.line(|line| line.contains("\"n\"").then_some(())).unwrap();
-    site.ok("topic move in --from broker-a", "");
+    site.ok("topic move in --from-broker broker-a", "");
     publish(&site, 1);
     assert_arrived(&site, &["in"], 0, 2);
     let count = || subscriber.said().matches("\"n\"").count() as u64;
@@ -196,7 +201,7 @@ fn an_appender_keeps_a_message_group_in_its_queue() {
         "{apart:?}"
     );
     assert_eq!(queues(), before);
-    site.ok("topic move in --from broker-a", "");
+    site.ok("topic move in --from-broker broker-a", "");
     assert_eq!(queues(), before);
     assert_eq!(runtime.block_on(appender.append(None, &all)).unwrap().broker, "broker-b");
 }
@@ -206,20 +211,24 @@ fn an_export_creates_a_static_topic_again_on_other_broker_groups() {
     let old = Site::separate("a", 3, 1, &[]);
     let new = Site::separate("b", 2, 1, &[]);
     old.ok("topic create in --static --queues 3 --kind fifo", "");
-    old.ok("topic move in --queue 0 --to broker-b", "");
-    let queues = |site: &Site| site.json("export")["topics"]["in"]["staticQueues"].take();
+    old.ok("topic move in --queue 0 --to-broker broker-b", "");
+    let queues = |site: &Site| {
+        let export = site.json("export");
+        let topic = export["topics"].as_array().unwrap().iter().find(|it| it["name"] == "in");
+        topic.unwrap()["staticQueues"].clone()
+    };
     assert_eq!(queues(&old), json!(["broker-b", "broker-b", "broker-c"]));
-    for (export, import) in [("export", "import -"), ("export --manifest", "apply -f -")] {
-        new.ok(import, &old.ok(export, ""));
+    for export in ["export", "export -o json"] {
+        new.ok("apply -f -", &old.ok(export, ""));
         assert_eq!(queues(&new), json!(["broker-b", "broker-b", "broker-a"]));
         publish(&new, 0);
         assert_arrived(&new, &["in"], 0, 1);
         new.ok("topic delete in --yes", "");
     }
     let file = old.ok("export", "");
-    assert_eq!(old.ok("import - -o json", &file).trim(), "[]");
-    old.ok("import - --yes", &file.replace("FIFO", "NORMAL"));
-    assert_eq!(old.ok("export", ""), file.replace("FIFO", "NORMAL"));
+    assert!(old.ok("apply -f - --dry-run", &file).contains("create 0, update 0"));
+    old.ok("apply -f - --yes", &file.replace("kind: fifo", "kind: normal"));
+    assert_eq!(old.ok("export", ""), file.replace("kind: fifo", "kind: normal"));
     new.create_topic("in", 1);
-    new.fails("import -", &file, &["cannot become static"]);
+    new.fails("apply -f -", &file, &["cannot become static"]);
 }

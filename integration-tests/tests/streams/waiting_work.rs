@@ -165,7 +165,9 @@ fn a_due_retry_is_kept_until_its_attempt_has_ended() {
     put(server.proxy, 0..1, 1);
     shell.wait_for("EVENTBRIDGE_RETRY", 1);
     target.set(HANGS);
-    wait_until("the next attempt", || !shell.ok("timer list", "").contains("EVENTBRIDGE_RETRY"));
+    wait_until("the next attempt", || {
+        !shell.ok("message timer list", "").contains("EVENTBRIDGE_RETRY")
+    });
 
     delete_log(&server, &shell);
     drop(server);
@@ -222,8 +224,8 @@ fn dead_letters_keep_the_retention_of_their_topic_and_only_the_remaining_ones_ar
     dead_letters(server.proxy, 3);
 
     let counts = || {
-        let of_bus = ask(server.proxy, "GET", "/v1/buses/default/dead-letters", &Value::Null);
-        let lists = [&shell.json("flow dead f"), &of_bus["deadLetters"]];
+        let of_bus = ask(server.proxy, "GET", "/v1/dead-letters/buses/default", &Value::Null);
+        let lists = [&shell.json("dead list --flow f"), &of_bus["items"]];
         lists.map(|list| list.as_array().unwrap().len())
     };
     delete_log(&server, &shell);
@@ -238,8 +240,14 @@ fn dead_letters_keep_the_retention_of_their_topic_and_only_the_remaining_ones_ar
 
     of_flow.set(TAKES);
     of_rule.set(TAKES);
-    assert_eq!(ask(server.proxy, "POST", "/v1/flows/f/redrive", &Value::Null)["redriven"], 1);
-    assert_eq!(ask(server.proxy, "POST", "/v1/buses/default/redrive", &Value::Null)["redriven"], 1);
+    assert_eq!(
+        ask(server.proxy, "POST", "/v1/dead-letters/flows/f/redrive", &Value::Null)["count"],
+        1
+    );
+    assert_eq!(
+        ask(server.proxy, "POST", "/v1/dead-letters/buses/default/redrive", &Value::Null)["count"],
+        1
+    );
     of_flow.wait_for(1);
     of_rule.wait_for(1);
     assert_eq!((numbers(&of_flow), numbers(&of_rule)), (vec![3], vec![3]));

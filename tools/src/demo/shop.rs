@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use client::Options;
+use ferromq_client::Options;
 use remoting::clock;
 use tokio::task::JoinSet;
 

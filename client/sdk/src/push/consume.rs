@@ -88,7 +88,7 @@ impl ConsumeService {
         }
 
         // A stream can end at any message, and a broker redelivers everything in a queue after the
-        // first released message, even if it was acknowledged. A stream therefore follows the order
+        // first returned message, even if it was acknowledged. A stream therefore follows the order
         // of the queue.
         let sequences = match self.handler {
             Handler::Stream(_) if !negotiated.lite => vec![messages],

@@ -39,7 +39,7 @@ impl Reader {
     pub(crate) async fn run(self) {
         let mut attempt_id = new_attempt_id();
         let mut failures = 0;
-        // A shutdown waits for the last receive, so that its messages are released.
+        // A shutdown waits for the last receive, so that its messages are returned.
         let _unfinished = self.service.tasks.token();
 
         while !self.stop.is_cancelled() {

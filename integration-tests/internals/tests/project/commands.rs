@@ -23,9 +23,9 @@ use crate::manual;
 
 /// Lines that contain one of these are not run. A test of `tools/src/main.rs` checks their flags.
 const NOT_RUN: &[(&str, &str)] = &[
-    ("broker add", "needs a second broker group; the test `runbooks` adds one"),
-    ("broker retire", "needs a second broker group; the test `runbooks` retires one"),
-    ("broker forget", "needs a lost broker group; the test `missing_groups` forgets one"),
+    ("cluster broker add", "needs a second broker group; the test `runbooks` adds one"),
+    ("cluster broker retire", "needs a second broker group; the test `runbooks` retires one"),
+    ("cluster broker forget", "needs a lost broker group; the test `missing_groups` forgets one"),
     ("backup restore backups --config", "needs another machine; the test `runbooks` restores"),
     ("backup create s3:", "needs an object store"),
     ("bindAddress=0.0.0.0", "listens outside loopback"),
@@ -33,7 +33,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("ferromq mirror", "needs a second cluster; the test `mirrors` follows the runbooks"),
     ("allow mirror-user", "needs a second cluster; the test `mirrors` grants the permissions"),
     ("-f mirrors.yaml", "needs a second cluster; the test `mirrors` applies the file"),
-    ("store restore", "needs a lost disk and an object store"),
+    ("server store restore", "needs a lost disk and an object store"),
     ("ferromq demo", "runs until it is stopped; the tests `api` and `failover` start it"),
 ];
 
@@ -245,7 +245,7 @@ impl Terminal {
 
     /// Commands that name no address find these servers, and not whatever listens at the default ports.
     fn use_context(&self) {
-        self.run("ferromq context set here -n 127.0.0.1:9876 --proxy 127.0.0.1:8081", None);
+        self.run("ferromq context create here -n 127.0.0.1:9876 --proxy 127.0.0.1:8081", None);
         self.run("ferromq context use here", None);
     }
 

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use client::{Filter, Message, Options, Producer, SimpleConsumer};
+use ferromq_client::{Filter, Message, Options, Producer, SimpleConsumer};
 use integration_tests::cluster::{self, PATIENCE, Process, Standalone, a_moment, workspace};
 use integration_tests::pods::{Pod, Pods};
 use remoting::clock;
@@ -24,7 +24,7 @@ fn ask(mut ferromq: Command, arguments: &[&str], namesrv: &str) -> (bool, String
 fn works(ferromq: impl Fn() -> Command, namesrv: &str) {
     let (ok, said) = ask(ferromq(), &["pub", "demo", "hello"], namesrv);
     assert!(ok, "{said}");
-    let read = ["sub", "demo", "--from", "start", "--no-follow"];
+    let read = ["sub", "demo", "--since", "start", "--no-follow"];
     let (_, said) = ask(ferromq(), &read, namesrv);
     assert!(said.contains("hello"), "{said}");
 }
@@ -39,7 +39,16 @@ fn what_cargo_installs_works_without_the_checkout() {
         command
     };
     let mut start = ferromq();
-    start.args(["standalone", "--nameserver-port", "0", "--broker-port", "0", "--proxy-port", "0"]);
+    start.args([
+        "server",
+        "standalone",
+        "--nameserver-port",
+        "0",
+        "--broker-port",
+        "0",
+        "--proxy-port",
+        "0",
+    ]);
     let server = Standalone::ready(Process::start(start).unwrap()).unwrap();
     works(ferromq, &server.nameserver.to_string());
 }
@@ -48,7 +57,7 @@ fn what_cargo_installs_works_without_the_checkout() {
 fn serves(ferromq: impl Fn() -> Command, brokers: usize, namesrv: &str) {
     let started = clock::instant();
     loop {
-        let (ok, said) = ask(ferromq(), &["broker", "list"], namesrv);
+        let (ok, said) = ask(ferromq(), &["cluster", "broker", "list"], namesrv);
         if ok && said.matches(":10911").count() == brokers {
             break;
         }
@@ -92,8 +101,15 @@ fn secrets_switch_on_users_and_encryption_and_seal_what_events_need() {
         let file = folder.path().join("token");
         let proxies = pods.addresses("proxy", 8081);
         std::fs::write(&file, r#"{"type": "bearer", "token": "t0ken"}"#).unwrap();
-        let save = ["connection", "save", "crm", "--proxy", proxies.split(';').next().unwrap()];
-        let read = ["sub", "EVENTBRIDGE_RULES", "--from", "start", "--no-follow"];
+        let save = [
+            "connector",
+            "connection",
+            "create",
+            "crm",
+            "--proxy",
+            proxies.split(';').next().unwrap(),
+        ];
+        let read = ["sub", "EVENTBRIDGE_RULES", "--since", "start", "--no-follow"];
         let stored = cluster::until("a stored connection", || {
             as_admin().args(save).stdin(std::fs::File::open(&file).ok()?).output().ok()?;
             Some(ask(as_admin(), &read, &namesrv).1).filter(|said| said.contains("crm"))
@@ -112,7 +128,9 @@ struct Ledger {
 }
 
 /// Starts a client. Nameservers and proxies learn of a new topic one after the other.
-async fn started<T, F: Future<Output = Result<T, client::Error>>>(start: impl Fn() -> F) -> T {
+async fn started<T, F: Future<Output = Result<T, ferromq_client::Error>>>(
+    start: impl Fn() -> F,
+) -> T {
     let begun = clock::instant();
     loop {
         match start().await {
@@ -189,8 +207,6 @@ fn upgrade(pods: &mut [&mut Pod]) {
     for program in before.as_deref().into_iter().chain([now.get_program()]) {
         for pod in pods.iter_mut().rev() {
             pod.stop().unwrap();
-            pod.unset("FERROMQ_PROXY__KAFKA_ADVERTISE");
-            pod.unset("FERROMQ_BROKER__NAMESRV_FALLBACK_ADDR");
             pod.start_program(Command::new(program)).unwrap();
             pod.until("startupProbe").unwrap();
             pod.until("readinessProbe").unwrap();

@@ -171,7 +171,11 @@ fn a_key_without_effect_is_refused_only_with_a_value_that_breaks_a_promise() {
         let lines: String = lines.map(|(key, value)| format!("'{key}' = '{value}'\n")).collect();
         std::fs::write(&file, format!("[{role}]\n{lines}")).unwrap();
         let mut check = integration_tests::cluster::ferromq();
-        let output = check.args(["config", "check"]).arg(file).env_remove("NAMESRV_ADDR").output();
+        let output = check
+            .args(["server", "config", "check", "-f"])
+            .arg(file)
+            .env_remove("NAMESRV_ADDR")
+            .output();
         let output = output.unwrap();
         if output.status.success() { Ok(()) } else { Err(format!("{output:?}")) }
     };

@@ -206,7 +206,7 @@ fn noisy_tenant() -> Result<()> {
     ])?;
     let broker = server.running.broker;
     let user = format!(
-        "admin createUser -n {} -b {broker} -u noisy -p noisy -t Super",
+        "tools admin createUser -n {} -b {broker} -u noisy -p noisy -t Super",
         server.running.nameserver
     );
     printed(
@@ -306,7 +306,7 @@ impl Server {
     }
 
     fn bench_with(&self, flags: &str, figure: &str) -> Result<f64> {
-        let line = format!("bench send --json --broker {} {flags}", self.running.broker);
+        let line = format!("tools bench send -o json --broker {} {flags}", self.running.broker);
         let said = printed(ferromq().args(line.split_whitespace()))?;
         let figures: Value = serde_json::from_str(said.lines().last().unwrap_or_default())?;
         figures.pointer(figure).and_then(Value::as_f64).context(said)

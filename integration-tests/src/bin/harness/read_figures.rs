@@ -77,7 +77,7 @@ impl Servers {
     /// Runs `ferromq tools bench`, and returns the server's CPU time for a message in microseconds.
     fn on_ferromq(&self, line: &str) -> Result<f64> {
         let mut command = ferromq();
-        command.arg("bench").args(line.split(' ')).arg("--json");
+        command.args(["tools", "bench"]).args(line.split(' ')).args(["-o", "json"]);
         command.arg(format!("--broker={}", self.ours.broker));
         let (figures, microseconds) = run(command, self.ours.process.id())?;
         ensure!(figures["errors"].as_object().is_some_and(|it| it.is_empty()), "{line}: {figures}");

@@ -41,7 +41,7 @@ fn a_frozen_broker_is_named_and_changes_are_refused() {
             let missing = &missing;
             scope.spawn(move || {
                 let mut slowest = Duration::ZERO;
-                // A cached answer can be older than the freeze.
+                // A cached answer can date from before the freeze.
                 let answer = cluster::wait_until(path, || {
                     let started = clock::instant();
                     let response = api.open("GET", &format!("/v1/{path}"), "", Vec::new());
@@ -84,7 +84,7 @@ fn answers_name_only_what_the_user_may_see() {
         let output = command.output().unwrap();
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     };
-    run(&format!("admin createUser -b {} -u bob -p open-up", server.broker));
+    run(&format!("tools admin createUser -b {} -u bob -p open-up", server.broker));
     run("user allow bob Topic:shop-* --actions Get,Update");
     run("user allow bob Group:shop-* --actions Get,Update");
     let mut wire = Wire::connect(server.broker)

@@ -228,7 +228,9 @@ fn a_setting_without_effect_is_marked_and_saving_it_says_so() {
         assert_eq!(effective["total"] == 0, has_warning, "{effective}");
         let saved = shop.change("PUT", &format!("brokers/a/settings/{key}"), json!({"value": 96}));
         assert_eq!(saved["hazards"][0]["kind"] == "hasNoEffect", has_warning, "{saved}");
-        for line in [format!("broker config a {key} 97"), format!("broker config a {key}")] {
+        for line in
+            [format!("cluster broker config a {key} 97"), format!("cluster broker config a {key}")]
+        {
             let output = run(&shop, &line);
             let said = String::from_utf8_lossy(&output.stderr);
             assert!(output.status.success() && said.contains("ignores") == has_warning, "{said}");

@@ -44,10 +44,10 @@ const CASES: [(Step, &[Case]); 7] = [
         ("group delete FLOW_GROUP_once", "DELETE groups/FLOW_GROUP_once", "null", "systemObject"),
         ("group reset FLOW_GROUP_once -t orders --to end", "POST groups/FLOW_GROUP_once/reset", r#"{"topic": "orders", "to": "end"}"#, "systemObject"),
         ("group reset early -t both --to end", "POST groups/early/reset", r#"{"topic": "both", "to": "end"}"#, "skipsQueues"),
-        ("group purge-dead billing", "POST groups/billing/purge-dead-letters", "{}", "discardsDeadLetters"),
-        ("broker drain a", "POST brokers/a/drain", "null", "reroutesOrderKeys stopsSends"),
-        ("broker resume a", "POST brokers/a/resume", "null", "reroutesOrderKeys"),
-        ("broker config a brokerPermission 4", "PUT brokers/a/settings/brokerPermission", r#"{"value": 4}"#, "reroutesOrderKeys"),
+        ("dead purge --group billing", "POST groups/billing/purge-dead-letters", "{}", "discardsDeadLetters"),
+        ("cluster broker drain a", "POST brokers/a/drain", "null", "reroutesOrderKeys stopsSends"),
+        ("cluster broker resume a", "POST brokers/a/resume", "null", "reroutesOrderKeys"),
+        ("cluster broker config a brokerPermission 4", "PUT brokers/a/settings/brokerPermission", r#"{"value": 4}"#, "reroutesOrderKeys"),
     ]),
     (register_mirror, &[("topic delete steps", "DELETE topics/steps", "null", "losesUncopiedMessages")]),
     (add_waiting_messages, &[
@@ -212,13 +212,14 @@ fn add_waiting_messages(shop: &mut Shop, _: &Path) {
 fn demote_second_group(shop: &mut Shop, data: &Path) {
     shop.brokers.remove(1).0.kill();
     let has_state = |shop: &Shop, state: &str| {
-        let rows: Vec<Value> = serde_json::from_slice(&run(shop, "broker list").stdout).unwrap();
+        let rows: Vec<Value> =
+            serde_json::from_slice(&run(shop, "cluster broker list").stdout).unwrap();
         rows.iter().any(|it| it["name"] == "b" && it["state"] == state)
     };
     wait_until("the missing group", || has_state(shop, "missing"));
     // Only the command line forgets a group.
     let plan: Value =
-        serde_json::from_slice(&run(shop, "broker forget b --dry-run").stdout).unwrap();
+        serde_json::from_slice(&run(shop, "cluster broker forget b --dry-run").stdout).unwrap();
     assert_eq!(kinds_of(&list(&plan[0]["hazards"])), "forgetsBroker");
     add_broker(shop, data, "b", &[("brokerId", "1"), ("brokerRole", "SLAVE")]);
     wait_until("the replica", || has_state(shop, "noMaster"));

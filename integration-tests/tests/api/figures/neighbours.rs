@@ -93,7 +93,7 @@ fn a_command_changes_several_clusters_only_on_request() {
         "group create new",
         "group update both --retries 1",
         "group reset both -t orders --to end",
-        "group purge-dead both",
+        "dead purge --group both",
         "group delete both",
         "user delete ann",
     ] {
@@ -102,11 +102,13 @@ fn a_command_changes_several_clusters_only_on_request() {
         let names_them = said.contains("DefaultCluster, Other") && said.contains("--cluster");
         assert!(!output.status.success() && names_them, "{line}: {said}");
     }
-    for line in ["topic delete theirs", "broker drain 0-other", "broker retire 0-other"] {
+    for line in
+        ["topic delete theirs", "cluster broker drain 0-other", "cluster broker retire 0-other"]
+    {
         let output = run(&shop, &format!("{line} --yes --cluster DefaultCluster"));
         assert!(!output.status.success(), "{line}");
     }
-    assert_has(&rows(&shop, "broker list --cluster Other"), json!([{"name": "0-other"}]));
+    assert_has(&rows(&shop, "cluster broker list --cluster Other"), json!([{"name": "0-other"}]));
     for line in ["topic create new", "topic delete orders", "group delete both"] {
         rows(&shop, &format!("{line} --yes --cluster DefaultCluster"));
     }
@@ -117,7 +119,7 @@ fn a_command_changes_several_clusters_only_on_request() {
     assert_eq!(found, [true, true, false, false]);
 
     let mut stock = cluster::ferromq();
-    stock.args(["admin", "updateTopic", "-c", "Other", "-t", "stock", "-n"]);
+    stock.args(["tools", "admin", "updateTopic", "-c", "Other", "-t", "stock", "-n"]);
     stock.arg(shop.nameserver.to_string()).env("FERROMQ_CLUSTER", "DefaultCluster");
     assert!(stock.output().unwrap().status.success());
     assert!(objects(&mut theirs).contains(r#""stock""#));

@@ -40,7 +40,7 @@ fn each_limit_is_set_alone_and_reported_as_it_applies() {
         let retention = json!({"timeMs": time_ms, "bytes": bytes, "defaultTime": is_default_time, "promised": is_promised});
 
         let topic = change(&shop, "orders", body, retention.clone());
-        assert_has(&topic, json!({"retentionMs": time_ms, "brokers": [{"retention": retention}]}));
+        assert_has(&topic, json!({"retention": retention, "brokers": [{"retention": retention}]}));
     }
 
     change(&shop, "shop.logs", json!({"retention": "1h30m"}), json!({"timeMs": 5_400_000}));

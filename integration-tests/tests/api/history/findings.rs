@@ -132,9 +132,9 @@ fn findings_about_rules_and_flows_come_and_go() {
     site.wait_for("overview", |it| it["counts"]["deadLetters"] == 5);
 
     status.store(200, Ordering::Relaxed);
-    site.send("POST", "buses/default/redrive", &Value::Null);
+    site.send("POST", "dead-letters/buses/default/redrive", &Value::Null);
     site.flow("clicks", &json!([{"js": "export default (event) => event;"}]));
-    site.send("POST", "flows/f/redrive", &Value::Null);
+    site.send("POST", "dead-letters/flows/f/redrive", &Value::Null);
     site.send("POST", "flows/f/pause", &Value::Null);
     site.finding("flowPaused", "f");
     site.send("POST", "flows/f/resume", &Value::Null);

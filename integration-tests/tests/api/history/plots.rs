@@ -84,7 +84,7 @@ fn plots_show_what_was_sent_also_after_every_process_is_killed() {
         String::from_utf8(command.output().unwrap().stdout).unwrap()
     };
     let proxy = server.proxy;
-    for line in ["topic list --all", "admin topicList", &format!("export --proxy {proxy}")] {
+    for line in ["topic list --all", "tools admin topicList", &format!("export --proxy {proxy}")] {
         let topics = run(line);
         assert!(topics.contains("orders") && !topics.contains("history"), "{line}: {topics}");
     }
@@ -152,7 +152,7 @@ fn a_user_of_one_prefix_sees_only_its_own_figures() {
         let output = command.output().unwrap();
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     };
-    run(&format!("admin createUser -b {} -u bob -p open-up", server.broker));
+    run(&format!("tools admin createUser -b {} -u bob -p open-up", server.broker));
     run("user allow bob Topic:shop-* --actions Get");
     run("user allow bob Group:shop-* --actions Get");
     let site = |user, password| Site {

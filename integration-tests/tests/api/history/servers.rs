@@ -74,7 +74,7 @@ fn findings_about_nameservers_come_and_go() {
         ["one", "other"].map(|it| cluster::nameserver(&data.path().join(it)).unwrap());
     let both = format!("{one};{other}");
     let mut command = cluster::ferromq();
-    command.args(["proxy", "--namesrv", &both]);
+    command.args(["server", "proxy", "--namesrv", &both]);
     command.args(
         ["grpcServerPort=0", "remotingListenPort=0", "httpPort=off"]
             .iter()
@@ -227,6 +227,7 @@ fn a_late_clock_and_a_flow_that_is_behind_are_findings() {
     let (_proxy, proxy) = cluster::proxy(nameserver, &SETTINGS[..1]).unwrap();
     let mut command = cluster::ferromq();
     command.args([
+        "server",
         "broker",
         "--namesrv",
         &nameserver.to_string(),

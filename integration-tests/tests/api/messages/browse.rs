@@ -1,7 +1,7 @@
 //! Search, tail, export and import.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use client::{Message, Options, Producer};
+use ferromq_client::{Message, Options, Producer};
 use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
 use integration_tests::image::freeze;
@@ -130,7 +130,7 @@ fn bodies_are_shown_exported_and_imported_byte_for_byte() {
             (&json!("<b>"), &json!("</script>&amp;"))
         );
     }
-    let printed = run(server.nameserver, "sub orders --from start --count 2 -o json", "");
+    let printed = run(server.nameserver, "sub orders --since start --limit 2 -o json", "");
     assert_eq!(import("", printed.as_bytes()).ok()["bytes"], bodies[0].len() + bodies[1].len());
     assert_eq!(api.lines("/v1/topics/copy/export?q=$.a=9007199254740993 tag:<b>").count(), 2);
 }
@@ -187,8 +187,12 @@ fn every_id_of_a_message_finds_it_but_only_in_its_own_topic() {
         );
         assert_eq!(column(&trace["timeline"], "kind"), "sent due");
         assert!(
-            run(server.nameserver, &format!("timer cancel --topic orders {}", ids[index]), "")
-                .contains('1')
+            run(
+                server.nameserver,
+                &format!("message timer cancel --topic orders {}", ids[index]),
+                ""
+            )
+            .contains('1')
         );
     }
 }

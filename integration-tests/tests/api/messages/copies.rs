@@ -161,12 +161,11 @@ fn buses_archives_and_flows_of_a_denied_topic_are_refused() {
         for path in [
             letters.clone(),
             format!("{letters}/export"),
-            format!("/v1/flows/{name}/dead-letters"),
             format!("/v1/topics/FLOW_DLQ_{name}/messages"),
             format!("/v1/topics/{copies}/export"),
             format!("/v1/archives/{name}/messages"),
             format!("/v1/buses/{name}/events"),
-            format!("/v1/buses/{name}/dead-letters"),
+            format!("/v1/dead-letters/buses/{name}"),
         ] {
             wait_until(&path, || root.get(&path).status == 200);
             assert_eq!(ann.get(&path).status, status, "{path}");

@@ -60,13 +60,15 @@ fn a_redrive_reaches_only_its_group_and_only_once_even_after_a_crash() {
     let (server, api) = start(data.path(), &[]);
     assert_eq!(column(&all_pages(&api, &format!("{LETTERS}?limit=1")), "body"), "0 2 5 3");
     assert_eq!(column(&api.get("/v1/dead-letters").ok()["items"], "count"), "4");
-    assert!(run(server.nameserver, "group dead -o csv", "").contains("billing,4,"));
-    assert!(run(server.nameserver, "group dead billing --limit 1", "").contains(&ids[0]));
+    assert!(run(server.nameserver, "dead list -o csv", "").contains("group,billing,,,4,"));
+    assert!(run(server.nameserver, "dead list --group billing --limit 1", "").contains(&ids[0]));
     assert!(
-        run(server.nameserver, &format!("group purge-dead billing --id {} --yes", ids[0]), "")
+        run(server.nameserver, &format!("dead purge --group billing --id {} --yes", ids[0]), "")
             .contains("purged 1")
     );
-    assert!(run(server.nameserver, "group redrive billing --from 1h", "").contains("redrove 3"));
+    assert!(
+        run(server.nameserver, "dead redrive --group billing --since 1h", "").contains("redrove 3")
+    );
     assert_eq!(Consumer::new(server.broker, "billing", "orders").drain(true), ["2", "5", "3"]);
     assert_eq!(api.get("/v1/dead-letters").ok()["total"], 0);
 
@@ -185,7 +187,7 @@ fn dead_letters_are_listed_exported_and_changed_by_topic_and_text() {
     assert_eq!(consumers.each_mut().map(|it| it.drain(true).len()), [100, 0]);
     // The filter reads across the redriven dead letters, and must not select them again.
     assert_eq!(change(&api, "purge-dead-letters", &json!({"q": "$.n<60"})), (10, 190));
-    let command = "group redrive billing --topic refunds --text ROUND3";
+    let command = "dead redrive --group billing --topic refunds --text ROUND3";
     assert!(run(server.nameserver, command, "").contains("redrove 50"));
     assert_eq!([total("topic=payments"), total("topic=refunds")], [50, 90]);
 }

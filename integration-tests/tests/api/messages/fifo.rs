@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::{Receiver, channel};
 
-use client::{Filter, Options, Outcome, PushConsumer};
+use ferromq_client::{Filter, Options, Outcome, PushConsumer};
 use integration_tests::cluster::{PATIENCE, Standalone, wait_until};
 use serde_json::json;
 use tokio::runtime::Runtime;

@@ -131,15 +131,15 @@ fn rules_and_flows_appear_in_the_timeline_and_among_the_dead_letters() {
         "targets": [{"name": "hook", "type": "rocketmq", "config": {"topic": "out"}}]}),
     )
     .ok();
-    let redrive =
-        |path: &str| api.send("POST", path, &Value::Null).ok()["redriven"].as_i64().unwrap();
+    let redrive = |path: &str| api.send("POST", path, &Value::Null).ok()["count"].as_i64().unwrap();
     let redriven: i64 = std::thread::scope(|scope| {
-        let clicks = [(); 4].map(|()| scope.spawn(|| redrive("/v1/buses/shop/redrive")));
+        let clicks =
+            [(); 4].map(|()| scope.spawn(|| redrive("/v1/dead-letters/buses/shop/redrive")));
         clicks.into_iter().map(|click| click.join().unwrap()).sum()
     });
     assert_eq!((redriven, column(&sources(), "name")), (3, "breaks".into()));
     put_flow(&api, "breaks", &json!([{"js": "export default ({data}) => ({data})"}]));
-    assert_eq!([(); 2].map(|()| redrive("/v1/flows/breaks/redrive")), [3, 0]);
+    assert_eq!([(); 2].map(|()| redrive("/v1/dead-letters/flows/breaks/redrive")), [3, 0]);
     assert_eq!(sources(), json!([]));
     let expected = "copy=consumed fail=consumed skip=filtered breaks=consumed passes=consumed";
     wait_until("the redriven events", || states(&api, &ids[2]) == expected);

@@ -1,6 +1,6 @@
 //! Brokers, the other servers, and their clients.
 
-use client::{Filter, SimpleConsumer};
+use ferromq_client::{Filter, SimpleConsumer};
 use integration_tests::cluster::{ferromq, wait_until};
 use integration_tests::demo::{Demo, GROUP, master_address};
 use integration_tests::image::freeze;
@@ -125,12 +125,12 @@ fn an_in_sync_replica_can_be_elected() {
         serde_json::from_slice::<Vec<Value>>(&ferromq.output().unwrap().stdout).unwrap_or_default()
     };
     wait_until("the old master to follow", || {
-        cli("broker replicas")
+        cli("cluster broker replicas")
             .iter()
             .any(|it| it["address"] == *master && it["role"] == "replica" && it["inSync"] == true)
     });
     assert_eq!(
-        cli(&format!("broker elect {GROUP} {} --yes", master.as_str().unwrap()))[0]["changed"],
+        cli(&format!("cluster broker elect {GROUP} {} --yes", master.as_str().unwrap()))[0]["changed"],
         true
     );
     wait_until("the first master", || {

@@ -33,7 +33,7 @@ fn the_shop_shows_each_of_its_faults_and_opens_again_on_its_data() {
         ("groups/mailer", &|it| is_positive(&it["deadLetters"])),
         ("timers?topic=reminders", &|it| it["items"][0].is_object()),
         ("transactions", &|it| it["items"][0].is_object()),
-        ("buses/orders/dead-letters", &|it| it.to_string().contains("the API token has expired")),
+        ("dead-letters/buses/orders", &|it| it.to_string().contains("the API token has expired")),
         ("flows/sales-by-country", &|it| it.to_string().contains("running")),
     ];
     for (path, check) in checks {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use client::{Filter, Message, Producer, SimpleConsumer};
+use ferromq_client::{Filter, Message, Producer, SimpleConsumer};
 use integration_tests::cluster::wait_until;
 use remoting::clock;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! Delayed messages and open transactions.
 
-use client::{Message, Producer, Resolution};
+use ferromq_client::{Message, Producer, Resolution};
 use integration_tests::cluster::wait_until;
 use remoting::clock;
 use serde_json::{Value, json};
@@ -92,7 +92,7 @@ fn an_open_transaction_is_listed_and_its_producer_is_asked_on_request() {
     site.create_topic("payments", "transaction");
     let http = &site.http;
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let checker = |it: client::Delivery| async move {
+    let checker = |it: ferromq_client::Delivery| async move {
         if it.keys == ["paid"] { Resolution::Commit } else { Resolution::Unknown }
     };
     let producer = Producer::builder(site.options()).topic("payments").checker(checker);
@@ -114,8 +114,11 @@ fn an_open_transaction_is_listed_and_its_producer_is_asked_on_request() {
     for _ in 0..3 {
         assert_eq!(http.post(&check("payments", 0), Value::Null)["checks"], 0);
     }
-    assert_eq!(site.cli_column("transaction list --max 1", "keys"), json!([["unsure"]]));
-    assert!(site.cli(&["transaction", "check", "--topic", "payments", "paid"]).contains("1 of 1"));
+    assert_eq!(site.cli_column("message transaction list --limit 1", "keys"), json!([["unsure"]]));
+    assert!(
+        site.cli(&["message", "transaction", "check", "--topic", "payments", "paid"])
+            .contains("1 of 1")
+    );
     let received = wait_until("the committed message", || {
         let answer = http.post("groups/g/receive?topic=payments&waitMs=500", Value::Null);
         answer["messages"][0]["body"].as_str().map(str::to_owned)
@@ -142,6 +145,9 @@ fn the_command_line_cancels_all_messages_with_a_key() {
         http.publish("later", &format!("key=all&deliverAtMs={due_ms}"), b"x");
     }
     wait_until("all timers", || keys(http, "timers?limit=50").len() == 150);
-    assert_eq!(site.cli(&["timer", "cancel", "--topic", "later", "all"]), "150 cancelled\n");
+    assert_eq!(
+        site.cli(&["message", "timer", "cancel", "--topic", "later", "all"]),
+        "150 cancelled\n"
+    );
     wait_until("the cancellations", || keys(http, "timers?topic=later").is_empty());
 }

@@ -85,15 +85,16 @@ fn a_selection_is_settled_once_and_the_rest_survives_a_retirement() {
         );
     }
 
-    site.cli(&["broker", "retire", "b", "--grace=1s", "--wait", "--yes"]);
-    for (path, all, results) in
-        [(RULE, "buses/shop/redrive", "of-rule"), (FLOW, "flows/mask/redrive", "of-flow")]
-    {
+    site.cli(&["cluster", "broker", "retire", "b", "--grace=1s", "--wait", "--yes"]);
+    for (path, all, results) in [
+        (RULE, "dead-letters/buses/shop/redrive", "of-rule"),
+        (FLOW, "dead-letters/flows/mask/redrive", "of-flow"),
+    ] {
         wait_until("the moved dead letters", || {
             bodies(http, path) == of(&["amber", "cyan", "lilac"])
         });
         assert_eq!(http.post(&format!("{path}/purge"), json!({"q": "cyan"}))["count"], 8);
-        assert_eq!(http.post(all, Value::Null)["redriven"], 16, "{path}");
+        assert_eq!(http.post(all, Value::Null)["count"], 16, "{path}");
         let results = format!("topics/{results}/messages");
         wait_until("the results", || bodies(http, &results) == of(&["amber", "green", "lilac"]));
         assert_eq!(http.get(path)["total"], 0);

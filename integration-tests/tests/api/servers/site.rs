@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpStream};
 
 use auth::Credentials;
-use client::Options;
+use ferromq_client::Options;
 use integration_tests::access;
 use integration_tests::cluster::{self, Process, wait_until};
 use serde_json::Value;

@@ -1,6 +1,7 @@
 //! The size, the purge, the retention and the delayed messages of topics.
 
 use integration_tests::cluster::wait_until;
+use integration_tests::shell::broker_groups;
 use serde_json::{Value, json};
 
 use super::site::{Site, column};
@@ -22,8 +23,9 @@ fn the_size_follows_sends_and_a_purge_and_marks_an_estimate() {
         (found["bytes"].as_i64().unwrap(), found["bytesEstimated"] == true)
     };
     let exact = |topic: &str| -> i64 {
-        let parts = site.cli_column(&format!("topic describe {topic}"), "bytes");
-        parts.as_array().unwrap().iter().filter_map(Value::as_i64).sum()
+        let queues = site.cli(&["topic", "show", topic, "-o", "json"]);
+        let groups = broker_groups(&serde_json::from_str(&queues).unwrap());
+        groups.iter().filter_map(|group| group["bytes"].as_i64()).sum()
     };
     for bytes in [10, 1000] {
         fill(&site, "t-small", 5, bytes);
@@ -65,7 +67,10 @@ fn the_retention_of_a_tiered_topic_is_its_own_or_the_longer_of_the_two_tiers() {
         site.http
             .put(&format!("topics/{topic}"), json!({"attributes": {"reserve.time": attribute}}));
         let found = site.http.get(&format!("topics/{topic}"));
-        assert!(found["retentionMs"] == hours * 3_600_000 && found["tiered"] == true, "{found}");
+        assert!(
+            found["retention"]["timeMs"] == hours * 3_600_000 && found["tiered"] == true,
+            "{found}"
+        );
     }
 }
 

@@ -82,7 +82,7 @@ fn a_user_is_saved_with_its_policies_and_each_decision_names_its_entry() {
     );
 
     assert_eq!(
-        site.cli_column("user check ann Group:g Sub --from 10.0.0.1", "resource"),
+        site.cli_column("user check ann Group:g Sub --source-ip 10.0.0.1", "resource"),
         json!(["Group:*"])
     );
     site.cli(&["user", "revoke", "ann", "Topic:shop-secret"]);
@@ -91,7 +91,7 @@ fn a_user_is_saved_with_its_policies_and_each_decision_names_its_entry() {
         json!([true, "entry", "Topic:shop*"])
     );
     for (admin, reason) in [("true", "superUser"), ("false", "noEntry")] {
-        site.cli(&["user", "set", "ann", "--admin", admin]);
+        site.cli(&["user", "update", "ann", "--admin", admin]);
         assert_eq!(site.cli_column("user check ann Topic:other Pub", "reason"), json!([reason]));
     }
 
@@ -119,7 +119,15 @@ fn a_user_is_saved_with_its_policies_and_each_decision_names_its_entry() {
 fn a_new_password_does_not_restore_a_permission_that_only_one_broker_has_kept() {
     let site = Site::start_with_users(&["a", "b"]);
     create(&site, "ann", json!([{"resource": "Topic:shop", "actions": ["Pub"]}]));
-    site.cli(&["admin", "deleteAcl", "-b", &site.brokers[1].1.to_string(), "-s", "User:ann"]);
+    site.cli(&[
+        "tools",
+        "admin",
+        "deleteAcl",
+        "-b",
+        &site.brokers[1].1.to_string(),
+        "-s",
+        "User:ann",
+    ]);
     site.http.put("users/ann", json!({"password": "changed"}));
     assert_eq!(site.http.get("users/ann")["differing"], json!(["b"]));
     site.http.put("users/ann/policies", json!({"policies": []}));

@@ -169,7 +169,7 @@ fn members(nameserver: SocketAddr, anonymous: &Api) -> [Api; 3] {
     run(nameserver, "topic create payroll", "");
     ["viewer", "reader", "operator"].map(|role| {
         run(nameserver, &format!("user create {role}"), "secret");
-        run(nameserver, &format!("role grant {role} --user {role}"), "");
+        run(nameserver, &format!("user role grant {role} --user {role}"), "");
         let member = anonymous.as_user(role, "secret");
         wait_until("the role", || member.get("/v1/topics/payroll").status == 200);
         member

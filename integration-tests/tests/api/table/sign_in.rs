@@ -68,7 +68,7 @@ fn a_sign_in_holds_at_every_proxy_until_the_user_changes() {
     wait_until("the policy", || bob.get("/v1/topics/orders/messages").status == 200);
     let tail = bob.lines("/v1/topics/orders/tail");
     run(nameserver, "user password ann", "second-secret");
-    run(nameserver, "admin updateUser -c DefaultCluster -u bob -s disable", "");
+    run(nameserver, "tools admin updateUser -c DefaultCluster -u bob -s disable", "");
     for api in [&ann, &bob] {
         wait_until("the end of the sign-in", || api.get("/v1/rules").status == 401);
         assert_eq!(api.get("/v1/sign-in").ok()["signedIn"], false);

@@ -72,7 +72,7 @@ impl Setup {
     #[track_caller]
     fn dead_letters(&self, flow: &str, count: usize) -> String {
         self.cluster.wait(flow, "the dead letters", || {
-            let dead = self.cluster.json(&format!("flow dead {flow}"));
+            let dead = self.cluster.json(&format!("dead list --flow {flow}"));
             (dead.as_array().unwrap().len() == count).then(|| dead.to_string())
         })
     }
@@ -139,7 +139,10 @@ for body in ['a' * 300000, 'b' * 5000000, 'c', 'd' * 5000000]: publish('large', 
 fn a_missing_or_deleted_queue_makes_the_source_wait(setup: &Setup) {
     setup.source("absent", json!({"queue": "absent"}), json!({}));
     setup.cluster.wait_for_reason("absent", "no queue 'absent'");
-    assert!(printed(&setup.cluster.run("flow check absent", "")).contains("no queue 'absent'"));
+    assert!(
+        printed(&setup.cluster.run("flow test --connections absent", ""))
+            .contains("no queue 'absent'")
+    );
     setup.python("declare('absent'); publish('absent', 'one')");
     setup.cluster.wait_for("absent", 1);
     setup.python("channel.queue_delete('absent'); declare('absent'); publish('absent', 'two')");

@@ -55,9 +55,11 @@ pub(super) fn assert_no_secret(text: &str) {
 fn round_trip(cluster: &Cluster, end: End<'_>, case: Case, records: &[Vec<u8>]) {
     let pipe = Pipe::open(cluster, end, case);
     pipe.pass(records);
-    assert_no_secret(&cluster.ok(&format!("flow check {}", pipe.name), ""));
+    assert_no_secret(&cluster.ok(&format!("flow test --connections {}", pipe.name), ""));
     // Some sources cannot be previewed, and say so.
-    assert_no_secret(&printed(&cluster.run(&format!("flow preview {} -o json", pipe.name), "")));
+    assert_no_secret(&printed(
+        &cluster.run(&format!("flow test --stored {} -o json", pipe.name), ""),
+    ));
     pipe.expect(records);
     pipe.close();
 }
@@ -84,7 +86,7 @@ fn rule(cluster: &Cluster, end: End<'_>) {
     );
     assert!(status < 300, "{status}: {body}");
     pipe.expect(&records);
-    assert_eq!(cluster.get("/v1/buses/default/dead-letters")["deadLetters"], json!([]));
+    assert_eq!(cluster.get("/v1/dead-letters/buses/default")["items"], json!([]));
 }
 
 fn bad_event(cluster: &Cluster, end: End<'_>) {
@@ -135,9 +137,9 @@ fn expect_waiting(pipe: &Pipe<'_>, records: &[Vec<u8>], reason: &str) {
     }
     pipe.save_flow(&json!([]));
     cluster.wait_for_reason(name, reason);
-    let check = cluster.run(&format!("flow check {name}"), "");
+    let check = cluster.run(&format!("flow test --connections {name}"), "");
     let findings = printed(&check);
-    assert!(!check.status.success(), "`flow check` passes: {findings}");
+    assert!(!check.status.success(), "`flow test --connections` passes: {findings}");
     assert!(
         findings.to_lowercase().contains(&reason.to_lowercase()),
         "no `{reason}` in: {findings}"
@@ -155,7 +157,7 @@ fn forbidden_address(end: End<'_>) {
     pipe.access.port = relay.port;
     pipe.connect_correctly();
     expect_waiting(&pipe, &numbered(1..3), "eventTargetNetworks");
-    cluster.run(&format!("flow preview {}", pipe.name), "");
+    cluster.run(&format!("flow test --stored {}", pipe.name), "");
     assert_eq!(relay.connections(), 0);
 }
 

@@ -143,7 +143,7 @@ pub(crate) enum Role {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Case {
-    /// Large and exact numbers, null, absent fields and Chinese text arrive unchanged, and `flow check` passes.
+    /// Large and exact numbers, null, absent fields and Chinese text arrive unchanged, and `flow test --connections` passes.
     RoundTrip,
     /// Bytes that are not text arrive unchanged.
     Binary,
@@ -151,7 +151,7 @@ pub(crate) enum Case {
     Rule,
     /// A record that a target refuses, or for which a step behind a source fails, is the only dead letter.
     BadEvent,
-    /// The flow waits, `flow check` fails, and the flow continues when the connection is corrected.
+    /// The flow waits, `flow test --connections` fails, and the flow continues when the connection is corrected.
     WrongPassword,
     /// A certificate of an unknown authority is refused, and one of the connection's authority is accepted.
     Tls,

@@ -209,7 +209,8 @@ impl<'t> Pipe<'t> {
     }
 
     pub(super) fn dead_letters(&self) -> Vec<Value> {
-        serde_json::from_value(self.cluster.json(&format!("flow dead {}", self.name))).unwrap()
+        serde_json::from_value(self.cluster.json(&format!("dead list --flow {}", self.name)))
+            .unwrap()
     }
 
     /// Checks that the flow has no dead letters, and deletes it.
@@ -237,11 +238,11 @@ impl<'t> Pipe<'t> {
         let paths = match self.access.case {
             Case::Rule => [
                 format!("buses/default/rules/{}", self.name),
-                "buses/default/dead-letters?limit=3".into(),
+                "dead-letters/buses/default?limit=3".into(),
             ],
             _ => [
                 format!("flows/{}", self.name),
-                format!("flows/{}/dead-letters?limit=3", self.name),
+                format!("dead-letters/flows/{}?limit=3", self.name),
             ],
         };
         paths.map(|path| self.cluster.get(&format!("/v1/{path}")).to_string()).join("\n")

@@ -52,7 +52,11 @@ fn a_certificate_alone_signs_in_and_missing_credentials_or_rights_are_explained(
     cluster.wait_for_reason("unencrypted", "the parameter `tls`");
     cluster.wait_for_reason("needless", "this listener has no SASL");
     cluster.wait_for_reason("unauthorized", "no right to this topic");
-    cluster.fails("flow check unauthorized", "", &["lacks the right Read", "kafka-acls.sh"]);
+    cluster.fails(
+        "flow test --connections unauthorized",
+        "",
+        &["lacks the right Read", "kafka-acls.sh"],
+    );
     allow(USER, "read");
     expect(&cluster, "unauthorized", &["a"]);
 }
@@ -75,7 +79,7 @@ fn an_announced_address_that_the_policy_forbids_gets_no_connection() {
     for name in ["reading", "writing"] {
         assert!(cluster.wait_for_reason(name, "eventTargetNetworks").contains("127.0.0.2"));
         cluster.fails(
-            &format!("flow check {name}"),
+            &format!("flow test --connections {name}"),
             "",
             &["advertised.listeners", "eventTargetNetworks"],
         );

@@ -155,7 +155,7 @@ fn parameters_shape_the_record_and_a_refused_one_is_a_dead_letter() {
         assert!(copied[0]["headers"].as_array().unwrap().contains(&header), "{}", copied[0]);
     }
     let dead = cluster.wait("shaped", "two dead letters", || {
-        Some(cluster.json("flow dead shaped")).filter(|it| it.as_array().unwrap().len() == 2)
+        Some(cluster.json("dead list --flow shaped")).filter(|it| it.as_array().unwrap().len() == 2)
     });
     let dead = dead.to_string();
     assert!(

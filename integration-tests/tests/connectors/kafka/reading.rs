@@ -111,7 +111,7 @@ fn a_flow_starts_at_a_time_or_at_the_offset_of_a_group_and_reports_to_it() {
     expect(&cluster, "grouped", &["3"]);
     let committed = json!({"do": "committed", "group": "billing", "topic": "timed"});
     cluster.wait("grouped", "the group's offset", || server.client.call(&committed) == 3);
-    assert!(cluster.ok("flow preview grouped -o json", "").contains("kafka.record"));
+    assert!(cluster.ok("flow test --stored grouped -o json", "").contains("kafka.record"));
     cluster.ok("flow reset grouped --to earliest --yes", "");
     expect(&cluster, "grouped", &["3", "1", "2", "3"]);
 }

@@ -71,9 +71,11 @@ fn records_are_decoded_and_encoded_with_an_outside_registry() {
     cluster.wait_for_reason("avro", "schema registry");
     link.heal();
     expect(&cluster, "avro", &[r#"{"item":{"n":2}}"#]);
-    assert!(cluster.json("flow dead avro")[0]["reason"].to_string().contains("schemas/ids/4"));
+    assert!(
+        cluster.json("dead list --flow avro")[0]["reason"].to_string().contains("schemas/ids/4")
+    );
     register(&outside, "late-value", 4, &record("Late", "late", "int"), &none);
-    cluster.ok("flow redrive avro", "");
+    cluster.ok("dead redrive --flow avro", "");
     expect(&cluster, "avro", &[r#"{"item":{"n":2}}"#, r#"{"late":3}"#]);
 
     server.client.write("avro", &[json!({"key": key})]);
@@ -81,7 +83,7 @@ fn records_are_decoded_and_encoded_with_an_outside_registry() {
         "registryConnection": "boss", "keySubject": "avro-key", "valueSubject": "copy-value"});
     save(&cluster, &flow("copy", &source, &server.end(target)));
     cluster.wait_for_reason("copy", "copy-value");
-    cluster.fails("flow check copy", "", &["copy-value"]);
+    cluster.fails("flow test --connections copy", "", &["copy-value"]);
     register(&outside, "copy-value", 5, &record("Copy", "item", "Item"), &item);
     let copied = cluster.wait("copy", "the copy", || {
         Some(server.client.read("avro-copy")).filter(|it| it.len() >= 2)
@@ -89,6 +91,6 @@ fn records_are_decoded_and_encoded_with_an_outside_registry() {
     let pairs: Value = copied.iter().map(|it| json!([it["key"], it["value"]])).collect();
     assert_eq!(pairs, json!([[key, "\0\0\0\0\x05\x04"], [key, null]]));
     cluster.wait("copy", "a dead letter", || {
-        cluster.json("flow dead copy").to_string().contains("does not fit")
+        cluster.json("dead list --flow copy").to_string().contains("does not fit")
     });
 }

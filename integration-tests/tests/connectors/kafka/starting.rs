@@ -29,7 +29,7 @@ fn latest_is_the_end_at_the_start_and_later_partitions_and_topics_are_read_whole
     cluster.start_proxy();
     expect(&cluster, "sites", &["1"]);
     wait_until_at_end(&cluster, "sites", 1);
-    cluster.ok("flow check sites", "");
+    cluster.ok("flow test --connections sites", "");
 
     cluster.kill_proxy();
     server.client.call(&json!({"do": "grow", "topic": "site.a", "partitions": 2}));

@@ -26,7 +26,10 @@ fn a_source_gets_retained_messages_on_request_and_survives_an_oversized_one() {
     for (name, _, expected) in &flows {
         assert_eq!(cluster.wait_for(name, expected.len()), *expected);
         cluster.wait(name, "a dead letter", || {
-            cluster.json(&format!("flow dead {name}")).to_string().contains("the limit is 4194304")
+            cluster
+                .json(&format!("dead list --flow {name}"))
+                .to_string()
+                .contains("the limit is 4194304")
         });
     }
     let message = cluster.messages("without")[0].to_string();
@@ -67,5 +70,5 @@ fn a_target_sets_its_options_and_waits_for_a_missing_right() {
     late.args(["-V", "5", "-t", "out/kept", "-C", "1", "-W", "60", "-F", "%r %P %x"]);
     assert_eq!(run(&mut late, ""), "1 tenant:t ff00\n");
     cluster.wait_for_reason("forbidden", "not authorized");
-    assert_eq!(cluster.json("flow dead forbidden"), json!([]));
+    assert_eq!(cluster.json("dead list --flow forbidden"), json!([]));
 }

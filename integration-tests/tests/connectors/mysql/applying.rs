@@ -429,7 +429,8 @@ fn a_copy_waits_only_if_a_trigger_alters_copied_rows(target: &Target<'_>) {
          CREATE TRIGGER audit AFTER INSERT ON t FOR EACH ROW INSERT INTO log VALUES (NEW.id)",
     ));
     target.save(json!({"table": "t"}));
-    let findings = printed(&target.cluster.run(&format!("flow check {}", target.name), ""));
+    let findings =
+        printed(&target.cluster.run(&format!("flow test --connections {}", target.name), ""));
     assert!(findings.contains("the trigger fold fires"), "{findings}");
     target.save(json!({}));
     let row = |id: u32, note: &str| change("c", "t", json!({"id": id, "note": note}));

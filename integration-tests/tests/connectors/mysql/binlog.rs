@@ -221,7 +221,7 @@ pub(super) fn check_names_the_statements_that_fix_it(case: &Case<'_>) {
     let auth = json!({"type": "basic", "username": "weak", "password": PASSWORD});
     case.cluster.apply(&json!({"connections": [{"name": "weak", "auth": auth}]}).to_string());
     case.save(&flow);
-    let check = || case.cluster.run(&format!("flow check {} -o json", case.name), "");
+    let check = || case.cluster.run(&format!("flow test --connections {} -o json", case.name), "");
     // The second round finds the problems that the missing privileges have hidden.
     for _ in 0..2 {
         let findings: serde_json::Value = serde_json::from_slice(&check().stdout).unwrap();

@@ -162,7 +162,7 @@ impl Case<'_> {
     }
 
     pub(super) fn dead(&self) -> Value {
-        self.cluster.json(&format!("flow dead {}", self.name))
+        self.cluster.json(&format!("dead list --flow {}", self.name))
     }
 
     /// The position of the source, as `flow show` describes it.

@@ -88,7 +88,9 @@ fn the_check_compares_computed_tables_with_their_sources() {
         );
         to.sql("shop_copy", &format!("{key} PRIMARY KEY, note varchar(5), mail varchar(9))"));
         let mut flow = flow("shop", from, to, false);
-        let check = |flow: &Value| printed(&cluster.run("flow check - -o json", &flow.to_string()));
+        let check = |flow: &Value| {
+            printed(&cluster.run("flow test --connections -f - -o json", &flow.to_string()))
+        };
         let findings = check(&flow);
         for text in [
             "absent",
@@ -151,7 +153,7 @@ fn a_flow_waits_while_the_case_of_a_name_keeps_a_column_from_being_excluded() {
     flow["flows"][0]["source"]["config"]["excludeColumns"] = "Users.secret".into();
     cluster.apply(&flow.to_string());
     cluster.wait_for_reason("shop", "write `shop.users`");
-    let findings = printed(&cluster.run("flow check shop", ""));
+    let findings = printed(&cluster.run("flow test --connections shop", ""));
     assert!(findings.contains("`shop.Drafts` in `exclude`"), "{findings}");
     flow["flows"][0]["source"]["config"]["excludeColumns"] = "users.secret".into();
     cluster.apply(&flow.to_string());
@@ -191,7 +193,7 @@ fn a_copy_follows_the_migrations_of_an_application() {
         cluster.apply(&flow.to_string());
         cluster.wait(name, "the row", || server.sql(copy, "SELECT * FROM t") == "1|2|3");
         server.sql(name, "UPDATE history SET n = 2; DELETE FROM history; TRUNCATE history");
-        for command in ["check", "show", "verify"] {
+        for command in ["test --connections", "show", "verify"] {
             let output = cluster.run(&format!("flow {command} {name}"), "");
             let text = printed(&output);
             assert!(
@@ -250,7 +252,7 @@ fn a_table_of_the_same_name_in_another_schema_overwrites_no_rows() {
         server.sql(name, &(table("archive.t") + "INSERT INTO archive.t VALUES (1, 2)"));
         cluster.wait_for_reason(name, "have the same copy");
         expect("1|1");
-        let findings = printed(&cluster.run(&format!("flow check {name}"), ""));
+        let findings = printed(&cluster.run(&format!("flow test --connections {name}"), ""));
         assert!(findings.contains("have the same copy"), "{findings}");
 
         flow["flows"][0]["source"]["config"]["mergeSchemas"] = true.into();
@@ -323,7 +325,7 @@ fn follow(cluster: &Cluster, name: &str, from: &Server, to: &Server) {
         to.sql(copy, &format!("SELECT note, m, {long} FROM t WHERE id = 'a'")),
         format!("名|fine|{value}")
     );
-    cluster.ok(&format!("flow check {name}"), "");
+    cluster.ok(&format!("flow test --connections {name}"), "");
     cluster.ok(&format!("flow verify {name}"), "");
     from.sql(
         name,

@@ -66,7 +66,8 @@ fn round_trip(case: &Case<'_>) {
     let expect_return = || {
         let rows = |database| postgres.sql(database, "SELECT * FROM t ORDER BY id");
         case.cluster.wait(&back, "the same rows", || {
-            let dead: [Value; 2] = [case.dead(), case.cluster.json(&format!("flow dead {back}"))];
+            let dead: [Value; 2] =
+                [case.dead(), case.cluster.json(&format!("dead list --flow {back}"))];
             assert_eq!(dead, [json!([]), json!([])]);
             rows("back") == rows("shop")
         });

@@ -101,7 +101,7 @@ fn run(from: Option<Flavor>, to: Option<Flavor>) {
             5 => drop(source.sql(&format!("TRUNCATE TABLE t{table}"))),
             6 | 7 => cluster.restart_proxy(),
             8 => target.restart(),
-            9 => drop(cluster.ok(&format!("flow snapshot {FLOW} t0"), "")),
+            9 => drop(cluster.ok(&format!("flow snapshot {FLOW} t0 --yes"), "")),
             10 => wait_until_equal(&cluster, &source, &target, &tables),
             _ => {}
         }
@@ -155,7 +155,7 @@ fn repair(cluster: &Cluster, source: &Engine, target: &Engine, tables: &Tables) 
     assert_eq!(target.rows(tables), source.rows(tables));
 
     target.sql(damage);
-    cluster.ok(&format!("flow snapshot {FLOW} t0 --wait"), "");
+    cluster.ok(&format!("flow snapshot {FLOW} t0 --wait --yes"), "");
     wait_until_equal(cluster, source, target, tables);
 }
 

@@ -227,7 +227,7 @@ impl Server for Database {
         self.sql("DELETE FROM shop.orders WHERE id = 1");
         copy("2\t5.00\n");
         cluster.wait("copy-shop", "three events", || cluster.read_bytes("shop-changes").len() == 3);
-        cluster.ok("flow check copy-shop", "");
+        cluster.ok("flow test --connections copy-shop", "");
         cluster.ok("flow delete copy-shop --yes", "");
         assert_eq!(self.sql("SELECT count(*) FROM reports.ferromq_positions"), "0\n");
     }

@@ -49,7 +49,7 @@ pub(super) fn a_session_ends_without_a_warning(case: &Case<'_>) {
         "source": {"type": "rocketmq", "config": {"topic": case.name}},
         "targets": [{"name": "out", "type": "mysql", "connection": "brief", "config": {"url": case.url(""), "table": "t"}}],
     }));
-    case.cluster.ok(&format!("flow check {}", case.name), "");
+    case.cluster.ok(&format!("flow test --connections {}", case.name), "");
     let sessions = "SELECT 1 FROM information_schema.PROCESSLIST WHERE USER = 'brief'";
     wait("the end of the session", || case.sql(sessions).is_empty());
     assert!(!case.database.log().contains("'brief'"), "{}", case.database.log());

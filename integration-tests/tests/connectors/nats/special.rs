@@ -77,7 +77,7 @@ impl Setup {
     #[track_caller]
     fn dead_letters(&self, count: usize) -> String {
         self.cluster.wait("t", "the dead letters", || {
-            let dead = self.cluster.json("flow dead t");
+            let dead = self.cluster.json("dead list --flow t");
             (dead.as_array().unwrap().len() == count).then(|| dead.to_string())
         })
     }
@@ -161,7 +161,9 @@ fn a_stream_drops_the_repetition_of_an_unconfirmed_message() {
     setup.target(json!({"url": format!("nats://127.0.0.1:{}", relay.port), "subject": "s"}));
     setup.cluster.publish("t", ["same"]);
     setup.cluster.wait_for_reason("t", "no stream stores");
-    assert!(printed(&setup.cluster.run("flow check t", "")).contains("nats stream add"));
+    assert!(
+        printed(&setup.cluster.run("flow test --connections t", "")).contains("nats stream add")
+    );
     setup.python("await create('s')");
     setup.cluster.wait_for_status("t", |status| status["written"] == 1);
     relay.stall_replies();
@@ -203,7 +205,7 @@ fn an_nkey_logs_in_and_missing_permissions_are_reported() {
     setup.cluster.wait_for_reason("t", "Permissions Violation");
     setup.target(json!({"subject": "allowed"}));
     setup.cluster.wait("t", "the message", || setup.server.bodies("allowed") == ["1"]);
-    setup.cluster.ok("flow check t", "");
+    setup.cluster.ok("flow test --connections t", "");
 }
 
 #[test]
@@ -222,7 +224,7 @@ fn an_announced_server_gets_no_connection() {
     let discovered = "result = [it.port for it in client.discovered_servers]";
     wait("the announcement", || setup.python(discovered) == json!([announced.port]));
     setup.source(json!({"subject": "s.>"}), "stop");
-    assert!(setup.cluster.ok("flow check t", "").contains("core NATS loses"));
+    assert!(setup.cluster.ok("flow test --connections t", "").contains("core NATS loses"));
     setup.cluster.wait("t", "a message through the other server", || {
         other.python("await client.publish('s.a', b'1')", Value::Null);
         !setup.cluster.read("t").is_empty()

@@ -151,7 +151,7 @@ fn a_copy_equals_its_source_after_random_writes_and_kills() {
     assert!(peak < 400 << 20, "the proxy has used {peak} bytes, including its unoptimized program");
     server.sql("shop", &format!("TRUNCATE items; {}", fill(0, 3)));
     server.wait_for_copy(&cluster, "copy", &digest("items"));
-    assert_eq!(cluster.json("flow dead copy"), json!([]));
+    assert_eq!(cluster.json("dead list --flow copy"), json!([]));
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn the_statements_of_a_check_make_the_flow_work() {
         &server.end("postgres", json!({"tables": "shop.*"})),
         &[topic("changes")],
     );
-    let findings = printed(&cluster.run("flow check log -o json", ""));
+    let findings = printed(&cluster.run("flow test --connections log -o json", ""));
     for fix in [
         "ALTER ROLE ferromq REPLICATION;",
         "GRANT CREATE ON DATABASE postgres TO ferromq;",
@@ -41,7 +41,7 @@ fn the_statements_of_a_check_make_the_flow_work() {
         assert!(findings.contains(fix), "no {fix} in {findings}");
         server.admin("postgres", fix);
     }
-    cluster.ok("flow check log", "");
+    cluster.ok("flow test --connections log", "");
     cluster.wait("log", "the row", || cluster.read("changes").len() == 1);
 }
 
@@ -122,7 +122,7 @@ fn unreadable_rows_are_dead_letters_and_a_given_publication_stays() {
     cluster.wait_for("changes", 1);
     server.admin("shop", &fill(20));
     assert!(cluster.wait_for("changes", 2).iter().all(|body| body.contains("fine")));
-    let dead = cluster.json("flow dead odd");
+    let dead = cluster.json("dead list --flow odd");
     assert_eq!(dead.as_array().unwrap().len(), 6);
     assert!(["not UTF-8", "larger than"].iter().all(|it| dead.to_string().contains(it)), "{dead}");
     cluster.ok("flow delete odd --yes", "");
@@ -163,7 +163,7 @@ fn no_row_of_a_new_table_or_partition_is_lost_without_snapshots() {
     expect(&["r3"]);
     server.sql("shop", "INSERT INTO days VALUES (2); UPDATE days SET note = 'x' WHERE id = 2");
     expect(&["r3", "c2", "u2"]);
-    let findings = printed(&cluster.run("flow check new", ""));
+    let findings = printed(&cluster.run("flow test --connections new", ""));
     assert!(findings.contains("ALTER TABLE public.day_2 REPLICA IDENTITY FULL;"), "{findings}");
 
     save(&["public.*", "old.t"]);
@@ -171,7 +171,7 @@ fn no_row_of_a_new_table_or_partition_is_lost_without_snapshots() {
     cluster.wait("new", "the added table", || server.admin("shop", published) == "1");
     server.sql("shop", "INSERT INTO old.t VALUES (4)");
     expect(&["r3", "c2", "u2", "c4"]);
-    assert_eq!(cluster.json("flow dead new"), json!([]));
+    assert_eq!(cluster.json("dead list --flow new"), json!([]));
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn a_source_follows_new_tables_and_stops_at_a_gap() {
     let mut ops: Vec<_> = cluster.wait_for("changes", 3).iter().map(op).collect();
     ops.sort();
     assert_eq!(ops.concat(), r#""c""d""r""#);
-    let dead = cluster.json("flow dead idle").to_string();
+    let dead = cluster.json("dead list --flow idle").to_string();
     assert!(dead.contains("ALTER TABLE public.keyless REPLICA IDENTITY FULL"), "{dead}");
 
     cluster.ok("flow pause idle", "");

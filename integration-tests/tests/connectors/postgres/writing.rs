@@ -40,8 +40,8 @@ fn an_upsert_keeps_absent_columns_and_refuses_unknown_fields() {
     let query = "SELECT mail, name, level, tags, extra FROM people ORDER BY mail";
     let expected = "a|Ann|2|{x}|{\"n\": 1790000000000000001}\nb|Bob|||\"7\"\nd|Dee|1||";
     cluster.wait("people", "the rows", || server.admin("passwordless", query) == expected);
-    cluster.ok("flow check people", "");
-    let dead: Vec<Value> = serde_json::from_value(cluster.json("flow dead people")).unwrap();
+    cluster.ok("flow test --connections people", "");
+    let dead: Vec<Value> = serde_json::from_value(cluster.json("dead list --flow people")).unwrap();
     assert_eq!(dead.len(), 2, "{dead:#?}");
     assert!(dead.iter().any(|letter| letter.to_string().contains("nickname")), "{dead:#?}");
 }
@@ -67,11 +67,11 @@ fn only_the_bad_rows_of_a_large_insert_are_refused() {
     for fix in
         ["GRANT USAGE ON SCHEMA sales TO ferromq;", "GRANT INSERT ON sales.orders TO ferromq;"]
     {
-        let findings = printed(&cluster.run("flow check orders -o json", ""));
+        let findings = printed(&cluster.run("flow test --connections orders -o json", ""));
         assert!(findings.contains(fix), "no {fix} in {findings}");
         server.admin("shop", fix);
     }
-    let dead = || cluster.json("flow dead orders").as_array().unwrap().len();
+    let dead = || cluster.json("dead list --flow orders").as_array().unwrap().len();
     let count = || server.admin("shop", "SELECT count(*) FROM sales.orders");
     cluster.wait("orders", "the rows and the dead letters", || count() == "1498" && dead() == 2);
 }

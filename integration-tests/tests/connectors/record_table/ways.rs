@@ -102,10 +102,10 @@ pub(super) fn rule(writers: &[Writer]) -> Column {
         let bus =
             Topic { name: format!("bus.{}", writer.name), stored: format!("bus|{}", writer.name) };
         let target = server.create("copy", writer);
-        server.shell.ok(&format!("bus create {}", bus.name), "");
+        server.shell.ok(&format!("event bus create {}", bus.name), "");
         server
             .shell
-            .ok(&format!("rule create copy --bus {} --topic {}", bus.name, target.name), "");
+            .ok(&format!("rule create copy --bus {} --to-topic {}", bus.name, target.name), "");
         Cell { sent: (writer.write)(&server, &bus), topic: target }
     };
     Column { cells: writers.iter().map(cell).collect(), server }

@@ -75,9 +75,9 @@ impl Server for Servers {
         cluster.ok("topic create orders", "");
         let example = manual::example("redis.md", &replacements);
         // Both commands use the connection of the file, which is not saved yet.
-        cluster.ok("flow check -", &example);
-        assert!(cluster.ok("flow preview -", &example).contains("paid"));
-        assert!(!cluster.ok("connection list", "").contains("cache"));
+        cluster.ok("flow test --connections -f -", &example);
+        assert!(cluster.ok("flow test --stored -f -", &example).contains("paid"));
+        assert!(!cluster.ok("connector connection list", "").contains("cache"));
         cluster.apply(&example);
         assert_eq!(cluster.wait_for("orders", 2)[0], r#"{"id":"7","status":"new"}"#);
         cluster.wait("orders", "the hash", || {

@@ -59,16 +59,16 @@ fn a_flow_begins_at_its_creation_and_keeps_every_field() {
     // The flows cannot read yet.
     redis.call("XADD whole * a 1790000000000000001 b \"\\xff\"\nXADD part * other 1\nXADD part * data x tenant t");
     for name in ["whole", "part"] {
-        let findings = printed(&cluster.run(&format!("flow check {name}"), ""));
+        let findings = printed(&cluster.run(&format!("flow test --connections {name}"), ""));
         let fix = &findings[findings.find("ACL SETUSER").expect(&findings)..];
         assert_eq!(redis.call(fix.lines().next().unwrap()), "OK");
-        cluster.ok(&format!("flow check {name}"), "");
+        cluster.ok(&format!("flow test --connections {name}"), "");
     }
     assert_eq!(cluster.wait_for("whole", 1), [r#"{"a":"1790000000000000001","b.base64":"/w=="}"#]);
     assert_eq!(cluster.wait_for("part", 1), ["x"]);
     let message = cluster.messages("part")[0].to_string();
     assert!(message.contains(r#"tenant":"t""#), "{message}");
     cluster.wait("part", "a dead letter", || {
-        cluster.json("flow dead part").to_string().contains("the entry has no field `data`")
+        cluster.json("dead list --flow part").to_string().contains("the entry has no field `data`")
     });
 }

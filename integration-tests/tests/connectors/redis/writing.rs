@@ -30,11 +30,11 @@ fn each_mode_writes_its_type_of_key() {
     write("hashes", json!({"mode": "hash", "key": "h"}), &rows);
     write("templates", json!({"mode": "string", "key": "t:${$.data.k}"}), &["{}", r#"{"k":1}"#]);
     cluster.wait("templates", "a key and a dead letter", || {
-        let letters = cluster.json("flow dead templates").to_string();
+        let letters = cluster.json("dead list --flow templates").to_string();
         redis.call("KEYS t:*") == "t:1" && letters.contains("absent, empty or null")
     });
-    assert!(cluster.ok("flow preview templates", "").contains("would be refused: key"));
-    cluster.fails("connection delete redis", "", &["uses the connection `redis`"]);
+    assert!(cluster.ok("flow test --stored templates", "").contains("would be refused: key"));
+    cluster.fails("connector connection delete redis --yes", "", &["uses the connection `redis`"]);
     let changes = [
         r#"{"op":"r","after":{"id":1,"n":"a","old":"x"}}"#,
         r#"{"op":"c","after":{"id":2,"n":"b"}}"#,
@@ -56,18 +56,25 @@ fn each_mode_writes_its_type_of_key() {
     expect("strings", "GET \"a b\"", r#"{"k":"a b","n":2}"#);
     assert!((1..=3600).contains(&redis.call("TTL \"a b\"").parse::<i32>().unwrap()));
     expect("hashes", "HGETALL h", "big 1790000000000000001 list [1.10]");
-    cluster.wait("hashes", "a dead letter", || cluster.json("flow dead hashes")[0].is_object());
+    cluster
+        .wait("hashes", "a dead letter", || cluster.json("dead list --flow hashes")[0].is_object());
     expect("changes", "HGETALL row:1\nHGETALL row:4", "id 1 n z id 4 n d long kept");
     assert_eq!(redis.call("EXISTS row:2 row:3"), "0");
     expect("repeated", "XREVRANGE future + - COUNT 1", "99999999999999-2 data same kind copy");
 
     cluster.publish("changes", ["[]"]);
-    cluster.wait("changes", "a dead letter", || cluster.json("flow dead changes")[0].is_object());
-    cluster.fails("flow redrive changes", "", &["overwrite any newer changes", "--yes"]);
+    cluster.wait("changes", "a dead letter", || {
+        cluster.json("dead list --flow changes")[0].is_object()
+    });
+    cluster.fails("dead redrive --flow changes", "", &["overwrite any newer changes", "--yes"]);
     cluster.fails("flow reset changes", "", &["the deletions that", "--yes"]);
 
     cluster.wait_for_reason("occupied", "WRONGTYPE");
-    cluster.fails("flow check occupied", "", &["the key `log` is a string, not a stream"]);
+    cluster.fails(
+        "flow test --connections occupied",
+        "",
+        &["the key `log` is a string, not a stream"],
+    );
     redis.call("DEL log");
     cluster.wait("occupied", "the entry", || redis.values("log") == [b"waits"]);
 }

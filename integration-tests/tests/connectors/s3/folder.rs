@@ -49,7 +49,7 @@ fn files_in_a_folder_have_exact_values_and_names_that_readers_decode() {
     let expected =
         "BOOLEAN|BIGINT|DOUBLE|DECIMAL(38,10)|VARCHAR|JSON|BLOB|TIMESTAMP WITH TIME ZONE";
     expect("typed", types, &[expected]);
-    let dead = || cluster.json("flow dead typed").to_string();
+    let dead = || cluster.json("dead list --flow typed").to_string();
     cluster.wait("typed", "a dead letter", || dead().contains("10 digits after the decimal point"));
     let values = "SELECT type, data::VARCHAR, hex(data_bytes), date = make_timestamp(epoch_us(time))::DATE \
                   FROM read_parquet(FILES)";
@@ -57,8 +57,8 @@ fn files_in_a_folder_have_exact_values_and_names_that_readers_decode() {
     let folders = "SELECT key, date, hour::INT FROM read_json(FILES, hive_partitioning = true)";
     expect("named", folders, &["../../x 名%|2026-07-02|0"]);
 
-    cluster.ok("flow check named", "");
-    let preview = cluster.ok("flow preview named -o json", "");
+    cluster.ok("flow test --connections named", "");
+    let preview = cluster.ok("flow test --stored named -o json", "");
     let path = "file://lake/named/key=..%2F..%2Fx%20名%25/date=2026-07-02/hour=00/";
     assert!(preview.contains(path), "{preview}");
 }

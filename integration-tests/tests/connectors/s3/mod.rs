@@ -50,7 +50,7 @@ fn a_file_whose_upload_was_not_confirmed_is_replaced_after_a_crash() {
     let config = |url| json!({"url": url, "endpoint": local_url(relay.port, false)});
     cluster.ok("topic create rows", "");
     save_flow(&cluster, "rows", Some(&auth), &config("s3://missing"));
-    assert!(printed(&cluster.run("flow check rows", "")).contains("create `missing`"));
+    assert!(printed(&cluster.run("flow test --connections rows", "")).contains("create `missing`"));
     save_flow(&cluster, "rows", Some(&auth), &config("s3://lake/rows"));
     let rows = || server.reader.query("rows", "FROM read_ndjson_objects(FILES) SELECT json");
     relay.stall_replies();

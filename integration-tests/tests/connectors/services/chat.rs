@@ -144,7 +144,8 @@ fn wrong_tokens_and_unknown_authorities_make_a_flow_wait_without_showing_the_url
         shown += &cluster.wait_for_reason(service, "token");
         connect(PASSWORD, tls.identifying());
         cluster.wait(service, "the message", || server.received(service) == ["hello"]);
-        shown += &(cluster.ok(&format!("flow preview {service} -o json"), "") + &cluster.logs());
+        shown +=
+            &(cluster.ok(&format!("flow test --stored {service} -o json"), "") + &cluster.logs());
         assert!(!shown.contains(wrong) && !shown.contains(PASSWORD), "{shown}");
         script::dead_letters(&cluster, service, 0);
     }

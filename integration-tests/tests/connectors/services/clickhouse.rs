@@ -101,9 +101,9 @@ fn the_suggested_setting_makes_a_repeated_batch_harmless_and_keeps_equal_rows() 
     script::save_target(&cluster, "rows", "clickhouse", &config);
     assert!(script::dead_letters(&cluster, "rows", 1).contains("Unknown field"));
     let fix = "ALTER TABLE `t` MODIFY SETTING non_replicated_deduplication_window = 10000";
-    assert!(printed(&cluster.run("flow check rows", "")).contains(fix));
+    assert!(printed(&cluster.run("flow test --connections rows", "")).contains(fix));
     server.sql(fix);
-    assert!(!cluster.ok("flow check rows", "").contains("ALTER"));
+    assert!(!cluster.ok("flow test --connections rows", "").contains("ALTER"));
     let count = || server.sql("SELECT n FROM t").lines().count();
     relay.stall_replies();
     cluster.publish("rows", [r#"{"n":1}"#]);

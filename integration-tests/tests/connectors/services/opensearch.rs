@@ -224,7 +224,9 @@ fn versions(search: &Search, cluster: &Cluster) {
     cluster.publish_bytes("kept", &[newest]);
     search.save(cluster, "kept", config);
     cluster.wait_for_reason("kept", "blocked");
-    assert!(printed(&cluster.run("flow check kept", "")).contains("index.blocks.write"));
+    assert!(
+        printed(&cluster.run("flow test --connections kept", "")).contains("index.blocks.write")
+    );
     search.put("/kept/_settings", r#"{"index.blocks.write":null}"#);
     search.expect(cluster, "kept", &[("1", newest)]);
     script::dead_letters(cluster, "kept", 0);
@@ -234,7 +236,7 @@ fn versions(search: &Search, cluster: &Cluster) {
     search.save(cluster, "late", json!({"id": "$.data.id", "version": "$.data.v"}));
     search.expect(cluster, "late", &[("1", late[0]), ("2", late[2])]);
 
-    // The write of an older event arrives after this one, as if it had been delayed on its way.
+    // The write of an earlier event arrives after this one, as if it had been delayed on its way.
     let relay = Relay::to(search.port(Security::Plain));
     let url = format!("http://127.0.0.1:{}", relay.port);
     relay.cut();
@@ -264,7 +266,7 @@ fn upserts(search: &Search, cluster: &Cluster) {
     cluster.wait("merged", "a refused update", || {
         id += 1;
         cluster.publish_bytes("merged", &[format!(r#"{{"id":{id}}}"#)]);
-        cluster.json("flow dead merged").to_string().contains("does not exist")
+        cluster.json("dead list --flow merged").to_string().contains("does not exist")
     });
 }
 
@@ -295,7 +297,7 @@ fn data_stream(search: &Search, cluster: &Cluster) {
     cluster.publish_bytes("logs", &[line, line]);
     search.save(cluster, "logs", json!({}));
     cluster.wait_for_reason("logs", "data stream");
-    assert!(printed(&cluster.run("flow check logs", "")).contains("mode: create"));
+    assert!(printed(&cluster.run("flow test --connections logs", "")).contains("mode: create"));
     search.save(cluster, "logs", json!({"mode": "create"}));
     cluster.wait("logs", "two documents", || search.documents("logs").len() == 2);
     script::dead_letters(cluster, "logs", 0);

@@ -94,7 +94,7 @@ pub(super) fn save_target(cluster: &Cluster, name: &str, kind: &str, config: &Va
 #[track_caller]
 pub(super) fn dead_letters(cluster: &Cluster, flow: &str, count: usize) -> String {
     cluster.wait(flow, "dead letters", || {
-        let dead = cluster.json(&format!("flow dead {flow}"));
+        let dead = cluster.json(&format!("dead list --flow {flow}"));
         (dead.as_array().unwrap().len() == count).then(|| dead.to_string())
     })
 }

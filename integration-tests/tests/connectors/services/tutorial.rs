@@ -77,7 +77,7 @@ fn the_tutorial_keeps_an_index_in_step_with_a_table() {
     database.sql("shop", truncate);
     wait_for_copy(1);
     run(1);
-    assert_eq!(cluster.json("flow dead products-search"), serde_json::json!([]));
+    assert_eq!(cluster.json("dead list --flow products-search"), serde_json::json!([]));
     run(2);
     assert_eq!(database.admin("shop", "SELECT count(*) FROM pg_replication_slots").trim(), "0");
 }

@@ -158,7 +158,7 @@ impl Cluster {
         check: impl FnMut() -> O,
     ) -> O::Value {
         try_wait(check).unwrap_or_else(|| {
-            let dead = self.run(&format!("flow dead {flow} --limit 3"), "");
+            let dead = self.run(&format!("dead list --flow {flow} --limit 3"), "");
             panic!("timed out: {what}\nstatus: {}\n{}", self.status(flow), shell::printed(&dead))
         })
     }
@@ -192,7 +192,7 @@ impl Cluster {
 
     /// All messages in a topic with their keys and properties, as `sub -o json` prints them.
     pub(crate) fn messages(&self, topic: &str) -> Vec<Value> {
-        let output = self.run(&format!("sub {topic} --from start --no-follow -o json"), "");
+        let output = self.run(&format!("sub {topic} --since start --no-follow -o json"), "");
         serde_json::Deserializer::from_slice(&output.stdout)
             .into_iter()
             .map(Result::unwrap)

@@ -137,7 +137,7 @@ fn check_retirement(is_static: bool) {
     site.brokers.push(site.start_broker(1));
 
     // The first round moves the partition, and must not pass the records that are in flight.
-    let round = printed(&site.shell.run("broker retire broker-0 --grace 0s --yes", ""));
+    let round = printed(&site.shell.run("cluster broker retire broker-0 --grace 0s --yes", ""));
     assert!(round.contains("workers"), "{round}");
     assert_eq!(retry(|| client.produce(TOPIC, 0, plain(&[record(5)]))), 5);
     wait_for_share_offsets(&mut client, "a.t:0 1 3");

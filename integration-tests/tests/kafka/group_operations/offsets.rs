@@ -104,8 +104,8 @@ fn each_request_for_settings_and_offsets_needs_its_permission() {
 
     let mut users = ["Pub", "Sub", "Get", "Update", "Delete"].map(|name| {
         site.shell.ok(&format!("user create {name}"), "secret");
-        site.shell.ok(&format!("user allow {name} Group:{SHARE_GROUP} -a {name}"), "");
-        site.shell.ok(&format!("user allow {name} Topic:{TOPIC} -a Sub"), "");
+        site.shell.ok(&format!("user allow {name} Group:{SHARE_GROUP} --actions {name}"), "");
+        site.shell.ok(&format!("user allow {name} Topic:{TOPIC} --actions Sub"), "");
         (name, signed_in(&site, name))
     });
     for (row, (actions, call)) in table.into_iter().enumerate() {
@@ -117,7 +117,7 @@ fn each_request_for_settings_and_offsets_needs_its_permission() {
     }
 
     site.shell.ok("user create stranger", "secret");
-    site.shell.ok(&format!("user allow stranger Group:{SHARE_GROUP} -a Sub"), "");
+    site.shell.ok(&format!("user allow stranger Group:{SHARE_GROUP} --actions Sub"), "");
     let stranger = &mut signed_in(&site, "stranger");
     alter(root, 0, 0).unwrap();
     assert_eq!(alter(stranger, 0, 0), Err(E::TopicAuthorizationFailed));

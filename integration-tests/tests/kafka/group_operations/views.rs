@@ -159,7 +159,7 @@ fn a_description_needs_the_permission_for_the_topics_of_the_members() {
         ("stranger", "other", ResponseError::TopicAuthorizationFailed.code()),
     ] {
         site.shell.ok(&format!("user create {user}"), "secret");
-        site.shell.ok(&format!("user allow {user} Group:* Topic:{topic} -a Get"), "");
+        site.shell.ok(&format!("user allow {user} Group:* Topic:{topic} --actions Get"), "");
         let mut client = signed_in(&site, user);
 
         let shares = ShareGroupDescribeRequest::default().with_group_ids(vec![text(SHARE_GROUP)]);

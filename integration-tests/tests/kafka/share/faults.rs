@@ -145,14 +145,14 @@ fn a_group_reads_every_segment_of_a_partition_that_has_moved() {
     let site = Site::cluster(2, 1);
     let mut client = site.client();
     retry(|| client.create("t", 1, &[]));
-    site.shell.run("topic move t --queue 0 --to broker-0 --yes", "");
+    site.shell.run("topic move t --queue 0 --to-broker broker-0 --yes", "");
     site.shell.ok(&format!("group create g {EARLIEST}"), "");
     site.shell.ok(&format!("group create later {EARLIEST}"), "");
     produce(&mut client, 0, 0..3);
     let mut member = Member { records_max: 2, ..join(&site) };
     let held = member.take(2);
 
-    site.shell.ok("topic move t --queue 0 --to broker-1 --yes", "");
+    site.shell.ok("topic move t --queue 0 --to-broker broker-1 --yes", "");
     produce(&mut client, 0, 3..5);
     member.settle(&held[..1], REJECT).unwrap();
     member.settle(&held[1..], RELEASE).unwrap();

@@ -24,7 +24,8 @@ fn a_transaction_follows_its_partition_through_proxies_with_old_tables() {
             expected.extend(commits.then(|| moves.to_string()));
             producer.client = Client::connect(site.proxies[moves % 2].1);
             retry(|| producer.client.leaders("t"));
-            site.shell.ok(&format!("topic move t --queue 0 --to broker-{} --yes", moves % 2), "");
+            site.shell
+                .ok(&format!("topic move t --queue 0 --to-broker broker-{} --yes", moves % 2), "");
         }
         assert_eq!(staged(&site, &producer), count);
         producer.end(commits).unwrap();
@@ -83,7 +84,7 @@ fn a_commit_waits_with_a_reason_while_its_topic_is_read_only_and_an_abort_does_n
     let mut waiting = site.client();
     waiting.send(3, &kept.end_request(true));
     wait_until("the reason", || {
-        site.shell.ok("transaction list -o json", "").contains("not writable")
+        site.shell.ok("message transaction list -o json", "").contains("not writable")
     });
     drop(waiting);
     site.shell.fails("doctor -o json", "", &["cannot complete", "not writable"]);
@@ -105,7 +106,9 @@ fn a_commit_that_has_lost_batches_fails_and_commits_no_offsets() {
         site.shell.ok(&format!("topic delete {topic} --yes"), "");
         assert_eq!(producer.end(true), Err(error), "{topic}");
         assert!(
-            site.shell.ok("transaction list -o json", "").contains("partition 0 of `t` has lost")
+            site.shell
+                .ok("message transaction list -o json", "")
+                .contains("partition 0 of `t` has lost")
         );
         assert_eq!(producer.client.stable_offset("t"), Ok(-1));
         producer = Producer::start(site.client(), "p");

@@ -190,8 +190,8 @@ fn replaced_state_is_purged_and_a_restart_finds_exactly_the_current_values() {
         assert_eq!((it.send("t", 1, "again"), it.end(true)), (at, Ok(())));
     }
     site.brokers.push(site.start_broker(1));
-    site.shell.ok("broker add broker-1", "");
+    site.shell.ok("cluster broker add broker-1", "");
     retry(|| busy.client.delete("t"));
-    site.shell.ok("broker retire broker-0 --grace 0s --wait --timeout 120s --yes", "");
+    site.shell.ok("cluster broker retire broker-0 --grace 0s --wait --timeout 120s --yes", "");
     assert!(idle.iter_mut().all(|it| it.state().unwrap() == "CompleteCommit"));
 }

@@ -13,7 +13,7 @@ use crate::setup::Site;
 fn start() -> (Site, Producer) {
     let site = Site::cluster(2, 2);
     let producer = begin(&site);
-    site.shell.ok("topic move t --queue 0 --to broker-1 --yes", "");
+    site.shell.ok("topic move t --queue 0 --to-broker broker-1 --yes", "");
     (site, producer)
 }
 
@@ -73,7 +73,7 @@ fn a_proxy_that_has_seen_no_batch_also_notices_a_loss() {
     send_both(&mut producer, "first");
     site.back_up();
     producer.send("t", 0, "last");
-    site.wait_for_text("sub KAFKA_COORDINATOR --from start --no-follow", "\":2}");
+    site.wait_for_text("sub KAFKA_COORDINATOR --since start --no-follow", "\":2}");
     site.proxies[0].0.kill();
     site.restore(&[1]);
     site.shell.proxy = site.proxies[1].1;
@@ -98,7 +98,7 @@ fn a_coordinator_that_has_lost_a_transaction_does_not_confirm_it_and_its_batches
         [producer.end(true), unknown.end(true)],
         [Err(ProducerFenced), Err(InvalidProducerIdMapping)]
     );
-    site.shell.ok("broker retire broker-1 --grace 0s --wait --timeout 120s --yes", "");
+    site.shell.ok("cluster broker retire broker-1 --grace 0s --wait --timeout 120s --yes", "");
     assert_reported(&site, "partition 0 of `t` drops its batches");
     assert_reported(&site, "unknown-producer-");
     assert_eq!(values(&site), ["", "earlier"]);
@@ -126,7 +126,7 @@ fn a_partition_that_has_lost_the_end_of_a_transaction_repeats_it_or_reports_it()
         [&committed, &aborted, &busy].map(|it| staged(&site, it)) == [0; 3]
     });
     assert_eq!(values(&site), ["kept"; 2]);
-    assert!(!site.shell.ok("transaction list", "").contains("aborted"));
+    assert!(!site.shell.ok("message transaction list", "").contains("aborted"));
 }
 
 #[test]

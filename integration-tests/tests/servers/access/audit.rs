@@ -22,10 +22,10 @@ fn every_role_logs_who_changed_what_and_how_it_ended() {
     let groups = br#"{"groupNameList":["old-1","old-2"]}"#.to_vec();
     own.ask_plain(RequestCode::DeleteSubscriptionGroupList, groups).unwrap();
     roles.run("group create billing", "");
-    roles.run("admin updateKvConfig -s space -k colour -v red", "");
+    roles.run("tools admin updateKvConfig -s space -k colour -v red", "");
     roles.run("user create ann --admin", "sesame");
-    roles.run("user deny ann Topic:a -a Pub", "");
-    roles.run("bus create shop", "");
+    roles.run("user deny ann Topic:a --actions Pub", "");
+    roles.run("event bus create shop", "");
     roles.http("DELETE /v1/buses/nothing", "");
     let setting = b"notifyBrokerRoleChanged=false".to_vec();
     wire(roles.controller, Some(&members()))

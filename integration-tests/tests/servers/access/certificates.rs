@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use client::{Message, Options, Producer};
+use ferromq_client::{Message, Options, Producer};
 use integration_tests::ask;
 use integration_tests::cluster::{PATIENCE, ferromq};
 use protocol::reply::ReplyCode;

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use crate::access::roles::{More, Roles, outcome};
 
 #[test]
-fn an_import_makes_rules_and_takes_away_what_the_file_does_not_allow() {
+fn an_applied_export_makes_rules_and_takes_away_what_the_file_does_not_allow() {
     let [from, to] = [(); 2].map(|()| Roles::start(&More::default()));
     for (roles, name) in [(&from, "new"), (&to, "old")] {
         roles.run("user create shop", "sesame");
         roles.run(&format!("user allow shop Topic:{name}"), "");
-        roles.run(&format!("bus create {name}"), "");
+        roles.run(&format!("event bus create {name}"), "");
         let target = json!({"name": "t", "type": "rocketmq", "config": {"topic": "orders"}});
         let rule = json!({"pattern": {"subject": [null]}, "targets": [target]});
         let saved = roles.http(&format!("PUT /v1/buses/{name}/rules/r"), &rule.to_string());
@@ -20,11 +20,12 @@ fn an_import_makes_rules_and_takes_away_what_the_file_does_not_allow() {
     let made: Value = serde_json::from_str(&from.run("group create billing -o json", "")).unwrap();
     assert_eq!(made[0]["changed"], true);
     let file = from.run("export", "");
-    assert!(file.contains("new/r") && !file.contains("EVENTBRIDGE"), "{file}");
-    let (toml, _notice) = file.split_once("the file lacks the passwords").unwrap();
-    to.run("import - --prune --yes", toml);
+    assert!(file.contains("- bus: new\n    name: r\n") && !file.contains("EVENTBRIDGE"), "{file}");
+    let (yaml, _notice) = file.split_once("the file lacks the passwords").unwrap();
+    to.run("apply -f - --prune --yes", yaml);
     assert_eq!(to.run("export", ""), file);
-    assert_eq!(to.run("import - --prune --dry-run -o json", toml).trim(), "[]");
+    let plan = to.run("apply -f - --prune --dry-run", yaml);
+    assert!(plan.contains("create 0, update 0 and delete 0"), "{plan}");
 }
 
 #[test]
@@ -49,7 +50,9 @@ fn a_user_of_an_old_file_is_served_and_deleted_whatever_the_name() {
 fn a_denial_does_not_lift_an_earlier_one() {
     let roles = Roles::start(&More::default());
     roles.run("user create shop", "sesame");
-    for denied in ["Topic:a,Topic:b -a Pub", "Topic:a -a Sub", "Topic:a -a Sub"] {
+    for denied in
+        ["Topic:a,Topic:b --actions Pub", "Topic:a --actions Sub", "Topic:a --actions Sub"]
+    {
         roles.run(&format!("user deny shop {denied}"), "");
     }
     let shown = roles.run("user show shop -o csv", "");
@@ -64,8 +67,8 @@ fn a_reset_does_not_need_the_permissions_of_its_preview() {
         roles.run(line, "");
     }
     roles.run("user create ops", "sesame");
-    roles.run("user allow ops Group:billing -a Update", "");
-    roles.run("user allow ops Topic:orders -a Update,Get", "");
+    roles.run("user allow ops Group:billing --actions Update", "");
+    roles.run("user allow ops Topic:orders --actions Update,Get", "");
     let as_ops = |line: &str| {
         let mut ops = ferromq();
         ops.env_clear().envs([("FERROMQ_ACCESS_KEY", "ops"), ("FERROMQ_SECRET_KEY", "sesame")]);
@@ -80,11 +83,11 @@ fn a_reset_does_not_need_the_permissions_of_its_preview() {
 #[test]
 fn commands_about_events_print_for_programs_and_have_a_dry_run() {
     let roles = Roles::start(&More::default());
-    assert!(roles.run("bus create shop --dry-run", "").starts_with("dry run"));
-    assert_eq!(roles.run("bus list -o csv", ""), "bus,topic,description\ndefault,default,\n");
-    let buses: Value = serde_json::from_str(&roles.run("bus list -o json", "")).unwrap();
+    assert!(roles.run("event bus create shop --dry-run", "").starts_with("dry run"));
+    assert_eq!(roles.run("event bus list -o csv", ""), "bus,topic,description\ndefault,default,\n");
+    let buses: Value = serde_json::from_str(&roles.run("event bus list -o json", "")).unwrap();
     assert_eq!(buses[0]["name"], "default");
-    let by_another_name = format!("bus list --proxy localhost:{}", roles.proxy.port());
+    let by_another_name = format!("event bus list --proxy localhost:{}", roles.proxy.port());
     assert!(!roles.try_run(&by_another_name, "").0, "the secret is for the proxy of the context");
 }
 
@@ -107,7 +110,7 @@ fn a_hangup_does_not_end_a_nameserver() {
     std::fs::write(data.path().join("f.toml"), "[nameserver]\nlistenPort = 0\nhttpPort = 0")
         .unwrap();
     let mut command = ferromq();
-    command.current_dir(data.path()).args(["nameserver", "-c", "f.toml"]);
+    command.current_dir(data.path()).args(["server", "nameserver", "-c", "f.toml"]);
     let process = Process::start(command).unwrap();
     process.line(|line| line.find("is ready")).unwrap();
     process.hang_up().unwrap();

@@ -60,8 +60,8 @@ fn a_cluster_file_takes_passwords_from_files() {
     assert!(apply().contains("3 to 1024 bytes"));
 
     write("ann.txt", "\u{feff}first-sesame\r\nignored");
-    assert_eq!(apply(), "applied: 1 users\nuser `ann` created\n");
-    assert_eq!(apply(), "applied: 1 users\n");
+    assert_eq!(apply(), "applied: 1 user\nuser `ann` created\n");
+    assert_eq!(apply(), "applied: 1 user\n");
     shell.signed_in("ann", "first-sesame");
 
     write("ann.txt", "second-sesame");
@@ -71,7 +71,7 @@ fn a_cluster_file_takes_passwords_from_files() {
 
     // An administrator cannot compare passwords, and may replace its own.
     write("ann.txt", "third-sesame");
-    assert_eq!(ann.ok(&line, ""), "applied: 1 users\n");
+    assert_eq!(ann.ok(&line, ""), "applied: 1 user\n");
     let exported = shell.signed_in("ann", "third-sesame").ok("export", "");
     assert!(!exported.contains("sesame") && !exported.contains("passwordFile"), "{exported}");
 }

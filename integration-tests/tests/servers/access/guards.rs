@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 
 use auth::Credentials;
-use client::{Message, Options, Producer};
+use ferromq_client::{Message, Options, Producer};
 use integration_tests::access::members;
 use integration_tests::ask;
 use integration_tests::cluster::{self, PATIENCE, Standalone, wait_until, workspace};
@@ -119,7 +119,7 @@ async fn the_permissive_mode_serves_everybody_and_is_changed_by_operators_only()
     let read_config = || wire(roles.controller, None).ask_plain(Code::GetControllerConfig, vec![]);
     read_config().unwrap();
     roles.run("user create ops", "sesame");
-    roles.run("user allow ops Cluster:* -a Update", "");
+    roles.run("user allow ops Cluster:* --actions Update", "");
     let ops = Credentials::new("ops", "sesame");
     for (address, code) in
         [(roles.controller, Code::UpdateControllerConfig), (roles.proxy, Code::UpdateNamesrvConfig)]
@@ -142,8 +142,8 @@ fn grpc(roles: &Roles) -> Options {
 async fn a_proxy_by_itself_keeps_users_within_their_quota() {
     let roles =
         Roles::start(&More { proxy: &[("quotas", "User:admin bytes=1")], ..More::default() });
-    let options =
-        grpc(&roles).credentials(client::Credentials::new("admin", admin().secret.reveal()));
+    let options = grpc(&roles)
+        .credentials(ferromq_client::Credentials::new("admin", admin().secret.reveal()));
     let producer = Producer::builder(options).topic("orders").start().await.unwrap();
     let message = Message::builder("orders", "x".repeat(1000)).build().unwrap();
     producer.send(&message).await.unwrap();
@@ -195,7 +195,7 @@ fn only_trusted_proxies_say_where_a_client_is() {
         let roles =
             Roles::start(&More { all: &[("listener.trustedProxies", trusted)], ..More::default() });
         roles.run("user create shop", "sesame");
-        roles.run("user allow shop Topic:orders --from 127.0.0.9", "");
+        roles.run("user allow shop Topic:orders --source-ip 127.0.0.9", "");
         // An address restricts a user; it never admits anybody by itself.
         for (user, expected) in
             [(Some(&Credentials::new("shop", "sesame")), expected), (None, denied)]
@@ -261,7 +261,7 @@ fn endless_headers_and_resets_of_http2_end_their_connection() {
         .step_by(2)
         .flat_map(|id| [(HEADERS, END_HEADERS, id, post), (RESET, 0, id, cancel)]);
     assert!(is_ended_by(roles.proxy, resets));
-    roles.run("bus list", "");
+    roles.run("event bus list", "");
 }
 
 #[test]

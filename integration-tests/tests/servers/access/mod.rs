@@ -32,7 +32,7 @@ use roles::{admin, files, pairs, wire};
 /// What `ferromq tools admin` prints when this user calls it.
 fn tool(user: &Credentials, nameserver: SocketAddr, args: &[&str]) -> String {
     let mut command = ferromq();
-    command.arg("admin").args(args).arg("-n").arg(nameserver.to_string());
+    command.args(["tools", "admin"]).args(args).arg("-n").arg(nameserver.to_string());
     command.env("FERROMQ_ACCESS_KEY", &user.access_key);
     command.env("FERROMQ_SECRET_KEY", user.secret.reveal());
     let output = command.output().unwrap();

@@ -104,11 +104,11 @@ impl Roles {
             home,
         };
         let context =
-            format!("context set here -n {nameserver} --proxy {proxy} --access-key admin");
+            format!("context create here -n {nameserver} --proxy {proxy} --access-key admin");
         roles.run(&context, admin().secret.reveal());
         wait_until("a broker", || roles.try_run("topic list", "").0);
         roles.run("topic create orders", "");
-        wait_until("the event bridge", || roles.try_run("bus list", "").0);
+        wait_until("the event bridge", || roles.try_run("event bus list", "").0);
         roles
     }
 

@@ -1,6 +1,8 @@
 //! The Rust SDK with verified servers, client certificates and credentials that change.
 
-use client::{ClientCertificate, Credentials, Error, Message, Options, Producer, Resolution};
+use ferromq_client::{
+    ClientCertificate, Credentials, Error, Message, Options, Producer, Resolution,
+};
 use integration_tests::cluster::PATIENCE;
 use tokio::sync::{mpsc, watch};
 

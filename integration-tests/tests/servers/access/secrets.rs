@@ -58,7 +58,10 @@ impl Search {
                 json!({"type": "oauth", "endpoint": endpoint, "clientId": "we", "clientSecret": self.secret()}),
             ] {
                 let name = format!("{}{round}", auth["type"].as_str().unwrap());
-                self.saw(&name, roles.run(&format!("connection save {name}"), &auth.to_string()));
+                self.saw(
+                    &name,
+                    roles.run(&format!("connector connection create {name}"), &auth.to_string()),
+                );
                 self.saw(&name, roles.http(&format!("GET /v1/connections/{name}"), ""));
             }
         }
@@ -72,7 +75,7 @@ impl Search {
                     initAuthenticationUser innerClientAuthenticationCredentials tls.server.keyPassword";
         for key in keys.split(' ') {
             let change = format!(
-                "admin updateBrokerConfig -b {} -k {key} -v {}",
+                "tools admin updateBrokerConfig -b {} -k {key} -v {}",
                 roles.broker,
                 self.secret()
             );
@@ -83,7 +86,7 @@ impl Search {
                 for verb in ["check", "show"] {
                     self.saw(
                         verb,
-                        roles.try_run(&format!("config {verb} {}", file.display()), "").1,
+                        roles.try_run(&format!("server config {verb} -f {}", file.display()), "").1,
                     );
                 }
             }
@@ -107,11 +110,11 @@ impl Search {
             }
         }
         for line in [
-            "debug bundle",
+            "cluster bundle",
             "export",
             "user list -o json",
             "context list -o json",
-            "connection list",
+            "connector connection list",
         ] {
             self.saw(line, roles.run(line, ""));
         }

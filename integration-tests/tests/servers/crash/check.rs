@@ -247,8 +247,8 @@ fn looked_up(wire: &mut Wire, history: &History, random: &mut StdRng) -> Result<
         }
     }
     let newest = history.placed.iter().rev().take(LOOKED_UP / 2);
-    let older = history.placed.choose_multiple(random, LOOKED_UP / 2);
-    for (number, position) in newest.chain(older) {
+    let others = history.placed.choose_multiple(random, LOOKED_UP / 2);
+    for (number, position) in newest.chain(others) {
         let (_, body) = wire
             .ask(&ViewMessage { topic: None, offset: *position })
             .with_context(|| format!("{number:x} by its id"))?;

@@ -152,7 +152,7 @@ impl Server {
 
     fn role(role: &str, nameserver: SocketAddr, settings: &[&str]) -> (Self, SocketAddr) {
         let mut command = cluster::ferromq();
-        command.args([role, "--namesrv", &nameserver.to_string(), "--set", "httpPort=0"]);
+        command.args(["server", role, "--namesrv", &nameserver.to_string(), "--set", "httpPort=0"]);
         command.args(settings.iter().flat_map(|setting| ["--set", setting]));
 
         let group = ControlGroup::create();

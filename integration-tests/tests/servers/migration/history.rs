@@ -88,8 +88,12 @@ pub(crate) fn stop(mut process: Process) {
 
 /// Runs `ferromq server store COMMAND FOLDERS`, and returns whether it succeeded and all that it printed.
 pub(crate) fn store(command: &str, folders: &[&Path]) -> (bool, String) {
-    let Output { status, stdout, stderr } =
-        cluster::ferromq().arg("store").args(command.split(' ')).args(folders).output().unwrap();
+    let Output { status, stdout, stderr } = cluster::ferromq()
+        .args(["server", "store"])
+        .args(command.split(' '))
+        .args(folders)
+        .output()
+        .unwrap();
     (status.success(), String::from_utf8_lossy(&[stdout, stderr].concat()).into_owned())
 }
 

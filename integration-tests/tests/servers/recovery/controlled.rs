@@ -36,7 +36,7 @@ impl Group {
     fn start_controller_with(&mut self, directory: &str, more: Settings<'_>) {
         self.process.take().into_iter().for_each(stop);
         let mut command = cluster::ferromq();
-        command.args(["controller", "--set=httpPort=off"]);
+        command.args(["server", "controller", "--set=httpPort=off"]);
         command.arg(format!("--set=controllerDLegerPeers=n0-{}", self.controller));
         command.arg(format!("--set=controllerStorePath={}", self.site.store(directory).display()));
         command.args(more.iter().map(|(key, value)| format!("--set={key}={value}")));
@@ -274,7 +274,7 @@ fn an_operator_ends_the_wait() {
 #[test]
 fn the_wait_ends_with_its_timeout() {
     let (group, sent) = Group::with_snapshots(true);
-    let update = ["admin", "updateControllerConfig", "-a", &group.controller];
+    let update = ["tools", "admin", "updateControllerConfig", "-a", &group.controller];
     let setting = ["-k", "replicaRecoveryTimeoutMillis", "-v", "3000"];
     assert!(Site::command(&[&update[..], &setting].concat()).status.success());
     let restored = ["old-1", "old-2"].map(|store| group.start(store));

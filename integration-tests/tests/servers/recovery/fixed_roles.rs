@@ -92,11 +92,11 @@ fn an_intact_master_does_not_wait_for_a_dead_slave_if_another_slave_agrees() {
 #[test]
 fn an_async_master_takes_the_log_of_a_running_slave_and_waits_for_no_other() {
     let (site, slave, sent) = group_with_a_snapshot();
-    site.copy("old", "older");
+    site.copy("old", "stale");
     let master = site.start("old", &[]);
     assert_holds(&mut connect(&master), &sent);
     drop((master, slave));
-    assert_holds(&mut connect(&site.start("older", &[])), &sent[..10]);
+    assert_holds(&mut connect(&site.start("stale", &[])), &sent[..10]);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_group_is_degraded_while_its_slave_is_dead_and_until_that_is_forgotten() {
         assert!(is_reported());
     }
 
-    site.output(&["broker", "config", "broker-a", "slaveAbsenceTimeoutMillis", "0"]);
+    site.output(&["cluster", "broker", "config", "broker-a", "slaveAbsenceTimeoutMillis", "0"]);
     site.wait_for_states(&["ok"]);
     assert!(!is_reported());
 }
@@ -210,7 +210,7 @@ fn a_hung_master_that_was_replaced_accepts_no_message_and_ends() {
     assert!(!old.ended().unwrap().success());
     assert!(old.said().contains("already has a running master"), "{}", old.said());
     let address = super::address_after(&promoted, "broker ready").to_string();
-    assert_eq!(site.output(&["broker", "list"])[0]["address"], address);
+    assert_eq!(site.output(&["cluster", "broker", "list"])[0]["address"], address);
     send(&mut connect(&promoted), &mut sent, 2);
     assert_holds(&mut connect(&promoted), &sent);
 

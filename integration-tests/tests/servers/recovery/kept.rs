@@ -374,7 +374,7 @@ fn a_lone_broker_stops_readers_at_damage_until_the_operator_skips_it() {
 
     let positions = format!("{},{}", orders[3].position, orders[11].position);
     site.doctor_reports(&format!("skipDamagedData {positions}"));
-    site.output(&["broker", "config", "broker-a", "skipDamagedData", &positions]);
+    site.output(&["cluster", "broker", "config", "broker-a", "skipDamagedData", &positions]);
     logs(&master, "replaced a damaged kept file");
     for damaged in [3, 11] {
         let pull = PullMessage::everything("readers", TOPIC, 0, damaged, 2);

@@ -1,4 +1,4 @@
-//! Brokers that return with an older store, with a copied store, or after their group has worked without them.
+//! Brokers that return with a stale store, with a copied store, or after their group has worked without them.
 //!
 //! A lost tail is made by restoring a copy of the store, which needs no root. The program `power` makes real power cuts.
 
@@ -46,7 +46,7 @@ impl Site {
     /// Starts a broker on new ports, and does not wait for it.
     fn start(&self, store: &str, settings: Settings<'_>) -> Process {
         let mut command = cluster::ferromq();
-        command.args(["broker", "-n", &self.nameserver.to_string()]);
+        command.args(["server", "broker", "-n", &self.nameserver.to_string()]);
         let mut set = |key: &str, value: &str| {
             command.arg("--set").arg(format!("{key}={value}"));
         };
@@ -84,11 +84,11 @@ impl Site {
         serde_json::from_slice(&output.stdout).unwrap_or_default()
     }
 
-    /// Waits until `ferromq broker list` shows these states.
+    /// Waits until `ferromq cluster broker list` shows these states.
     #[track_caller]
     fn wait_for_states(&self, expected: &[&str]) {
         wait_until(&expected.join(" "), || {
-            let brokers = self.output(&["broker", "list"]);
+            let brokers = self.output(&["cluster", "broker", "list"]);
             let states = brokers.as_array().into_iter().flatten().map(|it| it["state"].as_str());
             states.flatten().eq(expected.iter().copied())
         });

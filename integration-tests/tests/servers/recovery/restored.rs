@@ -58,7 +58,7 @@ fn a_new_master_does_not_deliver_the_delayed_messages_of_a_deleted_topic() {
     let bodies =
         wait_until("a message", || Some(wire.bodies(TOPIC, 0)).filter(|it| !it.is_empty()));
     assert_eq!(bodies, ["new"]);
-    wait_until("no timers", || site.output(&["timer", "list"]) == serde_json::json!([]));
+    wait_until("no timers", || site.output(&["message", "timer", "list"]) == serde_json::json!([]));
 }
 
 #[test]

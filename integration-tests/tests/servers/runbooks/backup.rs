@@ -91,7 +91,7 @@ impl Machine {
     }
 
     fn read(&self, topic: &str) -> BTreeSet<u32> {
-        let bodies = self.run(&format!("sub {topic} --from start --no-follow"));
+        let bodies = self.run(&format!("sub {topic} --since start --no-follow"));
         bodies.lines().map(|line| line.split(' ').next().unwrap().parse().unwrap()).collect()
     }
 
@@ -99,7 +99,7 @@ impl Machine {
     fn expire(&self, data: &str, broker: SocketAddr) {
         let first = files(&self.path(data).join("store/commitlog")).remove(0);
         wait_until("the deletion of a log file", || {
-            self.run(&format!("admin deleteExpiredCommitLog -b {broker}"));
+            self.run(&format!("tools admin deleteExpiredCommitLog -b {broker}"));
             !first.exists()
         });
     }
@@ -137,7 +137,7 @@ fn messages_timers_offsets_rules_and_users_come_back_on_another_server() {
     machine.run("pub reminders --key order-7 --delay 1h pay");
     machine.run("group create billing");
     machine.run("group reset billing --topic orders --to end --yes");
-    let rule = r#"rule create big --pattern {"type":["big"]} --topic big-orders"#;
+    let rule = r#"rule create big --pattern {"type":["big"]} --to-topic big-orders"#;
     machine.run(&format!("{rule} --proxy {}", old.proxy));
     let (_, notes) = machine.expect(0, "backup create backups", "");
     assert!(notes.contains("events.key") && notes.contains("secrets of users"), "{notes}");
@@ -157,7 +157,7 @@ fn messages_timers_offsets_rules_and_users_come_back_on_another_server() {
     sign_in(&mut machine, "root");
     assert_eq!(machine.read("orders"), (0..83).collect());
     assert!(machine.run("user list").contains("ann"));
-    wait_until("the timer", || machine.run("timer list").contains("order-7"));
+    wait_until("the timer", || machine.run("message timer list").contains("order-7"));
     assert!(machine.run(&format!("rule list --proxy {}", new.proxy)).contains("big"));
     let queues = machine.json("group lag billing");
     let lag: i64 = queues.as_array().unwrap().iter().map(|it| it["lag"].as_i64().unwrap()).sum();
@@ -188,7 +188,7 @@ fn a_point_in_time_has_its_state_although_retention_deleted_the_beginning_of_the
     assert!(machine.read("orders").is_superset(&(60..65).collect()));
     assert!(!machine.run("topic list").contains("later"));
     assert_eq!(machine.json("topic show quiet")[0]["end"], 5);
-    wait_until("the timer", || machine.run("timer list").contains("order-7"));
+    wait_until("the timer", || machine.run("message timer list").contains("order-7"));
 
     // The restored log now differs from the last backup, as a truncated log does after a failover.
     machine.publish("orders", 100..110);
@@ -274,7 +274,7 @@ fn messages_that_are_only_in_tiered_storage_are_restored_to_a_new_location() {
     drop(new);
 
     // `store restore` finds the files of `standalone`, and the gap that it leaves in the offsets has no messages.
-    let lost_disk = format!("store restore -d third --set tieredStoreFilePath={first}");
+    let lost_disk = format!("server store restore -d third --set tieredStoreFilePath={first}");
     machine.fails(1, &format!("{lost_disk} --set brokerName=x"), "DefaultCluster/broker-a");
     assert!(machine.run(&lost_disk).contains("the restored log ends at 20"));
     assert_eq!(machine.broker_name("third"), "broker-a");
@@ -320,7 +320,7 @@ fn back_up_under_load_and_restore_elsewhere() {
             cluster::broker(&root, &nameserver.to_string(), &settings).unwrap().0
         });
         wait_until("both groups", || {
-            let brokers = machine.output("broker list", "").stdout;
+            let brokers = machine.output("cluster broker list", "").stdout;
             GROUPS.iter().all(|group| String::from_utf8_lossy(&brokers).contains(group))
         });
         (nameserver, process, brokers)
@@ -339,7 +339,9 @@ fn back_up_under_load_and_restore_elsewhere() {
     assert_eq!(producer.refused(), [""; 0]);
     producer.stop();
     old_brokers[1].kill();
-    wait_until("the end of broker-b", || !machine.run("admin clusterList").contains("broker-b"));
+    wait_until("the end of broker-b", || {
+        !machine.run("tools admin clusterList").contains("broker-b")
+    });
     machine.fails(3, "backup create backups", "--without-broker broker-b");
     drop((old_nameserver, old_brokers));
 

@@ -1,6 +1,5 @@
-//! Tests the validation and the output of dry runs, `apply`, `export` and `import`.
+//! Tests the validation and the output of dry runs, `apply` and `export`.
 
-use std::io::{Read as _, Write as _};
 use std::process::Output;
 
 use integration_tests::cluster::{Standalone, ferromq, wait_until};
@@ -27,7 +26,7 @@ impl Server {
     fn run(&self, line: &str) -> Output {
         let mut command = ferromq();
         command.args(line.split(' ')).current_dir(self.folder.path());
-        if ["apply", "rule", "bus", "target", "event"].iter().any(|it| line.starts_with(it)) {
+        if ["apply", "rule", "event"].iter().any(|it| line.starts_with(it)) {
             command.args(["--proxy", &self.running.proxy.to_string()]);
         }
         command.env("NAMESRV_ADDR", self.running.nameserver.to_string()).output().unwrap()
@@ -49,26 +48,24 @@ impl Server {
 #[test]
 fn a_dry_run_fails_like_the_change_and_changes_nothing() {
     let server = Server::start();
-    // A script that parses the output without `-o` still gets JSON.
-    let created = server.ok("rule create big --tags a --stdout");
-    assert_eq!(created.lines().count(), 1);
+    let created = server.ok("rule create big --tags a --stdout -o json");
     assert_eq!(serde_json::from_str::<Value>(&created).unwrap()["name"], "big");
-    assert_eq!(server.ok("rule update big --tags b -o table"), "updated the rule big\n");
+    assert_eq!(server.ok("rule update big --tags b"), "updated the rule big\n");
     let before = server.ok("rule show big");
     for line in [
         r#"rule create other --pattern {"type":"a"}"#,
         "rule update missing --tags a",
-        "rule delete missing",
+        "rule delete missing --yes",
         "rule pause missing",
-        "bus delete default",
-        "bus create a --topic TBW102",
-        "target delete missing --rule big",
+        "event bus delete default --yes",
+        "event bus create a --topic TBW102",
+        "rule target delete missing --rule big --yes",
         "event put --type a --bus missing",
         "event replay again --rule missing --since 1h30m",
         "topic create t --attribute no.such=1",
         "topic create TBW102",
         "group create g --attribute priority.factor=101",
-        "broker config broker-a fileReservedTime soon",
+        "cluster broker config broker-a fileReservedTime soon",
     ] {
         let tried = server.run(&format!("{line} --dry-run"));
         let real = server.run(line);
@@ -79,14 +76,16 @@ fn a_dry_run_fails_like_the_change_and_changes_nothing() {
         ("rule update big --tags c", "  - tags: \"b\"\n  + tags: \"c\"\n"),
         ("rule pause big", "would pause the rule big"),
         ("rule delete big", "would delete the rule big"),
-        ("bus create shop", "would create the bus shop"),
+        ("event bus create shop", "would create the bus shop"),
         ("event put --type b --id one", "would publish the event one"),
     ] {
         let plan = server.ok(&format!("{line} --dry-run"));
         assert!(plan.contains(words), "{plan}");
     }
     assert_eq!(server.ok("rule show big"), before);
-    assert!(!server.ok("bus list").contains("shop") && !server.ok("event list").contains("one"));
+    assert!(
+        !server.ok("event bus list").contains("shop") && !server.ok("event list").contains("one")
+    );
     for kind in ["topic", "group"] {
         assert!(!server.ok(&format!("{kind} list")).contains("EVENTBRIDGE"));
     }
@@ -125,15 +124,15 @@ fn a_folder_is_applied_with_a_diff_and_pruned_after_a_confirmation() {
     assert!(server.ok("rule show a --bus shop").contains("\"x\""));
     server.ok("apply -f events --prune --yes");
     assert_eq!(server.ok("rule list --bus shop").lines().count(), 2);
-    assert!(!server.ok("bus list").contains("unused"));
+    assert!(!server.ok("event bus list").contains("unused"));
 }
 
 #[test]
-fn export_and_import_find_a_proxy_and_an_invalid_file_changes_nothing() {
+fn export_and_apply_find_a_proxy_and_an_invalid_file_changes_nothing() {
     let server = Server::start();
     server.ok("rule create big --tags a --stdout");
-    wait_until("the proxy's first report", || server.ok("export").contains("default/big"));
-    assert!(!server.ok("export --no-events").contains("default/big"));
+    wait_until("the proxy's first report", || server.ok("export").contains("name: big"));
+    assert!(!server.ok("export --no-events").contains("name: big"));
     let valid = "[topics.first]\n[buses]\nshop = '{}'\n";
     for (invalid, name) in [
         ("[topics.last]\nperm = 9", "`last`"),
@@ -141,38 +140,12 @@ fn export_and_import_find_a_proxy_and_an_invalid_file_changes_nothing() {
         ("[rules]\n'shop/last' = '{\"pattern\": {\"type\": 1}}'", "`shop/last`"),
     ] {
         server.write("setup.toml", &format!("{valid}{invalid}"));
-        for line in ["import setup.toml --dry-run", "import setup.toml"] {
+        for line in ["apply -f setup.toml --dry-run", "apply -f setup.toml"] {
             assert!(server.error(line).contains(name), "{invalid}");
         }
         assert!(!server.ok("topic list").contains("first"));
     }
     server.write("setup.toml", &format!("{valid}[rules]\n'shop/last' = '{{\"tags\": \"a\"}}'"));
-    server.ok("import setup.toml");
+    server.ok("apply -f setup.toml");
     server.ok("rule show last --bus shop");
-}
-
-/// A released proxy ignores `dryRun=true`, so it must never see the path of the change.
-#[test]
-fn a_dry_run_cannot_change_anything_on_a_released_proxy() {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let proxy = listener.local_addr().unwrap().to_string();
-    let serving = std::thread::spawn(move || {
-        let mut socket = listener.accept().unwrap().0;
-        let mut head = Vec::new();
-        let mut byte = [0];
-        while !head.ends_with(b"\r\n\r\n") {
-            socket.read_exact(&mut byte).unwrap();
-            head.push(byte[0]);
-        }
-        let path = String::from_utf8(head).unwrap().split(' ').nth(1).unwrap().to_owned();
-        let body = format!(r#"{{"error": "there is no {path} here"}}"#);
-        write!(socket, "HTTP/1.1 404 Not Found\r\ncontent-length: {}\r\n\r\n{body}", body.len())
-            .unwrap();
-        path
-    });
-    let words = ["bus", "delete", "shop", "--dry-run", "--proxy", &proxy];
-    let output = ferromq().args(words).output().unwrap();
-    assert!(output.status.success(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("not validated"));
-    assert_eq!(serving.join().unwrap(), "/v1/dry-run/buses/shop");
 }

@@ -5,17 +5,19 @@ use super::shell::Shell;
 #[test]
 fn a_command_acknowledges_retries_and_keeps_the_order() {
     let shell = Shell::start();
-    shell.ok("ferromq topic create t --queues 2 --kind fifo
+    shell.ok(
+        "ferromq topic create t --queues 2 --kind fifo
         ferromq group create g --ordered true --retries 1
-        printf '%s\n' a bad '$(touch hacked)' | ferromq pub t --order-by k -t '$(touch hacked)'");
+        printf '%s\n' a bad '$(touch hacked)' | ferromq pub t --order-by k --tag '$(touch hacked)'",
+    );
     let script = r#"read -r x || true; echo "$x $FERROMQ_MESSAGE_ATTEMPT"; test "$x" != bad"#;
     let seen = shell.ok(&format!("ferromq sub t --group g --limit 4 --exec '{script}'"));
     assert_eq!(seen, "a 1\nbad 1\nbad 2\n$(touch hacked) 1\n");
     assert!(!shell.folder.path().join("hacked").exists());
     let group = shell.row("ferromq group list");
     assert_eq!((&group["lag"], &group["deadLetters"]), (&0.into(), &1.into()));
-    assert_eq!(shell.row("ferromq group dead g")["attempts"], 2);
-    shell.ok("ferromq group redrive g");
+    assert_eq!(shell.row("ferromq dead list --group g")["attempts"], 2);
+    shell.ok("ferromq dead redrive --group g");
     assert_eq!(shell.ok("ferromq sub t --group g --no-follow"), "bad\n");
     assert_eq!(shell.ok("ferromq sub t --group g --no-follow"), "");
 }
@@ -55,7 +57,7 @@ fn pub_reads_files_as_they_are_saved_and_as_sub_wrote_them() {
     for (index, bytes) in saved.iter().enumerate() {
         std::fs::write(shell.folder.path().join("in"), bytes).unwrap();
         let read = shell.ok(&format!(
-            "ferromq pub -q t{index} --file in --key-separator =; ferromq sub t{index} --no-follow"
+            "ferromq pub --quiet t{index} --file in --key-separator =; ferromq sub t{index} --no-follow"
         ));
         assert_eq!(read, "\u{e4}\nb\n", "file {index}");
         assert_eq!(shell.row(&format!("ferromq message find t{index} -k k1"))["body"], "\u{e4}");
@@ -65,7 +67,7 @@ fn pub_reads_files_as_they_are_saved_and_as_sub_wrote_them() {
         "nothing was sent: line 2",
     );
     std::fs::write(shell.folder.path().join("in"), Vec::from_iter(0..=u8::MAX)).unwrap();
-    shell.ok(r#"ferromq pub from --file in -t tag -k 'a b' -p region=north
+    shell.ok(r#"ferromq pub from --file in --tag tag -k 'a b' --property region=north
         echo '{"id": 12345678901234567890.10}' | ferromq pub from --key-field id --order-by-key
         ferromq sub from --since start --no-follow -o json | ferromq pub to --input json --keep-ids"#);
     let read = |topic: &str| {
@@ -84,16 +86,16 @@ fn pub_reads_files_as_they_are_saved_and_as_sub_wrote_them() {
     };
     assert_eq!((read("to"), 2), (read("from"), read("to").len()));
     shell.ok("ferromq message find to -k 12345678901234567890.10
-        ferromq sub to -t tag --no-follow | head -c 256 | cmp - in");
+        ferromq sub to --tags tag --no-follow | head -c 256 | cmp - in");
 }
 
 #[test]
 fn messages_are_selected_by_tag_offset_and_id_until_they_are_purged() {
     let mut shell = Shell::start();
     shell.ok("ferromq topic create t --queues 1; ferromq pub other x");
-    let sent = shell.row("ferromq pub t rare -t rare -k key");
+    let sent = shell.row("ferromq pub t rare --tag rare -k key");
     shell.ok("seq 50 | ferromq pub t");
-    assert_eq!(shell.ok("ferromq sub t -t rare --no-follow"), "rare\n");
+    assert_eq!(shell.ok("ferromq sub t --tags rare --no-follow"), "rare\n");
     assert_eq!(shell.ok("ferromq sub t --queue 0 --offset 7 --limit 2"), "7\n8\n");
     let ids = ["id", "offsetId"].map(|name| sent[name].as_str().unwrap());
     for id in ids {
@@ -102,8 +104,8 @@ fn messages_are_selected_by_tag_offset_and_id_until_they_are_purged() {
     }
     shell.ok("ferromq group create g; ferromq group reset g -t t --offset 48 --yes");
     assert_eq!(shell.ok("ferromq sub t --group g --limit 1"), "48\n");
-    let topic = shell.row("ferromq topic describe t");
-    assert!(topic["messages"] == 51 && topic["bytes"].as_i64() > Some(51 * 91), "{topic}");
+    let topic = shell.row("ferromq topic show t");
+    assert!(topic["brokerMessages"] == 51 && topic["bytes"].as_i64() > Some(51 * 91), "{topic}");
     shell.fails("ferromq topic purge t", "51 messages from the topic t (not yet consumed: 2 by g)");
     shell.ok("ferromq topic purge t --yes; ferromq pub t new");
     shell.restart();

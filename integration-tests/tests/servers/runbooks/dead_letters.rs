@@ -15,10 +15,10 @@ fn dead_letters_in_every_queue_are_listed_and_redriven_once() {
     let properties = protocol::properties::encode([("RETRY_TOPIC", "t")]);
     protocol::fields::Sink::put(&mut request.fields, "i", &properties);
     assert_eq!(wire.call(request).unwrap().code, 0);
-    assert_eq!(shell.row("ferromq group dead")["count"], 3);
-    assert!(shell.ok("ferromq group dead g").contains("broker-a:3:0"));
-    assert!(shell.ok("ferromq group redrive g --id broker-a:3:0").contains("redrove 1 "));
-    shell.ok("ferromq group redrive g & ferromq group redrive g; wait");
+    assert_eq!(shell.row("ferromq dead list")["count"], 3);
+    assert!(shell.ok("ferromq dead list --group g").contains("broker-a:3:0"));
+    assert!(shell.ok("ferromq dead redrive --group g --id broker-a:3:0").contains("redrove 1 "));
+    shell.ok("ferromq dead redrive --group g & ferromq dead redrive --group g; wait");
     assert_eq!(shell.ok("ferromq sub t --group g --no-follow | sort"), "1\n2\n3\n");
     assert_eq!(shell.row("ferromq group list")["deadLetters"], 0);
     shell.fails("ferromq topic delete %DLQ%g", "is a system topic");
@@ -34,19 +34,22 @@ fn a_redrive_under_load_reaches_only_its_group_and_only_once() {
     let billing = Consumer::start(nameserver, "orders", "billing", "--fail-every 5 --retries 0");
     let shipping = Consumer::start(nameserver, "orders", "shipping", "");
     let producer = Producer::start(nameserver, "orders", "--rate 50");
-    let pending = || shell.row("ferromq group dead")["count"].as_u64().unwrap_or(0);
+    let pending = || shell.row("ferromq dead list")["count"].as_u64().unwrap_or(0);
     wait_until("dead letters", || pending() >= 20);
     billing.stop_failing();
-    let first = shell.row("ferromq group dead billing");
-    let one = format!("ferromq group redrive billing --id {}", first["id"].as_str().unwrap());
+    let first = shell.row("ferromq dead list --group billing");
+    let one =
+        format!("ferromq dead redrive --group billing --id {}", first["id"].as_str().unwrap());
     assert!(shell.ok(&one).contains("redrove 1 "));
     assert!(shell.ok(&one).contains("redrove 0 "));
-    shell.ok("ferromq group redrive billing --since 1h & ferromq group redrive billing; wait");
+    shell.ok(
+        "ferromq dead redrive --group billing --since 1h & ferromq dead redrive --group billing; wait",
+    );
     producer.wait_for_more(50);
     let sent = producer.stop();
     // A failure that was under way during the redrive is a new dead letter.
     wait_until("the last dead letters", || {
-        shell.ok("ferromq group redrive billing");
+        shell.ok("ferromq dead redrive --group billing");
         integration_tests::load::numbers(&sent)
             .is_subset(&integration_tests::load::numbers(&billing.received()))
     });

@@ -336,7 +336,7 @@ fn a_container_runs_its_brokers_and_ends_with_them() {
     for line in [
         "mqbroker -c container.conf",
         "ferromq server broker -c container.conf",
-        "ferromq server config check container.conf",
+        "ferromq server config check -f container.conf",
     ] {
         home.assert_refused(&[], line, "mqbrokercontainer -c container.conf");
     }

@@ -88,7 +88,7 @@ fn a_cluster_that_refuses_every_send_is_a_problem() {
     }
     let nameserver = server.nameserver.to_string();
     let mut wipe = cluster::ferromq();
-    wipe.args(["admin", "wipeWritePerm", "-b", "broker-a", "-n", &nameserver]);
+    wipe.args(["tools", "admin", "wipeWritePerm", "-b", "broker-a", "-n", &nameserver]);
     assert!(wipe.output().unwrap().status.success());
     assert_eq!(finding(server.nameserver, "no broker group accepts", "").0, Some(1));
 }

@@ -154,7 +154,7 @@ fn a_moved_queue_keeps_its_offsets_locks_and_delayed_messages() {
     stage.wire(0).ask(&ask::update_offset(&consumed(), 1)).unwrap();
     assert!(stage.lock(0, "first"));
     assert!(stage.run("topic move t --queue 0 --dry-run").contains("queue 0 from a to b"));
-    assert!(stage.run("topic move t --from a").contains("queue 0 from a to b at offset 2"));
+    assert!(stage.run("topic move t --from-broker a").contains("queue 0 from a to b at offset 2"));
     assert!(!stage.lock(0, "first") && !stage.lock(1, "second") && stage.lock(1, "first"));
     stage.restart(1);
     assert_eq!([stage.send(0, "x"), stage.send(1, "2")], [not_leader(), Ok(2)]);
@@ -179,12 +179,12 @@ fn a_moved_queue_keeps_its_offsets_locks_and_delayed_messages() {
     let mut delayed = ask::plain_send("t", 0, b"delayed");
     delayed.fields.put("i", b"TIMER_DELAY_SEC\x013\x02");
     assert_eq!(wire.call(delayed).unwrap().code, 0);
-    stage.run("topic move t --queue 0 --to a");
+    stage.run("topic move t --queue 0 --to-broker a");
     wait_until("the delayed message", || stage.read(0).len() == 4);
     stage.restart(0);
     assert_eq!([stage.send(0, "4"), stage.send(1, "x")], [Ok(4), not_leader()]);
     assert_eq!(stage.read(0), ["0", "1", "2", "delayed", "4"]);
-    stage.run("topic move t --from b");
+    stage.run("topic move t --from-broker b");
     stage.run("topic move t --forget b --yes");
     stage.brokers[1].0.kill();
     assert!(!stage.read(0).contains(&"2".to_owned()));
@@ -201,9 +201,9 @@ fn the_command_line_keeps_keys_on_their_queue_and_reads_earlier_segments() {
     let queues = |body| ["k1", "k2", "k3", "k4"].map(|key| queue_of(key, body));
     let before = queues("1");
     assert!(before.iter().any(|queue| queue % 2 == 0), "no key is on the group a: {before:?}");
-    stage.run("broker drain a -y");
+    stage.run("cluster broker drain a -y");
     assert_eq!(queues("2"), before);
-    stage.run("topic move t --from a");
+    stage.run("topic move t --from-broker a");
     assert_eq!(queues("3"), before);
     let read = stage.run("sub t --group g --limit 12 -o body");
     for key in ["k1-", "k2-", "k3-", "k4-"] {
@@ -263,14 +263,16 @@ fn an_interrupted_move_is_completed_and_ordered_pops_wait_for_the_earlier_segmen
         0
     );
     wait_until("the message on the new broker", || pop(&stage, 1) == ["1"]);
-    stage.run("admin remappingStaticTopic -t t -b a");
+    stage.run("tools admin remappingStaticTopic -t t -b a");
     assert_eq!(stage.send(0, "2"), Ok(10_000));
     assert_eq!(stage.read(0), ["0", "1", "2"]);
 }
 
 #[test]
 fn statistics_keep_the_time_of_the_last_consumed_message_after_moves() {
-    for command in ["admin remappingStaticTopic -t t -b", "topic move t --queue 0 --to"] {
+    for command in
+        ["tools admin remappingStaticTopic -t t -b", "topic move t --queue 0 --to-broker"]
+    {
         let stage = Stage::with_brokers(3, 1, false);
         let before_ms = clock::now_ms();
         assert_eq!(["0", "1"].map(|body| stage.send(0, body)), [Ok(0), Ok(1)]);
@@ -298,7 +300,7 @@ fn an_ordered_queue_moves_under_load() {
     let producer = load::Producer::start(&nameserver, "t", "--keys 4 --rate 50");
     let consumer = load::Consumer::start(&nameserver, "t", "g", "--orderly");
     consumer.wait_for_all(&producer.sent());
-    stage.run("topic move t --from a --to b");
+    stage.run("topic move t --from-broker a --to-broker b");
     producer.wait_for_more(40);
     let remap =
         stock::mqadmin(&["remappingStaticTopic", "-n", &nameserver, "-t", "t", "-b", "a,b"]);

@@ -40,7 +40,7 @@ impl Site {
 
     fn proxy(&self) -> Server {
         let mut command = cluster::ferromq();
-        command.args(["proxy", "--namesrv", &self.both, "--set=httpPort=off"]);
+        command.args(["server", "proxy", "--namesrv", &self.both, "--set=httpPort=off"]);
         command.args(["--set=grpcServerPort=0", "--set=remotingListenPort=0"]);
         let process = Process::start(command).unwrap();
         let address = process.line(|line| cluster::logged_address(line, "proxy ready")).unwrap();

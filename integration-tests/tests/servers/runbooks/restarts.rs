@@ -144,7 +144,7 @@ fn an_acknowledgement_waits_for_its_broker() {
 fn watched_commands_outlast_their_servers() {
     let mut site = Site::start();
     let (mut proxy, address) = cluster::proxy(site.nameserver.1, &[]).unwrap();
-    let buses = format!("bus list --proxy {address}");
+    let buses = format!("event bus list --proxy {address}");
     wait_until("the buses", || site.run(&buses));
     let lines = [("group show g", "retries"), (&*buses, "default"), ("status", "nameservers")];
     let [of_broker, of_proxy, of_nameserver] = lines.map(|(line, words)| {
@@ -152,7 +152,7 @@ fn watched_commands_outlast_their_servers() {
         watcher.line(|line| line.to_lowercase().find(words)).unwrap();
         watcher
     });
-    let timers = site.spawn("timer list --watch 1s");
+    let timers = site.spawn("message timer list --watch 1s");
     expect(&timers, "0 wait");
 
     proxy.kill();

@@ -47,7 +47,7 @@ impl Site {
             cluster::broker(&store, &self.address().to_string(), &settings).unwrap();
         self.brokers.insert(name, process);
         wait_until("the registration", || {
-            self.attempt("broker list").contains(&format!(":{} ", address.port()))
+            self.attempt("cluster broker list").contains(&format!(":{} ", address.port()))
         });
         address
     }
@@ -74,7 +74,7 @@ impl Site {
 
     /// The sorted bodies of a topic.
     fn bodies(&self, topic: &str) -> Vec<String> {
-        let all = self.attempt(&format!("sub {topic} --from start --no-follow -o body"));
+        let all = self.attempt(&format!("sub {topic} --since start --no-follow -o body"));
         let mut lines: Vec<String> = all.lines().map(str::to_owned).collect();
         lines.sort();
         lines
@@ -95,7 +95,7 @@ fn command(nameserver: SocketAddr, line: &str) -> Command {
 
 /// The state and the address of a group's master.
 fn master(nameserver: SocketAddr, group: &str) -> Option<(String, String)> {
-    let output = command(nameserver, "broker list -o json").output().unwrap();
+    let output = command(nameserver, "cluster broker list -o json").output().unwrap();
     let rows: Vec<Value> = serde_json::from_slice(&output.stdout).ok()?;
     let row = rows.iter().find(|it| it["name"] == group && it["role"] == "master")?;
     Some((row["state"].as_str()?.to_owned(), row["address"].as_str()?.to_owned()))
@@ -106,7 +106,7 @@ fn a_drain_survives_the_restart_of_a_broker_and_of_a_nameserver() {
     let mut site = Site::start(&["a"]);
     let address = site.address();
     let state = || master(address, "a").map(|it| it.0);
-    site.run("broker drain a -y");
+    site.run("cluster broker drain a -y");
     site.switch_off("a");
     site.start_broker("a");
     assert_eq!(state().unwrap(), "drained");
@@ -115,7 +115,7 @@ fn a_drain_survives_the_restart_of_a_broker_and_of_a_nameserver() {
     site.nameserver = cluster::nameserver_with(&site.data.path().join("n"), &settings).unwrap();
     assert_eq!(wait_until("the registration", state), "drained");
     assert!(site.run("status").contains("drained"));
-    site.run("broker resume a");
+    site.run("cluster broker resume a");
     assert_eq!(state().unwrap(), "ok");
 }
 
@@ -125,7 +125,9 @@ fn a_drain_survives_a_failover() {
     let demo = Demo::start(&[]).unwrap();
     let old = demo.master().unwrap();
     let before = wait_until("the master", || master(demo.nameserver, "broker-a")).1;
-    assert!(command(demo.nameserver, "broker drain broker-a -y").status().unwrap().success());
+    assert!(
+        command(demo.nameserver, "cluster broker drain broker-a -y").status().unwrap().success()
+    );
     rustix::process::kill_process(old.pid, rustix::process::Signal::KILL).unwrap();
     let new = wait_until("a new master", || {
         master(demo.nameserver, "broker-a").filter(|it| it.1 != before && it.0 != "dead")
@@ -151,26 +153,30 @@ fn a_retirement_waits_for_unread_messages_and_can_be_cancelled() {
     ] {
         site.run(line);
     }
-    assert_eq!(site.output("broker retire a -y").status.code(), Some(2), "no group can take over");
+    assert_eq!(
+        site.output("cluster broker retire a -y").status.code(),
+        Some(2),
+        "no group can take over"
+    );
     site.start_broker("b");
-    let plan = site.run("broker retire a --dry-run");
+    let plan = site.run("cluster broker retire a --dry-run");
     for row in ["billing in orders", "unconsumed", "timers", "compactedTopic"] {
         assert!(plan.contains(row), "{row}: {plan}");
     }
     assert_eq!(master(site.address(), "a").unwrap().0, "ok");
-    let first = site.output("broker retire a -y --grace 0s");
+    let first = site.output("cluster broker retire a -y --grace 0s");
     assert_eq!(first.status.code(), Some(7), "{first:?}");
     assert!(String::from_utf8_lossy(&first.stdout).contains("billing in orders"), "{first:?}");
-    assert!(!site.output("broker resume a").status.success());
-    site.run("broker retire a --cancel");
+    assert!(!site.output("cluster broker resume a").status.success());
+    site.run("cluster broker retire a --cancel");
     assert_eq!(master(site.address(), "a").unwrap().0, "ok");
     site.run("group reset billing -t orders --to end -y");
-    site.run("broker retire a -y --grace 0s --wait --timeout 2m");
+    site.run("cluster broker retire a -y --grace 0s --wait --timeout 2m");
     assert_eq!(master(site.address(), "a").unwrap().0, "retired");
     site.switch_off("a");
     assert_eq!(site.bodies("archive"), ["old"]);
     assert_eq!(site.bodies("prices"), ["2", "3"]);
-    let timers: Vec<Value> = serde_json::from_str(&site.run("timer list -o json")).unwrap();
+    let timers: Vec<Value> = serde_json::from_str(&site.run("message timer list -o json")).unwrap();
     assert_eq!(timers.len(), 1);
     site.run("pub prices -k x 4");
     assert_eq!(site.bodies("prices"), ["3", "4"]);
@@ -186,7 +192,7 @@ fn a_running_pub_and_new_topics_avoid_a_retired_group() {
         wait_until("the message", || site.bodies("orders").len() == count);
     };
     send("1", 1);
-    site.run("broker retire a -y --grace 0s --wait --timeout 2m");
+    site.run("cluster broker retire a -y --grace 0s --wait --timeout 2m");
     send("2", 2);
     send("3", 3);
     drop(publisher.stdin.take());
@@ -194,7 +200,7 @@ fn a_running_pub_and_new_topics_avoid_a_retired_group() {
     assert!(site.run("topic create prices --attribute cleanup.policy=COMPACTION").contains("on b"));
     site.run("topic create steps --static --queues 2");
     site.run("pub steps --order-by k one");
-    assert!(!site.run("broker retire a --dry-run").contains("staticTopic"));
+    assert!(!site.run("cluster broker retire a --dry-run").contains("staticTopic"));
 }
 
 #[test]
@@ -209,11 +215,11 @@ fn a_retirement_waits_for_a_group_that_has_read_only_on_other_brokers() {
     a.call(ask::plain_send("orders", 0, b"two")).unwrap();
     site.run("group reset fast -t orders --to end -y");
     b.ask(&ask::update_offset(&("slow".to_owned(), "orders".to_owned(), 0), 0)).unwrap();
-    let first = site.output("broker retire a -y --grace 0s");
+    let first = site.output("cluster broker retire a -y --grace 0s");
     assert_eq!(first.status.code(), Some(7), "{first:?}");
     assert!(String::from_utf8_lossy(&first.stdout).contains("slow in orders"), "{first:?}");
     assert_eq!(site.run("sub orders --group slow --limit 2 -o body").lines().count(), 2);
-    site.run("broker retire a -y --grace 0s --wait --timeout 2m");
+    site.run("cluster broker retire a -y --grace 0s --wait --timeout 2m");
 }
 
 #[test]
@@ -227,12 +233,12 @@ fn a_group_is_added_under_load() {
     let producer = Producer::start(site.address(), "orders", "");
     consumer.wait_for_all(&producer.sent());
     site.start_broker("b");
-    let plan = site.output("broker add b --dry-run");
+    let plan = site.output("cluster broker add b --dry-run");
     let warnings = String::from_utf8_lossy(&plan.stderr);
     assert!(warnings.contains("order keys will move to other queues in steps"), "{warnings}");
     assert!(warnings.contains("compacted topics stay where they are: prices"), "{warnings}");
-    assert!(site.run("broker add b -y").contains("2 topics, 1 group "));
-    assert!(site.run("broker add b").contains("0 topics, 0 groups"));
+    assert!(site.run("cluster broker add b -y").contains("2 topics, 1 group "));
+    assert!(site.run("cluster broker add b").contains("0 topics, 0 groups"));
     wait_until("messages on b", || {
         producer.sent().iter().filter(|it| it.broker == "b").count() > 20
     });
@@ -273,18 +279,18 @@ fn the_first_group_is_retired_under_load() {
         Consumer::start(site.address(), "orders", "billing", "--fail-every 10 --retries 1");
     let producer = Producer::start(site.address(), "orders", "--rate 20");
     wait_until("a dead letter on a", || {
-        site.run("broker retire a --dry-run").contains("deadLetters")
+        site.run("cluster broker retire a --dry-run").contains("deadLetters")
             && site.bodies("unique").len() > 30
     });
     consumer.stop_failing();
 
     // The command is killed in each of its phases.
-    let retire = "broker retire a -y --wait --grace 5s --timeout 3m";
+    let retire = "cluster broker retire a -y --wait --grace 5s --timeout 3m";
     for state in ["retiring", "timers"] {
         let _running = Process::start(site.command(retire)).unwrap();
         wait_until(state, || match state {
             "retiring" => master(site.address(), "a").is_some_and(|it| it.0 != "ok"),
-            _ => !site.attempt("broker retire a --dry-run").contains("timers"),
+            _ => !site.attempt("cluster broker retire a --dry-run").contains("timers"),
         });
     }
     site.run(retire);
@@ -292,12 +298,12 @@ fn the_first_group_is_retired_under_load() {
     producer.wait_for_more(20);
     let sent = producer.stop();
 
-    site.run("group redrive billing -y");
+    site.run("dead redrive --group billing -y");
     consumer.wait_for_all(&sent);
     assert_eq!(site.bodies("prices"), ["1"]);
     assert_eq!(site.bodies("events").len(), 8);
     let timers: Vec<Value> =
-        serde_json::from_str(&site.run("timer list --topic reminders -o json")).unwrap();
+        serde_json::from_str(&site.run("message timer list --topic reminders -o json")).unwrap();
     assert_eq!(timers.len(), 6);
 
     // A new proxy finds the rule and the flow's state, so the flow drops the repeated first messages.
@@ -337,7 +343,7 @@ fn the_plan_of_a_retirement_counts_the_messages_that_stay_behind() {
     }
     site.start_broker("b");
     let left_behind = |flags: &str| {
-        let report = site.run(&format!("broker retire a {flags} -o json"));
+        let report = site.run(&format!("cluster broker retire a {flags} -o json"));
         let report: Value = serde_json::from_str(&report).unwrap();
         let rows = report["leftBehind"].as_array().unwrap().iter();
         Vec::from_iter(rows.map(|it| format!("{} {} {}", it["kind"], it["name"], it["count"])))

@@ -112,7 +112,7 @@ fn config_check_loads_the_files_that_a_configuration_names() {
         ("proxy", "eventKeyFile = '/absent.key'".to_owned(), false, "`eventKeyFile`"),
     ] {
         std::fs::write(&file, format!("[{role}]\n{settings}\n")).unwrap();
-        let (is_done, printed) = run(&["config", "check", file.to_str().unwrap()]);
+        let (is_done, printed) = run(&["server", "config", "check", "-f", file.to_str().unwrap()]);
         let confirmation = format!("{}: the configuration is valid\n", file.display());
         assert_eq!(printed.contains(&confirmation), passes, "{settings}: {printed}");
 
@@ -186,17 +186,23 @@ fn exported_totals_have_the_names_of_rocketmq_and_of_earlier_releases() {
     let server = Standalone::start(data.path(), &SETTINGS).unwrap();
     let nameserver = server.nameserver.to_string();
     let folder = data.path().to_str().unwrap();
-    let words = ["admin", "exportMetrics", "-c", "DefaultCluster", "-f", folder, "-n", &nameserver];
+    let words = [
+        "tools",
+        "admin",
+        "exportMetrics",
+        "-c",
+        "DefaultCluster",
+        "-f",
+        folder,
+        "-n",
+        &nameserver,
+    ];
     let (is_done, printed) = run(&words);
     assert!(is_done, "{printed}");
     let saved = std::fs::read(data.path().join("metrics.json")).unwrap();
     let totals = &serde_json::from_slice::<Value>(&saved).unwrap()["totalData"]["totalOneDayNum"];
-    for (stock, earlier) in [
-        ("normalOneDayInNum", "totalNormalInNum"),
-        ("normalOneDayOutNum", "totalNormalOutNum"),
-        ("transOneDayInNum", "totalTransInNum"),
-        ("scheduleOneDayInNum", "totalScheduleInNum"),
-    ] {
-        assert!(totals[stock].is_i64() && totals[stock] == totals[earlier], "{totals}");
-    }
+    let stock =
+        ["normalOneDayInNum", "normalOneDayOutNum", "scheduleOneDayInNum", "transOneDayInNum"];
+    assert_eq!(totals.as_object().unwrap().len(), stock.len(), "{totals}");
+    assert!(stock.iter().all(|name| totals[name].is_i64()), "{totals}");
 }

@@ -37,21 +37,21 @@ fn the_first_message_fixes_the_number_of_queues() {
     let server = Server::start(&[]);
     let mut wire = server.wire();
     server.ok(CREATE);
-    server.ok("topic set prices --queues 3");
+    server.ok("topic update prices --queues 3");
     send(&mut wire, ("prices", 0), &FIRST_VALUE, "1");
     for (read_queue_nums, write_queue_nums) in [(4, 4), (1, 1), (3, 0), (2, 3)] {
         let request = CreateTopic { read_queue_nums, write_queue_nums, ..ask::topic("prices", 3) };
         assert_refused(wire.ask(&request), "must keep its 3 queues");
     }
-    server.refuses("topic set prices --queues 8 --yes", "", "must keep its 3 queues");
+    server.refuses("topic update prices --queues 8 --yes", "", "must keep its 3 queues");
     let file = server.ok("export");
     server.refuses(
-        "import - --yes",
-        &file.replace("Queues = 3", "Queues = 4"),
+        "apply -f - --yes",
+        &file.replace("queues: 3", "queues: 4"),
         "must keep its 3 queues",
     );
-    assert!(server.run("import -", &file.replace("perm = 6", "perm = 4")).is_ok);
-    server.ok("topic set prices --access read-write");
+    assert!(server.run("apply -f -", &file.replace("access: read-write", "access: read")).is_ok);
+    server.ok("topic update prices --access read-write");
     let again = try_send(&mut wire, ("prices", 0), &FIRST_VALUE, "2");
     assert_eq!(again.code, ReplyCode::PreconditionFailed.to_wire());
     assert_eq!(server.bodies("prices"), ["1"]);
@@ -63,16 +63,17 @@ fn commands_leave_a_compacted_topic_on_one_broker() {
     server.ok("topic create orders");
     let _second = server.add_broker("broker-b");
     server.ok(CREATE);
-    server.ok("topic set prices --attribute reserve.time=5");
+    server.ok("topic update prices --attribute reserve.time=5");
     let file = server.ok("export");
-    let changed = file.replace("reserve.time\" = \"5", "reserve.time\" = \"6");
+    let changed = file.replace("reserve.time: \"5", "reserve.time: \"6");
     assert_ne!(file, changed);
     for file in [&file, &changed, &file.replace("prices", "costs")] {
-        let ran = server.run("import - --every-broker", file);
+        let ran = server.run("apply -f - --every-broker", file);
         assert!(ran.is_ok, "{ran:?}");
     }
     assert!(server.run("apply -f -", "buses: [{name: prices}]").is_ok);
-    let everywhere = "admin updateTopic -c DefaultCluster -t rates -a +cleanup.policy=COMPACTION";
+    let everywhere =
+        "tools admin updateTopic -c DefaultCluster -t rates -a +cleanup.policy=COMPACTION";
     server.refuses(everywhere, "", "must be on one broker");
     for topic in ["prices", "costs", "rates", "EVENTBRIDGE_RULES"] {
         assert_eq!(brokers_of(&server, topic).as_array().unwrap().len(), 1, "{topic}");
@@ -100,7 +101,7 @@ fn a_second_broker_refuses_the_topic_also_while_the_first_is_down() {
         if is_down {
             holder.kill();
             wait_until("the end of the route", || {
-                (!server.run("admin topicRoute -t prices", "").is_ok).then_some(())
+                (!server.run("tools admin topicRoute -t prices", "").is_ok).then_some(())
             });
         }
         assert_refused(second.ask(&compacted("prices")), "broker holder");
@@ -123,7 +124,7 @@ fn a_second_broker_refuses_the_topic_also_while_the_first_is_down() {
             "the refusal concerns one topic",
         );
     }
-    server.ok("admin deleteKvConfig -s FERROMQ_COMPACTED_TOPICS -k prices@holder");
+    server.ok("tools admin deleteKvConfig -s FERROMQ_COMPACTED_TOPICS -k prices@holder");
     second.ask(&compacted("prices")).unwrap();
 }
 
@@ -133,7 +134,7 @@ fn a_broker_claims_the_topics_that_it_already_has_at_its_start() {
     let (mut holder, address) = server.add_broker("holder");
     Wire::connect(address).unwrap().ask(&compacted("prices")).unwrap();
     holder.kill();
-    server.ok("admin deleteKvConfig -s FERROMQ_COMPACTED_TOPICS -k prices@holder");
+    server.ok("tools admin deleteKvConfig -s FERROMQ_COMPACTED_TOPICS -k prices@holder");
     let _holder = server.add_broker("holder");
     let mut nameserver = Wire::connect(server.standalone.nameserver).unwrap();
     let namespace = "FERROMQ_COMPACTED_TOPICS".to_owned();

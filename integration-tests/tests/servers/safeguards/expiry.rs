@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use client::{Filter, Options, SimpleConsumer};
+use ferromq_client::{Filter, Options, SimpleConsumer};
 use integration_tests::ask;
 use integration_tests::cluster::{PATIENCE, Standalone, wait_until};
 use integration_tests::retention::{self, Stored, WEEK};
@@ -222,8 +222,8 @@ fn expired_space_is_freed_on_a_roomy_disk_and_everything_else_stays() {
     assert_eq!(read(&mut wire, "payments"), ["open"]);
 
     wait_until("the delayed message", || read(&mut wire, "reminders") == ["soon"]);
-    server.ok(&format!("context set here -n {}", server.standalone.nameserver));
-    assert_eq!(server.json("timer list")[0]["keys"], "later");
+    server.ok(&format!("context create here -n {}", server.standalone.nameserver));
+    assert_eq!(server.json("message timer list")[0]["keys"], "later");
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn a_stored_reserve_time_deletes_nothing_until_the_operator_agrees() {
     store_old_messages(&root, &["stored", "requested"], clock::now_ms() - 5 * HOUR_MS);
     let mut wire = crash(&mut server);
 
-    // A copy has the attributes as RocketMQ or an earlier release has stored them.
+    // A copy has the attributes as RocketMQ has stored them.
     let attributes = Some("+reserve.time=1".to_owned());
     let mut request = ask::request(&CreateTopic { attributes, ..ask::topic("stored", 1) });
     request.fields = request.fields.with(IS_COPY, "true");

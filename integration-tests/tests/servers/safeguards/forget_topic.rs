@@ -65,8 +65,8 @@ fn offsets_and_retries_of_one_topic_are_dropped() {
     assert_eq!(standing(&server), before);
 
     server.ok("group forget g -t old --yes");
-    assert_eq!(server.json("timer list")[0]["id"], "05");
-    assert_eq!(server.json("timer list").as_array().unwrap().len(), 1);
+    assert_eq!(server.json("message timer list")[0]["id"], "05");
+    assert_eq!(server.json("message timer list").as_array().unwrap().len(), 1);
     let received = server.ok("sub kept --group g --no-follow");
     let mut received = Vec::from_iter(received.lines());
     received.sort_unstable();

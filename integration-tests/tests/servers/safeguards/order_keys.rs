@@ -3,6 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
+use integration_tests::shell::broker_groups;
 use serde_json::{Value, json};
 
 use super::server::Server;
@@ -50,16 +51,16 @@ fn a_topic_reaches_another_broker_group_only_on_request() {
     server.ok("group create billing");
     server.ok("group update billing --retries 3");
     let file = server.ok("export --no-events");
-    let changed = file.replace("reserve.time\" = \"5", "reserve.time\" = \"6");
-    assert!(changed != file && server.run("import -", &changed).is_ok);
+    let changed = file.replace("reserve.time: \"5", "reserve.time: \"6");
+    assert!(changed != file && server.run("apply -f -", &changed).is_ok);
     let changed = changed.replace("\"5h\"", "\"6h\"");
     assert!(server.run("apply -f -", "buses: [{name: orders}]").is_ok);
     assert!(put(&server, &json!({"access": "read-write"})).starts_with("HTTP/1.1 200"));
     for (line, input) in [
         ("topic update orders --every-broker", ""),
-        ("import - --every-broker", file.as_str()),
-        ("import - --every-broker", changed.as_str()),
-        ("broker add broker-b", ""),
+        ("apply -f - --every-broker", file.as_str()),
+        ("apply -f - --every-broker", changed.as_str()),
+        ("cluster broker add broker-b", ""),
     ] {
         server.refuses(line, input, "order keys");
     }
@@ -67,20 +68,20 @@ fn a_topic_reaches_another_broker_group_only_on_request() {
 
     says(&server, "topic update orders --every-broker --yes", "", MOVES);
     assert_eq!(layout(&server), json!([8, ["broker-a", "broker-b"]]));
-    let described = server.json("topic describe orders");
+    let described = broker_groups(&server.json("topic show orders"));
     let attributes =
         json!({"message.type": "FIFO", "reserve.time": "6", "retention.ms": "21600000"});
     assert_eq!(described[1]["attributes"], attributes);
-    says(&server, "broker drain broker-b --yes", "", MOVES);
-    says(&server, "broker resume broker-b", "", MOVES);
+    says(&server, "cluster broker drain broker-b --yes", "", MOVES);
+    says(&server, "cluster broker resume broker-b", "", MOVES);
 }
 
 #[test]
 fn another_number_of_queues_needs_a_confirmation_if_the_topic_is_ordered_and_used() {
     let server = start();
-    let file = server.ok("export --no-events").replace("Queues = 4", "Queues = 6");
+    let file = server.ok("export --no-events").replace("queues: 4", "queues: 6");
     server.refuses("topic update orders --queues 6", "", MOVES);
-    server.refuses("import -", &file, MOVES);
+    server.refuses("apply -f -", &file, MOVES);
     assert!(server.ok("topic update orders --queues 6 --dry-run").contains(MOVES));
     let refused = put(&server, &json!({"queues": 6}));
     assert!(refused.starts_with("HTTP/1.1 409") && refused.contains("movesOrderKeys"), "{refused}");

@@ -15,7 +15,7 @@ fn listings_print_no_control_character_and_no_forged_line() {
     let properties = [("TAGS", TEXT), ("KEYS", TEXT), ("own", TEXT), ("TIMER_DELAY_SEC", "3600")];
     send(&mut wire, ("orders", 0), &properties[..3], TEXT);
     send(&mut wire, ("orders", 0), &properties, TEXT);
-    wait_until("the timer", || server.ok("timer list").find("marked"));
+    wait_until("the timer", || server.ok("message timer list").find("marked"));
     let file = json!({"buses": [{"name": "shop", "description": TEXT}]});
     assert!(server.run("apply -f -", &file.to_string()).is_ok);
     let unknown = json!({TEXT: []}).to_string();
@@ -23,11 +23,11 @@ fn listings_print_no_control_character_and_no_forged_line() {
         "message find orders --offset 0",
         "sub orders --no-follow -o wide",
         "sub orders --no-follow -o json",
-        "timer list",
-        "timer list -o yaml",
-        "bus list",
-        "bus show shop",
-        "admin printMsg -t orders",
+        "message timer list",
+        "message timer list -o yaml",
+        "event bus list",
+        "event bus show shop",
+        "tools admin printMsg -t orders",
     ];
     let error = server.run("apply -f -", &unknown).err;
     for text in lines.map(|line| server.ok(line)).into_iter().chain([error]) {
@@ -46,8 +46,8 @@ fn csv_has_no_formula_and_keeps_numbers() {
     let row = server.ok("sub orders --no-follow -o csv");
     assert!(row.contains(",'=1+1,'@cmd,") && row.ends_with(",-5,\n"), "{row}");
     assert!(server.ok("message find orders --offset 0 -o csv").contains(",'=1+1,"));
-    server.ok("bus create shop --description =A1");
-    assert!(server.ok("bus list -o csv").contains("shop,shop,'=A1"));
+    server.ok("event bus create shop --description =A1");
+    assert!(server.ok("event bus list -o csv").contains("shop,shop,'=A1"));
     server.ok("group create billing --retries=-1");
     assert!(server.ok("group show billing -o csv").contains(",-1,"));
 }

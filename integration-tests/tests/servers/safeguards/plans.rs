@@ -101,7 +101,7 @@ async fn only_the_command_line_gives_advice_on_commands() {
         ),
         (
             admin.plan_broker_writable("127.0.0.1:0", false).await.unwrap_err(),
-            "broker drain 127.0.0.1:0",
+            "cluster broker drain 127.0.0.1:0",
             "`ferromq cluster broker list`",
         ),
         (

@@ -42,8 +42,8 @@ fn crash(server: &mut Server, settings: &[(&str, &str)]) -> Wire {
     let settings = [&[SMALL_FILES], settings].concat();
     server.standalone = Standalone::start(server.data.path(), &settings).unwrap();
     let Standalone { nameserver, proxy, .. } = server.standalone;
-    server.ok(&format!("context set here -n {nameserver} --proxy {proxy}"));
-    wait_until("the broker", || server.run("broker list", "").out.find("broker-a"));
+    server.ok(&format!("context create here -n {nameserver} --proxy {proxy}"));
+    wait_until("the broker", || server.run("cluster broker list", "").out.find("broker-a"));
     server.wire()
 }
 
@@ -138,7 +138,7 @@ fn a_paused_rule_holds_its_events_and_a_deleted_one_does_not() {
     let mut wire = server.wire();
     server.ok("topic create out --retention 1d");
     for rule in ["resumed", "deleted"] {
-        server.ok(&format!("rule create {rule} --topic out"));
+        server.ok(&format!("rule create {rule} --to-topic out"));
         server.ok(&format!("rule pause {rule}"));
     }
     server.ok("event put --type paid 1");
@@ -194,7 +194,7 @@ fn dead_letters_stay_until_they_are_purged_although_unread_messages_expire() {
     ask::make_group(&mut wire, "billing").unwrap();
     wire.ask(&ask::topic("%DLQ%billing", 1)).unwrap();
     send(&mut wire, ("%DLQ%billing", 0), &[("RETRY_TOPIC", "orders")], "dead");
-    server.ok("rule create crm --expr $.data.amount*2>1 --topic out");
+    server.ok("rule create crm --expr $.data.amount*2>1 --to-topic out");
     server.ok(r#"event put --type paid {"amount":"x"}"#);
     let count = |owner: &str| server.json(&format!("dead list {owner}")).as_array().unwrap().len();
     wait_until("the dead letter of the rule", || count("--rule crm") == 1);

@@ -1,6 +1,6 @@
 //! A handle recalls the send that it was given for, also when several sends share an id.
 
-use client::{Options, Producer};
+use ferromq_client::{Options, Producer};
 use integration_tests::ask;
 use integration_tests::cluster::{self, Standalone, wait_until};
 use integration_tests::wire::Wire;
@@ -29,7 +29,7 @@ fn recall(wire: &mut Wire, handle: &str) -> anyhow::Result<()> {
 /// Waits until exactly these keys are pending.
 fn expect_pending(server: &Server, keys: &[&str]) {
     wait_until(&format!("the pending keys {keys:?}"), || {
-        let listed = server.run("timer list -o json", "").out;
+        let listed = server.run("message timer list -o json", "").out;
         let listed: Vec<serde_json::Value> = serde_json::from_str(&listed).ok()?;
         listed
             .iter()
@@ -60,35 +60,35 @@ fn only_the_recalled_send_is_not_delivered() {
 }
 
 #[test]
-fn handles_work_after_a_restart_over_grpc_and_in_the_released_format() {
+fn handles_work_after_a_restart_over_grpc_and_in_the_format_of_rocketmq() {
     let mut server = Server::start(&[]);
     let mut wire = server.wire();
     wire.ask(&ask::topic(TOPIC, 1)).unwrap();
     let due_ms = clock::now_ms() + HOUR_MS;
-    let released = RecallHandle::decode(&remind(&mut wire, "early", due_ms - 1)).unwrap();
+    let early = RecallHandle::decode(&remind(&mut wire, "early", due_ms - 1)).unwrap();
     let handles = ["a", "b", "c", "d", "e"].map(|key| remind(&mut wire, key, due_ms));
     server.standalone.process.kill();
     server.standalone = Standalone::start(server.data.path(), &[SMALL_FILES]).unwrap();
     let Standalone { nameserver, proxy, .. } = server.standalone;
-    server.ok(&format!("context set here -n {nameserver}"));
+    server.ok(&format!("context create here -n {nameserver}"));
     let mut wire = server.wire();
     recall(&mut wire, &handles[0]).unwrap();
-    recall(&mut wire, &RecallHandle { send: None, ..released }.encode()).unwrap();
+    recall(&mut wire, &RecallHandle { send: None, ..early }.encode()).unwrap();
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let options = Options::new(&proxy.to_string()).unwrap().plaintext();
         let producer = Producer::builder(options).topic(TOPIC).start().await.unwrap();
         producer.recall(&TOPIC.parse().unwrap(), &handles[2]).await.unwrap();
     });
     expect_pending(&server, &["b", "d", "e"]);
-    server.ok("timer cancel -t reminders d");
+    server.ok("message timer cancel -t reminders d");
     expect_pending(&server, &["b", "e"]);
     remind(&mut wire, "f", due_ms + 1);
-    server.ok("timer cancel -t reminders 0A01");
+    server.ok("message timer cancel -t reminders 0A01");
     expect_pending(&server, &[]);
 }
 
-#[tokio::test]
-async fn a_cancelled_message_is_not_counted_again() {
+#[test]
+fn a_cancelled_message_is_not_counted_again() {
     const NONE: &str = "no pending message";
     let server = Server::start(&[]);
     let mut wire = server.wire();
@@ -103,18 +103,14 @@ async fn a_cancelled_message_is_not_counted_again() {
     for _ in 0..2 {
         recall(&mut wire, &recalled).unwrap();
     }
-    server.refuses("timer cancel -t reminders recalled", "", NONE);
-    assert_eq!(server.ok("timer cancel -t reminders many"), "70 cancelled\n");
-    server.refuses("timer cancel -t reminders many", "", NONE);
-    server.refuses("timer cancel -t reminders many --dry-run", "", NONE);
-    assert!(server.ok("timer list --topic reminders").starts_with("1 wait\n"));
+    server.refuses("message timer cancel -t reminders recalled", "", NONE);
+    assert_eq!(server.ok("message timer cancel -t reminders many"), "70 cancelled\n");
+    server.refuses("message timer cancel -t reminders many", "", NONE);
+    server.refuses("message timer cancel -t reminders many --dry-run", "", NONE);
+    assert!(server.ok("message timer list --topic reminders").starts_with("1 wait\n"));
 
-    let timers = client::timers::Timers::new(&server.standalone.nameserver.to_string()).unwrap();
-    let waiting = timers.list(&client::timers::Query::default()).await.unwrap();
-    assert_eq!((waiting.pending, waiting.next), (1, Some(waiting.timers[0].due)));
-    for expected in [1, 0] {
-        assert_eq!(timers.cancel(TOPIC, "0A01").await.unwrap(), expected);
-    }
+    assert_eq!(server.ok("message timer cancel -t reminders 0A01"), "1 cancelled\n");
+    server.refuses("message timer cancel -t reminders 0A01", "", NONE);
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ fn a_clean_up_that_deletes_unread_messages_names_the_group() {
         )
     };
     let start = wait_until("the deletion of two log files", || {
-        server.ok("admin deleteExpiredCommitLog -c DefaultCluster");
+        server.ok("tools admin deleteExpiredCommitLog -c DefaultCluster");
         server.json("topic show orders")[0]["start"].as_i64().filter(|start| *start >= 20)
     });
     wait_until("the metric", || counted("billing").filter(|count| *count as i64 == start - 2));

@@ -2,15 +2,19 @@
 
 use integration_tests::ask;
 use integration_tests::cluster::wait_until;
+use integration_tests::shell::broker_groups;
 use protocol::header::topic::{CreateTopic, IS_COPY};
 use serde_json::{Value, json};
 
 use super::server::{Server, commit, send};
 
-/// The values of one column of `topic describe`, for each broker group.
-fn described(server: &Server, topic: &str, column: &str) -> Value {
-    let rows = server.json(&format!("topic describe {topic}"));
-    rows.as_array().unwrap().iter().map(|row| row[column].clone()).collect()
+/// Waits until a column of `topic show` has these values, one for each broker group.
+#[track_caller]
+fn expect_column(server: &Server, topic: &str, column: &str, expected: &Value) {
+    wait_until(&format!("{expected} as the {column} of {topic}"), || {
+        let groups = broker_groups(&server.json(&format!("topic show {topic}")));
+        Value::from_iter(groups.iter().map(|group| group[column].clone())) == *expected
+    });
 }
 
 fn wait_for_route(server: &Server, topic: &str, broker: &str) {
@@ -50,16 +54,20 @@ fn a_shorter_retention_counts_the_stored_and_unread_messages_and_asks_first() {
     ] {
         server.refuses(&format!("topic update orders {flags}"), "", words);
     }
-    server.refuses("import -", "[topics.orders]\nreadQueues = 1\nretentionBytes = 25000", by_size);
+    server.refuses(
+        "apply -f -",
+        "topics: [{name: orders, queues: 1, retentionBytes: 25000}]",
+        by_size,
+    );
     let planned = server.run("topic update orders --retention-bytes 25KB --dry-run", "");
     assert!(planned.is_ok && (planned.out + &planned.err).contains(by_size));
-    assert_eq!(described(&server, "orders", "retention"), json!(["30d"]));
+    expect_column(&server, "orders", "brokerRetention", &json!(["30d"]));
     assert_eq!(server.json("topic list --size")[0]["retention"], "30d");
 
     server.ok("topic update orders --retention unlimited");
-    assert_eq!(described(&server, "orders", "retentionMs"), json!([null]));
+    expect_column(&server, "orders", "retentionMs", &json!([null]));
     server.ok("topic update orders --retention-bytes 25KB --yes");
-    wait_until("the expiry", || described(&server, "orders", "messages") == json!([3]));
+    expect_column(&server, "orders", "brokerMessages", &json!([3]));
     let shown = &server.json("topic show orders")[0];
     assert_eq!(shown["retention"], "unlimited, up to 25KB per queue");
     assert_eq!(server.json("topic list --size")[0]["retention"], shown["retention"]);
@@ -76,28 +84,30 @@ fn a_cluster_file_sets_the_retention_on_every_broker_group_and_keeps_what_it_omi
         wait_for_route(&server, topic, "broker-a");
         wait_for_route(&server, topic, "broker-b");
     }
-    let import = |text: &str| {
-        let ran = server.run("import -", text);
+    let apply = |text: &str| {
+        let ran = server.run("apply -f -", text);
         assert!(ran.is_ok, "{text}: {ran:?}");
     };
 
     let export = server.json("export --no-events");
-    let entry = &export["topics"]["orders"];
+    let entry =
+        export["topics"].as_array().unwrap().iter().find(|it| it["name"] == "orders").unwrap();
     assert_eq!(json!([entry["retention"], entry["retentionBytes"]]), json!(["7d", "1GiB"]));
 
-    import("[topics.orders]\nperm = 4");
-    assert_eq!(described(&server, "orders", "retentionMs"), json!([604_800_000, 604_800_000]));
+    apply("topics: [{name: orders, access: read}]");
+    expect_column(&server, "orders", "retentionMs", &json!([604_800_000, 604_800_000]));
 
-    server.ok(&format!("admin updateTopic -b {address} -t orders -p 4 -a +retention.ms=60000"));
-    import("[topics.orders]\nperm = 4\nretention = '7d'\n[topics.fixed]\nretention = '3h'");
-    assert_eq!(described(&server, "orders", "retentionMs"), json!([604_800_000, 604_800_000]));
-    assert_eq!(described(&server, "fixed", "retention"), json!(["3h", "3h"]));
+    server
+        .ok(&format!("tools admin updateTopic -b {address} -t orders -p 4 -a +retention.ms=60000"));
+    apply("topics: [{name: orders, access: read, retention: 7d}, {name: fixed, retention: 3h}]");
+    expect_column(&server, "orders", "retentionMs", &json!([604_800_000, 604_800_000]));
+    expect_column(&server, "fixed", "brokerRetention", &json!(["3h", "3h"]));
 
     let file = "topics: [{name: orders, retention: default, retentionBytes: unlimited}]";
     assert!(server.run("apply -f -", file).is_ok);
-    assert_eq!(described(&server, "orders", "attributes"), json!([{}, {}]));
+    expect_column(&server, "orders", "attributes", &json!([{}, {}]));
     server.ok("topic update fixed --retention unlimited");
-    assert_eq!(described(&server, "fixed", "retention"), json!(["unlimited", "unlimited"]));
+    expect_column(&server, "fixed", "brokerRetention", &json!(["unlimited", "unlimited"]));
 }
 
 #[test]
@@ -112,13 +122,13 @@ fn dead_letters_get_their_retention_before_their_topic_exists() {
 
     let _second = server.add_broker("broker-b");
     server.ok("topic update %DLQ%billing --retention 30d");
-    assert_eq!(described(&server, topics[0], "retention"), json!(["30d", "30d"]));
+    expect_column(&server, topics[0], "brokerRetention", &json!(["30d", "30d"]));
 
-    let ran = server.run("import -", &file);
+    let ran = server.run("apply -f -", &file);
     assert!(ran.is_ok, "{ran:?}");
     for topic in topics {
-        assert_eq!(described(&server, topic, "retention"), json!(["30d", "30d"]), "{topic}");
-        assert_eq!(described(&server, topic, "queues"), json!([1, 1]), "{topic}");
+        expect_column(&server, topic, "brokerRetention", &json!(["30d", "30d"]));
+        expect_column(&server, topic, "queues", &json!([1, 1]));
     }
 }
 
@@ -132,13 +142,13 @@ fn a_stored_reserve_time_applies_only_after_the_command_that_doctor_gives() {
     wait_for_route(&server, "old", "broker-a");
 
     server.ok("topic update old --access read");
-    let file = server.ok("export --no-events").replace("perm = 4", "perm = 6");
-    assert!(server.run("import -", &file).is_ok);
-    assert_eq!(described(&server, "old", "retentionMs"), json!([259_200_000]));
+    let file = server.ok("export --no-events").replace("access: read\n", "access: read-write\n");
+    assert!(server.run("apply -f -", &file).is_ok);
+    expect_column(&server, "old", "retentionMs", &json!([259_200_000]));
     assert_eq!(findings(&server, "`ferromq topic update old --retention 1h`").len(), 1);
 
     server.ok("topic update old --retention 1h");
-    assert_eq!(described(&server, "old", "retentionMs"), json!([3_600_000]));
+    expect_column(&server, "old", "retentionMs", &json!([3_600_000]));
     assert_eq!(findings(&server, "is not in effect"), [""; 0]);
 }
 

@@ -11,7 +11,7 @@ use super::server::Server;
 fn paused() -> Server {
     let server = Server::start(&[]);
     server.ok("topic create out");
-    server.ok(r#"rule create orders --pattern {"type":["created"]} --topic out"#);
+    server.ok(r#"rule create orders --pattern {"type":["created"]} --to-topic out"#);
     server.ok("rule pause orders");
     for event in ["created 1", "created 2", "other 0", "created 3"] {
         server.ok(&format!("event put --type {event}"));
@@ -22,20 +22,20 @@ fn paused() -> Server {
 #[test]
 fn a_new_filter_keeps_the_targets_the_pause_and_the_waiting_events() {
     let server = paused();
-    server.ok(r#"target create target --rule orders --with {"concurrency":3}"#);
+    server.ok(r#"rule target create target --rule orders --with {"concurrency":3}"#);
     let rule = server.json("rule create orders --tags created||paid");
     assert_eq!(
         [&rule["state"], &rule["tags"], &rule["pattern"]],
         [&json!("paused"), &json!("created||paid"), &json!(null)]
     );
-    let rule = server.json("rule create orders --topic out");
+    let rule = server.json("rule create orders --to-topic out");
     assert_eq!(
         (&rule["tags"], &rule["targets"][0]["concurrency"]),
         (&json!("created||paid"), &json!(3))
     );
     server.ok("rule resume orders");
     wait_until("the waiting events", || (server.bodies("out") == ["1", "2", "3"]).then_some(()));
-    server.ok("rule delete orders");
+    server.ok("rule delete orders --yes");
 }
 
 #[test]
@@ -58,29 +58,29 @@ fn a_body_alone_changes_the_only_target_of_a_rule() {
 #[test]
 fn commands_ask_before_they_drop_waiting_events() {
     let server = paused();
-    let without_targets = "[rules]\n\"default/orders\" = '{\"targets\": []}'";
     for (line, input) in [
         ("rule delete orders", ""),
         ("rule disable orders", ""),
         ("rule create orders --replace", ""),
         ("rule update orders --tags other", ""),
         ("apply -f - --prune", "rules: []"),
-        ("target delete target --rule orders", ""),
+        ("rule target delete target --rule orders", ""),
         ("apply -f -", "rules: [{name: orders}]"),
         (
             "apply -f -",
             r#"{"rules": [{"name": "orders", "targets": [{"name": "new", "type": "stdout"}]}]}"#,
         ),
-        ("import -", without_targets),
     ] {
         server.refuses(line, input, "drop 3 events that wait for orders/target");
     }
     assert_eq!(server.json("rule show orders")["targets"].as_array().unwrap().len(), 1);
     // No event that matches waits for this one.
-    server.ok("rule create idle --tags never --topic out");
+    server.ok("rule create idle --tags never --to-topic out");
     server.ok("rule pause idle");
     server.ok("event put --type other 0");
-    server.ok("rule delete idle");
+    let asked = server.run("rule delete idle", "");
+    assert!(asked.err.contains("--yes") && !asked.err.contains("drop"), "{asked:?}");
+    server.ok("rule delete idle --yes");
     server.ok("rule delete orders --yes");
     assert_eq!(server.json("rule list"), json!([]));
 }
@@ -91,9 +91,11 @@ fn a_pending_retry_counts_as_a_waiting_event() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     server.ok(&format!("rule create orders --http http://{}/", listener.local_addr().unwrap()));
     std::thread::spawn(move || listener.incoming().for_each(drop));
-    server.ok(r#"target create target --rule orders --with {"retry":{"profile":"BACKOFF_RETRY"}}"#);
+    server.ok(
+        r#"rule target create target --rule orders --with {"retry":{"profile":"BACKOFF_RETRY"}}"#,
+    );
     server.ok("event put --type created 1");
-    wait_until("the retry", || server.ok("timer list").find("EVENTBRIDGE_RETRY"));
+    wait_until("the retry", || server.ok("message timer list").find("EVENTBRIDGE_RETRY"));
     // At the moment of an attempt the event is in neither place.
     let warning = "drop 1 event that waits for orders/target";
     wait_until("the warning", || server.run("rule delete orders --dry-run", "").err.find(warning));
@@ -107,12 +109,12 @@ fn a_bus_and_a_connection_keep_the_settings_that_are_not_named() {
                 invocation: {query: [{name: key, value: abc, secret: true}]}}]";
     let ran = server.run("apply -f -", file);
     assert!(ran.is_ok, "{ran:?}");
-    assert_eq!(server.json("bus create shop")["description"], "old");
-    let bus = server.json("bus create shop --description new");
+    assert_eq!(server.json("event bus create shop")["description"], "old");
+    let bus = server.json("event bus create shop --description new");
     assert_eq!([&bus["topic"], &bus["description"], &bus["labels"]["team"]], ["sales", "new", "a"]);
     let save = |line| server.run(line, r#"{"type": "bearer", "token": "b"}"#).out;
-    let saved = save("connection save crm");
+    let saved = save("connector connection create crm -o json");
     assert!(saved.contains("kept") && saved.contains("invocation"), "{saved}");
-    let replaced = save("connection save crm --replace");
+    let replaced = save("connector connection create crm --replace -o json");
     assert!(replaced.contains("bearer") && !replaced.contains("invocation"), "{replaced}");
 }

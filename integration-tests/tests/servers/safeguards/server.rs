@@ -33,8 +33,8 @@ impl Server {
         let settings = [&[SMALL_FILES], settings].concat();
         let server = Self { standalone: Standalone::start(data.path(), &settings).unwrap(), data };
         let Standalone { nameserver, proxy, .. } = server.standalone;
-        server.ok(&format!("context set here -n {nameserver} --proxy {proxy}"));
-        wait_until("the broker", || server.run("broker list", "").out.find("broker-a"));
+        server.ok(&format!("context create here -n {nameserver} --proxy {proxy}"));
+        wait_until("the broker", || server.run("cluster broker list", "").out.find("broker-a"));
         server
     }
 
@@ -45,7 +45,7 @@ impl Server {
         let started =
             cluster::broker(&folder, &nameserver, &[SMALL_FILES, ("brokerName", name)]).unwrap();
         wait_until("the new broker", || {
-            self.run("broker list", "").out.contains(name).then_some(())
+            self.run("cluster broker list", "").out.contains(name).then_some(())
         });
         started
     }
@@ -87,7 +87,7 @@ impl Server {
 
     /// The bodies that a new reader of a topic gets, sorted.
     pub(crate) fn bodies(&self, topic: &str) -> Vec<String> {
-        let text = self.ok(&format!("sub {topic} --from start --no-follow"));
+        let text = self.ok(&format!("sub {topic} --since start --no-follow"));
         let mut bodies: Vec<_> = text.lines().map(str::to_owned).collect();
         bodies.sort();
         bodies

@@ -34,7 +34,7 @@ fn a_deletion_names_delayed_messages_and_open_transactions() {
     assert_eq!(wire.call(half).unwrap().code, 0);
     let counts = "1002 delayed messages and 1 open transaction";
     wait_until("the counts", || server.ok("topic delete reminders --dry-run").contains(counts));
-    let pruned = server.run("import - --prune --dry-run", "[topics.other]\n");
+    let pruned = server.run("apply -f - --prune --dry-run", "topics: [{name: other}]");
     assert!(pruned.err.contains(&format!("cancel {counts} of reminders")), "{pruned:?}");
 }
 
@@ -67,7 +67,9 @@ fn a_recreated_topic_gets_nothing_that_waited_for_its_predecessor() {
     wire.ask(&new).unwrap();
 
     wait_until("no waiting messages", || {
-        ["timer list", "transaction list"].iter().all(|line| server.json(line) == json!([]))
+        ["message timer list", "message transaction list"]
+            .iter()
+            .all(|line| server.json(line) == json!([]))
     });
     assert_eq!(wire.bodies("payments", 0), ["new"; 4]);
     assert_eq!(wire.bodies("%RETRY%g", 0)[stored_retries..], ["new"]);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
-use client::{Filter, Message, Options, Producer, PushConsumer, SimpleConsumer};
+use ferromq_client::{Filter, Message, Options, Producer, PushConsumer, SimpleConsumer};
 use futures_util::FutureExt as _;
 use integration_tests::link::Link;
 use tokio::time::{sleep, timeout};

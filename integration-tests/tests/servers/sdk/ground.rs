@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use anyhow::Result;
-use client::Options;
+use ferromq_client::Options;
 use integration_tests::ask;
 use integration_tests::cluster::{self, Process};
 use integration_tests::wire::Wire;

@@ -1,7 +1,7 @@
 //! Lite topics.
 
 use anyhow::Result;
-use client::{Error, Filter, LiteStart, Message, Producer, PushConsumer, SimpleConsumer};
+use ferromq_client::{Error, Filter, LiteStart, Message, Producer, PushConsumer, SimpleConsumer};
 use integration_tests::cluster::until_ok;
 
 use crate::sdk::ground::{Ground, Kind};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use client::{
+use ferromq_client::{
     Delivery, Error, Filter, Message, Messages, Outcome, Producer, PushConsumer, SimpleConsumer,
 };
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -155,7 +155,7 @@ async fn a_shutdown_stops_waiting_when_its_patience_ends() -> Result<()> {
     Ok(())
 }
 
-/// The groups allow no retry, so a released message would become a dead letter if its delivery counted.
+/// The groups allow no retry, so a returned message would become a dead letter if its delivery counted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_released_message_keeps_its_attempts() -> Result<()> {
     let ground = Ground::shared()?;

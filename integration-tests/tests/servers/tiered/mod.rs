@@ -223,7 +223,7 @@ fn lose_the_disk_and_restore(data: &Path, settings: &[(&str, &str)]) {
     let store = data.join("data/store");
     std::fs::remove_dir_all(&store).unwrap();
     let mut command = cluster::ferromq();
-    command.args(["store", "restore", "--config", &conf(data), "--set"]);
+    command.args(["server", "store", "restore", "--config", &conf(data), "--set"]);
     command.arg(format!("storePathRootDir={}", store.display()));
     command
         .args(settings.iter().flat_map(|(key, value)| ["--set".into(), format!("{key}={value}")]));
@@ -330,7 +330,7 @@ fn mqadmin_says_the_same_of_old_messages_as_of_local_ones() {
     let data = tempfile::tempdir().unwrap();
     let server = start(data.path());
     let mut wire = Wire::connect(server.broker).unwrap();
-    run(&server, "admin updateTopic -c DefaultCluster -t history -r 1 -w 1");
+    run(&server, "tools admin updateTopic -c DefaultCluster -t history -r 1 -w 1");
     ask::make_group(&mut wire, "late").unwrap();
     send(&mut wire, 0..20);
     let time_ms = clock::now_ms() + 1;
@@ -348,7 +348,7 @@ fn mqadmin_says_the_same_of_old_messages_as_of_local_ones() {
         "queryMsgByKey -t history -k order-7".to_owned(),
         format!("queryMsgByUniqueKey -t history -i {UNIQUE}"),
     ];
-    let answers = || lines.each_ref().map(|line| run(&server, &format!("admin {line}")));
+    let answers = || lines.each_ref().map(|line| run(&server, &format!("tools admin {line}")));
     // The first reset changes what a second one shows.
     answers();
     let local = answers();
@@ -442,7 +442,7 @@ fn a_store_and_objects_of_format_2_open_whole_and_can_be_restored() {
         assert_eq!(committed.offset, 7);
         let (_, light) = wire.ask(&ask::pull(&consumed("%LMQ%light"), 1)).unwrap();
         assert_eq!(Record::decode(&light).unwrap().0.body, body(100));
-        let found = run(&server, "admin queryMsgByKey -t history -k key-3");
+        let found = run(&server, "tools admin queryMsgByKey -t history -k key-3");
         assert_eq!(found.lines().count(), 2, "{found}");
     }
 }

@@ -67,10 +67,11 @@ fn each_event_is_archived_once_although_proxies_and_brokers_are_killed() {
     let mut proxies = [servers.proxy(), servers.proxy()];
     let mut brokers = vec![servers.broker("a", 0), servers.broker("b", 0)];
     let site = proxies[0].1.clone();
-    wait_until("both brokers", || site.shell.ok("broker list", "").lines().count() == 3);
+    wait_until("both brokers", || site.shell.ok("cluster broker list", "").lines().count() == 3);
     site.shell.ok("topic create shop --queues 4", "");
-    site.shell.ok("bus create shop", "");
-    site.shell.ok(&format!("archive create audit --bus shop --days 400 --pattern {PAID}"), "");
+    site.shell.ok("event bus create shop", "");
+    site.shell
+        .ok(&format!("event archive create audit --bus shop --days 400 --pattern {PAID}"), "");
     let status = |site: &Site| site.get("/v1/archives/audit/status");
     for round in 0..ROUNDS as usize {
         if round == 2 {
@@ -134,9 +135,9 @@ fn replay_and_delete(site: &Site, expected: &Value) {
         (!site.has_replayed("again")).then(delivered)
     });
     assert_eq!(site.replayed("again"), *expected);
-    let plan = site.shell.ok("broker retire c --dry-run", "");
+    let plan = site.shell.ok("cluster broker retire c --dry-run", "");
     assert!(plan.contains("audit") && plan.contains("its events move"), "{plan}");
-    site.shell.ok("archive delete audit --yes", "");
+    site.shell.ok("event archive delete audit --yes", "");
     wait_until("the deletion of the topics", || {
         !site.shell.ok("topic list --all", "").contains("EVENTBRIDGE_ARCHIVE")
     });

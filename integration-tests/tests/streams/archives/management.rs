@@ -25,37 +25,37 @@ fn archives_without_a_pattern_raise_the_retention_of_their_bus_and_restore_it() 
     let (_server, site) = start(data.path(), None, &[]);
     for (command, hours) in [
         // The broker's default of 72 hours is longer.
-        ("archive create short -b shop --days 1", None),
+        ("event archive create short -b shop --days 1", None),
         ("topic update shop --attribute reserve.time=100 --yes", Some("100")),
-        ("archive create month -b shop --days 30", Some("720")),
-        ("archive create year -b shop --days 400", Some("9600")),
-        ("archive update month --days 10", Some("9600")),
-        ("archive delete year", Some("240")),
+        ("event archive create month -b shop --days 30", Some("720")),
+        ("event archive create year -b shop --days 400", Some("9600")),
+        ("event archive update month --days 10", Some("9600")),
+        ("event archive delete year --yes", Some("240")),
     ] {
         site.shell.ok(command, "");
         assert_eq!(reserve_time(&site, "shop"), json!(hours), "{command}");
-        let described = site.shell.json("topic describe shop");
+        let described = site.shell.json("topic show shop");
         let kept: i64 = hours.map_or(72, |it| it.parse().unwrap());
         assert_eq!(described[0]["tieredRetentionMs"], kept * 3_600_000, "{command}");
     }
-    let said = printed(&site.shell.run("archive delete month", ""));
+    let said = printed(&site.shell.run("event archive delete month --yes", ""));
     assert!(said.contains("the bus `shop` keeps its events for 100 hours"), "{said}");
     assert_eq!(reserve_time(&site, "shop"), "100");
-    site.shell.fails("bus delete shop", "", &["has 1 archive:"]);
-    site.shell.ok("archive create short -b shop --days 1", "");
+    site.shell.fails("event bus delete shop --yes", "", &["has 1 archive:"]);
+    site.shell.ok("event archive create short -b shop --days 1", "");
     site.shell.fails(
-        "archive create short -b shop --days 3",
+        "event archive create short -b shop --days 3",
         "",
-        &["already exists", "archive update"],
+        &["already exists", "event archive update"],
     );
-    assert!(site.shell.ok("archive show short", "").contains("1 day, in the bus's topic"));
-    site.shell.fails("archive create short -b default --days 1", "", &["another bus"]);
+    assert!(site.shell.ok("event archive show short", "").contains("1 day, in the bus's topic"));
+    site.shell.fails("event archive create short -b default --days 1", "", &["another bus"]);
 }
 
 #[test]
 fn an_archive_needs_no_tiered_storage_and_never_shortens_the_retention_of_its_bus() {
     let (server, shell) = shell::start(&[]);
-    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || shell.run("event bus create shop", "").status.success());
     send_orders(server.0.broker, 0..10);
     let mut wire = Wire::connect(server.0.broker).unwrap();
     let mut time = || {
@@ -71,21 +71,21 @@ fn an_archive_needs_no_tiered_storage_and_never_shortens_the_retention_of_its_bu
         ("unlimited", Time::Unlimited, Time::Unlimited),
     ] {
         shell.ok(&format!("topic update shop --retention {retention} --yes"), "");
-        shell.ok("archive create month -b shop --days 30", "");
+        shell.ok("event archive create month -b shop --days 30", "");
         assert_eq!(time(), archived, "{retention}");
-        assert!(!shell.ok("archive show month", "").contains("tiered"), "{retention}");
+        assert!(!shell.ok("event archive show month", "").contains("tiered"), "{retention}");
 
         let loss = "10 events of the archive `month` expire";
         shell.fails("topic update shop --retention 10d", "", &[loss, "after 240 hours", "--yes"]);
         shell.fails("topic update shop --retention-bytes 1MB", "", &[loss, "1000000 bytes"]);
 
-        shell.ok("archive delete month --yes", "");
+        shell.ok("event archive delete month --yes", "");
         assert_eq!(time(), own, "{retention}");
     }
 
     shell.ok("topic update shop --retention-bytes 1MB --yes", "");
-    shell.fails("archive create month -b shop --days 30", "", &["retention.bytes"]);
-    shell.ok(&format!("archive create paid -b shop --days 30 --pattern {PAID}"), "");
+    shell.fails("event archive create month -b shop --days 30", "", &["retention.bytes"]);
+    shell.ok(&format!("event archive create paid -b shop --days 30 --pattern {PAID}"), "");
 }
 
 #[test]
@@ -98,32 +98,32 @@ fn files_manage_archives_and_no_command_drops_events_unasked() {
     assert!(site.shell.apply(file).contains("1 archive\n"));
     assert!(site.shell.ok("apply -f - --dry-run", file).contains("create 0, update 0"));
     assert_eq!(site.settled("audit"), 9);
-    assert!(site.shell.ok("archive show audit", "").contains("30 days, as copies"));
+    assert!(site.shell.ok("event archive show audit", "").contains("30 days, as copies"));
     let exported = site.shell.ok("export", "");
     assert!(
-        exported.contains("shop/audit") && !exported.contains("EVENTBRIDGE_ARCHIVE"),
+        exported.contains("name: audit") && !exported.contains("EVENTBRIDGE_ARCHIVE"),
         "{exported}"
     );
 
     let loss = ["drop 9 events of the archive `audit`", "--yes"];
-    site.shell.fails("archive delete audit", "", &loss);
+    site.shell.fails("event archive delete audit", "", &loss);
     site.shell.fails("apply -f - --prune", "archives: []", &loss);
     let mut without = site.shell.json("export");
-    without["archives"] = json!({});
-    site.shell.fails("import - --prune", &without.to_string(), &["delete 1 archive that", loss[0]]);
+    without["archives"] = json!([]);
+    site.shell.fails("apply -f - --prune", &without.to_string(), &loss);
     site.shell.fails("apply -f -", &file.replace("30", "0"), &["cannot give up its retention"]);
-    site.shell.ok("archive delete audit --yes", "");
+    site.shell.ok("event archive delete audit --yes", "");
     assert!(!site.shell.ok("topic list --all", "").contains("ARCHIVE"));
     assert!(site.try_sql("SELECT 1 FROM archive('audit')").unwrap_err().contains("does not exist"));
-    site.shell.ok("import -", &exported);
+    site.shell.ok("apply -f -", &exported);
     assert_eq!((site.settled("audit"), site.shell.ok("export", "")), (json!(9), exported));
 
-    site.shell.ok("archive create whole -b shop --days 9", "");
-    let narrow = format!("archive update whole --pattern {PAID}");
+    site.shell.ok("event archive create whole -b shop --days 9", "");
+    let narrow = format!("event archive update whole --pattern {PAID}");
     site.shell.fails(&narrow, "", &["up to 10 events", "new pattern does not match", "--yes"]);
     site.shell.ok(&format!("{narrow} --yes"), "");
-    site.shell.fails("archive update whole --pattern {}", "", &["--no-filter"]);
-    site.shell.ok("archive update whole --no-pattern", "");
+    site.shell.fails("event archive update whole --pattern {}", "", &["--no-filter"]);
+    site.shell.ok("event archive update whole --no-filter", "");
     assert_eq!(site.totals("archive('whole')"), json!([[10, 10, 45]]));
     for command in ["topic purge shop", "topic delete shop"] {
         // The command finds the proxy once that has reported to the broker.
@@ -149,7 +149,7 @@ fn store_old_archive(broker: std::net::SocketAddr, name: &str, pattern: Option<&
 fn an_archive_of_an_earlier_release_is_a_pattern_until_it_gets_a_retention() {
     let (server, shell) = shell::start(&[]);
     let site = Site::new(shell);
-    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || shell.run("event bus create shop", "").status.success());
     send_orders(server.0.broker, 0..10);
     let pattern = r#"{"detail-type": ["paid"]}"#;
     store_old_archive(server.0.broker, "all", None);
@@ -183,7 +183,7 @@ fn an_archive_has_the_permissions_of_its_bus() {
     root.ok("user create clerk", "secret");
     root.ok("user allow clerk Bus:shop --actions Sub,Update", "");
     let clerk = Site::new(shell::Shell { user: Some(("clerk", "secret")), ..shell });
-    let create = format!("archive create own --bus shop --days 1 --pattern {PAID}");
+    let create = format!("event archive create own --bus shop --days 1 --pattern {PAID}");
     wait_until("the policy", || clerk.shell.run(&create, "").status.success());
     assert_eq!(clerk.sql("SELECT count(*) FROM archive('own')"), json!([[0]]));
     for name in ["hidden", "absent"] {
@@ -193,11 +193,15 @@ fn an_archive_has_the_permissions_of_its_bus() {
             assert_eq!(clerk.get(&format!("/v1/archives/{name}{part}"))["code"], "forbidden");
         }
     }
-    let listed = clerk.shell.ok("archive list", "");
+    let listed = clerk.shell.ok("event archive list", "");
     assert!(listed.contains("own") && !listed.contains("hidden"), "{listed}");
-    clerk.shell.fails("archive show hidden", "", &["Sub or Get on the bus of the archive"]);
-    clerk.shell.fails("archive delete own --yes", "", &["no permission", "Delete on Bus:shop"]);
-    clerk.shell.fails("archive create hidden --bus shop --days 2", "", &["another bus"]);
+    clerk.shell.fails("event archive show hidden", "", &["Sub or Get on the bus of the archive"]);
+    clerk.shell.fails(
+        "event archive delete own --yes",
+        "",
+        &["no permission", "Delete on Bus:shop"],
+    );
+    clerk.shell.fails("event archive create hidden --bus shop --days 2", "", &["another bus"]);
     clerk.shell.fails("event replay r --bus shop --archive hidden", "", &["has no archive"]);
 }
 
@@ -205,8 +209,8 @@ fn an_archive_has_the_permissions_of_its_bus() {
 fn a_change_of_a_topic_names_the_archived_events_that_it_costs() {
     let data = tempfile::tempdir().unwrap();
     let (server, site) = start(data.path(), None, &[]);
-    site.shell.ok("archive create whole -b shop --days 30", "");
-    site.shell.ok(&format!("archive create audit -b shop --days 30 --pattern {PAID}"), "");
+    site.shell.ok("event archive create whole -b shop --days 30", "");
+    site.shell.ok(&format!("event archive create audit -b shop --days 30 --pattern {PAID}"), "");
     send_orders(server.broker, 0..80);
     assert_eq!(site.settled("audit"), 72);
     let hidden = "hide 60 events of the archive `whole`";
@@ -223,9 +227,11 @@ fn a_change_of_a_topic_names_the_archived_events_that_it_costs() {
         site.shell.fails(&format!("topic {command}"), "", &[effect, "--yes"]);
     }
     let mut file = site.shell.json("export");
-    file["topics"]["shop"]["attributes"].as_object_mut().unwrap().remove("reserve.time");
-    file["topics"]["shop"]["retention"] = json!("default");
-    site.shell.fails("import -", &file.to_string(), &[all, "expire after 72 hours"]);
+    let mut topics = file["topics"].as_array_mut().unwrap().iter_mut();
+    let shop = topics.find(|topic| topic["name"] == "shop").unwrap();
+    shop["attributes"].as_object_mut().unwrap().remove("reserve.time");
+    shop["retention"] = json!("default");
+    site.shell.fails("apply -f -", &file.to_string(), &[all, "expire after 72 hours"]);
     site.shell.fails(
         "apply -f -",
         "topics: [{name: shop, readQueues: 1, writeQueues: 1}]",

@@ -81,7 +81,7 @@ impl Stage {
     }
 
     fn state(&self, group: &str) -> Option<String> {
-        let rows = self.site.shell.json("broker list");
+        let rows = self.site.shell.json("cluster broker list");
         let row = rows.as_array()?.iter().find(|it| it["name"] == group)?;
         row["state"].as_str().map(str::to_owned)
     }
@@ -113,12 +113,12 @@ fn a_lost_group_is_missed_after_all_restarts_until_it_is_forgotten() {
     assert!(printed(&shell.run("status", "")).contains("group b: the broker group is missing"));
     shell.fails("topic delete orders", "", &["so that it comes back"]);
     assert_eq!(stage.site.get("/v1/topics/orders/messages")["missing"][0]["broker"], "b");
-    shell.ok(&format!("{backup} --without b"), "");
+    shell.ok(&format!("{backup} --without-broker b"), "");
 
-    shell.fails("broker forget a --yes", "", &["is registered"]);
-    shell.fails("broker forget x --yes", "", &["missing groups: b"]);
-    shell.fails("broker forget b", "", &["give up all messages"]);
-    shell.ok("broker forget b --yes", "");
+    shell.fails("cluster broker forget a --yes", "", &["is registered"]);
+    shell.fails("cluster broker forget x --yes", "", &["missing groups: b"]);
+    shell.fails("cluster broker forget b", "", &["give up all messages"]);
+    shell.ok("cluster broker forget b --yes", "");
     assert_eq!(stage.site.sql(COUNT), json!([[1]]));
     shell.ok(&backup, "");
     let mut stage = stage.restart(&["a", "c"]);
@@ -137,10 +137,13 @@ fn a_retired_group_is_not_missed_unless_its_retirement_is_cancelled() {
     let backup = format!("backup create {}", stage.path("backups"));
     shell.ok(&backup, "");
     for group in ["b", "c"] {
-        shell.ok(&format!("broker retire {group} --target a --grace 1s --wait --yes"), "");
+        shell.ok(
+            &format!("cluster broker retire {group} --to-broker a --grace 1s --wait --yes"),
+            "",
+        );
     }
     stage.kill("b");
-    shell.ok("broker retire c --cancel --yes", "");
+    shell.ok("cluster broker retire c --cancel --yes", "");
     assert_eq!(stage.site.sql(COUNT), json!([[3]]));
     shell.ok(&backup, "");
     stage.kill("c");
@@ -154,15 +157,15 @@ fn a_replay_and_an_export_of_an_archive_need_every_group() {
     let site = stage.site.clone();
     let shell = stage.site.shell;
     // The rules are stored on the group that keeps running.
-    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || shell.run("event bus create shop", "").status.success());
     stage.add("b");
-    shell.ok("broker add b --yes", "");
-    shell.ok("archive create whole --bus shop --days 1", "");
+    shell.ok("cluster broker add b --yes", "");
+    shell.ok("event archive create whole --bus shop --days 1", "");
     send_orders(stage.brokers["a"].1, 0..10);
     send_orders(stage.brokers["b"].1, 10..20);
     stage.kill("b");
-    let export = format!("archive export whole {}", stage.path("export"));
-    assert!(printed(&shell.run("archive show whole", "")).contains("on b are not counted"));
+    let export = format!("event archive export whole --out {}", stage.path("export"));
+    assert!(printed(&shell.run("event archive show whole", "")).contains("on b are not counted"));
     wait_until("the name of the missing group", || {
         let output = shell.run(&export, "");
         assert!(!output.status.success(), "{}", printed(&output));
@@ -182,22 +185,22 @@ fn a_replay_ends_with_a_warning_if_moved_events_are_on_a_forgotten_group() {
     let mut stage = Stage::start(tempfile::tempdir().unwrap(), &["a"]);
     let site = stage.site.clone();
     let shell = stage.site.shell;
-    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || shell.run("event bus create shop", "").status.success());
     for group in ["b", "c"] {
         stage.add(group);
-        shell.ok(&format!("broker add {group} --yes"), "");
+        shell.ok(&format!("cluster broker add {group} --yes"), "");
     }
-    shell.ok(&format!("archive create audit --bus shop --days 1 --pattern {PAID}"), "");
+    shell.ok(&format!("event archive create audit --bus shop --days 1 --pattern {PAID}"), "");
     send_orders(stage.brokers["a"].1, 0..10);
     send_orders(stage.brokers["b"].1, 10..20);
-    shell.ok("broker retire b --target c --grace 0s --wait --timeout 3m --yes", "");
+    shell.ok("cluster broker retire b --to-broker c --grace 0s --wait --timeout 3m --yes", "");
     stage.kill("b");
     site.start_replay("all", "audit", 0..remoting::clock::now_ms() + 1000);
     assert_eq!(site.replayed("all"), paid(0..20));
     assert!(site.get("/v1/buses/shop/replays/all")["warning"].is_null());
 
     stage.kill("c");
-    shell.ok("broker forget c --yes", "");
+    shell.ok("cluster broker forget c --yes", "");
     site.start_replay("rest", "audit", 0..remoting::clock::now_ms() + 1000);
     assert_eq!(site.replayed("rest"), paid(0..10));
     assert!(site.get("/v1/buses/shop/replays/rest")["warning"].to_string().contains("from b to c"));

@@ -22,7 +22,8 @@ fn an_archive_that_starts_in_the_past_is_read_by_the_original_times() {
     send_orders(server.broker, 1000..1100);
     let until_ms = boundary();
     send_orders(server.broker, 1100..2000);
-    site.shell.ok(&format!("archive create audit --bus shop --days 400 --pattern {PAID}"), "");
+    site.shell
+        .ok(&format!("event archive create audit --bus shop --days 400 --pattern {PAID}"), "");
     site.start_replay("again", "audit", from_ms..until_ms);
     assert_eq!(site.settled("audit"), 1800);
     let rows = |table: &str| site.sql(&format!("SELECT * FROM {table} ORDER BY id"));
@@ -66,9 +67,11 @@ fn an_archive_that_starts_in_the_past_is_read_by_the_original_times() {
 fn unusual_messages_are_archived_once_and_unchanged() {
     let data = tempfile::tempdir().unwrap();
     let (server, site) = start(data.path(), None, &[]);
-    site.shell
-        .ok(r#"archive create copied -b shop --days 9 --pattern {"id":[{"exists":true}]}"#, "");
-    site.shell.ok("archive create whole -b shop --days 9", "");
+    site.shell.ok(
+        r#"event archive create copied -b shop --days 9 --pattern {"id":[{"exists":true}]}"#,
+        "",
+    );
+    site.shell.ok("event archive create whole -b shop --days 9", "");
     let mut wire = Wire::connect(server.broker).unwrap();
     let long = "x".repeat(32_500);
     for properties in [
@@ -94,8 +97,9 @@ fn unusual_messages_are_archived_once_and_unchanged() {
 fn an_export_counts_the_events_that_have_left_the_archive_since_the_last_one() {
     let data = tempfile::tempdir().unwrap();
     let (server, site) = start(data.path(), None, &[]);
-    site.shell.ok("archive create whole --bus shop --days 9", "");
-    let export = format!("archive export whole {}", data.path().join("export").display());
+    site.shell.ok("event archive create whole --bus shop --days 9", "");
+    let export =
+        format!("event archive export whole --out {}", data.path().join("export").display());
     send_orders(server.broker, 0..20);
     assert!(!printed(&site.shell.run(&export, "")).contains("have left"));
     send_orders(server.broker, 20..40);
@@ -111,11 +115,12 @@ fn an_export_continues_where_it_stopped() {
     let data = tempfile::tempdir().unwrap();
     let (server, site) = start(data.path(), None, &[]);
     let folder = data.path().join("export");
-    site.shell.ok(&format!("archive create audit --bus shop --days 9 --pattern {PAID}"), "");
-    site.shell.ok("archive create whole --bus shop --days 9", "");
+    site.shell.ok(&format!("event archive create audit --bus shop --days 9 --pattern {PAID}"), "");
+    site.shell.ok("event archive create whole --bus shop --days 9", "");
     let export = || {
         site.settled("audit");
-        site.shell.json(&format!("archive export audit {}", folder.display()))["events"].take()
+        site.shell.json(&format!("event archive export audit --out {}", folder.display()))["events"]
+            .take()
     };
     send_orders(server.broker, 0..100);
     assert_eq!([export(), export()], [90, 0]);
@@ -127,19 +132,24 @@ fn an_export_continues_where_it_stopped() {
     assert_eq!(export(), 18);
     assert!(!day.join(".a.1.partial").exists());
     site.shell.fails(
-        &format!("archive export whole {}", folder.display()),
+        &format!("event archive export whole --out {}", folder.display()),
         "",
         &["another archive"],
     );
     let file = folder.join("_archive.json");
-    site.shell.fails(&format!("archive export audit {}", file.display()), "", &["name a folder"]);
+    site.shell.fails(
+        &format!("event archive export audit --out {}", file.display()),
+        "",
+        &["name a folder"],
+    );
 
     // The format lacks the last field of the first body, which is valid UTF-8. The second body is cut off.
     let format = data.path().join("order.proto");
     let folder = data.path().join("whole");
     std::fs::write(&format, "syntax = 'proto3'; message O { int64 id = 1; string city = 2; }")
         .unwrap();
-    site.shell.ok(&format!("catalog format update bus:shop binary -f {}", format.display()), "");
+    site.shell
+        .ok(&format!("schema create binary --bus shop --framing auto -f {}", format.display()), "");
     let mut wire = Wire::connect(server.broker).unwrap();
     for body in [&b"\x08\x07\x12\x04Lima\x1a\x06COUPON"[..], b"\x12\x09CUT"] {
         let header =
@@ -147,8 +157,8 @@ fn an_export_continues_where_it_stopped() {
         let request = ask::send(RequestCode::SendMessageV2, &header, body.to_vec());
         success(request.code, wire.call(request).unwrap()).unwrap();
     }
-    site.shell.ok(r#"archive update whole --yes --pattern {"tags":["binary"]}"#, "");
-    let export = format!("archive export whole {}", folder.display());
+    site.shell.ok(r#"event archive update whole --yes --pattern {"tags":["binary"]}"#, "");
+    let export = format!("event archive export whole --out {}", folder.display());
     let said = printed(&site.shell.run(&export, ""));
     assert!(said.contains("exported 2 events") && said.contains("its format (1 event)"), "{said}");
     let days =
@@ -157,7 +167,7 @@ fn an_export_continues_where_it_stopped() {
         days.flatten().flat_map(|it| std::fs::read(it.unwrap().path()).unwrap()).collect();
     // Snappy leaves a text that occurs once as it is.
     assert!(String::from_utf8_lossy(&written).contains("COUPON"));
-    site.shell.ok("archive update whole --no-pattern", "");
+    site.shell.ok("event archive update whole --no-filter", "");
     site.shell.fails(&export, "", &["another pattern"]);
 }
 
@@ -168,8 +178,9 @@ fn old_events_expire_and_each_day_is_exported_to_its_folder() {
     let settings = [("fileReservedTime", "0"), ("tieredStoreDeleteFileInterval", "1000")];
     for (days, numbers) in [(-40, 0..1000), (-20, 1000..2000), (-10, 2000..3000)] {
         let (mut server, site) = start(data.path(), Some(days), &settings);
-        site.shell.ok(&format!("archive create audit --bus shop --days 30 --pattern {PAID}"), "");
-        site.shell.ok("archive create whole --bus shop --days 25", "");
+        site.shell
+            .ok(&format!("event archive create audit --bus shop --days 30 --pattern {PAID}"), "");
+        site.shell.ok("event archive create whole --bus shop --days 25", "");
         send_orders(server.broker, numbers);
         site.settled("audit");
         expire_log_files(server.broker, &data.path().join("data/store"), 262_144);
@@ -183,7 +194,7 @@ fn old_events_expire_and_each_day_is_exported_to_its_folder() {
         site.try_sql(&stored).is_ok_and(|it| it.0 == json!([[1800]]))
     });
     // These copies are new, but their originals are not.
-    site.shell.ok(&format!("archive create late --bus shop --days 22 --pattern {PAID}"), "");
+    site.shell.ok(&format!("event archive create late --bus shop --days 22 --pattern {PAID}"), "");
     assert_eq!(site.settled("late"), 1800);
     for table in ["archive('audit')", "archive('late')", "archive('whole') WHERE type = 'paid'"] {
         assert_eq!(site.totals(table), paid(1000..3000), "{table}");
@@ -191,7 +202,7 @@ fn old_events_expire_and_each_day_is_exported_to_its_folder() {
 
     let folder = data.path().join("export").display().to_string();
     assert_eq!(
-        site.shell.json(&format!("archive export late {folder}")),
+        site.shell.json(&format!("event archive export late --out {folder}")),
         json!({"events": 1800, "files": 8})
     );
     let query = format!(
@@ -208,13 +219,13 @@ fn old_events_expire_and_each_day_is_exported_to_its_folder() {
     );
 
     site.shell.fails(
-        "archive update late --days 15",
+        "event archive update late --days 15",
         "",
         &["drop 900 events", "older than 15 days", "--yes"],
     );
-    site.shell.fails("archive delete whole", "", &["drop 2000 events", "72 hours"]);
-    site.shell.ok("archive update late --days 15 --yes", "");
-    let plan = printed(&site.shell.run("archive update late --days 30 --dry-run", ""));
+    site.shell.fails("event archive delete whole", "", &["drop 2000 events", "72 hours"]);
+    site.shell.ok("event archive update late --days 15 --yes", "");
+    let plan = printed(&site.shell.run("event archive update late --days 30 --dry-run", ""));
     assert!(plan.contains("900 events of the archive `late` become visible again"), "{plan}");
     assert_eq!(
         (site.totals("archive('late')"), site.settled("late")),
@@ -253,11 +264,11 @@ fn a_replay_of_amazon_selects_by_the_time_of_the_event_and_a_native_one_by_the_s
     for (name, settings) in
         [("copies", format!(" --days 3 --pattern {PAID}")), ("whole", " --days 3".to_owned())]
     {
-        site.shell.ok(&format!("archive create {name} -b shop{settings}"), "");
+        site.shell.ok(&format!("event archive create {name} -b shop{settings}"), "");
         site.shell.ok(&format!("topic create {name}"), "");
         let pattern = json!({"ebreplay": [name]});
         site.shell
-            .ok(&format!("rule create {name} -b shop --topic {name} --pattern {pattern}"), "");
+            .ok(&format!("rule create {name} -b shop --to-topic {name} --pattern {pattern}"), "");
         let replay = json!({"ReplayName": name, "Destination": {"Arn": bus},
             "EventSourceArn": format!("arn:aws:events:r:1:archive/{name}"),
             "EventStartTime": now - 90_000, "EventEndTime": now - 80_000});

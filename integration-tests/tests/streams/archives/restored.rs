@@ -15,6 +15,7 @@ fn lose_the_disk_and_restore(data: &Path) {
     let objects = format!("tieredStoreFilePath={}", data.join("objects").display());
     let mut restore = cluster::ferromq();
     restore.args([
+        "server",
         "store",
         "restore",
         "--set",
@@ -40,8 +41,9 @@ fn a_gap_in_the_offsets_is_neither_counted_nor_the_end_of_a_search() {
     dead_letter(server.broker);
     let middle_ms = boundary();
     send_orders(server.broker, 40..80);
-    site.shell.ok(&format!("archive create audit --bus shop --days 400 --pattern {PAID}"), "");
-    site.shell.ok("archive create whole --bus shop --days 400", "");
+    site.shell
+        .ok(&format!("event archive create audit --bus shop --days 400 --pattern {PAID}"), "");
+    site.shell.ok("event archive create whole --bus shop --days 400", "");
     assert_eq!(site.settled("audit"), 72);
     expire_log_files(server.broker, &data.path().join("data/store"), 262_144);
     server.process.kill();
@@ -78,11 +80,12 @@ fn a_gap_in_the_offsets_is_neither_counted_nor_the_end_of_a_search() {
         let producers = site.get("/v1/topics/shop/producers");
         let sampled = producers["items"].as_array().unwrap().iter().map(|it| &it["messages"]);
         assert_eq!(sampled.filter_map(Value::as_u64).sum::<u64>(), all, "{producers}");
-        let previewed = site.shell.ok("flow preview -f - --limit 100 -o json", file);
+        let previewed = site.shell.ok("flow test --stored -f - --limit 100 -o json", file);
         assert!(previewed.contains("e39\""), "{previewed}");
         site.start_replay(&format!("r{new}"), "audit", middle_ms..boundary());
         assert_eq!(site.replayed(&format!("r{new}")), paid(40..all));
     }
-    let export = format!("archive export audit {}", data.path().join("export").display());
+    let export =
+        format!("event archive export audit --out {}", data.path().join("export").display());
     assert_eq!(site.shell.json(&export)["events"], 108);
 }

@@ -22,7 +22,7 @@ fn rows(site: &Site) -> [Value; 2] {
 }
 
 fn export(site: &Site, data: &Path) -> [Value; 2] {
-    let export = |name| format!("archive export {name} {}", data.join(name).display());
+    let export = |name| format!("event archive export {name} --out {}", data.join(name).display());
     ARCHIVES.map(|name| site.shell.json(&export(name))["events"].take())
 }
 
@@ -51,11 +51,12 @@ fn archived_events_move_once_and_keep_their_times_and_places() {
     let servers = Servers { data: data.path(), nameserver, file_bytes: FILE_BYTES };
     let brokers = ["a", "b", "c"].map(|name| servers.broker(name, 0));
     let (_proxy, site) = servers.proxy();
-    wait_until("the brokers", || site.shell.ok("broker list", "").lines().count() == 4);
+    wait_until("the brokers", || site.shell.ok("cluster broker list", "").lines().count() == 4);
     site.shell.ok("topic create shop --queues 4", "");
-    site.shell.ok("bus create shop", "");
-    site.shell.ok(&format!("archive create audit --bus shop --days 400 --pattern {PAID}"), "");
-    site.shell.ok("archive create whole --bus shop --days 400", "");
+    site.shell.ok("event bus create shop", "");
+    site.shell
+        .ok(&format!("event archive create audit --bus shop --days 400 --pattern {PAID}"), "");
+    site.shell.ok("event archive create whole --bus shop --days 400", "");
     send_orders(brokers[0].1, 0..200);
     send_orders(brokers[1].1, 200..300);
     assert_eq!(site.settled("audit"), 270);
@@ -67,27 +68,27 @@ fn archived_events_move_once_and_keep_their_times_and_places() {
     expire_log_files(brokers[0].1, &data.path().join("a"), FILE_BYTES);
     let before = rows(&site);
 
-    let plan = site.shell.json("broker retire a --dry-run");
+    let plan = site.shell.json("cluster broker retire a --dry-run");
     assert_eq!(row(&plan["dependents"], "archive", "audit")["count"], 270);
     assert_eq!(row(&plan["dependents"], "archive", "whole")["count"], 300);
     assert_eq!(row(&plan["leftBehind"], "pastEvents", "shop")["count"], 300);
     let mut killed = cluster::ferromq();
-    killed.args(format!("broker retire a --target b {RETIRE}").split(' '));
+    killed.args(format!("cluster broker retire a --to-broker b {RETIRE}").split(' '));
     let mut killed = killed.env("NAMESRV_ADDR", nameserver.to_string()).spawn().unwrap();
     wait_until("the move", || site.shell.ok("topic list --all", "").contains("_audit%"));
     killed.kill().unwrap();
     killed.wait().unwrap();
     assert_eq!(rows(&site), before);
-    site.shell.ok(&format!("broker retire a {RETIRE}"), "");
+    site.shell.ok(&format!("cluster broker retire a {RETIRE}"), "");
     assert_eq!(rows(&site), before);
 
     // The group returns to service, and its later events become a second part.
-    site.shell.ok("broker retire a --cancel --yes", "");
+    site.shell.ok("cluster broker retire a --cancel --yes", "");
     send_orders(brokers[0].1, 400..500);
     assert_eq!([site.settled("audit"), site.settled("whole")], [450, 500]);
     let before = rows(&site);
-    site.shell.ok(&format!("broker retire a --target b {RETIRE}"), "");
-    site.shell.ok(&format!("broker retire b --target c {RETIRE}"), "");
+    site.shell.ok(&format!("cluster broker retire a --to-broker b {RETIRE}"), "");
+    site.shell.ok(&format!("cluster broker retire b --to-broker c {RETIRE}"), "");
     assert_eq!(rows(&site), before);
     assert_eq!(export(&site, data.path()), [180, 200]);
     assert_eq!(export(&site, data.path()), [0, 0]);
@@ -118,17 +119,16 @@ fn read_by_time(site: &Site, from_ms: i64, until_ms: i64) {
 }
 
 fn change_and_delete(site: &Site) {
-    site.shell.ok("archive update whole --days 500", "");
+    site.shell.ok("event archive update whole --days 500", "");
     let parts = site.get("/v1/archives/whole")["moved"].take();
     assert_eq!(parts.as_array().unwrap().len(), 3);
     for part in parts.as_array().unwrap() {
-        let described =
-            site.shell.json(&format!("topic describe {}", part["topic"].as_str().unwrap()));
+        let described = site.shell.json(&format!("topic show {}", part["topic"].as_str().unwrap()));
         assert_eq!(described[0]["attributes"]["reserve.time"], "12000");
     }
-    site.shell.fails("archive delete whole", "", &["500 events of the archive `whole`"]);
+    site.shell.fails("event archive delete whole", "", &["500 events of the archive `whole`"]);
     for name in ARCHIVES {
-        site.shell.ok(&format!("archive delete {name} --yes"), "");
+        site.shell.ok(&format!("event archive delete {name} --yes"), "");
     }
     wait_until("the deletion of the topics", || {
         !site.shell.ok("topic list --all", "").contains("EVENTBRIDGE_ARCHIVE")

@@ -88,7 +88,7 @@ impl Site {
     pub(super) fn start_replay(&self, name: &str, archive: &str, times: Range<i64>) {
         self.shell.ok(&format!("topic create {name}"), "");
         let pattern = json!({"ebreplay": [name]});
-        let create = format!("rule create {name} -b shop --topic {name} --pattern {pattern}");
+        let create = format!("rule create {name} -b shop --to-topic {name} --pattern {pattern}");
         // The proxy's route can still have a group that has just left.
         wait_until("the rule", || self.shell.run(&create, "").status.success());
         let [since, until] = [times.start, times.end].map(remoting::clock::rfc3339);
@@ -167,7 +167,7 @@ pub(super) fn start(data: &Path, days: Option<i64>, more: &[(&str, &str)]) -> (S
     }
     let server = Standalone::ready(Process::start(command).unwrap()).unwrap();
     let site = Site::new(Shell { nameserver: server.nameserver, proxy: server.proxy, user: None });
-    wait_until("the bus", || site.shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || site.shell.run("event bus create shop", "").status.success());
     (server, site)
 }
 

@@ -31,7 +31,7 @@ fn a_manifest_declares_owners_and_schemas_and_a_second_apply_changes_nothing() {
     assert_eq!(api.get("/v1/catalog/types")["total"], 0);
     assert_eq!(changes(&api, "", manifest()).len(), 7);
     assert_eq!(changes(&api, "", manifest()), [""; 0]);
-    assert_eq!(changes(&api, "", &api.shell.ok("catalog declarations", "")), [""; 0]);
+    assert_eq!(changes(&api, "", &api.shell.ok("event catalog declarations", "")), [""; 0]);
     assert_eq!(api.get("/v1/buses/shop/schemas/order.paid")["version"], 1);
 
     send(server.0.broker, "checkout-web", "orders", [("paid", json!({"id": 1, "total": 2}))]);
@@ -44,7 +44,7 @@ fn a_manifest_declares_owners_and_schemas_and_a_second_apply_changes_nothing() {
     assert_eq!(lines(&checkout["observedSends"], &["channel", "type"]), ["topic:orders paid"]);
     for (words, expected) in [("card", "paid"), ("已支付", "paid"), ("INVOICES", "billing")] {
         assert_eq!(
-            lines(&api.shell.json(&format!("catalog search {words}")), &["name"]),
+            lines(&api.shell.json(&format!("event catalog search {words}")), &["name"]),
             [expected]
         );
     }
@@ -105,7 +105,7 @@ fn wrong_declarations_are_refused_and_examples_keep_their_numbers() {
             && text.contains(r#""schemaVersion":1"#),
         "{text}"
     );
-    assert!(api.shell.ok("catalog declarations", "").contains(data));
+    assert!(api.shell.ok("event catalog declarations", "").contains(data));
     let delete = || api.call("DELETE", &format!("/v1/catalog/types?{query}"), &Value::Null).0;
     assert_eq!([delete(), delete()], [204, 404]);
     assert_eq!(api.get("/v1/catalog/types")["total"], 0);
@@ -123,22 +123,21 @@ fn an_export_copies_the_declarations_to_an_empty_cluster() {
     assert_eq!(from.call("PUT", "/v1/buses/orders", &json!({})).0, 200);
     from.shell.apply("types: [{channel: 'bus:orders', type: paid, summary: Newer}]");
     assert_eq!(from.show("topic:orders", "paid")["summary"], "Newer");
-    assert_eq!(changes(&from, "", &from.shell.ok("catalog declarations", "")), [""; 0]);
+    assert_eq!(changes(&from, "", &from.shell.ok("event catalog declarations", "")), [""; 0]);
     let file = from.shell.ok("export", "");
 
     let (_target, to) = shell::start(&[]);
-    wait_until("the event bridge", || to.run("bus list", "").status.success());
-    to.fails("import -", &file.replace("team/sales", "team/other"), &["must be `team/sales`"]);
-    assert!(to.ok("import - --dry-run", &file).contains("type/bus:shop/order.paid"));
-    assert!(!to.ok("catalog declarations", "").contains("sales"));
-    to.ok("import -", &file);
-    let copied = to.ok("catalog declarations", "");
+    wait_until("the event bridge", || to.run("event bus list", "").status.success());
+    assert!(to.ok("apply -f - --dry-run", &file).contains("bus:shop/order.paid"));
+    assert!(!to.ok("event catalog declarations", "").contains("sales"));
+    to.ok("apply -f -", &file);
+    let copied = to.ok("event catalog declarations", "");
     assert!(copied.contains(data), "{copied}");
-    assert_eq!(copied, from.shell.ok("catalog declarations", ""));
-    assert!(!to.ok("import -", &file).contains("declaration"));
+    assert_eq!(copied, from.shell.ok("event catalog declarations", ""));
+    assert!(to.ok("apply -f - --dry-run", &file).contains("create 0, update 0"));
     to.apply("types: [{channel: 'topic:other', type: 'x&y'}]");
-    to.ok("import - --prune --yes", &file);
-    assert_eq!(to.ok("catalog declarations", ""), copied);
+    to.ok("apply -f - --prune --yes", &file);
+    assert_eq!(to.ok("event catalog declarations", ""), copied);
 }
 
 #[test]
@@ -177,8 +176,8 @@ fn one_round_of_sampling_shows_each_difference_with_its_share_and_makes_no_versi
     // Many newer messages of another type must not hide them.
     send(server.0.broker, "checkout", "orders", (0..3000).map(|_| ("seen", "text")));
     (0..10).for_each(|n| api.put_event("shop", "/till", "order.paid", &order(n)));
-    assert_eq!(api.shell.json("catalog sample")["sampled"], 2);
-    assert_eq!(api.shell.json("catalog sample")["sampled"], 0);
+    assert_eq!(api.shell.json("event catalog sample")["sampled"], 2);
+    assert_eq!(api.shell.json("event catalog sample")["sampled"], 0);
     for (channel, name, misfits) in [("topic:orders", "paid", 25), ("bus:shop", "order.paid", 5)] {
         let it = api.show(channel, name);
         let mut found = lines(&it["differences"], &["kind", "path", "share"]);
@@ -203,7 +202,7 @@ fn one_round_of_sampling_shows_each_difference_with_its_share_and_makes_no_versi
     );
     let masked = r#"{"id":12345678901234567890123,"total":1.10,"card":"***"}"#;
     wait_until("the newest sample", || {
-        api.shell.ok("catalog samples orders paid --limit 1", "").trim() == masked
+        api.shell.ok("event catalog samples orders paid --limit 1", "").trim() == masked
     });
-    assert_eq!(api.shell.json("catalog infer orders paid")["required"], json!(["total"]));
+    assert_eq!(api.shell.json("schema infer paid --topic orders")["required"], json!(["total"]));
 }

@@ -86,7 +86,7 @@ fn all_protocols_are_discovered_and_every_proxy_shows_the_same_after_a_restart()
     ask::make_group(&mut wire, "billing").unwrap();
     let pull = ask::pull(&("billing".to_owned(), "orders".to_owned(), 0), 0);
     wire.ask(&PullMessage { subscription: Some("paid".to_owned()), ..pull }).unwrap();
-    wait_until("the bus", || api.shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || api.shell.run("event bus create shop", "").status.success());
     api.shell.ok("topic create copies", "");
     api.shell.apply("rules: [{name: copy, bus: shop, pattern: {type: [order.paid]}, targets: [{name: t, type: rocketmq, config: {topic: copies}}]}]");
     api.put_event("shop", "/till", "order.paid", &json!({"card": SECRET}));
@@ -107,19 +107,19 @@ fn all_protocols_are_discovered_and_every_proxy_shows_the_same_after_a_restart()
     assert_eq!(api.show("topic:copies", "order.paid")["producers"][0]["isForwarded"], true);
 
     assert_eq!(
-        lines(&api.shell.json("catalog list shop"), &["type"]),
+        lines(&api.shell.json("event catalog list shop"), &["type"]),
         ["order.lost", "order.paid"]
     );
-    let shown = api.shell.ok("catalog show orders paid", "");
+    let shown = api.shell.ok("event catalog show orders paid", "");
     assert!(
         ["not declared", "checkout", "billing", "created||paid"]
             .iter()
             .all(|it| shown.contains(it)),
         "{shown}"
     );
-    let hits = lines(&api.shell.json("catalog search PAID"), &["channel", "name"]);
+    let hits = lines(&api.shell.json("event catalog search PAID"), &["channel", "name"]);
     assert_eq!(hits, ["topic:orders paid", "bus:shop order.paid", "topic:copies order.paid"]);
-    assert_eq!(api.shell.run("catalog show orders absent", "").status.code(), Some(3));
+    assert_eq!(api.shell.run("event catalog show orders absent", "").status.code(), Some(3));
 
     site.stop();
     let observations = stored_observations(&data.path().join("a"));
@@ -153,6 +153,6 @@ fn a_deleted_topic_leaves_the_catalogue_and_a_broker_without_discovery_is_named(
 
     let (_server, shell) = shell::start(&[("enableDiscovery", "false")]);
     wait_until("the warning", || {
-        printed(&shell.run("catalog list", "")).contains("it has enableDiscovery=false")
+        printed(&shell.run("event catalog list", "")).contains("it has enableDiscovery=false")
     });
 }

@@ -13,11 +13,11 @@ use super::declarations::manifest;
 use super::support::{Api, becomes, lines, send, start};
 
 const EXPORTS: [&str; 5] = [
-    "catalog export",
-    "catalog export --service billing --kind asyncapi-3.1",
-    "catalog export --topic orders -o json",
-    "catalog export --bus shop",
-    "catalog export --bus shop --kind openapi",
+    "event catalog export",
+    "event catalog export --service billing --kind asyncapi-3.1",
+    "event catalog export --topic orders -o json",
+    "event catalog export --bus shop",
+    "event catalog export --bus shop --kind openapi",
 ];
 
 /// The first document of the manual.
@@ -41,14 +41,14 @@ fn an_export_gives_an_empty_cluster_the_same_catalogue() {
 
     let (_empty, other) = shell::start(&[]);
     becomes(true, || {
-        other.run("catalog import - --create --dry-run", &documents[0]).status.success()
+        other.run("event catalog import -f - --create --dry-run", &documents[0]).status.success()
     });
-    assert_eq!(other.json("catalog list"), json!([]));
-    let said = other.ok("catalog import - --create", &documents[0]);
+    assert_eq!(other.json("event catalog list"), json!([]));
+    let said = other.ok("event catalog import -f - --create", &documents[0]);
     assert!(said.contains("bus `shop` will be created") && !said.contains("note:"), "{said}");
     for (line, document) in EXPORTS.iter().zip(&documents) {
         becomes(document.as_str(), || other.ok(line, ""));
-        let said = other.ok("catalog import -", document);
+        let said = other.ok("event catalog import -f -", document);
         assert!(said.starts_with("imported: 0 created, 0 updated"), "{line}: {said}");
     }
 }
@@ -67,8 +67,10 @@ fn a_topic_keeps_its_kafka_name_in_an_export_and_its_import() {
     assert!(!document.contains('%'), "{document}");
 
     let (_empty, other) = shell::start(&[]);
-    becomes(true, || other.run("catalog import - --create --dry-run", &document).status.success());
-    other.ok("catalog import - --create", &document);
+    becomes(true, || {
+        other.run("event catalog import -f - --create --dry-run", &document).status.success()
+    });
+    other.ok("event catalog import -f - --create", &document);
     let topics = other.ok("topic list", "");
     assert!(topics.contains("shop.orders") && !topics.contains('%'), "{topics}");
 }
@@ -80,8 +82,9 @@ fn an_import_reads_local_files_and_changes_nothing_if_it_is_refused() {
     fs::create_dir(folder.path().join("app")).unwrap();
     let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
     write("app/a.yaml", &document().replace("{type: string}", "{$ref: '../my%20parts.yaml#/id'}"));
-    let import =
-        |flags: &str| format!("catalog import {}/app/a.yaml{flags}", folder.path().display());
+    let import = |flags: &str| {
+        format!("event catalog import -f {}/app/a.yaml{flags}", folder.path().display())
+    };
     api.shell.fails(&import(""), "", &["a.yaml#/components/", "a file that is missing"]);
     let remote = TcpListener::bind("127.0.0.1:0").unwrap();
     remote.set_nonblocking(true).unwrap();
@@ -117,11 +120,11 @@ fn an_export_has_only_permitted_channels_and_an_import_needs_a_super_user() {
     let chief = anonymous.signed_in("chief", "open-sesame");
     chief.ok("user create bob", "his-own-secret\n");
     chief.ok("user allow bob Topic:orders --actions Sub,Update", "");
-    chief.ok("bus create shop", "");
+    chief.ok("event bus create shop", "");
     chief.apply(manifest());
     let bob = Shell { user: Some(("bob", "his-own-secret")), ..anonymous };
-    becomes(true, || printed(&bob.run("catalog export", "")).contains("orders.paid"));
-    for line in ["catalog export", "catalog export --service checkout"] {
+    becomes(true, || printed(&bob.run("event catalog export", "")).contains("orders.paid"));
+    for line in ["event catalog export", "event catalog export --service checkout"] {
         assert!(
             chief.ok(line, "").contains("shop") && !bob.ok(line, "").contains("shop"),
             "{line}"
@@ -131,7 +134,7 @@ fn an_export_has_only_permitted_channels_and_an_import_needs_a_super_user() {
         Api::new(bob).call("GET", "/v1/catalog/export?channel=bus:shop", &Value::Null).0,
         403
     );
-    bob.fails("catalog import - --dry-run", document(), &["Super"]);
+    bob.fails("event catalog import -f - --dry-run", document(), &["Super"]);
 }
 
 #[test]
@@ -164,9 +167,10 @@ fn outside_tools_accept_the_exports_of_awkward_schemas() {
         fs::write(folder.path().join(&name), text).unwrap();
         folder.path().join(name)
     };
-    let all = EXPORTS
-        .iter()
-        .chain(&["catalog export --service idle", "catalog export --kind asyncapi-3.1 -o json"]);
+    let all = EXPORTS.iter().chain(&[
+        "event catalog export --service idle",
+        "event catalog export --kind asyncapi-3.1 -o json",
+    ]);
     let mut files = Vec::from_iter(
         all.enumerate().map(|(at, line)| save(format!("{at}"), api.shell.ok(line, ""))),
     );

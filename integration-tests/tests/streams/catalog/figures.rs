@@ -42,7 +42,7 @@ fn instructions(discovery: &str, messages: usize, body: &str) -> f64 {
     let mut command = Command::new("valgrind");
     command.arg("--tool=callgrind").arg(format!("--callgrind-out-file={}", profile.display()));
     command.arg(cluster::ferromq().get_program()).env("NO_COLOR", "1");
-    command.args(["broker", "--namesrv", &nameserver.to_string()]);
+    command.args(["server", "broker", "--namesrv", &nameserver.to_string()]);
     for setting in [
         format!("storePathRootDir={}", data.path().join("store").display()),
         format!("enableDiscovery={discovery}"),
@@ -106,7 +106,7 @@ fn p95(api: &Api, path: &str) -> Duration {
 fn search_and_graph_are_quick_with_ten_thousand_types_and_a_hundred_thousand_rules() {
     let (server, api) = start();
     for bus in (0..20).map(|n| format!("bus-{n}")) {
-        api.shell.ok(&format!("bus create {bus}"), "");
+        api.shell.ok(&format!("event bus create {bus}"), "");
         send(server.0.broker, "checkout", &bus, (0..500).map(|n| (format!("type-{n}"), "{}")));
         let target = json!({"name": "t", "type": "rocketmq", "config": {"topic": "orders"}});
         let rule = |n: u32| json!({"bus": bus, "name": format!("r{n}"), "pattern": {"type": [format!("type-{}", n % 500)]}, "targets": [target]});

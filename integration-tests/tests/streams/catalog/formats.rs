@@ -11,6 +11,9 @@ use serde_json::{Value, json};
 
 use super::support::{Api, becomes, items, lines, start};
 
+/// With `--framing`, the schema becomes a declared format.
+const DECLARE: &str = "schema create --topic orders --framing auto";
+
 /// The message `Refund` with the `order_id` 2^53 + 1, and the start of it.
 const REFUND: &str = "CIGAgICAgIAQ";
 const CUT: &str = "CIE=";
@@ -54,7 +57,7 @@ fn check_cases(text: &str) {
         format!("legacy.proto -f {legacy}"),
         format!("payment.avsc -f {payment} --earlier {earlier} --import {address}"),
     ] {
-        api.shell.ok(&format!("catalog format update orders {flags}"), "");
+        api.shell.ok(&format!("{DECLARE} {flags}"), "");
     }
     for some in cases.chunks(200) {
         let draft =
@@ -107,12 +110,11 @@ fn a_damaged_body_affects_only_its_own_row() {
     import(&api, "orders", &json!([draft(REFUND), draft(CUT), draft(&legacy)]));
     becomes(json!(2), || api.show("topic:orders", "refund")["shape"]["notJson"].take());
     let file = golden("order.proto");
-    api.shell.fails(
-        &format!("catalog format update orders -f {file}"),
+    api.shell.fails(&format!("{DECLARE} -f {file}"), "", &["shop.Refund, shop.Order"]);
+    api.shell.ok(
+        &format!("schema create refund --topic orders --framing auto -f {file} --message Refund"),
         "",
-        &["shop.Refund, shop.Order"],
     );
-    api.shell.ok(&format!("catalog format update orders refund -f {file} --message Refund"), "");
 
     let query = "SELECT body ->> 'order_id' AS id FROM topic('orders')";
     let (rows, warnings) = sql(&api, query);
@@ -136,15 +138,15 @@ fn a_damaged_body_affects_only_its_own_row() {
     assert_eq!(lines(&all, &["json", "error"]), ["", damage, r#"{"order_id":9007199254740993}"#]);
 
     assert_eq!(
-        api.shell.ok("catalog samples orders refund", ""),
+        api.shell.ok("event catalog samples orders refund", ""),
         format!("{{\"order_id\":5}}\n(damaged: \"{damage}\")\n{{\"order_id\":9007199254740993}}\n")
     );
     assert_eq!(api.show("topic:orders", "refund")["shape"]["notJson"], 1);
-    api.shell.fails("catalog format delete orders refund", "", &["stop decoding", "--yes"]);
-    api.shell.ok("catalog format delete orders refund --yes", "");
+    api.shell.fails("schema delete refund --topic orders", "", &["stop decoding", "--yes"]);
+    api.shell.ok("schema delete refund --topic orders --yes", "");
     assert_eq!(api.get("/v1/catalog/declarations")["types"], json!([]));
     assert!(sql(&api, query).1.contains("not JSON (2 of the messages)"));
-    api.shell.fails("catalog format delete orders refund", "", &["topic:orders/refund"]);
+    api.shell.fails("schema delete refund --topic orders --yes", "", &["refund"]);
 }
 
 #[test]
@@ -172,11 +174,11 @@ fn apply_reads_the_files_of_formats_for_topics_and_buses() {
     api.shell.fails(&apply, "", &["b.json", "shop/money.proto", "importPaths"]);
     declare(json!([golden("")]));
     api.shell.ok(&apply, "");
-    let listed = api.shell.ok("catalog format list -o csv", "");
-    assert!(
-        listed.contains("topic:orders,(all),avro") && listed.contains("bus:shop,refund,protobuf"),
-        "{listed}"
-    );
+    let declared = api.shell.json("event catalog declarations");
+    assert_eq!(lines(&declared["channels"], &["channel"]), ["topic:orders"]);
+    assert_eq!(lines(&declared["types"], &["channel", "type"]), ["bus:shop refund"]);
+    assert!(declared["channels"][0]["format"]["avro"].is_string(), "{declared}");
+    assert!(declared["types"][0]["format"]["protobuf"].is_string(), "{declared}");
     for data in [REFUND, CUT] {
         let event = json!({"specversion": "1.0", "id": data, "source": "/", "type": "refund", "data_base64": data});
         let media_type = "application/cloudevents+json";
@@ -189,21 +191,26 @@ fn apply_reads_the_files_of_formats_for_topics_and_buses() {
     assert_eq!(rows, [json!({"n": 2, "id": 9_007_199_254_740_993_i64})]);
 
     // Changing a format keeps the rest of its declaration, and the declarations can be applied again.
-    api.shell
-        .ok(&format!("catalog format update bus:shop refund -f {}", golden("legacy.proto")), "");
-    assert!(api.shell.ok("catalog format show bus:shop refund", "").contains("message Legacy"));
-    let declarations = api.shell.ok("catalog declarations", "");
+    api.shell.ok(
+        &format!(
+            "schema update refund --bus shop --compatibility none -f {}",
+            golden("legacy.proto")
+        ),
+        "",
+    );
+    assert!(api.shell.ok("schema show refund --bus shop", "").contains("message Legacy"));
+    let declarations = api.shell.ok("event catalog declarations", "");
     assert!(declarations.contains(r#""data":1.10"#), "{declarations}");
     assert!(!printed(&api.shell.run("apply -f -", &declarations)).contains("updated"));
 
     for (flags, pointer) in [
         ("", "/components/messages/shop.refund/contentType"),
         (
-            " --format openapi",
+            " --kind openapi",
             "/components/schemas/_event/oneOf/0/properties/data_base64/contentMediaType",
         ),
     ] {
-        let output = api.shell.run(&format!("catalog export --bus shop -o json{flags}"), "");
+        let output = api.shell.run(&format!("event catalog export --bus shop -o json{flags}"), "");
         let document: Value = serde_json::from_slice(&output.stdout).unwrap();
         assert_eq!(document.pointer(pointer), Some(&json!("application/protobuf")), "{document}");
         assert!(!document["webhooks"].to_string().contains("application/json"), "{document}");
@@ -212,8 +219,11 @@ fn apply_reads_the_files_of_formats_for_topics_and_buses() {
     // The first declaration of a bus replaces that of its topic.
     let manifest = "buses: [{name: orders}]\nchannels: [{channel: 'bus:orders', description: hi}]";
     assert!(api.shell.ok("apply -f - --dry-run", manifest).contains("- format.avro"));
-    api.shell.ok(&format!("catalog format update orders t -f {}", golden("legacy.proto")), "");
-    api.shell.ok("bus create orders", "");
+    api.shell.ok(
+        &format!("schema create t --topic orders --framing auto -f {}", golden("legacy.proto")),
+        "",
+    );
+    api.shell.ok("event bus create orders", "");
     let manifest = "types: [{channel: 'bus:orders', type: t, summary: hi}]";
     assert!(printed(&api.shell.run("apply -f -", manifest)).contains("- format.protobuf"));
 }
@@ -224,17 +234,17 @@ fn replacing_an_avro_schema_asks_unless_it_is_kept() {
     let [old, new, address] = ["payment-v1.avsc", "payment.avsc", "address.avsc"].map(golden);
     let newer = format!("{new} --import {address}");
     for files in [&old, &format!("{newer} --earlier {old}")] {
-        let output = api.shell.run(&format!("catalog format update orders -f {files}"), "");
+        let output = api.shell.run(&format!("{DECLARE} -f {files}"), "");
         assert!(output.status.success() && output.stderr.is_empty(), "{}", printed(&output));
     }
-    let replace = format!("catalog format update orders -f {newer}");
+    let replace = format!("{DECLARE} -f {newer} --earlier {address}");
     api.shell.fails(&replace, "", &["remove an Avro schema", "--earlier", "--yes"]);
     api.shell.ok(&format!("{replace} --yes"), "");
-    for channel in ["topic:ordres", "bus:nope"] {
-        let said =
-            printed(&api.shell.run(&format!("catalog format update {channel} -f {old}"), ""));
+    for (name, channel) in [("--topic ordres", "topic:ordres"), ("--bus nope", "bus:nope")] {
+        let create = format!("schema create {name} --framing auto -f {old}");
+        let said = printed(&api.shell.run(&create, ""));
         assert!(said.contains(&format!("note: `{channel}` does not exist")), "{said}");
-        api.shell.ok(&format!("catalog format delete {channel} --yes"), "");
+        api.shell.ok(&format!("schema delete {name} --yes"), "");
     }
     assert_eq!(
         lines(&api.get("/v1/catalog/declarations")["channels"], &["channel"]),
@@ -251,7 +261,9 @@ fn a_format_needs_the_permissions_of_its_channel() {
     boss.ok("user create ada", "her-own-secret\n");
     boss.ok("user allow ada Topic:orders --actions Sub", "");
     let ada = Api::new(Shell { user: Some(("ada", "her-own-secret")), ..anyone });
-    let set = |topic: &str| format!("catalog format update {topic} -f {}", golden("legacy.proto"));
+    let set = |topic: &str| {
+        format!("schema create --topic {topic} --framing auto -f {}", golden("legacy.proto"))
+    };
     for topic in ["orders", "hidden"] {
         boss.ok(&set(topic), "");
     }

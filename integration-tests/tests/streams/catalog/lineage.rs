@@ -8,7 +8,7 @@ use super::declarations::manifest;
 use super::support::{Api, becomes, lines, send, start};
 
 fn findings(api: &Api, flags: &str) -> Vec<String> {
-    let output = api.shell.run(&format!("catalog check -o json{flags}"), "");
+    let output = api.shell.run(&format!("event catalog check -o json{flags}"), "");
     let found =
         lines(&serde_json::from_slice(&output.stdout).unwrap(), &["kind", "channel", "type"]);
     assert_eq!(output.status.code(), Some(i32::from(!found.is_empty())), "{}", printed(&output));
@@ -46,11 +46,11 @@ fn check_passes_when_traffic_matches_and_fails_as_soon_as_it_differs() {
     assert_eq!(findings(&api, " shop"), [""; 0]);
     assert_eq!(findings(&api, " --ignore noConsumer,undeclaredType"), expected[2..]);
     api.shell.fails(
-        "catalog check",
+        "event catalog check",
         "",
         &["`$.id` has the type string in 50 %", "the group `stranger`", "4 findings"],
     );
-    api.shell.fails("catalog check --ignore typo", "", &["undeclaredType"]);
+    api.shell.fails("event catalog check --ignore typo", "", &["undeclaredType"]);
 }
 
 #[test]
@@ -93,19 +93,21 @@ fn the_graph_and_the_impact_follow_a_type_through_rules_and_flows() {
         edges("focus=topic:archive&depth=3&type=order.paid"),
         [of_shop[1], of_shop[3], of_shop[4]]
     );
-    let mermaid = api.shell.ok("catalog graph orders --diagram mermaid", "");
+    let mermaid = api.shell.ok("event catalog graph orders --diagram mermaid", "");
     assert!(
         mermaid.contains("n1[\"service checkout\"]")
             && mermaid.contains("n1 -->|\"paid ")
             && mermaid.contains("-.->"),
         "{mermaid}"
     );
-    assert!(api.shell.ok("catalog graph flow:large --diagram dot", "").starts_with("digraph {"));
-    assert_eq!(api.shell.run("catalog graph group:absent", "").status.code(), Some(3));
+    assert!(
+        api.shell.ok("event catalog graph flow:large --diagram dot", "").starts_with("digraph {")
+    );
+    assert_eq!(api.shell.run("event catalog graph group:absent", "").status.code(), Some(3));
 
     let schema = json!({"type": "object", "properties": {"total": {"maximum": 19}}}).to_string();
     let check = format!(
-        "schema check order.paid --bus shop -f - --compatibility none --proxy {}",
+        "schema test order.paid --bus shop -f - --compatibility none --proxy {}",
         api.shell.proxy
     );
     let output = api.shell.run(&check, &schema);
@@ -119,7 +121,7 @@ fn the_graph_and_the_impact_follow_a_type_through_rules_and_flows() {
         assert!(printed(&output).contains(line), "{}", printed(&output));
     }
     api.shell.fails(
-        "catalog impact orders paid -f -",
+        "schema test paid --topic orders -f -",
         r#"{"type":"string"}"#,
         &["the flow large", "the last message would not fit", "not compatible"],
     );
@@ -128,7 +130,7 @@ fn the_graph_and_the_impact_follow_a_type_through_rules_and_flows() {
 #[test]
 fn the_rule_that_closes_a_loop_gets_a_warning_and_circling_events_are_seen() {
     let (_server, api) = start();
-    api.shell.ok("bus create audit", "");
+    api.shell.ok("event bus create audit", "");
     let save = |name: &str, from: &str, to: &str| {
         api.call("PUT", &format!("/v1/buses/{from}/rules/{name}"), &forward(name, from, to)).1
     };
@@ -144,7 +146,7 @@ fn the_rule_that_closes_a_loop_gets_a_warning_and_circling_events_are_seen() {
     assert_eq!(certainties(), ["certain"]);
     api.put_event("shop", "/till", "order.paid", &json!({}));
     becomes(["seen"], || {
-        api.shell.ok("catalog sample", "");
+        api.shell.ok("event catalog sample", "");
         certainties()
     });
     assert_eq!(findings(&api, " --ignore undeclaredType"), ["loop bus:audit order.paid"]);
@@ -174,8 +176,8 @@ fn the_check_of_one_team_does_not_sample_the_types_of_others() {
     );
     // Sampling errors do not hide the findings.
     let expected = ["cannot sample `bus:shop/", "schemaMismatch", "could not be sampled"];
-    api.shell.fails("catalog check", "", &expected);
-    let misspelled = api.shell.run("catalog check --owner salse", "");
+    api.shell.fails("event catalog check", "", &expected);
+    let misspelled = api.shell.run("event catalog check --owner salse", "");
     assert!(printed(&misspelled).contains("the team `salse` owns no type"));
 }
 
@@ -197,7 +199,7 @@ fn a_mirror_is_in_the_graph_of_the_topics_that_it_copies() {
             edges
         },
     );
-    assert!(to.ok("catalog graph orders", "").contains("mirror:standby"));
+    assert!(to.ok("event catalog graph orders", "").contains("mirror:standby"));
 }
 
 #[test]
@@ -210,5 +212,5 @@ fn tags_that_are_ids_cause_one_finding() {
         (&orders["typeCount"], &orders["traffic"]["messages"]),
         (&json!(1000), &json!(6000))
     );
-    assert_eq!(api.shell.json("catalog list").as_array().unwrap().len(), 1000);
+    assert_eq!(api.shell.json("event catalog list").as_array().unwrap().len(), 1000);
 }

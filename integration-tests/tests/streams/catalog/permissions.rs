@@ -20,9 +20,9 @@ fn a_user_sees_only_permitted_channels_and_consumers() {
     ] {
         boss.shell.ok(&format!("user allow ada {policy}"), "");
     }
-    boss.shell.publish("orders -t paid", ["{}"]);
-    boss.shell.publish("hidden-topic -t hidden-tag", [r#"{"hidden-field":1}"#]);
-    boss.shell.ok("bus create hidden-bus", "");
+    boss.shell.publish("orders --tag paid", ["{}"]);
+    boss.shell.publish("hidden-topic --tag hidden-tag", [r#"{"hidden-field":1}"#]);
+    boss.shell.ok("event bus create hidden-bus", "");
     boss.put_event("hidden-bus", "/hidden-source", "hidden.type", &json!({}));
     boss.receive("audit", "orders", "paid");
     boss.receive("hidden-group", "orders", "paid");
@@ -83,7 +83,7 @@ fn declarations_need_their_own_permissions(boss: &Api, ada: &Api) {
 
 fn lineage_names_nothing_hidden(boss: &Api, ada: &Api) {
     let rule = |to: &str| json!({"targets": [{"name": "t", "type": "bus", "config": {"bus": to}}]});
-    boss.shell.ok("bus create own", "");
+    boss.shell.ok("event bus create own", "");
     assert_eq!(boss.call("PUT", "/v1/buses/hidden-bus/rules/hidden-rule", &rule("own")).0, 200);
     boss.shell.apply("types: [{channel: 'topic:orders', type: paid, state: deprecated}]");
     for policy in [

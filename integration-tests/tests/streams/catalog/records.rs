@@ -55,7 +55,7 @@ fn an_unreadable_record_is_reported_and_kept_until_it_is_deleted() {
         });
     }
     let warning = "the stored team `sales` cannot be read (unknown field `pager`";
-    for command in ["catalog list", "catalog declarations", "export"] {
+    for command in ["event catalog list", "event catalog declarations", "export"] {
         let output = api.shell.run(command, "");
         assert!(
             output.status.success() && printed(&output).contains(warning),
@@ -63,7 +63,11 @@ fn an_unreadable_record_is_reported_and_kept_until_it_is_deleted() {
             printed(&output)
         );
     }
-    api.shell.fails("catalog check --owner finance", "", &["unreadableDeclaration", "3 findings"]);
+    api.shell.fails(
+        "event catalog check --owner finance",
+        "",
+        &["unreadableDeclaration", "3 findings"],
+    );
 
     api.shell.fails("apply -f -", "teams: [{name: sales}]", &[warning]);
     let with_schema = "types: [{channel: 'topic:orders', type: paid, schema: {}}]";

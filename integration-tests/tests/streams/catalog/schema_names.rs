@@ -1,6 +1,4 @@
-//! `ferromq schema` with an event type, a topic or a subject, and the earlier commands that it replaces.
-
-use std::process::Output;
+//! `ferromq schema` with an event type, a topic or a subject.
 
 use integration_tests::cluster::wait_until;
 use integration_tests::shell::printed;
@@ -19,20 +17,16 @@ const NAMES: [(&str, &str); 5] = [
 
 const PROTO: &str = "syntax = 'proto3'; message Order { int64 id = 1; }";
 
-fn run(api: &Api, command: &str, input: &str) -> Output {
-    api.shell.run(&format!("{command} --proxy {}", api.shell.proxy), input)
-}
-
 #[track_caller]
 fn ok(api: &Api, command: &str, input: &str) -> String {
-    let output = run(api, command, input);
+    let output = api.shell.run(command, input);
     assert!(output.status.success(), "{command}: {}", printed(&output));
     String::from_utf8(output.stdout).unwrap()
 }
 
 #[track_caller]
 fn fails(api: &Api, command: &str, input: &str, status: i32, words: &str) {
-    let output = run(api, command, input);
+    let output = api.shell.run(command, input);
     let said = printed(&output);
     assert!(output.status.code() == Some(status) && said.contains(words), "{command}: {said}");
 }
@@ -83,44 +77,33 @@ fn the_same_verbs_work_with_every_name() {
 }
 
 #[test]
-fn the_earlier_commands_print_the_same() {
+fn a_topic_its_subject_and_an_id_name_the_same_schema() {
     let (_server, api) = start();
-    let first = schema(true, &["id", "total"]);
     let second = schema(true, &["id"]);
-    ok(&api, "schema create --topic orders -f -", &first);
-    let id = api.get("/v1/subjects/orders-value")["versions"][0]["id"].to_string();
-    ok(&api, "schema create paid --bus shop -f - --schema-format protobuf --framing none", PROTO);
+    ok(&api, "schema create --topic orders -f -", &schema(true, &["id", "total"]));
+    ok(&api, "schema update --topic orders -f -", &second);
 
-    for (old, new) in [
-        ("subject update orders-value -f -", "schema update --topic orders -f -"),
-        ("subject create orders-value -f -", "schema create --subject orders-value -f -"),
-        ("subject list", "schema list --all"),
-        ("subject list --deleted", "schema list --deleted"),
-        ("subject list orders-value", "schema list --subject orders-value"),
-        ("subject show orders-value --version 1", "schema show --topic orders --version 1"),
-        (&format!("subject show --id {id}"), &format!("schema show --id {id}")),
-        ("subject diff orders-value 2 1", "schema diff --topic orders --old 2 --new 1"),
-        ("subject delete orders-value --dry-run", "schema delete --topic orders --dry-run"),
-        ("subject check orders-value -f -", "schema check --subject orders-value -f -"),
-    ] {
+    for verb in ["show --version 1", "diff --old 2 --new 1", "delete --dry-run", "update -f -"] {
         for format in ["table", "json"] {
-            let print = |command: &str| ok(&api, &format!("{command} -o {format}"), &second);
-            assert_eq!(print(old), print(new), "{old} -o {format}");
+            let print =
+                |name: &str| ok(&api, &format!("schema {verb} {name} -o {format}"), &second);
+            assert_eq!(print("--topic orders"), print("--subject orders-value"), "{verb}");
         }
     }
-    for (old, new) in [
-        ("catalog format show bus:shop paid", "schema show paid --bus shop"),
-        ("catalog format delete bus:shop paid --dry-run", "schema delete paid -b shop --dry-run"),
-    ] {
-        assert_eq!(api.shell.ok(old, ""), ok(&api, new, ""), "{old}");
-    }
+
+    let versions = api.shell.json("schema list --subject orders-value");
+    assert_eq!(lines(&versions, &["version"]), ["1", "2"]);
+    assert_eq!(
+        ok(&api, &format!("schema show --id {}", versions[0]["id"]), ""),
+        ok(&api, "schema show --topic orders --version 1", "")
+    );
 }
 
 #[test]
 fn a_list_has_every_schema_and_an_error_suggests_the_right_name() {
     let (_server, api) = start();
     ok(&api, "schema create made -f -", "{}");
-    let released = ["table", "json", "csv"].map(|format| {
+    let of_bus = ["table", "json", "csv"].map(|format| {
         let command = format!("schema list -o {format}");
         (ok(&api, &command, ""), command)
     });
@@ -129,12 +112,12 @@ fn a_list_has_every_schema_and_an_error_suggests_the_right_name() {
     }
 
     let all = ok(&api, "schema list", "");
-    assert!(all.starts_with(&released[0].0), "{all}");
+    assert!(all.starts_with(&of_bus[0].0), "{all}");
     assert!(NAMES[1..].iter().all(|(_, subject)| all.contains(subject)), "{all}");
-    assert_eq!(ok(&api, "schema list --bus default", ""), released[0].0);
-    for (before, command) in &released[1..] {
+    assert_eq!(ok(&api, "schema list --bus default", ""), of_bus[0].0);
+    for (before, command) in &of_bus[1..] {
         assert_eq!(ok(&api, command, ""), *before);
-        assert!(printed(&run(&api, command, "")).contains("4 more schemas; add --all"));
+        assert!(printed(&api.shell.run(command, "")).contains("4 more schemas; add --all"));
     }
     let of_topic = parsed(&ok(&api, "schema list --topic orders -o json", ""));
     assert_eq!(lines(&of_topic, &["name"]), ["orders-key", "orders-value", "topic:orders:sent"]);
@@ -153,20 +136,22 @@ fn a_list_has_every_schema_and_an_error_suggests_the_right_name() {
     for wrong in ["show", "show paid --subject paid", "--bus shop show --topic orders"] {
         fails(&api, &format!("schema {wrong}"), "", 2, "three ways");
     }
-    assert!(printed(&run(&api, "schema create orders -f -", "{}")).contains("`--topic orders`"));
+    assert!(
+        printed(&api.shell.run("schema create orders -f -", "{}")).contains("`--topic orders`")
+    );
 }
 
 #[test]
 fn bodies_without_an_id_are_decoded_with_a_subject_or_a_format() {
     let (_server, api) = start();
     api.shell.ok("pub orders --tag paid", "\u{8}\u{7}");
-    let decoded = || api.shell.ok("sub orders --from start --no-follow --decode", "");
+    let decoded = || api.shell.ok("sub orders --since start --no-follow --decode", "");
     let create = "schema create paid --topic orders -f - --schema-format protobuf";
     ok(&api, create, PROTO);
     becomes("{\"id\":7}\n", decoded);
 
     let several = format!("{PROTO} message Refund {{ int64 sum = 1; }}");
-    assert!(printed(&run(&api, create, &several)).contains("--message NAME"));
+    assert!(printed(&api.shell.run(create, &several)).contains("--message NAME"));
     ok(&api, &format!("{create} --message Refund"), &several);
     becomes("{\"sum\":7}\n", decoded);
 
@@ -188,12 +173,14 @@ fn bodies_without_an_id_are_decoded_with_a_subject_or_a_format() {
 fn a_schema_is_inferred_from_a_topic_and_gives_code() {
     let (server, api) = start();
     api.shell.ok("pub orders --tag paid", r#"{"id": 7}"#);
-    wait_until("the tag", || run(&api, "schema infer --topic orders --save", "").status.success());
+    wait_until("the tag", || {
+        api.shell.run("schema infer --topic orders --save", "").status.success()
+    });
     let saved = parsed(&ok(&api, "schema show --subject orders-value", ""));
     assert_eq!(saved["properties"], json!({"id": {"type": "integer"}}));
     assert_eq!(
         ok(&api, "schema infer --subject orders-value", ""),
-        api.shell.ok("catalog infer orders paid", "")
+        api.shell.ok("schema infer paid --topic orders", "")
     );
 
     let code = |name: &str, folder: &str| {

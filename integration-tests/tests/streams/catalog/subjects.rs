@@ -1,4 +1,4 @@
-//! The schema registry in the catalogue, in `ferromq subject`, and in exports.
+//! The schema registry in the catalogue, in `ferromq schema`, and in exports.
 
 use std::fs;
 
@@ -20,14 +20,9 @@ fn write(folder: &TempDir, name: &str, content: impl AsRef<[u8]>) -> String {
     folder.path().join(name).display().to_string()
 }
 
-/// A `subject` or `schema` command with its proxy.
-fn at(api: &Api, command: &str) -> String {
-    format!("{command} --proxy {}", api.shell.proxy)
-}
-
 #[track_caller]
 fn ok(api: &Api, command: &str, input: &str) -> String {
-    api.shell.ok(&at(api, command), input)
+    api.shell.ok(command, input)
 }
 
 /// The numbers of the versions, each with `true` if it is deleted.
@@ -56,38 +51,44 @@ fn protobuf_files_are_saved_with_their_imports_compared_and_deleted() {
         format!("orders-value -f {path}")
     };
     let first = file("Money total = 1;");
-    ok(&api, &format!("subject check {first}"), "");
-    ok(&api, &format!("subject create {first} --dry-run"), "");
+    ok(&api, &format!("schema test --subject {first}"), "");
+    ok(&api, &format!("schema create --subject {first} --dry-run"), "");
     assert_eq!(api.get("/v1/subjects")["items"], json!([]));
-    ok(&api, &format!("subject create {first} --enforce reject"), "");
+    ok(&api, &format!("schema create --subject {first} --enforce reject"), "");
     api.shell.fails(
-        &at(&api, &format!("subject update {}", file("int32 total = 1;"))),
+        &format!("schema update --subject {}", file("int32 total = 1;")),
         "",
         &["not compatible"],
     );
     let second = file("Money total = 1;\r\nstring note = 2;");
-    ok(&api, &format!("subject update {second} --reference money.proto=money.proto:1"), "");
-    let listed = api.shell.json(&at(&api, "subject list"));
+    ok(
+        &api,
+        &format!("schema update --subject {second} --reference money.proto=money.proto:1"),
+        "",
+    );
+    let listed = api.shell.json("schema list --all");
     assert_eq!(lines(&listed, &["name", "version"]), ["money.proto 1", "orders-value 2"]);
-    assert!(ok(&api, "subject diff orders-value", "").contains("\n+ string note = 2;\n  }"));
+    assert!(
+        ok(&api, "schema diff --subject orders-value", "").contains("\n+ string note = 2;\n  }")
+    );
 
     let id = listed[1]["id"].to_string();
-    let delete = "subject delete orders-value";
-    api.shell.fails(&at(&api, delete), "", &["end its enforcement", "--yes"]);
+    let delete = "schema delete --subject orders-value";
+    api.shell.fails(delete, "", &["end its enforcement", "--yes"]);
     ok(&api, &format!("{delete} --yes"), "");
-    assert!(ok(&api, &format!("subject show --id {id}"), "").contains("string note"));
-    api.shell.fails(&at(&api, &format!("{delete} --permanent")), "", &[&id, "unreadable"]);
+    assert!(ok(&api, &format!("schema show --id {id}"), "").contains("string note"));
+    api.shell.fails(&format!("{delete} --permanent"), "", &[&id, "unreadable"]);
     ok(&api, &format!("{delete} --permanent --yes"), "");
-    api.shell.fails(&at(&api, &format!("subject show --id {id}")), "", &["no schema with the id"]);
+    api.shell.fails(&format!("schema show --id {id}"), "", &["no schema with the id"]);
 }
 
 #[test]
 fn the_subject_of_a_topic_describes_its_types_and_names_the_consumers_that_break() {
     let (_server, api) = start();
-    let check = "schema check --topic orders -f -";
+    let check = "schema test --topic orders -f -";
     assert_eq!(ok(&api, check, &record(&["id"])), "compatible\n");
     for subject in ["orders-value", "bus:shop:paid"] {
-        ok(&api, &format!("subject create {subject} -f -"), &record(&["id", "total"]));
+        ok(&api, &format!("schema create --subject {subject} -f -"), &record(&["id", "total"]));
     }
     api.shell.apply(
         "x-to: &to [{name: out, type: rocketmq, config: {topic: out, keys: $.data.total}}]
@@ -104,7 +105,7 @@ types: [{channel: 'topic:orders', type: paid}, {channel: 'topic:orders', type: o
     assert_eq!(paid["subject"], "orders-value");
     assert_eq!(lines(&paid["fields"], &["path"]), ["$", "$.id", "$.total"]);
     assert_eq!(api.show("topic:orders", "own")["subject"], "topic:orders:own");
-    let document = api.shell.json("catalog export --topic orders");
+    let document = api.shell.json("event catalog export --topic orders");
     let message = &document["components"]["messages"]["orders.paid"];
     assert!(
         message["payload"].is_object() && message["contentType"].to_string().contains("avro"),
@@ -112,7 +113,7 @@ types: [{channel: 'topic:orders', type: paid}, {channel: 'topic:orders', type: o
     );
 
     for command in
-        [check, "schema check --topic orders paid -f -", "subject check orders-value -f -"]
+        [check, "schema test --topic orders paid -f -", "schema test --subject orders-value -f -"]
     {
         let said = ok(&api, command, &record(&["id"]));
         assert!(
@@ -123,10 +124,10 @@ types: [{channel: 'topic:orders', type: paid}, {channel: 'topic:orders', type: o
             !said.contains("breaks the flow ids") && said.contains("flow ids encodes"),
             "{said}"
         );
-        api.shell.fails(&at(&api, command), &record(&["new"]), &["not compatible", "new"]);
+        api.shell.fails(command, &record(&["new"]), &["not compatible", "new"]);
     }
     assert!(
-        ok(&api, "schema check --bus shop paid -f -", &record(&["id"]))
+        ok(&api, "schema test --bus shop paid -f -", &record(&["id"]))
             .contains("breaks the rule large")
     );
 }
@@ -140,13 +141,13 @@ fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
         assert_eq!(api.call("PUT", "/v1/catalog/formats", &body).0, 200);
         versions(&api, "orders-value")
     };
-    ok(&api, "subject create orders-value -f -", &a);
+    ok(&api, "schema create --subject orders-value -f -", &a);
     assert_eq!(
         set(json!({"avro": b})),
         ["1"],
         "the producers' subject refuses an incompatible format"
     );
-    ok(&api, "subject update orders-value --compatibility none", "");
+    ok(&api, "schema update --subject orders-value --compatibility none", "");
     assert_eq!(set(json!({"avro": c, "earlier": [a]})), ["1", "2"]);
     assert_eq!(set(json!({"avro": c, "earlier": [b, a]})), ["1", "2 true", "3", "4"]);
     assert_eq!(
@@ -154,10 +155,10 @@ fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
         ["1", "2 true", "3 true", "4 true"]
     );
     assert_eq!(versions(&api, "format:topic:orders"), ["1 true", "2"]);
-    api.shell.ok("catalog format delete orders --yes", "");
+    api.shell.ok("schema delete --topic orders --yes", "");
     assert_eq!(versions(&api, "format:topic:orders"), ["1 true", "2 true"]);
 
-    // An older release stores only the declaration. Its first import uses the second.
+    // This declaration is stored without its subject. Its first import uses the second.
     let outer =
         json!({"type": "record", "name": "Outer", "fields": [{"name": "o", "type": "Order"}]});
     let format = json!({"avro": r#"["null", "Outer"]"#, "imports": {"a.avsc": outer.to_string(), "b.avsc": a}});
@@ -170,7 +171,7 @@ fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
         )],
     );
     becomes(["1"], || versions(&api, "old-value"));
-    ok(&api, "subject delete old-value --yes", "");
+    ok(&api, "schema delete --subject old-value --yes", "");
     api.shell.apply(&json!({"channels": [declared]}).to_string());
     assert_eq!(versions(&api, "old-value"), ["1 true"]);
 }
@@ -179,8 +180,8 @@ fn a_format_is_registered_once_and_takes_only_its_own_versions_with_it() {
 fn a_topic_takes_over_an_enforced_event_type_only_after_a_confirmation() {
     let (_server, api) = start();
     ok(&api, "schema create orders-value --enforce reject -f -", "{}");
-    let enforce = "subject update orders-value --enforce reject";
-    api.shell.fails(&at(&api, enforce), "", &["stop enforcing it on the default bus"]);
+    let enforce = "schema update --subject orders-value --enforce reject";
+    api.shell.fails(enforce, "", &["stop enforcing it on the default bus"]);
     ok(&api, &format!("{enforce} --yes"), "");
     assert_eq!(
         lines(&api.get("/v1/subjects")["items"], &["channel", "enforce"]),
@@ -212,20 +213,20 @@ types: [{channel: 'topic:orders', type: paid, schema: {}}]
 channels: [{channel: 'topic:orders', format: {avroFile: order.avsc}}, {channel: 'topic:gone', format: {avroFile: order.avsc}}]"#;
     api.shell.ok(&format!("apply -f {}", write(&folder, "first.yaml", manifest)), "");
     api.shell.apply("schemas: [{bus: shop, type: twice, schema: {title: two}}]");
-    ok(&api, "subject delete gone-value --yes", "");
+    ok(&api, "schema delete --subject gone-value --yes", "");
     let expected = registry(&api);
-    for name in ["all.toml", "all.yaml"] {
+    for name in ["all.json", "all.yaml"] {
         let file = write(&folder, name, "");
         let (_other_server, other) = start();
-        api.shell.ok(&format!("export {file}"), "");
-        other.shell.ok(&format!("import {file}"), "");
+        api.shell.ok(&format!("export --out {file}"), "");
+        other.shell.ok(&format!("apply -f {file}"), "");
         assert_eq!(registry(&other), expected);
         for site in [&api, &other] {
             let said = site.shell.ok(&format!("apply -f {file} --dry-run"), "");
             assert!(said.contains("create 0, update 0"), "{said}");
         }
     }
-    let exported = api.shell.ok("export --manifest", "");
+    let exported = api.shell.ok("export", "");
     assert!(
         !exported.contains("bus:shop:once") && !exported.contains("topic:orders:paid"),
         "{exported}"
@@ -255,7 +256,7 @@ fn a_registry_can_be_larger_than_one_manifest_and_one_page() {
         (100..350).map(|n| json!({"name": format!("t{n}-value"), "versions": [version(n, 1)]}));
     api.shell.apply(&json!({"subjects": Value::from_iter(small.chain([large]))}).to_string());
     assert_eq!(items(&api.get("/v1/schema-registry/schemas")).count(), 275);
-    let exported = api.shell.ok("export --manifest", "");
+    let exported = api.shell.ok("export", "");
     assert_eq!(exported.matches("format: avro").count(), 275);
     assert!(api.shell.ok("apply -f - --dry-run", &exported).contains("create 0, update 0"));
 }

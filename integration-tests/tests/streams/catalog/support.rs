@@ -23,7 +23,7 @@ pub(crate) struct Api {
 /// A standalone server with the bus `shop` and the topic `orders`, which has two queues.
 pub(super) fn start() -> ((Standalone, TempDir), Api) {
     let (server, shell) = shell::start(&[]);
-    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || shell.run("event bus create shop", "").status.success());
     Wire::connect(server.0.broker).unwrap().ask(&ask::topic("orders", 2)).unwrap();
     wait_until("the topic", || shell.run("topic show orders", "").status.success());
     (server, Api::new(shell))

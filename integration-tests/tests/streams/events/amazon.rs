@@ -130,11 +130,11 @@ fn a_rule_for_replays_on_a_bus_with_a_dot_gets_its_event_after_a_redrive() {
     let range = json!({"fromMs": 0, "untilMs": remoting::clock::now_ms() + 1000});
     ask(proxy, "PUT", "/v1/buses/x.y/replays/again", &range);
     wait_until("a dead letter", || {
-        ask(proxy, "GET", "/v1/buses/x.y/dead-letters", &Value::Null)["deadLetters"].get(0).cloned()
+        ask(proxy, "GET", "/v1/dead-letters/buses/x.y", &Value::Null)["items"].get(0).cloned()
     });
     target.forget();
     target.set(TAKES);
-    assert_eq!(ask(proxy, "POST", "/v1/buses/x.y/redrive", &Value::Null)["redriven"], 1);
+    assert_eq!(ask(proxy, "POST", "/v1/dead-letters/buses/x.y/redrive", &Value::Null)["count"], 1);
     assert_eq!(wait_until("the replayed event", || target.got().pop()).body, r#""again""#);
 }
 
@@ -214,12 +214,12 @@ fn the_longest_names_and_the_largest_events_of_amazon_are_delivered() {
         assert!(output["__type"].is_null() && failed == 0, "{operation}: {output}");
     }
     wait_until("two dead letters", || {
-        let path = format!("/v1/buses/{bus}/dead-letters");
-        ask(proxy, "GET", &path, &Value::Null)["deadLetters"].get(1).cloned()
+        let path = format!("/v1/dead-letters/buses/{bus}");
+        ask(proxy, "GET", &path, &Value::Null)["items"].get(1).cloned()
     });
     target.set(TAKES);
     assert_eq!(
-        ask(proxy, "POST", &format!("/v1/buses/{bus}/redrive"), &Value::Null)["redriven"],
+        ask(proxy, "POST", &format!("/v1/dead-letters/buses/{bus}/redrive"), &Value::Null)["count"],
         2
     );
     let got = wait_until("both events", || Some(target.got()).filter(|it| it.len() >= 2));

@@ -17,8 +17,8 @@ fn a_file_is_read_as_windows_saves_it_or_refused_with_the_cause() {
     let text = "\u{feff}{\"buses\": [{\"name\": \"a\"}]}\r\n";
     let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (bytes, expected) in [
-        (text.as_bytes(), "1 buses"),
-        (&wide[..], "1 buses"),
+        (text.as_bytes(), "1 bus"),
+        (&wide[..], "1 bus"),
         (&b"\"\xe9\""[..], "save it as UTF-8"),
         (&b"buses: []"[..], "all.json is not valid JSON"),
     ] {
@@ -77,7 +77,7 @@ fn the_yaml_of_the_manual_is_applied_and_a_wrong_entry_is_named() {
     assert!(wrong.contains("rules[0] `big`") && wrong.contains("`ordre`"), "{wrong}");
     assert!(!wrong.contains("line 1"), "{wrong}");
     let right = apply(yaml);
-    assert!(right.contains("1 buses, 1 connections, 1 rules"), "{right}");
+    assert!(right.contains("1 bus, 1 connection, 1 rule"), "{right}");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn the_data_of_an_event_is_read_from_a_file_as_windows_saves_it() {
         let text = format!("\u{feff}{text}");
         let wide: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         std::fs::write(&file, wide).unwrap();
-        said(proxy, &["event", "put", "-t", "order", "-f", file.to_str().unwrap()])
+        said(proxy, &["event", "put", "--type", "order", "-f", file.to_str().unwrap()])
     };
     said(proxy, &["rule", "create", "r", "--http", &target.url()]);
     assert!(put("{\"n\": 1,}").contains("order.json is not valid JSON"));

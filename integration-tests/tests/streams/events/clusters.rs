@@ -44,7 +44,7 @@ impl Desk {
 
 /// The topics and buses whose names begin with `name`.
 fn objects(shell: &Shell, name: &str) -> Vec<String> {
-    let listed = shell.ok("topic list", "") + &shell.ok("bus list", "");
+    let listed = shell.ok("topic list", "") + &shell.ok("event bus list", "");
     let names = listed.lines().filter_map(|line| line.split(' ').next());
     let mut names = Vec::from_iter(names.filter(|it| it.starts_with(name)).map(str::to_owned));
     names.sort();
@@ -74,7 +74,8 @@ fn one_address_reaches_its_cluster_with_every_command() {
         ("case4", String::new(), [&user[..], &[("NAMESRV_ADDR", &*of_prod)]].concat()),
         ("case5", format!("--context test --namesrv {of_prod}"), user.to_vec()),
     ] {
-        for command in ["topic create @-own", "bus create @-events", "apply -f both.yaml", "export"]
+        for command in
+            ["topic create @-own", "event bus create @-events", "apply -f both.yaml", "export"]
         {
             desk.ok(&format!("{} {flags}", command.replace('@', name)), name, &variables);
         }
@@ -95,7 +96,7 @@ fn the_addresses_of_two_clusters_are_refused() {
         "current = 'test'\n[contexts.test]\nnamesrv = '{0}'\n[contexts.mixed]\nnamesrv = '{0}'\nproxy = '{1}'",
         test.nameserver, prod.proxy
     ));
-    for command in ["apply -f both.yaml", "import both.yaml", "export", "doctor"] {
+    for command in ["apply -f both.yaml", "export", "doctor"] {
         for flags in [
             format!("-n {} --proxy {}", test.nameserver, prod.proxy),
             format!("--context test --proxy {}", prod.proxy),
@@ -139,11 +140,11 @@ fn an_address_that_leads_to_no_other_is_refused_with_the_remedy() {
         "[contexts.names]\nnamesrv = '{address}'\n[contexts.proxy]\nproxy = '{address}'\n[contexts.empty]"
     ));
     for (line, remedy) in [
-        ("bus list --context names", "add --proxy HOST:PORT"),
+        ("event bus list --context names", "add --proxy HOST:PORT"),
         ("topic list --context proxy", "add --namesrv HOST:PORT"),
         ("topic list --context empty", "the context has no address"),
-        ("bus list --context empty", "the context has no address"),
-        ("bus list --proxy=", "the address of the proxy is empty"),
+        ("event bus list --context empty", "the context has no address"),
+        ("event bus list --proxy=", "the address of the proxy is empty"),
     ] {
         let output = desk.run(line, "none", &[]);
         let said = printed(&output);

@@ -11,7 +11,10 @@ use super::target::{TAKES, Target};
 /// Runs `bus list` with only these environment variables. Returns the exit status and the standard error.
 fn list_buses(proxy: &str, variables: &[(&str, &str)]) -> (i32, String) {
     let mut command = ferromq();
-    command.env_clear().envs(variables.iter().copied()).args(["bus", "list", "--proxy", proxy]);
+    command
+        .env_clear()
+        .envs(variables.iter().copied())
+        .args(["event", "bus", "list", "--proxy", proxy]);
     let output = command.output().unwrap();
     (output.status.code().unwrap(), String::from_utf8(output.stderr).unwrap())
 }

@@ -19,7 +19,7 @@ flows:
     targets: [{name: out, type: stdout}]
 "#;
 
-/// The candidates for the last word. The call is that of the script for bash, which release 0.4.0 also installed.
+/// The candidates for the last word. The call is that of the script for bash.
 fn offered(contexts: &Path, line: &str) -> String {
     let line = line.replace(':', " : ");
     let words = Vec::from_iter(line.split(' '));
@@ -52,7 +52,7 @@ fn completion_offers_the_names_of_the_selected_cluster() {
         ("--context d", "demo"),
         ("--context demo flow show c", "copy"),
         ("--context demo rule pause -b shop b", "big"),
-        ("--context demo bus show s", "shop"),
+        ("--context demo event bus show s", "shop"),
         ("--context demo schema show -b shop o", "order.paid"),
         ("--context demo schema show --subject orders", "orders-value"),
         ("--context demo user show b", "boss"),

@@ -99,7 +99,7 @@ fn all_events_of_a_dead_target_become_dead_letters_in_their_time() {
     rule(proxy, "age", &target.with(json!({"retry": {"ageSeconds": 2}})));
     put(proxy, 0..100, 7);
     for dead in dead_letters(proxy, 200) {
-        assert_eq!(dead["why"], dead["rule"].as_str().unwrap().to_uppercase());
+        assert_eq!(dead["cause"], dead["rule"].as_str().unwrap().to_uppercase());
     }
     let counters = ask(proxy, "GET", "/v1/event-counters", &Value::Null);
     assert_eq!(counters["targets"][0]["matched"], 100, "what comes back is not matched again");
@@ -115,7 +115,7 @@ fn an_event_at_the_limits_comes_back_from_the_dead_letters_unchanged() {
     ask(proxy, "POST", EVENTS, &event);
     dead_letters(proxy, 1);
     target.set(TAKES);
-    ask(proxy, "POST", "/v1/buses/default/redrive", &Value::Null);
+    ask(proxy, "POST", "/v1/dead-letters/buses/default/redrive", &Value::Null);
     let got = target.wait_for(1).remove(0);
     assert_eq!((&got.headers["ce-d"], got.body.as_str()), (&long, "\0"));
 }
@@ -177,7 +177,7 @@ fn a_circle_through_a_topic_ends() {
     let (_server, proxy, _) = start(TAKES);
     rule(proxy, "r", &json!({"name": "t", "type": "rocketmq", "config": {"topic": "default"}}));
     ask(proxy, "POST", EVENTS, &event(1, 1));
-    assert!(dead_letters(proxy, 1)[0]["error"].as_str().unwrap().contains("circle"));
+    assert!(dead_letters(proxy, 1)[0]["reason"].as_str().unwrap().contains("circle"));
 }
 
 #[test]
@@ -261,12 +261,12 @@ fn a_watched_list_shows_what_is_new_and_a_watched_change_is_made_once() {
     let (_server, proxy, _) = start(TAKES);
     let watched = |words: &[&str]| {
         let mut command = ferromq();
-        command.args(words).args(["--watch", "1", "--proxy", &proxy.to_string()]);
+        command.args(words).args(["--watch", "1s", "--proxy", &proxy.to_string()]);
         Process::start(command).unwrap()
     };
-    let list = watched(&["bus", "list"]);
+    let list = watched(&["event", "bus", "list"]);
     list.line(|line| line.find("default")).unwrap();
-    assert!(watched(&["bus", "create", "orders"]).ended().unwrap().success());
+    assert!(watched(&["event", "bus", "create", "orders"]).ended().unwrap().success());
     list.line(|line| line.find("orders")).unwrap();
 }
 
@@ -367,19 +367,20 @@ pub(crate) fn said(proxy: SocketAddr, words: &[&str]) -> String {
 fn a_rule_keeps_all_digits_of_its_pattern() {
     const DATA: &str = r#"{"n":123456789012345678901}"#;
     let (_server, proxy, target) = start(TAKES);
-    let create =
-        |pattern| said(proxy, &["rule", "create", "r", "-p", pattern, "--http", &target.url()]);
+    let create = |pattern| {
+        said(proxy, &["rule", "create", "r", "--pattern", pattern, "--http", &target.url()])
+    };
     assert!(create(r#"{"id": ["1"], "id": ["2"]}"#).contains("`id` appears twice"));
     create(r#"{"data": {"n": [123456789012345678901]}}"#);
-    said(proxy, &["event", "put", "-t", "order", DATA]);
+    said(proxy, &["event", "put", "--type", "order", DATA]);
     assert_eq!(target.wait_for(1)[0].body, DATA);
 }
 
 #[test]
 fn an_event_with_indented_data_is_one_line_of_a_file() {
     let ((_server, data), proxy, _) = start(TAKES);
-    said(proxy, &["rule", "create", "r", "--file", "all"]);
-    said(proxy, &["event", "put", "-t", "order", "{\r\n  \"a\": \"b\\n\"\r\n}"]);
+    said(proxy, &["rule", "create", "r", "--to-file", "all"]);
+    said(proxy, &["event", "put", "--type", "order", "{\r\n  \"a\": \"b\\n\"\r\n}"]);
     let read = || std::fs::read_to_string(data.path().join("events/all")).ok();
     let text = wait_until("a line", || read().filter(|text| text.ends_with('\n')));
     let event: Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
@@ -393,9 +394,10 @@ fn a_full_list_has_the_oldest_dead_letters_of_all_queues_and_says_so() {
     put(proxy, 0..40, 1);
     let all = dead_letters(proxy, 40);
     assert!(all.is_sorted_by_key(|dead| dead["diedMs"].as_i64()));
-    let first = ask(proxy, "GET", "/v1/buses/default/dead-letters?limit=5", &Value::Null);
-    assert_eq!(first["deadLetters"], json!(all[..5]));
-    assert!(said(proxy, &["event", "dead"]).contains("showing only the oldest 20"));
+    let first = ask(proxy, "GET", "/v1/dead-letters/buses/default?limit=5", &Value::Null);
+    assert_eq!(first["items"], json!(all[..5]));
+    let listed = said(proxy, &["dead", "list", "--bus", "default", "--limit", "20"]);
+    assert!(listed.contains("20 of 40 dead letters are shown"), "{listed}");
 }
 
 #[test]
@@ -403,7 +405,7 @@ fn a_wrong_name_is_explained_and_stands_for_no_other() {
     let (_server, proxy, _) = start(TAKES);
     assert!(said(proxy, &["rule", "create", "my rule"]).contains("a name must consist of letters"));
     said(proxy, &["rule", "create", "r"]);
-    assert!(said(proxy, &["rule", "delete", "r#2"]).contains("has no rule `r#2`"));
+    assert!(said(proxy, &["rule", "delete", "r#2", "--yes"]).contains("has no rule `r#2`"));
 }
 
 #[test]

@@ -20,7 +20,7 @@ fn pending(proxy: SocketAddr) -> Value {
 }
 
 fn redrive(proxy: SocketAddr, query: &str) -> Value {
-    ask(proxy, "POST", &format!("{BUS}/redrive?{query}"), NONE)
+    ask(proxy, "POST", &format!("/v1/dead-letters/buses/default/redrive?{query}"), NONE)
 }
 
 /// Gives the rule `r` three stored retries, which are due after 10 to 20 seconds.
@@ -52,7 +52,7 @@ fn a_redrive_keeps_and_explains_the_letters_that_it_cannot_deliver() {
     ask(proxy, "POST", &format!("{BUS}/rules/disabled/disable"), NONE);
 
     let answer = redrive(proxy, "");
-    assert_eq!([&answer["redriven"], &answer["kept"]], [2, 6]);
+    assert_eq!([&answer["count"], &answer["kept"]], [2, 6]);
     let said = shell.ok("dead redrive --bus default --until now -o table", "");
     for reason in ["`deleted` does not exist", "`disabled` is disabled", "has no target `t`"] {
         assert!(answer["warnings"].to_string().contains(reason), "{answer}");
@@ -67,7 +67,8 @@ fn a_redrive_keeps_and_explains_the_letters_that_it_cannot_deliver() {
     let selected = shell.json("dead redrive --rule deleted --to-rule renamed --until now");
     assert_eq!(selected, json!({"redriven": 2}));
     shell.ok("rule enable disabled", "");
-    assert_eq!(redrive(proxy, ""), json!({"redriven": 2}));
+    let answer = redrive(proxy, "");
+    assert_eq!([&answer["count"], &answer["kept"]], [2, 0]);
     wait_until("all events", || target.count() == 8);
     assert_eq!(pending(proxy), 0);
 }
@@ -86,7 +87,7 @@ fn a_letter_of_a_failed_filter_is_redriven_only_if_the_filter_matches_now() {
     save("$.data.n % 2 = 1");
     for redriven in [6, 0] {
         let answer = redrive(proxy, "");
-        assert_eq!([&answer["redriven"], &answer["kept"]], [redriven, 6]);
+        assert_eq!([&answer["count"], &answer["kept"]], [redriven, 6]);
     }
     let is_odd = |id: &str| id.parse::<u32>().unwrap() % 2 == 1;
     assert!(target.wait_for(6).iter().all(|got| is_odd(&got.headers["ce-id"])));
@@ -117,7 +118,7 @@ fn the_retries_of_the_last_rule_become_dead_letters_even_after_a_restart() {
 
     let server = Standalone::start(data.path(), &[]).unwrap();
     let proxy = server.proxy;
-    assert!(dead_letters(proxy, 3).iter().all(|letter| letter["why"] == "REMOVED"));
+    assert!(dead_letters(proxy, 3).iter().all(|letter| letter["cause"] == "REMOVED"));
     target.set(TAKES);
     rule(proxy, "successor", &target.with(json!({"name": "new"})));
     redrive(proxy, "toRule=successor");
@@ -132,7 +133,7 @@ fn check_that_a_namesake_gets_no_retries(removed_path: &str) {
     let new = Target::start(TAKES);
     ask(proxy, "PUT", RULE, &json!({"tags": "other", "targets": [new.with(json!({}))]}));
 
-    assert!(dead_letters(proxy, 3).iter().all(|letter| letter["why"] == "REMOVED"));
+    assert!(dead_letters(proxy, 3).iter().all(|letter| letter["cause"] == "REMOVED"));
     assert_eq!(new.count(), 0);
     redrive(proxy, "");
     new.wait_for(3);

@@ -50,8 +50,8 @@ fn a_rule_computes_its_filter_and_its_values_and_keeps_the_events_for_which_they
     assert_eq!((&*got.path, &*got.headers["total"]), ("/hook/a%2F%22b", "101"));
     assert_eq!(got.body, r#"{"each":50.5,"name":"A/\"b!"}"#);
 
-    let errors =
-        json!(Vec::from_iter(dead_letters(proxy, 2).iter().map(|dead| &dead["error"]))).to_string();
+    let errors = json!(Vec::from_iter(dead_letters(proxy, 2).iter().map(|dead| &dead["reason"])))
+        .to_string();
     assert!(errors.contains("expr: in `$.data.total > 100`"), "{errors}");
     assert!(errors.contains("in `$.data.total / $.data.count`"), "{errors}");
 
@@ -69,7 +69,7 @@ fn a_replay_selects_by_a_condition() {
     let replay = json!({"expr": "$.data.n > 2", "fromMs": 0, "untilMs": clock::now_ms() + 1});
     ask(proxy, "PUT", &format!("{BUS}/replays/again"), &replay);
     assert_eq!(target.wait_for(1)[0].body, r#"{"n":3}"#);
-    assert!(dead_letters(proxy, 1)[0]["error"].as_str().unwrap().contains("is not a number"));
+    assert!(dead_letters(proxy, 1)[0]["reason"].as_str().unwrap().contains("is not a number"));
 }
 
 #[test]

@@ -209,7 +209,7 @@ fn a_new_proxy_starts_no_second_set_of_rules_while_their_broker_is_down() {
     let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let address = nameserver.to_string();
     let routed = |topic: &str| {
-        let arguments = ["admin", "topicRoute", "-n", address.as_str(), "-t", topic];
+        let arguments = ["tools", "admin", "topicRoute", "-n", address.as_str(), "-t", topic];
         let ran = cluster::ferromq().args(arguments).output().unwrap();
         String::from_utf8_lossy(&ran.stdout).contains("brokerDatas")
     };

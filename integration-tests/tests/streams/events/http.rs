@@ -139,7 +139,7 @@ fn retry_after_pauses_all_events_of_a_target() {
     put(proxy, 0..1, 5);
     wait_until("the pause", || both_have("reachable", false.into()).then_some(()));
     put(proxy, 1..5, 5);
-    assert!(dead_letters(proxy, 10).iter().all(|dead| dead["why"] == "AGE"));
+    assert!(dead_letters(proxy, 10).iter().all(|dead| dead["cause"] == "AGE"));
     assert!(both_have("attempts", 1.into()));
     assert_eq!(target.count(), 0);
 }
@@ -153,7 +153,10 @@ fn a_webhook_sender_may_name_its_origin_but_a_browser_page_may_not_publish() {
             assert_eq!(post(proxy, path, &headers, b"{}"), status, "{origin} {path}");
         }
     }
-    assert_eq!(post(proxy, "/v1/buses/default/redrive", "origin: sender.test\r\n", b""), 403);
+    assert_eq!(
+        post(proxy, "/v1/dead-letters/buses/default/redrive", "origin: sender.test\r\n", b""),
+        403
+    );
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn what_an_earlier_release_stored_keeps_its_id() {
     dead_letters(proxy, 1);
     store(&server.0, "EVENTBRIDGE_DLQ_default", DEAD);
     target.set(TAKES);
-    ask(proxy, "POST", "/v1/buses/default/redrive", &Value::Null);
+    ask(proxy, "POST", "/v1/dead-letters/buses/default/redrive", &Value::Null);
     store(&server.0, "EVENTBRIDGE_RETRY", DEAD);
     assert_eq!(ids(&target, 3), [ID; 3]);
 }

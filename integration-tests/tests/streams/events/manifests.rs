@@ -1,8 +1,7 @@
-//! A whole cluster in one file, through `apply`, `export` and `import`.
+//! A whole cluster in one file, through `apply` and `export`.
 
 use integration_tests::cluster::{Standalone, wait_until};
 use integration_tests::shell::{self, Shell, printed};
-use serde_json::Value;
 use tempfile::TempDir;
 
 const NUMBERS: [&str; 2] = ["12345678901234567890.123", "123456789012345678901234"];
@@ -14,7 +13,7 @@ const CASES: [(&str, &str, &str, &str); 9] = [
         "rules",
         r#"{"name": "@", "pattern": {"data": {"n": [#]}}}"#,
         "rule list",
-        "rule update @ --topic out",
+        "rule update @ --to-topic out",
     ),
     (
         "rules",
@@ -25,8 +24,8 @@ const CASES: [(&str, &str, &str, &str); 9] = [
     (
         "rules",
         r#"{"name": "@", "targets": [{"name": "t", "type": "stdout", "edits": [{"op": "insert", "path": "$.data.n", "value": #}]}]}"#,
-        "target list --rule @ -o json",
-        r#"target update t --rule @ --with {"timeoutMs":5000}"#,
+        "rule target list --rule @ -o json",
+        r#"rule target update t --rule @ --with {"timeoutMs":5000}"#,
     ),
     (
         "schemas",
@@ -38,8 +37,8 @@ const CASES: [(&str, &str, &str, &str); 9] = [
     (
         "archives",
         r#"{"name": "@", "bus": "default", "pattern": {"data": {"n": [#]}}}"#,
-        "archive show @",
-        "archive update @ --description new",
+        "event archive show @",
+        "event archive update @ --description new",
     ),
     (
         "flows",
@@ -56,7 +55,7 @@ const CASES: [(&str, &str, &str, &str); 9] = [
     (
         "types",
         r#"{"channel": "topic:orders", "type": "@", "examples": [{"data": {"n": #}}]}"#,
-        "catalog declarations",
+        "event catalog declarations",
         "",
     ),
 ];
@@ -66,7 +65,7 @@ fn start(settings: &[(&str, &str)]) -> ((Standalone, TempDir), Shell) {
     if !settings.is_empty() {
         shell = shell.signed_in("boss", "open-sesame");
     }
-    wait_until("the event bridge", || shell.run("bus list", "").status.success());
+    wait_until("the event bridge", || shell.run("event bus list", "").status.success());
     (server, shell)
 }
 
@@ -75,26 +74,24 @@ fn start_with_users() -> ((Standalone, TempDir), Shell) {
     start(&[("auth.enabled", "true"), ("initAuthenticationUser", first)])
 }
 
-/// Runs a command that must succeed, with `--proxy` where the shell does not add it.
-fn ok(shell: &Shell, line: &str, input: &str) -> String {
-    match ["schema", "target", "webhook"].iter().any(|it| line.starts_with(it)) {
-        true => shell.ok(&format!("{line} --proxy {}", shell.proxy), input),
-        false => shell.ok(line, input),
-    }
-}
-
 /// The example of the manual.
 fn example() -> &'static str {
     let page = include_str!("../../../../docs/operate/cluster-file.md");
     page.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap()
 }
 
-fn has(shell: &Shell, section: &str, name: &str) -> bool {
-    shell.json("export")[section][name] != Value::Null
+/// Whether a list of the export has an entry. The name of a rule or a schema is `BUS/NAME`.
+fn has(shell: &Shell, list: &str, name: &str) -> bool {
+    let (bus, name) = name.split_once('/').map_or((None, name), |(bus, name)| (Some(bus), name));
+    let key = if list == "schemas" { "type" } else { "name" };
+
+    let export = shell.json("export");
+    let mut entries = export[list].as_array().into_iter().flatten();
+    entries.any(|entry| entry[key] == name && entry["bus"].as_str() == bus)
 }
 
 #[test]
-fn every_kind_keeps_long_numbers_through_apply_export_and_import() {
+fn every_kind_keeps_long_numbers_through_apply_and_export() {
     let (server, from) = start(&[]);
     // Each resource has its own number, so that a list cannot pass through another resource.
     let mut shown = Vec::new();
@@ -109,25 +106,21 @@ fn every_kind_keeps_long_numbers_through_apply_export_and_import() {
                 false => format!(r#"{{"{list}": [{entry}]}}"#),
             });
             if !resend.is_empty() {
-                ok(&from, &resend.replace('@', &name), "");
+                from.ok(&resend.replace('@', &name), "");
             }
             shown.push((show.replace('@', &name), number));
         }
     }
     let check = |shell: &Shell| {
         for (show, number) in &shown {
-            let text = ok(shell, show, "");
+            let text = shell.ok(show, "");
             assert!(text.contains(number), "`{show}` lacks {number}: {text}");
         }
     };
     check(&from);
-    for (export, import) in [
-        ("export", "import -"),
-        ("export -o json", "import -"),
-        ("export --manifest", "apply -f -"),
-    ] {
+    for export in ["export", "export -o json"] {
         let (_server, to) = start(&[]);
-        to.ok(import, &from.ok(export, ""));
+        to.apply(&from.ok(export, ""));
         check(&to);
     }
 
@@ -140,16 +133,18 @@ fn every_kind_keeps_long_numbers_through_apply_export_and_import() {
             (format!("schema create c{at} -f {}", file.display()), "schema show"),
             (format!(r#"rule create c{at} --pattern {{"data":{{"n":[{number}]}}}}"#), "rule show"),
             (
-                format!(r#"archive create c{at} --days 1 --pattern {{"data":{{"n":[{number}]}}}}"#),
-                "archive show",
+                format!(
+                    r#"event archive create c{at} --days 1 --pattern {{"data":{{"n":[{number}]}}}}"#
+                ),
+                "event archive show",
             ),
             (
-                format!("target create t --rule c{at} --stdout --with {edits}"),
-                "target list -o json --rule",
+                format!("rule target create t --rule c{at} --stdout --with {edits}"),
+                "rule target list -o json --rule",
             ),
         ] {
-            ok(&from, &create, "");
-            let text = ok(&from, &format!("{show} c{at}"), "");
+            from.ok(&create, "");
+            let text = from.ok(&format!("{show} c{at}"), "");
             assert!(text.contains(number) && !text.contains("$number"), "{create}: {text}");
         }
     }
@@ -170,16 +165,14 @@ buses: [{name: default}]
 types: [{channel: 'bus:shop', type: order.paid, summary: Paid}]",
     );
     let path = first.1.path().join("cluster.yaml").display().to_string();
-    let said = printed(&from.run(&format!("export {path}"), ""));
+    let said = printed(&from.run(&format!("export --out {path}"), ""));
     for words in ["passwords of users", "1 connection", "1 webhook source"] {
         assert!(said.contains(words), "{said}");
     }
     let file = std::fs::read_to_string(&path).unwrap();
     assert!(file.starts_with("topics:\n") && !file.contains("sesame"), "{file}");
-    for line in [format!("apply -f {path}"), format!("import {path}")] {
-        let plan = from.ok(&format!("{line} --prune --dry-run"), "");
-        assert!(plan.contains("create 0, update 0 and delete 0"), "{plan}");
-    }
+    let plan = from.ok(&format!("apply -f {path} --prune --dry-run"), "");
+    assert!(plan.contains("create 0, update 0 and delete 0"), "{plan}");
 
     let applied = to.run("apply -f -", &file);
     let said = printed(&applied);
@@ -190,18 +183,18 @@ types: [{channel: 'bus:shop', type: order.paid, summary: Paid}]",
     to.ok("user create checkout", "other");
     to.apply("webhooks: [{name: w, bus: shop, verify: {type: github, secret: other}}]");
     to.apply(&file);
-    assert_eq!(to.ok("export --manifest", ""), file);
-    assert_eq!(to.ok("export", ""), from.ok("export", ""));
+    assert_eq!(to.ok("export", ""), file);
 
-    let toml = path.replace(".yaml", ".toml");
-    from.ok(&format!("export {toml}"), "");
-    assert!(to.ok(&format!("apply -f {toml} --dry-run"), "").contains("create 0, update 0"));
+    let json = path.replace(".yaml", ".json");
+    from.ok(&format!("export --out {json}"), "");
+    assert!(to.ok(&format!("apply -f {json} --dry-run"), "").contains("create 0, update 0"));
+    from.fails(&format!("export --out {}", path.replace(".yaml", ".toml")), "", &["YAML"]);
 }
 
 #[test]
-fn apply_rebuilds_a_cluster_from_every_form_of_an_export_as_import_does() {
+fn apply_rebuilds_a_cluster_from_every_form_of_an_export() {
     let (_server, from) = start(&[]);
-    let forms = ["export", "export -o json", "export --manifest"];
+    let forms = ["export", "export -o json"];
     let empty = from.ok("export", "");
     for form in forms {
         assert_eq!(from.ok("export", ""), empty);
@@ -213,10 +206,6 @@ fn apply_rebuilds_a_cluster_from_every_form_of_an_export_as_import_does() {
 subjects: [{name: orders-value, format: avro, schema: '\"int\"', compatibility: full}]",
     );
     let expected = from.ok("export", "");
-
-    let (_imported_server, imported) = start(&[]);
-    imported.ok("import -", &expected);
-    assert_eq!(imported.ok("export", ""), expected);
 
     let mut outputs = Vec::new();
     for form in forms {
@@ -264,8 +253,8 @@ fn apply_divides_a_file_that_is_too_large_for_one_request() {
     let schemas = Vec::from_iter((0..20).map(entry)).join(",");
     let file = format!(r#"{{"buses": [{{"name": "shop"}}], "schemas": [{schemas}]}}"#);
 
-    assert_eq!(shell.apply(&file), "applied: 1 buses, 20 schemas\n");
-    assert!(ok(&shell, "schema list --bus shop", "").contains("t19"));
+    assert_eq!(shell.apply(&file), "applied: 1 bus, 20 schemas\n");
+    assert!(shell.ok("schema list --bus shop", "").contains("t19"));
 }
 
 #[test]
@@ -289,7 +278,7 @@ fn a_mistake_in_any_list_changes_nothing() {
 
     let tagged = shell.run("apply -f -", "buses:\n- name: shop\n  description: !env TEXT");
     assert!(printed(&tagged).contains("line 3: YAML tags are ignored"), "{}", printed(&tagged));
-    assert_eq!(shell.json("bus show shop")["description"], "TEXT");
+    assert_eq!(shell.json("event bus show shop")["description"], "TEXT");
 }
 
 #[test]
@@ -336,12 +325,12 @@ flows:
 }
 
 #[test]
-fn an_import_prunes_schemas_only_if_the_file_has_their_section() {
+fn a_saved_toml_export_prunes_schemas_only_if_it_has_their_section() {
     let (_server, shell) = start(&[]);
     shell.apply("schemas: [{type: paid, schema: {type: object}}]");
-    let older = "[buses]\ndefault = '{}'\n";
-    shell.ok("import - --prune --yes", older);
+    let saved = "[buses]\ndefault = '{}'\n";
+    shell.ok("apply -f - --prune --yes", saved);
     assert!(has(&shell, "schemas", "default/paid"));
-    shell.ok("import - --prune --yes", &format!("{older}[schemas]"));
+    shell.ok("apply -f - --prune --yes", &format!("{saved}[schemas]"));
     assert!(!has(&shell, "schemas", "default/paid"));
 }

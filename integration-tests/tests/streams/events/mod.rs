@@ -7,6 +7,7 @@ mod apply;
 mod clusters;
 mod command_line;
 mod completion;
+mod conventions;
 mod deliveries;
 mod edits;
 mod expressions;
@@ -18,7 +19,6 @@ mod schedules;
 mod schemas;
 mod secrets;
 mod sinks;
-mod spellings;
 pub(crate) mod target;
 mod truncation;
 mod unknown_fields;
@@ -96,11 +96,12 @@ fn a_target_that_hangs_or_fails_leaves_the_others_alone() {
     fails.set(TAKES);
     refuses.set(TAKES);
     fails.wait_for(EVENTS);
-    let redriven = ask(server.proxy, "POST", "/v1/buses/default/redrive", &Value::Null);
-    assert_eq!(redriven["redriven"], EVENTS);
+    let redriven =
+        ask(server.proxy, "POST", "/v1/dead-letters/buses/default/redrive", &Value::Null);
+    assert_eq!(redriven["count"], EVENTS);
     refuses.wait_for(EVENTS);
-    let again = ask(server.proxy, "POST", "/v1/buses/default/redrive", &Value::Null);
-    assert_eq!(again["redriven"], 0);
+    let again = ask(server.proxy, "POST", "/v1/dead-letters/buses/default/redrive", &Value::Null);
+    assert_eq!(again["count"], 0);
 }
 
 #[test]

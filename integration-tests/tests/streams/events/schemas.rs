@@ -167,7 +167,7 @@ fn a_user_begins_with_one_command() {
         shown["properties"],
         json!({"n": {"type": "integer"}, "note": {"type": ["string", "null"]}})
     );
-    assert!(run(&["schema", "save", "order", "--enforce", "reject"]).0);
+    assert!(run(&["schema", "create", "order", "--enforce", "reject"]).0);
     let (done, said) = run(&["event", "put", "--type", "order", r#"{"n": 1.5, "note": "x"}"#]);
     assert!(!done && said.contains("`data.n` is not of type \"integer\""), "{said}");
 
@@ -176,21 +176,21 @@ fn a_user_begins_with_one_command() {
         "narrow.json",
         &json!({"type": "object", "required": ["n", "note", "more"]}),
     );
-    let (done, said) = run(&["schema", "check", "order", "--file", &narrow]);
+    let (done, said) = run(&["schema", "test", "order", "--file", &narrow]);
     assert!(!done && said.contains("`data.more` is required in the new version"), "{said}");
     let wanted = json!({"buses": [{"name": "other"}], "schemas": [
         {"bus": "other", "type": "a/b c", "enforce": "reject", "schema": {"type": "string"}}]});
     let (done, said) = run(&["apply", "--file", &file(data.path(), "all.json", &wanted)]);
-    assert!(done && said.contains("1 schemas"), "{said}");
+    assert!(done && said.contains("1 schema"), "{said}");
     // A type may have characters that neither keys nor paths have.
     let (done, said) = run(&["event", "put", "--bus", "other", "--type", "a/b c", "5"]);
     assert!(!done && said.contains("is not of type \"string\""), "{said}");
     let (_, said) = run(&["schema", "list", "--bus", "other"]);
     assert!(said.contains("a/b c") && said.contains("reject"), "{said}");
-    let (done, said) = run(&["bus", "delete", "other"]);
+    let (done, said) = run(&["event", "bus", "delete", "other", "--yes"]);
     assert!(!done && said.contains("has 1 schema:"), "{said}");
-    assert!(run(&["schema", "delete", "a/b c", "--bus", "other"]).0);
-    assert!(run(&["bus", "delete", "other"]).0);
+    assert!(run(&["schema", "delete", "a/b c", "--bus", "other", "--yes"]).0);
+    assert!(run(&["event", "bus", "delete", "other", "--yes"]).0);
 }
 
 #[test]

@@ -167,7 +167,7 @@ fn users_do_with_events_what_they_are_allowed_to() {
     ] {
         let mut command = ferromq();
         command.env("FERROMQ_ACCESS_KEY", "boss").env("FERROMQ_SECRET_KEY", "open-sesame");
-        command.arg("admin").args(arguments);
+        command.args(["tools", "admin"]).args(arguments);
         let mut made = Process::start(command).unwrap();
         assert!(made.ended().unwrap().success(), "{}", made.said());
     }
@@ -203,7 +203,7 @@ fn a_topic_of_another_cluster_gets_events_from_a_user_there() {
         command.args(arguments).args(["-n", &nameserver]);
         Process::start(command).unwrap()
     };
-    let mut made = as_boss(&["admin", "updateTopic", "-b", &broker, "-t", "there"]);
+    let mut made = as_boss(&["tools", "admin", "updateTopic", "-b", &broker, "-t", "there"]);
     assert!(made.ended().unwrap().success(), "{}", made.said());
     for (name, secret) in [("right", "open-sesame"), ("wrong", "sesame")] {
         let auth = json!({"type": "rocketmq", "accessKey": "boss", "secretKey": secret});
@@ -214,7 +214,7 @@ fn a_topic_of_another_cluster_gets_events_from_a_user_there() {
         rule(server.proxy, name, &to);
     }
     put(&server, 1);
-    let mut read = as_boss(&["sub", "there", "--from", "start", "--count", "1", "-o", "json"]);
+    let mut read = as_boss(&["sub", "there", "--since", "start", "--limit", "1", "-o", "json"]);
     assert!(read.ended().unwrap().success(), "{}", read.said());
     let said = read.said();
     assert!(said.contains("right") && said.contains("CE_partitionkey"), "{said}");

@@ -86,10 +86,14 @@ fn every_sink_follows_the_contract() {
         };
         let dead_letter = |rule: &str| {
             wait_until("a dead letter", || {
-                let all = ask(proxy, "GET", &format!("{bus}/dead-letters"), &Value::Null);
-                let dead =
-                    all["deadLetters"].as_array()?.iter().find(|dead| dead["rule"] == rule)?;
-                Some((dead["why"].clone(), dead["attempts"].clone()))
+                let all = ask(
+                    proxy,
+                    "GET",
+                    &bus.replace("/buses/", "/dead-letters/buses/"),
+                    &Value::Null,
+                );
+                let dead = all["items"].as_array()?.iter().find(|dead| dead["rule"] == rule)?;
+                Some((dead["cause"].clone(), dead["attempts"].clone()))
             })
         };
         ask(proxy, "PUT", &bus, &json!({}));
@@ -186,9 +190,9 @@ fn tls_files_from_the_command_line_and_from_a_manifest_reach_an_http_target() {
         String::from_utf8(output.stdout).unwrap()
     };
     run("apply -f all.yaml");
-    run("connection create typed --certificate-file our.pem --private-key-file our.key");
-    run("connection update typed --authority-file ca.pem");
-    let shown = run("connection show typed");
+    run("connector connection create typed --certificate-file our.pem --private-key-file our.key");
+    run("connector connection update typed --authority-file ca.pem");
+    let shown = run("connector connection show typed");
     assert!(shown.contains("********") && !shown.contains("PRIVATE KEY"), "{shown}");
     for name in ["applied", "typed"] {
         rule(server.proxy, name, &target.with(json!({"connection": name})));
@@ -250,15 +254,15 @@ fn the_command_line_configures_any_type_of_target() {
     let target = || {
         ask(server.proxy, "GET", "/v1/buses/default/rules/r", &Value::Null)["targets"][0].clone()
     };
-    assert!(run("rule create r --type file --set path=a=b").1.contains("config.path"));
-    assert!(run("rule create r --type pigeon").1.contains("unknown type `pigeon`"));
+    assert!(run("rule create r --target-type file --set path=a=b").1.contains("config.path"));
+    assert!(run("rule create r --target-type pigeon").1.contains("unknown type `pigeon`"));
     assert!(!run("rule create r --set path=a").0, "a new target needs a type");
-    assert!(run("rule create r --type file --set path=a --set body=5").0);
+    assert!(run("rule create r --target-type file --set path=a --set body=5").0);
     assert_eq!(
         (&target()["type"], &target()["config"]),
         (&json!("file"), &json!({"path": "a", "body": "5"}))
     );
-    assert!(run(r#"target create target --rule r --set body={"form":"ORIGINAL"}"#).0);
+    assert!(run(r#"rule target create target --rule r --set body={"form":"ORIGINAL"}"#).0);
     let config = &target()["config"];
     assert_eq!((&config["path"], &config["body"]["form"]), (&json!("a"), &json!("ORIGINAL")));
 }

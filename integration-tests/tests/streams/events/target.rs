@@ -287,8 +287,8 @@ pub(crate) fn put(proxy: SocketAddr, ids: std::ops::Range<usize>, keys: usize) {
 /// Waits for so many dead letters.
 pub(crate) fn dead_letters(proxy: SocketAddr, count: usize) -> Vec<Value> {
     wait_until("dead letters", || {
-        let dead = ask(proxy, "GET", "/v1/buses/default/dead-letters?limit=1000", &Value::Null);
-        dead["deadLetters"].as_array().filter(|dead| dead.len() >= count).cloned()
+        let dead = ask(proxy, "GET", "/v1/dead-letters/buses/default?limit=1000", &Value::Null);
+        dead["items"].as_array().filter(|dead| dead.len() >= count).cloned()
     })
 }
 

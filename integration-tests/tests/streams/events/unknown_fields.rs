@@ -32,7 +32,7 @@ const ROUTES: [(&str, &str); 15] = [
 
 fn start() -> ((Standalone, TempDir), Shell, Value) {
     let (server, shell) = shell::start(&[]);
-    wait_until("the event bridge", || shell.run("bus list", "").status.success());
+    wait_until("the event bridge", || shell.run("event bus list", "").status.success());
     (server, shell, serde_saphyr::from_str(include_str!("unknown_fields.yaml")).unwrap())
 }
 

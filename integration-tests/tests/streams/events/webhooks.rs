@@ -68,7 +68,7 @@ fn a_verified_request_needs_no_user_and_its_secret_is_encrypted() {
 }
 
 #[test]
-fn the_commands_create_rotate_export_and_import_a_source() {
+fn the_commands_create_rotate_export_and_apply_a_source() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
     let proxy = server.proxy;
@@ -88,24 +88,26 @@ fn the_commands_create_rotate_export_and_import_a_source() {
         ["old-sesame", "new-sesame"]
             .map(|token| post(proxy, "", &format!("/v1/hooks/b/w?token={token}"), "", "{}"))
     };
-    assert!(run("apply -f all.yaml").contains("1 webhook sources"));
+    assert!(run("apply -f all.yaml").contains("1 webhook source"));
     assert_eq!(statuses(), [200, 401]);
     assert_eq!(try_ask(proxy, "DELETE", "/v1/buses/b", &Value::Null).unwrap().0, 409);
-    run("webhook rotate w --bus b --secret-file new");
-    run("webhook create w --bus b --status 204");
+    run("event webhook rotate w --bus b --secret-file new");
+    run("event webhook create w --bus b --status 204");
     assert_eq!(statuses(), [204, 204]);
-    run("webhook rotate w --bus b --finish");
+    run("event webhook rotate w --bus b --finish");
     assert_eq!(statuses(), [401, 204]);
-    assert!(run("webhook list --bus b").contains("/v1/hooks/b/w"));
+    assert!(run("event webhook list --bus b").contains("/v1/hooks/b/w"));
 
-    run(&format!("export all.toml -n {nameserver}"));
-    assert!(!std::fs::read_to_string(data.path().join("all.toml")).unwrap().contains("-sesame"));
-    run("webhook delete w --bus b");
-    let import = format!("import all.toml -n {nameserver}");
-    let advice = "webhook create w --bus b --verify token --secret-file";
-    assert!(run(&import).contains(advice));
+    run(&format!("export --out exported.yaml -n {nameserver}"));
+    assert!(
+        !std::fs::read_to_string(data.path().join("exported.yaml")).unwrap().contains("-sesame")
+    );
+    run("event webhook delete w --bus b --yes");
+    let apply = format!("apply -f exported.yaml -n {nameserver}");
+    let advice = "event webhook create w --bus b --verify token --secret-file";
+    assert!(run(&apply).contains(advice));
     run(&format!("{advice} new"));
-    run(&import);
+    run(&apply);
     assert_eq!(statuses(), [401, 204]);
 
     // A proxy without the key can list the source, and asks senders to try again.

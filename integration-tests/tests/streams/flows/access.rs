@@ -20,7 +20,7 @@ fn a_user_can_save_only_flows_whose_sources_targets_and_functions_are_permitted(
         ("Topic:a-in", "Sub"),
         ("Topic:a-out", "Pub"),
     ] {
-        for command in ["apply -f -", "flow preview -", "flow check -"] {
+        for command in ["apply -f -", "flow test --stored -f -", "flow test --connections -f -"] {
             ada.fails(command, &file, &[resource]);
         }
         boss.ok(&format!("user allow ada {resource} --actions {actions}"), "");
@@ -31,16 +31,16 @@ fn a_user_can_save_only_flows_whose_sources_targets_and_functions_are_permitted(
 
     ada.ok("flow show a", "");
     for command in [
-        "pause a",
-        "reset a --yes",
-        "delete a --yes",
-        "redrive a",
-        "dead a",
-        "state a",
-        "preview a",
-        "list",
+        "flow pause a",
+        "flow reset a --yes",
+        "flow delete a --yes",
+        "dead redrive --flow a",
+        "dead list --flow a",
+        "flow state a",
+        "flow test --stored a",
+        "flow list",
     ] {
-        assert_eq!(ada.run(&format!("flow {command}"), "").status.code(), Some(5), "{command}");
+        assert_eq!(ada.run(command, "").status.code(), Some(5), "{command}");
     }
     ada.fails("apply -f -", &file.replace("topic: a-out", "topic: $.data.topic"), &["Super"]);
     let lookup = flow_file("a", "[{lookup: {topic: salaries, key: $.id, into: $.data.pay}}]");

@@ -328,7 +328,7 @@ impl Run {
         let expected = 2 * inputs.iter().filter(|input| input.keep && input.at < end_ms).count();
         self.wait_for("the last results", |run| {
             let status = run.shell.json("flow show chaos")["status"].take();
-            assert_eq!(status["dead"], 0, "{}", run.shell.ok("flow dead chaos", ""));
+            assert_eq!(status["dead"], 0, "{}", run.shell.ok("dead list --flow chaos", ""));
             run.consume();
             let bodies = run.consumer.iter().flat_map(|(_, bodies)| bodies);
             let events: usize = bodies.map(|body| body.matches('[').count() - 1).sum();

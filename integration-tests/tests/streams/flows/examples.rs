@@ -29,13 +29,13 @@ fn the_example_of_the_readme_gives_the_result_that_it_shows() {
 fn the_typical_flows_give_their_results() {
     let (_server, shell) = start(&[]);
     let file = include_str!("examples.yaml");
-    assert!(shell.ok("flow test -", file).contains("6 valid flows; 1 test passed, 0 failed"));
+    assert!(shell.ok("flow test -f -", file).contains("6 valid flows; 1 test passed, 0 failed"));
     shell.apply(file);
     let at = |minutes: i64| HOUR_MS + minutes * MINUTE_MS;
     let order = r#"{"orderId":1790000000000000001,"card":"4111111111111111","total":12345678901234567890.123,
         "items":[{"sku":"tea","name":"茶"},{"sku":"cup","name":null}]}"#.replace(['\n', ' '], "");
-    shell.publish("orders -t created", [r#"{"orderId":1,"total":500,"items":[]}"#]);
-    shell.publish("orders -t paid", [r#"{"orderId":2,"total":5,"items":[]}"#, &order]);
+    shell.publish("orders --tag created", [r#"{"orderId":1,"total":500,"items":[]}"#]);
+    shell.publish("orders --tag paid", [r#"{"orderId":2,"total":5,"items":[]}"#, &order]);
     let samples = [(0, 10), (0, 30), (60, 0)];
     shell.publish("metrics", samples.map(|(m, cpu)| json!({"host": "a", "ts": at(m), "cpu": cpu})));
     let scan = |m, parcel, node, status| json!({"at": at(m), "parcel": parcel, "node": node, "status": status});
@@ -113,7 +113,7 @@ fn a_flow_copies_selected_messages_from_another_cluster() {
     let far = far.signed_in("far", "open-sesame");
     let (_near, near) = start(&[]);
     for (tag, body) in [("paid", "one"), ("created", "two"), ("refunded", "three")] {
-        far.publish(&format!("orders -t {tag}"), [body]);
+        far.publish(&format!("orders --tag {tag}"), [body]);
     }
     // The flow needs only the permissions of a consumer.
     far.ok("user create reader", "her-own-secret\n");
@@ -130,8 +130,8 @@ fn a_flow_copies_selected_messages_from_another_cluster() {
         .to_string()
     };
     near.apply(&file("wrong-secret"));
-    near.fails("flow check route", "", &["problem", "orders"]);
+    near.fails("flow test --connections route", "", &["problem", "orders"]);
     near.apply(&file("her-own-secret"));
     assert_eq!(near.wait_for("orders", 2), ["one", "three"]);
-    near.ok("flow check route", "");
+    near.ok("flow test --connections route", "");
 }

@@ -23,20 +23,20 @@ fn a_bad_event_becomes_a_dead_letter_and_is_redriven_once() {
     shell.apply(&file("."));
     shell.publish("d-in", [r#"{"id":1790000000000000001}"#, r#"{"a":{"b":2}}"#]);
     assert_eq!(shell.wait_for("d-out", 1), [r#"{"n":2}"#]);
-    let dead = wait_until("a dead letter", || shell.json("flow dead d").get(0).cloned());
-    assert_eq!((&dead["step"], &dead["line"]), (&json!(1), &json!(2)), "{dead}");
-    assert_eq!(dead["event"]["data"]["id"], 1_790_000_000_000_000_001_u64);
-    let position = dead["position"].as_str().unwrap();
-    assert!(position.starts_with("d-in/") && position.ends_with("/0"), "{position}");
-    assert!(shell.ok("flow dead d", "").contains("step 1 (js), line 2"));
+    let dead = wait_until("a dead letter", || shell.json("dead list --flow d").get(0).cloned());
+    assert_eq!(dead["failedAt"], "step 1 (js), line 2", "{dead}");
+    assert_eq!(dead["body"], r#"{"id":1790000000000000001}"#);
+    let origin = dead["origin"].as_str().unwrap();
+    assert!(origin.starts_with("d-in/") && origin.ends_with("/0"), "{origin}");
+    assert!(shell.ok("dead list --flow d", "").contains("step 1 (js), line 2"));
     assert!(printed(&shell.run("doctor", "")).contains("has 1 dead letter"));
     shell.fails("flow delete d", "", &["1 dead letters", "--yes"]);
 
     shell.apply(&file("?."));
-    assert_eq!(shell.json("flow redrive d")["redriven"], 1);
+    assert_eq!(shell.json("dead redrive --flow d")["redriven"], 1);
     assert!(shell.wait_for("d-out", 2).contains(&r#"{"n":0}"#.to_owned()));
-    assert_eq!(shell.json("flow redrive d")["redriven"], 0);
-    assert_eq!((shell.json("flow dead d"), shell.read("d-out").len()), (json!([]), 2));
+    assert_eq!(shell.json("dead redrive --flow d")["redriven"], 0);
+    assert_eq!((shell.json("dead list --flow d"), shell.read("d-out").len()), (json!([]), 2));
 }
 
 #[test]
@@ -71,10 +71,10 @@ fn an_unavailable_target_is_waited_for_and_does_not_delay_the_others() {
 
     target.set(REFUSES);
     shell.publish("u-in", [20]);
-    let dead = wait_until("a dead letter", || shell.json("flow dead u").get(0).cloned());
-    assert_eq!(dead["target"], "hook");
+    let dead = wait_until("a dead letter", || shell.json("dead list --flow u").get(0).cloned());
+    assert_eq!(dead["failedAt"], "hook");
     target.set(TAKES);
-    shell.ok("flow redrive u", "");
+    shell.ok("dead redrive --flow u", "");
     target.wait_for(21);
     assert_eq!(
         shell.read("u-out").len(),
@@ -105,8 +105,8 @@ fn a_query_that_does_not_end_makes_a_dead_letter_and_the_flow_continues() {
     shell.apply(&flow_file("q", &window));
     shell.publish("q-in", 1..=2);
     assert!(shell.wait_for("q-out", 1)[0].ends_with(r#""n":2}"#));
-    let dead = wait_until("a dead letter", || shell.json("flow dead q").get(0).cloned());
-    assert_eq!(dead["event"]["type"], "ferromq.window.failed", "{dead}");
+    let dead = wait_until("a dead letter", || shell.json("dead list --flow q").get(0).cloned());
+    assert_eq!(dead["type"], "ferromq.window.failed", "{dead}");
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn a_function_that_cannot_be_interrupted_makes_a_dead_letter_and_other_flows_con
         (shell.wait_for("s-out", 1), shell.wait_for("other-out", 1)),
         (vec!["2".into()], vec!["3".into()])
     );
-    let dead = shell.json("flow dead s");
+    let dead = shell.json("dead list --flow s");
     assert!(dead[0]["reason"].as_str().unwrap().contains("cannot be interrupted"), "{dead}");
 }
 

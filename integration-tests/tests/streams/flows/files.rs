@@ -46,11 +46,11 @@ fn every_template_passes_its_tests_and_is_accepted() {
     for template in shell.json("flow new").as_array().unwrap() {
         let file =
             shell.ok(&format!("flow new --template {}", template["name"].as_str().unwrap()), "");
-        assert!(shell.ok("flow test -", &file).contains(" 0 failed"), "{file}");
+        assert!(shell.ok("flow test -f -", &file).contains(" 0 failed"), "{file}");
         assert!(shell.ok("apply -f - --dry-run", &file).contains("would be created"), "{file}");
     }
     let wrong = flow_file("f", "[]\n    tests: [{in: [{data: 1}], out: [{data: 2}]}]");
-    shell.fails("flow test -", &wrong, &["FAILED", "line 6"]);
+    shell.fails("flow test -f -", &wrong, &["FAILED", "line 6"]);
 }
 
 #[test]
@@ -62,8 +62,8 @@ fn a_filter_on_a_missing_property_gets_a_warning_wherever_it_is_saved_or_tried()
     let flow = flow_file("w", "[{filter: {sql: total > 100}}]");
     let rule = "rules: [{name: r, sql: total > 100, targets: [{name: t, type: stdout}]}]";
     for (command, file) in [
-        ("flow test -", &*flow),
-        ("flow preview -", &flow),
+        ("flow test -f -", &*flow),
+        ("flow test --stored -f -", &flow),
         ("apply -f - --dry-run", &flow),
         ("apply -f -", &flow),
         ("apply -f - --dry-run", rule),
@@ -100,7 +100,7 @@ fn a_preview_shows_each_step_and_writes_nothing() {
     let (_server, shell) = start(&[]);
     shell.publish("p-in", [r#"{"all":[12345678901234567890.123,2]}"#, "no JSON"]);
     let file = flow_file("p", "[{split: {path: $.data.all}}, {map: {n: $.data}}]");
-    let shown = shell.ok("flow preview -", &file);
+    let shown = shell.ok("flow test --stored -f -", &file);
     for part in [
         "source: 2 events",
         "step 1 (split): 2 events",
@@ -109,7 +109,11 @@ fn a_preview_shows_each_step_and_writes_nothing() {
     ] {
         assert!(shown.contains(part), "{part}: {shown}");
     }
-    assert!(shell.ok("flow preview - -o json", &file).contains(r#""n": 12345678901234567890.123"#));
+    assert!(
+        shell
+            .ok("flow test --stored -f - -o json", &file)
+            .contains(r#""n": 12345678901234567890.123"#)
+    );
     assert_eq!((shell.json("flow list"), shell.read("p-out").len()), (json!([]), 0));
 }
 
@@ -131,9 +135,10 @@ fn an_export_moves_flows_to_another_cluster_without_their_internal_topics() {
         1,
         "only the user's topic is exported: {exported}"
     );
-    assert_eq!(from.ok("import - --prune --dry-run -o json", &exported).trim(), "[]");
+    let plan = from.ok("apply -f - --prune --dry-run", &exported);
+    assert!(plan.contains("create 0, update 0 and delete 0"), "{plan}");
 
-    to.ok("import -", &exported);
+    to.ok("apply -f -", &exported);
     assert_eq!(to.json("flow show e")["paused"], true);
     to.ok("flow resume e", "");
     to.publish("e-in", [r#"{"id":1}"#]);

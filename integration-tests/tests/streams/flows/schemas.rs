@@ -42,8 +42,9 @@ fn request_body(target: &Target, index: usize) -> String {
 }
 
 fn dead_letter(shell: Shell, flow: &str, reason: &str) -> Value {
-    let dead =
-        wait_until("a dead letter", || shell.json(&format!("flow dead {flow}")).get(0).cloned());
+    let dead = wait_until("a dead letter", || {
+        shell.json(&format!("dead list --flow {flow}")).get(0).cloned()
+    });
     assert!(dead["reason"].as_str().unwrap().contains(reason), "{dead}");
     dead
 }
@@ -62,14 +63,14 @@ fn a_flow_reads_fields_behind_shuffle_and_outbox_and_forwards_the_stored_bytes()
     shell.publish("a-in", [order(1, 1), order(1, 2), order(7, 3)]);
     assert_eq!(shell.wait_for("a-out", 1), [order(1, 2)]);
     assert_eq!(request_body(&target, 0), r#"{"n":2}"#);
-    assert_eq!(dead_letter(shell, "a", "no schema with the id 7")["event"]["data"], order(7, 3));
+    assert_eq!(dead_letter(shell, "a", "no schema with the id 7")["body"], order(7, 3));
 
     import(shell, "other-value", 7, "AVRO", &AVRO.replace("Order", "Other"));
-    shell.ok("flow redrive a", "");
+    shell.ok("dead redrive --flow a", "");
     assert!(shell.wait_for("a-out", 2).contains(&order(7, 3)));
     assert_eq!(request_body(&target, 1), r#"{"n":3}"#);
-    assert_eq!(shell.json("flow preview a")[0]["source"][0]["data"], json!({"n": 1}));
-    assert!(shell.ok("flow check a", "").contains("parse: json"));
+    assert_eq!(shell.json("flow test --stored a")[0]["source"][0]["data"], json!({"n": 1}));
+    assert!(shell.ok("flow test --connections a", "").contains("parse: json"));
 }
 
 #[test]
@@ -111,7 +112,7 @@ fn encode_waits_for_its_subject_and_an_enforced_topic_refuses_other_output() {
         shell.publish(&format!("{name}-in"), [r#"{"n":"x"}"#, r#"{"n":2}"#]);
         shell.apply(&flow_file(&name, &format!("[{{encode: {{subject: {subject}}}}}]")));
         shell.wait_for_status(&name, |it| it["waiting"].to_string().contains(&subject));
-        shell.fails(&format!("flow check {name}"), "", &[&subject, "does not exist"]);
+        shell.fails(&format!("flow test --connections {name}"), "", &[&subject, "does not exist"]);
         import(shell, &subject, id, kind, schema);
         assert_eq!(shell.wait_for(&format!("{name}-out"), 1), [expected]);
         dead_letter(shell, &name, "does not fit");
@@ -145,7 +146,7 @@ fn a_rule_matches_and_retries_decoded_data_and_reports_an_unknown_id() {
     }
     assert_eq!(shell.wait_for("copies", 1), [order(1, 2)]);
     let dead = &dead_letters(shell.proxy, 1)[0];
-    assert_eq!((&dead["target"], &dead["decoded"]["data"]), (&json!("strict"), &json!({"n": 2})));
+    assert_eq!([&dead["stage"], &dead["decoded"]], ["strict", r#"{"n":2}"#]);
     let port = scrape::port(&server.process).unwrap();
     let metric = |parts: &[&str]| scrape::value(&scrape::get(port, "/metrics").unwrap(), parts);
     wait_until("a stored retry", || metric(&["ferromq_events_parked_total", "hook"]) >= Some(1.0));

@@ -82,7 +82,7 @@ fn on_rocketmq_brokers_a_stateless_flow_runs_at_least_once_and_a_stateful_one_is
     assert_eq!(numbers(&mut wire), Vec::from_iter(0..20));
     let status = shell.wait_for_status("s", |status| status["lagMessages"] == 0);
     assert_eq!(status["exactlyOnce"], false);
-    wait_until("the dead letter", || shell.ok("flow dead s", "").contains("s-in/stock/0/0"));
+    wait_until("the dead letter", || shell.ok("dead list --flow s", "").contains("s-in/stock/0/0"));
 
     // Another proxy continues at the group's offsets. It may repeat only the orders that were not committed.
     queues::send(&mut wire, "s-in", 0, &orders(20..40)).unwrap();
@@ -143,7 +143,7 @@ fn routes(nameserver: SocketAddr, broker: SocketAddr) {
     shell.apply(&file("wrong-secret"));
     (SAVED..END).for_each(|n| send_order(&mut wire, n));
     shell.wait_for_status("latest", |status| status["state"] == "waiting");
-    shell.fails("flow check latest", "", &["orders"]);
+    shell.fails("flow test --connections latest", "", &["orders"]);
     shell.apply(&file(user().secret.reveal()));
 
     for (name, _, expected) in &cases {
@@ -158,8 +158,8 @@ fn routes(nameserver: SocketAddr, broker: SocketAddr) {
             reply.offset == i64::from(END / QUEUES)
         });
     }
-    shell.ok("flow check group", "");
-    shell.ok("flow check back", "");
+    shell.ok("flow test --connections group", "");
+    shell.ok("flow test --connections back", "");
     assert_returned(&mut wire);
 }
 

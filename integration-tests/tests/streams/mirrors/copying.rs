@@ -123,16 +123,16 @@ fn an_idle_queue_is_copied_again_when_the_target_loses_its_newest_writes() {
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["orders"]}));
     b.wait_for("orders", 1);
     let store = b.data.path().join("broker-a");
-    let older = b.data.path().join("older");
+    let stale = b.data.path().join("stale");
     b.kill_broker(0);
-    assert!(Command::new("cp").arg("-R").args([&store, &older]).status().unwrap().success());
+    assert!(Command::new("cp").arg("-R").args([&store, &stale]).status().unwrap().success());
     b.restart_broker(0);
     a.send_all("orders", 0, 2..4);
     b.wait_for("orders", 3);
 
     b.kill_broker(0);
     fs::remove_dir_all(&store).unwrap();
-    fs::rename(&older, &store).unwrap();
+    fs::rename(&stale, &store).unwrap();
     b.restart_broker(0);
     assert_eq!(texts(&b.wait_for("orders", 3)), [["1", "2", "3"]]);
 }

@@ -132,7 +132,8 @@ fn check_failover(mut a: Site, from: Value, far_level: i32, has_wheel: bool) {
         assert!(timer.text() == large && out_ms(&timer) == due_ms);
         b.recall("orders", 1, &sent.unwrap());
         b.wait("the recall at the target", || {
-            (b.ok("timer list --topic orders", "").matches("orders").count() == 1).then_some(())
+            (b.ok("message timer list --topic orders", "").matches("orders").count() == 1)
+                .then_some(())
         });
     }
 }
@@ -202,14 +203,14 @@ fn after_a_switch_each_site_of_a_pair_delivers_a_message_once() {
     let recalled = a.send_message("orders", 0, &timer("recalled", in_an_hour()));
     a.send_message("orders", 0, &timer("cancelled", in_an_hour()).with("KEYS", "gone"));
     a.send_message("orders", 0, &timer("near", clock::now_ms() + 3000));
-    a.ok("timer cancel --topic orders gone", "");
+    a.ok("message timer cancel --topic orders gone", "");
     b.ok("mirror promote there --yes", "");
 
     // The handle of the source also recalls the scheduled message, because both brokers have the same name.
     b.recall("orders", 0, &recalled);
     b.wait_for("orders", 1);
     // The list shows a message until its recall is in the index.
-    b.wait("an empty list", || (!b.ok("timer list", "").contains("orders")).then_some(()));
+    b.wait("an empty list", || (!b.ok("message timer list", "").contains("orders")).then_some(()));
     b.send("orders", 0, "last");
     b.send_message("orders", 0, &timer("born at b", in_an_hour()));
     a.wait("the last message", || a.texts("orders")[0].contains(&"last".to_owned()).then_some(()));

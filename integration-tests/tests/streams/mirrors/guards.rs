@@ -36,7 +36,7 @@ fn a_mirror_does_not_copy_again_after_its_state_is_deleted_or_imported() {
     let id = b.json("mirror show m")["id"].take();
     let topic = format!("MIRROR_STATE_{}_broker-a", id.as_str().unwrap());
     b.fails(&format!("topic delete {topic} --yes"), "", &["ferromq mirror delete m"]);
-    // Released versions of the command send this request without the check.
+    // RocketMQ's tools send this request without the check.
     b.masters()[0].ask(&DeleteTopic { topic }).unwrap();
     a.send("orders", 0, "second");
     let is_lost = |problem: &Value| {
@@ -46,7 +46,7 @@ fn a_mirror_does_not_copy_again_after_its_state_is_deleted_or_imported() {
 
     b.ok("mirror delete m --yes", "");
     for _ in 0..2 {
-        let imported = b.run("import -", &export);
+        let imported = b.run("apply -f -", &export);
         assert!(printed(&imported).contains("ferromq mirror resume m"), "{}", printed(&imported));
         assert_eq!(b.json("mirror show m")["phase"], "paused");
     }

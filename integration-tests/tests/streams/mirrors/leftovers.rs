@@ -72,15 +72,15 @@ fn a_dead_letter_that_is_settled_at_one_site_is_not_pending_at_the_other() {
     b.wait_for(DEAD, 3);
     let ids = messages.map(|it| it.properties["UNIQ_KEY"].clone());
     let pending = |site: &Site| {
-        let listed = site.ok("group dead billing -o json", "");
+        let listed = site.ok("dead list --group billing -o json", "");
         ids.each_ref().map(|id| listed.contains(id))
     };
-    a.ok(&format!("group redrive billing --id {} --yes", ids[0]), "");
+    a.ok(&format!("dead redrive --group billing --id {} --yes", ids[0]), "");
     b.ok("mirror promote m --yes", "");
     assert_eq!(pending(&b), [false, true, true]);
     assert_eq!(b.texts(RETRIES), [["redriven"]]);
 
-    b.ok(&format!("group purge-dead billing --id {} --yes", ids[1]), "");
+    b.ok(&format!("dead purge --group billing --id {} --yes", ids[1]), "");
     a.mirror("back", b.remote(), a.local(), json!({"topics": ["orders"]}));
     a.wait("the purge", || (pending(&a) == [false, false, true]).then_some(()));
 }
@@ -243,7 +243,7 @@ fn held_messages_and_unapplied_notes_of_arrivals_outlive_their_log_files() {
     let notes = format!("MIRROR_HELD_{}", b.json("mirror show m")["id"].as_str().unwrap());
     b.wait_for_offset("MIRROR_WORKERS", &notes, 0, 1);
 
-    // The notes of a mirror whose holder has stopped, and those of an older proxy, which sets no mark.
+    // The notes of a mirror whose holder has stopped, and notes that have no mark.
     let stopped = "MIRROR_HELD_000000000000000a";
     let unmarked = "MIRROR_HELD_000000000000000b";
     for topic in [stopped, unmarked] {
@@ -271,6 +271,6 @@ fn expired_dead_letters_of_a_group_are_neither_counted_nor_redriven() {
     }
 
     site.wait("the expiry", || (site.texts(DEAD)[0] == ["last"]).then_some(()));
-    assert!(site.ok("group redrive billing", "").contains("redrove 1 "));
+    assert!(site.ok("dead redrive --group billing", "").contains("redrove 1 "));
     assert_eq!(site.wait_for(RETRIES, 1)[0][0].text(), "last");
 }

@@ -37,7 +37,7 @@ fn no_file_starts_a_mirror_again_after_its_switch() {
 
         let again = b.run("apply -f -", &manifest(&mirror));
         assert!(again.status.success() && printed(&again).contains("stays stopped"));
-        b.ok("import -", &old_export);
+        b.ok("apply -f -", &old_export);
         assert_eq!(b.json(&format!("mirror show {name}"))["revision"], switched["revision"]);
         mirror["bandwidth"] = json!("1MiB");
         b.apply(manifest(&mirror));
@@ -47,12 +47,10 @@ fn no_file_starts_a_mirror_again_after_its_switch() {
 
     let export = b.ok("export", "");
     b.ok("apply -f - --prune --yes", "mirrors: []");
-    for command in ["apply -f -", "import -"] {
-        let restored = b.run(command, &export);
-        let said = printed(&restored);
-        assert!(restored.status.success() && said.contains("`p` is not created"), "{said}");
-        assert_eq!(b.json("mirror list"), json!([]));
-    }
+    let restored = b.run("apply -f -", &export);
+    let said = printed(&restored);
+    assert!(restored.status.success() && said.contains("`p` is not created"), "{said}");
+    assert_eq!(b.json("mirror list"), json!([]));
 }
 
 #[test]
@@ -79,7 +77,7 @@ fn a_mistake_names_its_field_and_changes_nothing() {
     }
     assert!(b.ok("apply -f - --dry-run", &manifest(&definition(&a, &b))).contains("create 1"));
     assert_eq!(b.json("mirror list"), json!([]));
-    b.fails("bus show shop", "", &["no bus"]);
+    b.fails("event bus show shop", "", &["no bus"]);
 
     let create = format!(
         "mirror create m --from-site a --from-nameserver {} --to-site b --topics orders --paused",
@@ -113,12 +111,12 @@ fn a_mirror_keeps_its_connection_and_follows_the_policies() {
         scrape::value(&page, &["ferromq_mirror_copied_messages_total{"]).filter(|it| *it > 0.0)
     });
     b.ok("mirror check m", "");
-    b.ok("mirror check -f -", &file.to_string());
+    b.ok("mirror test -f -", &file.to_string());
     assert!(!b.ok("topic list", "").contains("MIRROR_"));
     assert!(b.ok("topic list --all", "").contains("MIRROR_STATE_"));
-    b.fails("connection delete a", "", &["the mirror `m` uses"]);
+    b.fails("connector connection delete a --yes", "", &["the mirror `m` uses"]);
     b.ok("apply -f - --prune --yes", "connections: []");
-    b.ok("connection show a", "");
+    b.ok("connector connection show a", "");
 
     b.ok("user create operator", "secret");
     b.ok("user allow operator Mirror:m --actions Get,Update", "");
@@ -140,7 +138,7 @@ fn a_mirror_keeps_its_connection_and_follows_the_policies() {
 
     b.fails("mirror delete m", "", &["checkpoints", "--yes"]);
     b.ok("mirror delete m --yes", "");
-    b.ok("connection delete a", "");
+    b.ok("connector connection delete a --yes", "");
     assert_eq!(b.texts("orders"), [["hello"]]);
 }
 
@@ -188,11 +186,11 @@ fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
     a.create_topic("%RETRY%other", 1);
     // These are the permissions that the manual gives for a source.
     a.ok("user create reader", "read-only-secret");
-    a.ok("user allow reader Cluster:DefaultCluster -a List,Get", "");
+    a.ok("user allow reader Cluster:DefaultCluster --actions List,Get", "");
     let own = "Topic:order* Group:shop* Topic:%DLQ%shop* Group:MIRROR_WORKERS Topic:EVENTBRIDGE*";
     a.ok(
         &format!(
-            "user allow reader {own} Topic:SCHEDULE_TOPIC_XXXX Topic:rmq_sys_wheel_timer -a Sub,Get"
+            "user allow reader {own} Topic:SCHEDULE_TOPIC_XXXX Topic:rmq_sys_wheel_timer --actions Sub,Get"
         ),
         "",
     );
@@ -203,7 +201,7 @@ fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
         (mirror["topics"], mirror["from"][field]) = (json!(["order*"]), value);
         mirror
     };
-    let broker = a.json("broker list").to_string();
+    let broker = a.json("cluster broker list").to_string();
     let broker = broker.split('"').find(|it| it.starts_with("127.0.0.1:")).unwrap().to_owned();
     for (mirror, expected) in [
         (with("connection", json!("typo")), "refuses the credentials of the connection `typo`"),
@@ -211,7 +209,7 @@ fn a_check_names_wrong_credentials_a_wrong_address_and_an_unreadable_group() {
         (with("nameserver", json!(broker)), "is not a nameserver"),
         (with("tls", json!(false)), "cannot read `%RETRY%other`"),
     ] {
-        b.fails("mirror check -f -", &manifest(&mirror), &[expected, "1 check failed"]);
+        b.fails("mirror test -f -", &manifest(&mirror), &[expected, "1 check failed"]);
     }
     let mut mirror = with("connection", json!("typo"));
     mirror["groups"] = json!(["shop*"]);
@@ -235,7 +233,7 @@ fn a_broker_group_with_the_checkpoints_of_an_unknown_mirror_cannot_be_retired() 
     let topic = "MIRROR_STATE_0123456789abcdef_broker-a";
     b.ok(&format!("topic create {topic} --attribute cleanup.policy=COMPACTION --yes"), "");
     let reasons = ["while a mirror uses it", topic, "another cluster"];
-    b.fails("broker retire broker-a --yes", "", &reasons);
+    b.fails("cluster broker retire broker-a --yes", "", &reasons);
 }
 
 /// A group counts as active for 20 seconds after its offset has moved.

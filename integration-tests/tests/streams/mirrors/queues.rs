@@ -122,7 +122,7 @@ fn the_jump_in_the_offsets_of_a_remapped_static_queue_is_no_gap() {
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["steps"]}));
     send();
     b.wait_for("steps", 4);
-    a.ok("admin remappingStaticTopic -b broker-b -t steps", "");
+    a.ok("tools admin remappingStaticTopic -b broker-b -t steps", "");
     send();
     b.wait_for("steps", 8);
     b.wait_for_status("m", |it| it["skippedMessages"] == 0 && it["problems"] == json!([]));
@@ -140,7 +140,7 @@ fn a_remapped_static_queue_without_messages_has_no_gap() {
         let values = b.texts(state).concat();
         (values.iter().filter(|it| it.contains("sourceEnd")).count() >= 2).then_some(())
     });
-    a.ok("admin remappingStaticTopic -b broker-b -t steps", "");
+    a.ok("tools admin remappingStaticTopic -b broker-b -t steps", "");
     (0..4).for_each(|key| drop(a.ok(&format!("pub steps -k {key} {key}"), "")));
     b.wait_for("steps", 4);
     b.wait_for_status("m", |it| it["skippedMessages"] == 0 && it["problems"] == json!([]));

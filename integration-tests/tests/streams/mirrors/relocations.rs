@@ -121,8 +121,8 @@ fn a_mirror_of_another_cluster_follows_its_checkpoints_and_copies() {
             .contains("copies in orders")
             .then_some(())
     });
-    b.fails("broker retire broker-a --grace 1h --yes", "", &["cannot be switched off yet"]);
-    b.ok("broker retire broker-a --cancel --yes", "");
+    b.fails("cluster broker retire broker-a --grace 1h --yes", "", &["cannot be switched off yet"]);
+    b.ok("cluster broker retire broker-a --cancel --yes", "");
     a.send("orders", 0, "a3");
     retire(&b);
     switch_off(&mut b);

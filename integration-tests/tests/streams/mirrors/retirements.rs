@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 use crate::events::target::{self, FAILS, TAKES, Target};
 use crate::mirrors::harness::{Outgoing, Site, printed};
 
-pub(super) const RETIRE: &str = "broker retire broker-a --target broker-b --grace 1s --yes";
+pub(super) const RETIRE: &str =
+    "cluster broker retire broker-a --to-broker broker-b --grace 1s --yes";
 
 pub(super) fn retire(site: &Site) {
     site.ok(&format!("{RETIRE} --wait --timeout 2m"), "");
@@ -45,7 +46,9 @@ fn wait_for_plan(site: &Site, line: &str, holds: impl Fn(&str) -> bool) {
 
 pub(super) fn switch_off(site: &mut Site) {
     site.kill_broker(0);
-    site.wait("one master", || (!site.ok("broker list", "").contains("broker-a")).then_some(()));
+    site.wait("one master", || {
+        (!site.ok("cluster broker list", "").contains("broker-a")).then_some(())
+    });
 }
 
 #[test]
@@ -73,10 +76,10 @@ fn plans_at_the_source_name_a_mirror_until_it_is_forgotten_or_deleted() {
     for line in ["topic purge orders", "topic delete orders", "topic update orders --queues 1"] {
         wait_for_plan(&a, line, |it| it.contains("2 messages for the mirror m of site lost"));
     }
-    a.fails("broker forget-mirror m --yes", "", &["--site", "site b", "site lost"]);
-    a.ok("broker forget-mirror m --site lost --yes", "");
+    a.fails("cluster broker forget-mirror m --yes", "", &["--site", "site b", "site lost"]);
+    a.ok("cluster broker forget-mirror m --site lost --yes", "");
     b.ok("mirror delete m --yes", "");
-    a.fails("broker forget-mirror m --yes", "", &["registered: none"]);
+    a.fails("cluster broker forget-mirror m --yes", "", &["registered: none"]);
 }
 
 #[test]
@@ -101,7 +104,7 @@ fn plans_count_the_uncopied_messages_of_a_static_topic() {
         words.contains(&format!("{before} {count} {after}"))
     };
     wait_for_plan(&a, RETIRE, |it| has_count(it, "mirror m of site b", "wait"));
-    a.ok("topic move steps --from broker-a --to broker-b --yes", "");
+    a.ok("topic move steps --from-broker broker-a --to-broker broker-b --yes", "");
     wait_for_plan(&a, RETIRE, |it| has_count(it, "mirror m of site b", "wait"));
     let forget = "topic move steps --forget broker-a";
     wait_for_plan(&a, forget, |it| has_count(it, "on broker-a,", "messages for the mirror m"));
@@ -190,10 +193,10 @@ fn a_mirror_follows_static_queues_and_dead_letters_to_their_new_group() {
     for body in ["0", "1", "2", "3"] {
         a.ok(&format!("pub steps -k {body} {body}"), "");
     }
-    a.ok("group purge-dead shop --yes", "");
+    a.ok("dead purge --group shop --yes", "");
     b.ok("mirror promote m --yes", "");
     assert_eq!(sorted(&b, "steps"), ["0", "1", "2", "3"]);
-    assert!(!b.ok("group dead shop", "").contains("dead"));
+    assert!(!b.ok("dead list --group shop", "").contains("dead"));
 }
 
 #[test]
@@ -240,10 +243,10 @@ fn a_mirror_that_its_source_stores_survives_a_cancelled_retirement_and_a_complet
     a.mirror("m", a.local(), b.remote(), json!({"topics": ["orders"]}));
     b.wait_for("orders", 2);
     a.add_broker();
-    a.ok("broker add broker-b --yes", "");
+    a.ok("cluster broker add broker-b --yes", "");
     a.send("orders", 1, "2");
-    a.fails("broker retire broker-a --grace 1h --yes", "", &["cannot be switched off yet"]);
-    a.ok("broker retire broker-a --cancel --yes", "");
+    a.fails("cluster broker retire broker-a --grace 1h --yes", "", &["cannot be switched off yet"]);
+    a.ok("cluster broker retire broker-a --cancel --yes", "");
     a.send("orders", 0, "3");
     retire(&a);
     switch_off(&mut a);
@@ -295,10 +298,10 @@ fn an_added_topic_brings_the_dead_letters_that_a_retirement_has_moved() {
     b.wait_for("%DLQ%shop", 2);
     save(&["orders", "refund*"]);
     switch_off(&mut a);
-    a.ok("group purge-dead shop --yes", "");
+    a.ok("dead purge --group shop --yes", "");
     b.ok("mirror promote m --yes", "");
     assert_eq!(sorted(&b, "%DLQ%shop"), ["orders", "refunds"]);
-    assert!(!b.ok("group dead shop", "").contains("refunds"));
+    assert!(!b.ok("dead list --group shop", "").contains("refunds"));
 }
 
 #[test]
@@ -307,7 +310,7 @@ fn a_new_mirror_waits_for_a_move_that_has_begun() {
     let a = Site::separate("a", 2, 0, &[]);
     let b = Site::ours("b");
     a.create_topic("orders", 1);
-    a.fails("broker retire broker-a --grace 1h --yes", "", &["cannot be switched off yet"]);
+    a.fails("cluster broker retire broker-a --grace 1h --yes", "", &["cannot be switched off yet"]);
     a.send_all("orders", 0, ["0", "1"]);
     // These are the steps of a command that is killed before its purge.
     let mut masters = a.masters();
@@ -351,7 +354,9 @@ fn the_retries_of_rules_arrive_after_a_retirement_and_repeat_only_as_the_promoti
     let report = b.ok("mirror promote m --yes", "");
     target.set(TAKES);
     target.wait_for(70);
-    b.wait("the last retry", || (!b.ok("timer list", "").contains("EVENTBRIDGE")).then_some(()));
+    b.wait("the last retry", || {
+        (!b.ok("message timer list", "").contains("EVENTBRIDGE")).then_some(())
+    });
     let named = report.split("continue with up to ").nth(1).and_then(|it| it.split(' ').next());
     let named: usize = named.map_or(0, |it| it.parse().unwrap());
     let ids = target.got().into_iter().map(|it| it.headers["eb-delivery-id"].clone());

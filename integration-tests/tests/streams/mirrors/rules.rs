@@ -94,7 +94,7 @@ fn a_promotion_passes_on_waiting_retries_and_a_backlog_in_order_and_the_way_back
     // The sites that have handed their retries over drop them when they are due.
     for site in [&a, &b] {
         site.wait("the last retry", || {
-            (!site.ok("timer list", "").contains("EVENTBRIDGE")).then_some(())
+            (!site.ok("message timer list", "").contains("EVENTBRIDGE")).then_some(())
         });
     }
     put(&a, count..count + 3);
@@ -290,9 +290,12 @@ fn a_user_who_may_only_read_topics_can_promote() {
     }
     a.send("orders", 0, "1");
     target.wait_for(1);
-    a.ok("admin createUser -c DefaultCluster -u reader -p only-reads", "");
-    a.ok("user allow reader Cluster:DefaultCluster -a List,Get", "");
-    a.ok("user allow reader Topic:* Group:shop Group:FLOW_* Group:MIRROR_WORKERS -a Sub,Get", "");
+    a.ok("tools admin createUser -c DefaultCluster -u reader -p only-reads", "");
+    a.ok("user allow reader Cluster:DefaultCluster --actions List,Get", "");
+    a.ok(
+        "user allow reader Topic:* Group:shop Group:FLOW_* Group:MIRROR_WORKERS --actions Sub,Get",
+        "",
+    );
     let auth = json!({"type": "rocketmq", "accessKey": "reader", "secretKey": "only-reads"});
     b.apply(json!({"connections": [{"name": "a", "auth": auth}]}));
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["*"], "groups": ["shop"]}));

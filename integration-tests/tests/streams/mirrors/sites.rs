@@ -41,7 +41,7 @@ fn target_topics_get_the_queues_and_attributes_of_the_source_and_grow_with_it() 
     let before = target.queues("orders");
     source.create_topic("orders", 3);
     (0..6).for_each(|queue| source.send("orders", queue, format!("later {queue}")));
-    source.ok("topic move stock --from broker-a --to broker-b", "");
+    source.ok("topic move stock --from-broker broker-a --to-broker broker-b", "");
     (0..4).for_each(|number| drop(source.ok(&format!("pub stock after{number}"), "")));
     target.ok("topic delete prices --yes", "");
     discover_now(&target);
@@ -64,7 +64,7 @@ fn a_target_topic_has_the_retention_of_the_source() {
     let limits = "+retention.ms=604800000,+retention.bytes=1000000000";
     source.create_topic_with("limited", 1, &format!("{limits},+max.message.bytes=1000"));
     source.create_topic("stored", 1);
-    // RocketMQ and earlier releases store this attribute without a limit.
+    // RocketMQ stores this attribute without a limit.
     let attributes = Some("+reserve.time=1".to_owned());
     let mut request = ask::request(&CreateTopic { attributes, ..ask::topic("stored", 1) });
     request.fields = request.fields.with(IS_COPY, "true");
@@ -127,7 +127,7 @@ fn a_mirror_does_not_connect_to_an_untrusted_forbidden_or_identical_cluster() {
         (&target, itself, "same cluster"),
     ] {
         let mirror = json!({"name": "m", "from": from, "to": site.local(), "topics": ["orders"]});
-        site.fails("mirror check -f -", &json!({"mirrors": [mirror]}).to_string(), &[expected]);
+        site.fails("mirror test -f -", &json!({"mirrors": [mirror]}).to_string(), &[expected]);
     }
 }
 
@@ -251,10 +251,10 @@ fn assert_filled(site: &Site, prefix: &str) {
 /// Creates a user who has only these actions in the namespace `east`, and returns a connection for that user.
 fn reader(site: &Site, actions: &str) -> Value {
     let resources = "Topic:east%*,Topic:%DLQ%east%*,Group:east%*";
-    site.ok("admin createUser -c DefaultCluster -u reader -p read-only-secret", "");
+    site.ok("tools admin createUser -c DefaultCluster -u reader -p read-only-secret", "");
     site.ok(
         &format!(
-            "admin createAcl -c DefaultCluster -s User:reader -r {resources} -a {actions} -d Allow"
+            "tools admin createAcl -c DefaultCluster -s User:reader -r {resources} -a {actions} -d Allow"
         ),
         "",
     );

@@ -7,7 +7,7 @@ use crate::mirrors::harness::{Site, printed};
 
 #[track_caller]
 fn wait_until_read_only(site: &Site, topic: &str) {
-    let has_attribute = || site.run(&format!("topic describe {topic} -o json"), "");
+    let has_attribute = || site.run(&format!("topic show {topic} -o json"), "");
     site.wait("the attribute", || {
         printed(&has_attribute()).contains("mirror.read.only").then_some(())
     });
@@ -74,8 +74,8 @@ fn users_follow_the_source_and_leave_those_of_the_target_alone() {
     for (site, user, secret) in
         [(&a, "shop", "first"), (&a, "shared", "of-a"), (&b, "shared", "of-b")]
     {
-        site.ok(&format!("admin createUser -c DefaultCluster -u {user} -p {secret}"), "");
-        site.ok(&format!("user allow {user} Topic:orders -a Pub"), "");
+        site.ok(&format!("tools admin createUser -c DefaultCluster -u {user} -p {secret}"), "");
+        site.ok(&format!("user allow {user} Topic:orders --actions Pub"), "");
     }
     let can_send = |user: &str, secret: &str| {
         let mut command = b.command("pub orders x");
@@ -100,7 +100,7 @@ fn users_follow_the_source_and_leave_those_of_the_target_alone() {
     let checks = b.ok("mirror check m", "");
     assert!(checks.contains("`shared`") && !checks.contains("`shop`"), "{checks}");
 
-    a.ok("admin updateUser -c DefaultCluster -u shop -p second", "");
+    a.ok("tools admin updateUser -c DefaultCluster -u shop -p second", "");
     wait_for("second", true);
     a.ok("user revoke shop Topic:orders", "");
     wait_for("second", false);

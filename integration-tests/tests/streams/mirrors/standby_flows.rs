@@ -167,7 +167,10 @@ fn a_flow_skips_the_copies_of_a_retired_source_broker() {
     mirror("standby", &a, &b);
     send(&a, 0..4);
     assert_numbers(&b, "invoices", 0..4);
-    a.ok("broker retire broker-a --target broker-b --grace 1s --yes --wait --timeout 2m", "");
+    a.ok(
+        "cluster broker retire broker-a --to-broker broker-b --grace 1s --yes --wait --timeout 2m",
+        "",
+    );
     b.ok("mirror promote standby --yes", "");
     send(&b, 4..6);
     wait_for_numbers(&b, "invoices", 4..6);

@@ -134,14 +134,14 @@ fn a_mirror_that_may_not_read_the_registry_says_so() {
     a.apply(json!({"buses": [{"name": "shop"}]}));
     a.send("orders", 0, framed(7));
     a.ok("user create reader", "open-sesame");
-    a.ok("user allow reader Cluster:DefaultCluster -a List,Get", "");
-    a.ok("user allow reader Topic:orders Group:* -a Sub,Get", "");
+    a.ok("user allow reader Cluster:DefaultCluster --actions List,Get", "");
+    a.ok("user allow reader Topic:orders Group:* --actions Sub,Get", "");
     let mut connection = a.connection();
     connection["auth"]["accessKey"] = json!("reader");
     b.apply(json!({"connections": [connection]}));
     b.mirror("m", a.remote(), b.local(), orders());
     wait_for_problem(&b, "schemas are neither copied nor compared");
     b.wait_for("orders", 1);
-    a.ok("user allow reader Topic:EVENTBRIDGE* -a Sub,Get", "");
+    a.ok("user allow reader Topic:EVENTBRIDGE* --actions Sub,Get", "");
     b.wait_for_status("m", |it| !it["problems"].to_string().contains("schemas"));
 }

@@ -23,11 +23,11 @@ fn put(sql: &Sql, bus: &str, id: &str, kind: &str, subject: &str) {
 fn events_are_found_by_type_id_and_subject() {
     let (server, shell) = shell::start(&[]);
     let sql = Sql::new(shell.proxy);
-    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || shell.run("event bus create shop", "").status.success());
     put(&sql, "shop", "e1", "order.paid", "order-1");
     put(&sql, "shop", "e 2", "order paid", "order 2");
     put(&sql, "shop", "e3", "order.sent", "order-1");
-    shell.publish("shop -t own", ["plain"]);
+    shell.publish("shop --tag own", ["plain"]);
     let ids = |condition: &str| {
         sql.query(&format!("SELECT id FROM bus('shop') WHERE {condition} ORDER BY id"))
     };
@@ -70,10 +70,10 @@ fn events_are_found_by_type_id_and_subject() {
 fn attempts_and_dead_letters_belong_to_their_bus() {
     let (_server, shell) = shell::start(&[]);
     let sql = Sql::new(shell.proxy);
-    wait_until("the bus", || shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || shell.run("event bus create shop", "").status.success());
     shell.ok("topic create copies", "");
-    shell.ok("rule create copy --bus shop --topic copies", "");
-    shell.ok("rule create other --topic copies", "");
+    shell.ok("rule create copy --bus shop --to-topic copies", "");
+    shell.ok("rule create other --to-topic copies", "");
     // The proxy answers this path with a permanent error.
     shell.ok(&format!("rule create lost --bus shop --http http://{}/v1/none", shell.proxy), "");
     put(&sql, "shop", "e1", "order.paid", "order-1");

@@ -51,7 +51,7 @@ fn a_failed_export_leaves_no_file_that_looks_complete() {
         for format in ["jsonl", "csv", "parquet"] {
             let file = folder.path().join(format!("orders.{format}"));
             std::fs::write(&file, "earlier").unwrap();
-            let failed = sql.command(&query).arg("--file").arg(&file).output().unwrap();
+            let failed = sql.command(&query).arg("--out").arg(&file).output().unwrap();
             assert!(!failed.status.success() && printed(&failed).contains("not a duration"));
             assert_eq!(std::fs::read_to_string(&file).unwrap(), "earlier");
             std::fs::remove_file(&file).unwrap();
@@ -83,7 +83,7 @@ fn duckdb_reads_the_exports_with_the_same_counts_and_sums() {
         ("csv", all, "(body ->> 'total')::DOUBLE", "stored_ms"),
     ] {
         let file = folder.path().join(format!("orders.{format}")).display().to_string();
-        output(&sql, &format!("SELECT {columns} FROM topic('orders')"), &["--file", &file]);
+        output(&sql, &format!("SELECT {columns} FROM topic('orders')"), &["--out", &file]);
         let query = format!(
             "SELECT count(*), count(DISTINCT id), sum(\"offset\"), sum({total}), max({time}) FROM '{file}'"
         );
@@ -111,7 +111,7 @@ fn a_saved_query_is_read_and_only_a_csv_file_gets_a_byte_order_mark() {
         for bytes in [wide, text.into_bytes()] {
             std::fs::write(&saved, bytes).unwrap();
             let input = std::fs::File::open(&saved).unwrap();
-            let done = sql.command("-").arg("--file").arg(&result).stdin(input).output().unwrap();
+            let done = sql.command("-").arg("--out").arg(&result).stdin(input).output().unwrap();
             assert!(done.status.success(), "{}", printed(&done));
             assert_eq!(std::fs::read_to_string(&result).unwrap(), "\u{feff}city\n上海\n");
         }

@@ -91,7 +91,7 @@ fn a_user_reads_only_permitted_topics_and_buses() {
     boss.ok("user create ada", "her-own-secret\n");
     boss.publish("orders", ["secret"]);
     boss.publish("payments", ["secret"]);
-    boss.ok("bus create shop", "");
+    boss.ok("event bus create shop", "");
     boss.ok("user allow ada Topic:orders --actions Sub", "");
     boss.ok("user allow ada Topic:payments --actions Pub", "");
     boss.ok("user allow ada Bus:default --actions Get", "");

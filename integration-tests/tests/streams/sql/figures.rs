@@ -115,7 +115,7 @@ fn export(sql: &Sql, count: u64) {
         let file = folder.path().join(format!("orders.{format}"));
         let mut command =
             sql.command(&format!("SELECT stored_ms, id, tag, body FROM {}", first(count)));
-        let mut child = command.arg("--file").arg(&file).stdout(Stdio::null()).spawn().unwrap();
+        let mut child = command.arg("--out").arg(&file).stdout(Stdio::null()).spawn().unwrap();
         let mut peak = 0;
         while child.try_wait().unwrap().is_none() {
             peak = status_bytes(child.id(), "VmHWM:").unwrap_or(peak);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use client::{Message, Options, Producer};
+use ferromq_client::{Message, Options, Producer};
 use hdrhistogram::Histogram;
 use remoting::clock;
 use tokio::task::JoinSet;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use client::{Filter, Options, SimpleConsumer};
+use ferromq_client::{Filter, Options, SimpleConsumer};
 use futures_util::StreamExt as _;
 use remoting::clock;
 use serde_json::Value;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use client::{Delivery, Error, Message, Options, Producer, Resolution};
+use ferromq_client::{Delivery, Error, Message, Options, Producer, Resolution};
 use remoting::clock;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;

@@ -43,7 +43,7 @@ impl Setup {
         fs::write(&config, format!(r#"{{"enableEventBridge": {with_bridge}}}"#))?;
         let file = File::create(&log)?;
         let mut command = Command::new(&self.binary);
-        command.args(["standalone", "--nameserver-port", "0", "--broker-port", "0"]);
+        command.args(["server", "standalone", "--nameserver-port", "0", "--broker-port", "0"]);
         command.args(["--proxy-port", "0", "--data"]).arg(&data).arg("--proxy-config").arg(config);
         let child = command.env("NO_COLOR", "1").stdout(file.try_clone()?).stderr(file).spawn()?;
         let mut process = Process { child, data };
@@ -67,7 +67,18 @@ impl Setup {
 
     pub(crate) fn sends_per_second(&self, with_bridge: bool) -> Result<f64> {
         let server = self.start(with_bridge)?;
-        let load = ["bench", "send", "--json", "--warmup", "1", "--duration", "2", "--broker"];
+        let load = [
+            "tools",
+            "bench",
+            "send",
+            "-o",
+            "json",
+            "--warmup",
+            "1",
+            "--duration",
+            "2",
+            "--broker",
+        ];
         let ran = Command::new(&self.binary).args(load).arg(server.broker.to_string()).output()?;
         let said = String::from_utf8(ran.stdout)?;
         let rate =

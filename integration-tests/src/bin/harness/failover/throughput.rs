@@ -106,7 +106,7 @@ fn cpu_of_descendants(process: u32) -> Result<f64> {
 
 fn bench(broker: SocketAddr, seconds: &str, load: &[&str]) -> Result<Value> {
     let mut command = cluster::ferromq();
-    command.args(["bench", "send", "--json", "--warmup", "0", "--duration", seconds]);
+    command.args(["tools", "bench", "send", "-o", "json", "--warmup", "0", "--duration", seconds]);
     command.args(["--broker", &broker.to_string()]);
     let output = command.args(load).output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use client::{Delivery, Filter, Message, Options, Producer, PushConsumer, SimpleConsumer};
+use ferromq_client::{Delivery, Filter, Message, Options, Producer, PushConsumer, SimpleConsumer};
 use futures_util::StreamExt as _;
 use integration_tests::ask;
 use integration_tests::cluster::{Process, ferromq, logged_address, until, until_ok};
@@ -88,7 +88,7 @@ fn are_findings(group: &Group) -> Result<()> {
     let data = tempfile::tempdir()?;
     let mut command = ferromq();
     command
-        .args(["nameserver", "--set=listenPort=0", "--set=httpPort=off", "--data"])
+        .args(["server", "nameserver", "--set=listenPort=0", "--set=httpPort=off", "--data"])
         .arg(data.path());
     let late = start(command, -900)?;
     let port = late.line(|line| logged_address(line, "the nameserver is ready"))?.port();
@@ -123,7 +123,7 @@ impl Client {
             until_ok("a topic", || group.connect()?.ask(&create))?;
         }
         let mut command = ferromq();
-        command.args(["proxy", "--namesrv", &group.nameserver.to_string()]);
+        command.args(["server", "proxy", "--namesrv", &group.nameserver.to_string()]);
         command.args([
             "--set=grpcServerPort=0",
             "--set=remotingListenPort=0",

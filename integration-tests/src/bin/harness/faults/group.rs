@@ -40,7 +40,8 @@ impl Node {
         run(&format!("mount -t tmpfs -o size={DISK_SIZE} disk {}", disk.display()))?;
         let settings = format!("{settings} httpPort=off {folder}={}/store", disk.display());
         let settings = settings.split_whitespace().map(|it| format!("--set={it}"));
-        let arguments: Vec<String> = [role.to_owned()].into_iter().chain(settings).collect();
+        let arguments: Vec<String> =
+            ["server", role].map(str::to_owned).into_iter().chain(settings).collect();
         Ok(Self {
             process: host.start(&arguments)?,
             address: (host.ip, port).into(),

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use client::{Filter, Message, Options, Producer, SimpleConsumer};
+use ferromq_client::{Filter, Message, Options, Producer, SimpleConsumer};
 use integration_tests::ask;
 use integration_tests::cluster::{ferromq, until};
 use integration_tests::wire::Wire;
@@ -64,7 +64,7 @@ fn prepare(cluster: &Named) -> Result<Clients> {
         let create = || Wire::connect(cluster.address(master, 10911))?.ask(&ask::topic(topic, 1));
         until("a topic", || create().ok())?;
     }
-    let settings = ["admin", "getNamesrvConfig", "-n", "nameservers:9876"];
+    let settings = ["tools", "admin", "getNamesrvConfig", "-n", "nameservers:9876"];
     let output = ferromq().args(settings).env("FERROMQ_TLS", "true").output()?;
     let shown = String::from_utf8_lossy(&output.stdout).matches("listenPort").count();
     ensure!(shown == NAMESERVERS.len(), "the command line misses a nameserver: {output:?}");

@@ -89,7 +89,7 @@ impl Named {
 
     /// `settings` are separated by spaces.
     fn add(&mut self, name: &'static str, role: &str, settings: &str) -> Result<()> {
-        let mut arguments = vec![role.to_owned()];
+        let mut arguments = vec!["server".to_owned(), role.to_owned()];
         if matches!(role, "nameserver" | "controller") {
             arguments.push(format!("--data={}", self.data.path().join(name).display()));
         }
@@ -103,7 +103,7 @@ impl Named {
         let host = Host::new(self.next_host)?;
         self.next_host =
             self.next_host.checked_add(1).context("too many rounds: no address is left")?;
-        self.dns.publish(name, &format!("{}s", arguments[0]), host.ip)?;
+        self.dns.publish(name, &format!("{}s", arguments[1]), host.ip)?;
         self.pods.insert(name, Pod { process: host.start(&arguments)?, host, arguments });
         Ok(())
     }

@@ -48,7 +48,7 @@ fn fill(group: &Group, topics: usize) -> Result<()> {
     const QUEUES: i32 = 10;
     let master = group.brokers[group.master()?].address;
     let load = format!(
-        "bench send --broker {master} --topic many --topics {topics} --queues {QUEUES} --count {topics} --size 64 \
+        "tools bench send --broker {master} --topic many --topics {topics} --queues {QUEUES} --limit {topics} --size 64 \
          --warmup 0 --duration 600 --delays 3600000"
     );
     let sent = ferromq().args(load.split(' ')).output()?;

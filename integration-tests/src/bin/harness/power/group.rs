@@ -34,7 +34,8 @@ impl Node {
         let settings =
             format!("{settings} httpPort=off {folder_key}={}/store", disk.path().display());
         let settings = settings.split_whitespace().map(|it| format!("--set={it}"));
-        let arguments: Vec<String> = [role.to_owned()].into_iter().chain(settings).collect();
+        let arguments: Vec<String> =
+            ["server", role].map(str::to_owned).into_iter().chain(settings).collect();
         Ok(Self {
             name: format!("{role}-{port}"),
             address: ([127, 0, 0, 1], port).into(),

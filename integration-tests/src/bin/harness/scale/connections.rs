@@ -44,7 +44,7 @@ pub(crate) fn measure(count: usize, grpc_count: usize) -> Result<()> {
 
     let (proxy, address) = cluster::proxy(names, &[("httpPort", "off")])?;
     let line = format!(
-        "bench grpc-idle --proxy {address} --broker {broker_address} --consumers {grpc_count} \
+        "tools bench grpc-idle --proxy {address} --broker {broker_address} --consumers {grpc_count} \
          --duration 30 --server-pids {}",
         proxy.id()
     );

@@ -81,13 +81,13 @@ pub(crate) fn measure(topics: usize, groups: usize) -> Result<()> {
 
 /// Runs the commands that visit every topic or group, and one for a single topic.
 fn commands(layout: &Layout, topics: usize, groups: usize) -> Result<()> {
-    let describe = format!("topic describe {}", layout.topic);
+    let show = format!("topic show {}", layout.topic);
     for (line, marker, lines_min) in [
         ("topic list", "topic-", topics),
         ("group list", "group-", groups),
-        (&describe, GROUP, 1),
-        ("export", "[topics.topic-", topics),
-        ("admin topicList", "topic-", topics),
+        (&show, GROUP, 1),
+        ("export", "name: topic-", topics),
+        ("tools admin topicList", "topic-", topics),
         ("status", GROUP, 1),
     ] {
         timed(&format!("ferromq {line}"), || {
@@ -122,7 +122,12 @@ fn console(layout: &Layout, topics: usize) -> Result<()> {
 impl Layout {
     fn start_controller(&self) -> Result<Process> {
         let mut command = cluster::ferromq();
-        command.args(["controller", "--set=httpPort=off", "--set=controllerDLegerSelfId=n0"]);
+        command.args([
+            "server",
+            "controller",
+            "--set=httpPort=off",
+            "--set=controllerDLegerSelfId=n0",
+        ]);
         command.arg(format!("--set=controllerDLegerPeers=n0-{}", self.controller));
         command.arg(format!("--set=controllerStorePath={}/controller", self.data.display()));
         Process::start(command)

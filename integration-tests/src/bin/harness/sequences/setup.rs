@@ -26,7 +26,7 @@ pub(crate) fn define(world: &mut World, site: usize) -> Result<()> {
                     world.must(site, &format!("group create {name} --ordered {is_ordered}"))?;
                 }
                 Reader::Flow { .. } => {
-                    drop(world.must(site, &format!("topic create {name} -q 1"))?)
+                    drop(world.must(site, &format!("topic create {name} --queues 1"))?)
                 }
                 Reader::Rule | Reader::Stored | Reader::Archive { .. } => {}
             }

@@ -136,7 +136,7 @@ impl Site {
         let controller = self.controller();
         let data = self.data(NAMESERVER).display().to_string();
         let mut line =
-            format!("nameserver --data {data} --set httpPort=off --set listenPort={port}");
+            format!("server nameserver --data {data} --set httpPort=off --set listenPort={port}");
         if self.has_replica {
             line += " --set enableControllerInNamesrv=true";
             line += &format!(" --set controllerDLegerPeers=n0-{controller}");
@@ -144,14 +144,14 @@ impl Site {
         self.launch(NAMESERVER, &line)?;
         until_ok("the start of the nameserver", || Ok(TcpStream::connect(address(port))?))?;
         for group in self.groups.clone() {
-            self.launch(&group, &format!("broker -c {}", self.configuration(&group)?))?;
+            self.launch(&group, &format!("server broker -c {}", self.configuration(&group)?))?;
         }
         // A restored member must be elected before the empty one registers.
         if self.has_replica && !self.data(REPLICA).exists() {
             until_ok("the first election", || self.master(GROUP))?;
         }
         if self.has_replica {
-            self.launch(REPLICA, &format!("broker -c {}", self.configuration(REPLICA)?))?;
+            self.launch(REPLICA, &format!("server broker -c {}", self.configuration(REPLICA)?))?;
         }
         until_ok("the start of the brokers", || self.health())?;
         self.start_proxy()
@@ -164,7 +164,7 @@ impl Site {
         let remoting = proxy.port() + 1;
         let key = key.display();
         let line = format!(
-            "proxy --namesrv {nameserver} --set httpPort=off --set grpcServerPort={grpc} \
+            "server proxy --namesrv {nameserver} --set httpPort=off --set grpcServerPort={grpc} \
              --set remotingListenPort={remoting} --set eventKeyFile={key}"
         );
         self.launch(PROXY, &line)?;

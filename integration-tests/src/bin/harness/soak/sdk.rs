@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
-use client::{
+use ferromq_client::{
     Credentials, Delivery, Filter, Message, Options, Outcome, Producer, PushConsumer, Resolution,
     SimpleConsumer,
 };
@@ -136,7 +136,8 @@ async fn send(run: &Run, path: Path, client: &Producer, body: &Body) -> Result<(
 }
 
 async fn consume(run: Arc<Run>, path: Path, consumer: SimpleConsumer) {
-    let log = |error: client::Error| run.log_error(&format!("{path:?} consumer"), &error.into());
+    let log =
+        |error: ferromq_client::Error| run.log_error(&format!("{path:?} consumer"), &error.into());
     loop {
         let mut deliveries = consumer.receive(32, INVISIBLE).await.map_err(log).unwrap_or_default();
         // A pause before the receive would hide a delayed message that is delivered early.

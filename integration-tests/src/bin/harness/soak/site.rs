@@ -179,11 +179,11 @@ impl<'a> Site<'a> {
         create_users(&program, &MIRROR)?;
         // These topics exist before `broker-b`, so each has one order, and the faults of `broker-a` affect it.
         for topic in [
-            "orders -q 2",
-            "forwarded -q 1",
-            "counted -q 1",
-            "steps -q 2 -k fifo",
-            "stages -q 2 -k fifo",
+            "orders --queues 2",
+            "forwarded --queues 1",
+            "counted --queues 1",
+            "steps --queues 2 --kind fifo",
+            "stages --queues 2 --kind fifo",
         ] {
             command(&MAIN, &format!("topic create {topic}"), "")?;
         }
@@ -193,23 +193,23 @@ impl<'a> Site<'a> {
             None => ("--attribute retention.ms=604800000", TICK_RETENTION),
         };
         for shell in [&MAIN, &MIRROR] {
-            command(shell, &format!("topic create journal -q 1 {journal}"), "")?;
-            command(shell, format!("topic create ticks -q 1 {ticks}").trim_end(), "")?;
+            command(shell, &format!("topic create journal --queues 1 {journal}"), "")?;
+            command(shell, format!("topic create ticks --queues 1 {ticks}").trim_end(), "")?;
         }
         if self.bulk.is_some() {
-            command(&MAIN, &format!("topic create {BULK_TOPIC} -q {BULK_QUEUES}"), "")?;
+            command(&MAIN, &format!("topic create {BULK_TOPIC} --queues {BULK_QUEUES}"), "")?;
         }
         let definitions = DEFINITIONS.replace("NAMESERVER", &address_list(&[MIRROR_NAMESERVER]));
         command(&MAIN, "apply -f -", &definitions.replace("SECRET", ADMIN.1))?;
         self.add(Role::Broker, &[LONE_BROKER])?;
         until_ok("the start of broker-b", || self.health())?;
         for line in [
-            "topic create jobs -q 2 -k normal",
-            "topic create tasks -q 2 -k normal",
-            "topic create reminders -q 2 -k delay",
-            "topic create payments -q 2 -k transaction",
-            "topic create records -q 1",
-            "topic create transfers -q 1",
+            "topic create jobs --queues 2 --kind normal",
+            "topic create tasks --queues 2 --kind normal",
+            "topic create reminders --queues 2 --kind delay",
+            "topic create payments --queues 2 --kind transaction",
+            "topic create records --queues 1",
+            "topic create transfers --queues 1",
             "group create jobs",
             "group create tasks",
             "group create reminders",
@@ -380,27 +380,29 @@ fn arguments(
          transactionCheckInterval=10000 {tier}"
     );
     let (command, settings) = match role {
-        Role::Nameserver => (format!("nameserver --data {data}"), format!("listenPort={port}")),
+        Role::Nameserver => {
+            (format!("server nameserver --data {data}"), format!("listenPort={port}"))
+        }
         Role::Controller => {
             let peers = CONTROLLERS.map(|port| format!("n{port}-{}", address(port))).join(";");
             let settings = format!("controllerDLegerSelfId=n{port} controllerDLegerPeers={peers}");
-            (format!("controller --data {data}"), settings)
+            (format!("server controller --data {data}"), settings)
         }
         Role::Replica => {
             let controllers = address_list(&CONTROLLERS);
             let group = format!(
                 "brokerName={GROUP} enableControllerMode=true controllerAddr={controllers}"
             );
-            ("broker".to_owned(), format!("{broker} {group}"))
+            ("server broker".to_owned(), format!("{broker} {group}"))
         }
-        Role::Broker => ("broker".to_owned(), format!("{broker} brokerName=broker-b")),
+        Role::Broker => ("server broker".to_owned(), format!("{broker} brokerName=broker-b")),
         Role::Proxy => (
-            format!("proxy --namesrv {nameservers}"),
+            format!("server proxy --namesrv {nameservers}"),
             format!("grpcServerPort={port} remotingListenPort={}", port - 1),
         ),
         Role::Standalone => (
             format!(
-                "standalone --data {data} --nameserver-port {MIRROR_NAMESERVER} --broker-port {port} \
+                "server standalone --data {data} --nameserver-port {MIRROR_NAMESERVER} --broker-port {port} \
                  --proxy-port {MIRROR_PROXY}"
             ),
             // Without replicas, only this flush mode survives a power cut.
@@ -426,7 +428,7 @@ fn create_users(program: &Path, shell: &Shell) -> Result<()> {
         command(program, shell, &format!("user create {name}"), secret)?;
     }
     command(program, shell, &format!("user allow {} Topic:* Group:*", APPLICATION.0), "")?;
-    command(program, shell, &format!("user allow {} Topic:orders -a Sub", GUEST.0), "")
+    command(program, shell, &format!("user allow {} Topic:orders --actions Sub", GUEST.0), "")
 }
 
 /// Repeats a command until it succeeds, because the servers may still be starting.

@@ -70,7 +70,8 @@ impl Upgrade {
     pub(crate) fn prepare(site: &Site<'_>, logs: &Path) -> Result<Self> {
         for (shell, role) in [(&MAIN, Role::Replica), (&MIRROR, Role::Standalone)] {
             let node = site.nodes.iter().find(|node| node.role == role).context("no broker")?;
-            let line = format!("topic create {HISTORY} -q 1 --attribute retention.unlimited=true");
+            let line =
+                format!("topic create {HISTORY} --queues 1 --attribute retention.unlimited=true");
             command(&site.first_program(), shell, &line, "")?;
             write_history(shell, node.log_bytes)?;
         }

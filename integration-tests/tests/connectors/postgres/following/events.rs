@@ -63,7 +63,7 @@ fn definitions_precede_rows_and_no_event_has_an_excluded_column() {
     assert_eq!(events[1]["after"], json!({"id": 1, "mail": "a", "age": 3}));
     assert!(!cluster.read("changes").concat().contains("secret"));
     save_flow(&cluster, "keyless", &source("users.mail"), &[topic("changes")]);
-    let findings = printed(&cluster.run("flow check keyless", ""));
+    let findings = printed(&cluster.run("flow test --connections keyless", ""));
     assert!(findings.contains("`mail`, which belongs to the key"), "{findings}");
     assert!(findings.contains("max_slot_wal_keep_size is unlimited"), "{findings}");
 
@@ -100,7 +100,7 @@ fn the_example_takes_over_a_slot_and_leaves_it() {
         r#"postgres.tombstone {"id":1}"#,
     ];
     assert_eq!(expect(&cluster, 0, &lines)[2], Value::Null);
-    assert!(printed(&cluster.run("flow check events", "")).contains("never drops"));
+    assert!(printed(&cluster.run("flow test --connections events", "")).contains("never drops"));
     cluster.ok("flow delete events --yes", "");
     assert_eq!(server.admin("shop", "SELECT slot_name FROM pg_replication_slots"), "debezium");
 }

@@ -146,5 +146,10 @@ fn without_independent_tables_all_wait_until_a_reset_skips_a_dropped_table() {
     case.cluster.ok("flow reset copy --yes", "");
     case.server.wait_for_copy(&case.cluster, "copy", &digest("free"));
     case.wait_until_running();
-    assert!(case.cluster.json("flow dead copy").to_string().contains("no longer reads the table"));
+    assert!(
+        case.cluster
+            .json("dead list --flow copy")
+            .to_string()
+            .contains("no longer reads the table")
+    );
 }

@@ -49,7 +49,7 @@ fn a_failover_is_a_gap_only_if_the_new_primary_lacks_what_was_read() {
     insert(200);
     wait_until_equal();
     cluster.ok("flow pause copy", "");
-    // The older files get a timeline of their own, as they would with a shared archive.
+    // The earlier files get a timeline of their own, as they would with a shared archive.
     fail_over(
         "cp -a data/pg_wal/*.history behind/pg_wal; rm -r data; mv behind data; echo recovery_target_timeline = current >> data/postgresql.conf",
     );

@@ -87,7 +87,7 @@ fn a_large_table_arrives_whole_through_writes_and_kills() {
         case.cluster.restart_proxy();
     });
     case.wait_until_equal(&["big"]);
-    assert_eq!(case.cluster.json("flow dead copy"), json!([]));
+    assert_eq!(case.cluster.json("dead list --flow copy"), json!([]));
 }
 
 #[test]

@@ -40,7 +40,7 @@ fn a_copy_follows_tables_that_are_replaced_while_the_flow_is_behind() {
         case.sql(&format!("{} INSERT INTO late VALUES (9, 9)", create(&["late"])));
         case.wait_until_equal(&["late"]);
     }
-    assert_eq!(case.cluster.json("flow dead copy"), json!([]));
+    assert_eq!(case.cluster.json("dead list --flow copy"), json!([]));
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn a_copy_does_not_pass_its_check_while_the_sources_tables_cannot_be_listed() {
     let targets = [server.copying_target(super::TABLE_PATH)];
     super::save_flow(&cluster, "copy", &server.end("missing", json!({"tables": "t"})), &targets);
 
-    let findings = printed(&cluster.run("flow check copy", ""));
+    let findings = printed(&cluster.run("flow test --connections copy", ""));
     assert!(findings.contains("its tables were not compared"), "{findings}");
     assert!(!findings.contains("no problem was found"), "{findings}");
 }
@@ -183,7 +183,7 @@ fn children_are_read_under_the_name_and_with_the_columns_of_their_parent() {
     case.wait_until_equal(&["t"]);
     let fix = "ALTER TABLE public.keyless REPLICA IDENTITY FULL;";
     case.cluster.wait_for_reason("copy", fix);
-    assert!(printed(&case.cluster.run("flow check copy", "")).contains(fix));
+    assert!(printed(&case.cluster.run("flow test --connections copy", "")).contains(fix));
     for statements in [
         format!("INSERT INTO keyless VALUES (30, 30); {fix}"),
         "TRUNCATE ONLY first; DROP TABLE second".to_owned(),

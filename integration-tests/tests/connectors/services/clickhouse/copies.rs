@@ -44,7 +44,7 @@ fn the_example_keeps_a_copy_despite_absent_columns_and_a_kill() {
         });
     };
     change("");
-    cluster.ok("flow check copy-orders", "");
+    cluster.ok("flow test --connections copy-orders", "");
     // PostgreSQL omits a long value from an update that does not change it.
     change("UPDATE orders SET status = 'paid' WHERE id < 3; DELETE FROM orders WHERE id = 3");
     change(&format!(
@@ -82,7 +82,9 @@ fn absent_columns_keep_their_values_and_a_value_that_does_not_fit_waits() {
     cluster.publish("rows", &changes[..1]);
     let config = json!({"url": server.0.url(), "table": "t", "mode": "cdc"});
     script::save_target(&cluster, "rows", "clickhouse", &config);
-    assert!(printed(&cluster.run("flow check rows", "")).contains("has another engine"));
+    assert!(
+        printed(&cluster.run("flow test --connections rows", "")).contains("has another engine")
+    );
     server.sql(
         "CREATE OR REPLACE TABLE t (at DateTime64(3, 'Asia/Shanghai'), `k\\`` LowCardinality(String), n Int8, \
          d Decimal(30, 3), f Float64, l Array(Int64), v Int64, `is gone` UInt8) \

@@ -18,7 +18,7 @@ impl Machine {
         // The folder may already have the next log file.
         self.publish("filler", 0..160);
         wait_until("the deletion of the log files", || {
-            self.run(&format!("admin deleteExpiredCommitLog -b {broker}"));
+            self.run(&format!("tools admin deleteExpiredCommitLog -b {broker}"));
             before.iter().all(|file| !file.exists())
         });
     }
@@ -62,7 +62,7 @@ fn kept_messages_are_copied_once_verified_and_restored_without_tiered_storage() 
     let kept_bytes: u64 = kept.iter().map(|file| file.metadata().unwrap().len()).sum();
     assert_eq!(machine.json("backup show backups")[0]["keptBytes"], kept_bytes);
     let manifest = std::fs::read(&files(&machine.path("backups/backups"))[1]).unwrap();
-    assert!(manifest.starts_with(b"ferromq-backup 2 "), "earlier releases must refuse it");
+    assert!(manifest.starts_with(b"ferromq-backup 2 "));
 
     // A restore that has failed after its first kept file can be repeated.
     machine.run("backup delete backups --keep 1 --yes");
@@ -77,7 +77,7 @@ fn kept_messages_are_copied_once_verified_and_restored_without_tiered_storage() 
 
     machine.run("backup restore backups --topic ledger --as copy");
     assert_eq!(machine.numbered("copy"), from_start(0..72));
-    assert!(machine.run("topic describe copy -o json").contains("retention.ms"));
+    wait_until("the attribute", || machine.run("topic show copy -o json").contains("retention.ms"));
     drop(old);
 
     let plan = machine.says("backup restore backups -d new");
@@ -146,7 +146,8 @@ fn the_plan_names_the_messages_that_have_passed_the_retention_of_their_topic() {
     let _old = machine.serve("old", &[SMALL_FILES]);
     machine.publish("sized", 0..4);
     machine.run("topic purge logs --yes");
-    machine.run("admin updateTopic -c DefaultCluster -t logs -r 1 -w 1 -a +retention.ms=15000");
+    machine
+        .run("tools admin updateTopic -c DefaultCluster -t logs -r 1 -w 1 -a +retention.ms=15000");
     machine.publish("logs", 5..8);
     let restore = format!("backup restore backups --to {}", moment());
     machine.run("backup create backups");
@@ -217,10 +218,10 @@ fn adopted_messages_are_restored_once_and_in_order() {
     machine.run(&format!("topic create orders --static --queues 1 {UNLIMITED}"));
     for (numbers, group) in [(0..3, "broker-b"), (3..6, "broker-a"), (6..9, "broker-b")] {
         machine.publish("orders", numbers);
-        machine.run(&format!("topic move orders --queue 0 --to {group} --yes"));
+        machine.run(&format!("topic move orders --queue 0 --to-broker {group} --yes"));
     }
     machine.publish("orders", 9..12);
-    machine.run("broker retire broker-a --grace 0s --wait --timeout 120s --yes");
+    machine.run("cluster broker retire broker-a --grace 0s --wait --timeout 120s --yes");
 
     machine.run("backup create backups");
     machine.run("backup restore backups --topic orders --as copy");
@@ -259,7 +260,7 @@ fn kept_files_from_before_tiered_storage_survive_a_lost_disk() {
         machine.run("backup create backups");
     }
 
-    machine.run(&format!("store restore -d new --set tieredStoreFilePath={archive}"));
+    machine.run(&format!("server store restore -d new --set tieredStoreFilePath={archive}"));
     let _new = machine.serve("new", &tiered);
     assert_eq!(machine.numbered("ledger"), from_start(0..90));
 

@@ -44,7 +44,7 @@ impl Machine {
         });
         let processes = brokers.chain([process]).collect();
         wait_until("all groups", || {
-            let brokers = self.output("broker list", "").stdout;
+            let brokers = self.output("cluster broker list", "").stdout;
             groups.iter().all(|group| String::from_utf8_lossy(&brokers).contains(group))
         });
         processes
@@ -131,7 +131,7 @@ fn the_plan_names_what_expires_and_what_continues() {
     let mut machine = Machine::new();
     let old = machine.serve("old", &[SMALL_FILES]);
     machine.publish("orders", 0..3);
-    let rule = r#"rule create big --pattern {"type":["big"]} --topic big-orders"#;
+    let rule = r#"rule create big --pattern {"type":["big"]} --to-topic big-orders"#;
     machine.run(&format!("{rule} --proxy {}", old.proxy));
     machine.run("backup create backups");
     let plan = machine.says("backup restore backups -d new --dry-run");
@@ -147,7 +147,7 @@ fn the_plan_counts_the_messages_for_which_the_copies_of_groups_may_differ() {
     let nameserver = machine.variables.last().unwrap().1.parse().unwrap();
     let (_proxy, proxy) = cluster::proxy(nameserver, &[]).unwrap();
     let rule = format!(
-        r#"rule create big --pattern {{"type":["big"]}} --topic big-orders --proxy {proxy}"#
+        r#"rule create big --pattern {{"type":["big"]}} --to-topic big-orders --proxy {proxy}"#
     );
     wait_until("the rule", || machine.output(&rule, "").status.success());
     machine.run("pub orders 1");
@@ -171,7 +171,7 @@ fn a_topic_comes_back_from_all_groups_once_and_in_order() {
     machine.run("group create billing");
     machine.run("group reset billing --topic orders --to end --yes");
     machine.publish("orders", 0..200);
-    machine.run("pub orders -t paid -k order-7 -p shop=north 200");
+    machine.run("pub orders --tag paid -k order-7 --property shop=north 200");
     machine.run("sub orders --group audit --limit 1");
     machine.run("pub orders --key order-8 --delay 1h 201");
     let id = machine.json("backup create backups")[0]["id"].as_str().unwrap().to_owned();
@@ -192,7 +192,7 @@ fn a_topic_comes_back_from_all_groups_once_and_in_order() {
             ["copy", "orders"].map(|it| machine.queues(&format!("{it} --broker {group}")));
         assert_eq!(copy, original);
     }
-    assert!(machine.run("topic describe copy -o json").contains("reserve.time"));
+    wait_until("the attribute", || machine.run("topic show copy -o json").contains("reserve.time"));
     drop(old);
 
     let _new = machine.cluster("new", &["broker-c"]);
@@ -209,7 +209,7 @@ fn a_topic_comes_back_from_all_groups_once_and_in_order() {
     assert_eq!(machine.json(&format!("{restore} --append"))[0]["changed"], false);
     assert_eq!(machine.queues("orders").concat().len(), 202);
     assert_eq!(machine.read("orders"), (0..=200).chain([300]).collect());
-    wait_until("the timer", || machine.run("timer list").matches("order-8").count() == 1);
+    wait_until("the timer", || machine.run("message timer list").matches("order-8").count() == 1);
 }
 
 #[test]
@@ -219,7 +219,7 @@ fn a_queue_of_a_static_topic_that_has_moved_keeps_its_order() {
     machine.run("topic create orders --static --queues 1");
     for (numbers, group) in [(0..3, "broker-b"), (3..6, "broker-a"), (6..9, "broker-b")] {
         machine.publish("orders", numbers);
-        machine.run(&format!("topic move orders --queue 0 --to {group} --yes"));
+        machine.run(&format!("topic move orders --queue 0 --to-broker {group} --yes"));
     }
     machine.publish("orders", 9..12);
     machine.run("backup create backups");

@@ -81,8 +81,8 @@ impl Model {
 
     fn move_to(&mut self, at: usize, with_gap: bool) {
         let command = match with_gap {
-            true => format!("admin remappingStaticTopic -t t -b {}", NAMES[at]),
-            false => format!("topic move t --queue 0 --to {}", NAMES[at]),
+            true => format!("tools admin remappingStaticTopic -t t -b {}", NAMES[at]),
+            false => format!("topic move t --queue 0 --to-broker {}", NAMES[at]),
         };
         println!("{command}");
         wait_until(&command, || self.stage.try_run(&command).status.success());

@@ -32,7 +32,7 @@ fn start(site: &mut Site, name: &'static str) -> Wire {
     Wire::connect(address).unwrap()
 }
 
-/// Creates a topic as RocketMQ or an earlier release has stored it.
+/// Creates a topic as RocketMQ has stored it.
 fn create_with_reserve_time(wire: &mut Wire, topic: &str, hours: i64) {
     let attributes = Some(format!("+reserve.time={hours}"));
     let mut request = ask::request(&CreateTopic { attributes, ..ask::topic(topic, 1) });
@@ -126,7 +126,8 @@ fn retained_messages_move_with_their_offsets_keys_and_times() {
     };
 
     let mut heir = start(&mut site, "b");
-    let plan: Value = serde_json::from_str(&site.run("broker retire a --dry-run -o json")).unwrap();
+    let plan: Value =
+        serde_json::from_str(&site.run("cluster broker retire a --dry-run -o json")).unwrap();
     for topic in TOPICS {
         let mut rows = plan["dependents"].as_array().unwrap().iter();
         let row = rows.find(|row| row["kind"] == "unlimitedTopic" && row["name"] == topic);
@@ -134,7 +135,7 @@ fn retained_messages_move_with_their_offsets_keys_and_times() {
     }
     assert_eq!(plan["leftBehind"], Value::Array(Vec::new()));
 
-    site.run(&format!("broker retire a -y {RETIRE}"));
+    site.run(&format!("cluster broker retire a -y {RETIRE}"));
     check(&mut heir);
     site.switch_off("a");
 
@@ -142,7 +143,7 @@ fn retained_messages_move_with_their_offsets_keys_and_times() {
     check(&mut start(&mut site, "b"));
 
     let mut next = start(&mut site, "c");
-    site.run(&format!("broker retire b --target c -y {RETIRE}"));
+    site.run(&format!("cluster broker retire b --to-broker c -y {RETIRE}"));
     site.switch_off("b");
     check(&mut next);
     assert_eq!(retention::send(&mut next, "week", "later").unwrap(), 20);
@@ -156,7 +157,7 @@ fn a_retirement_says_first_which_retention_it_cannot_keep() {
     site.run("topic create week --queues 1 --retention 7d");
     site.run("topic create urgent --queues 2 --kind priority --retention 7d");
     let refusal = |flags: &str| {
-        let output = site.output(&format!("broker retire a {flags}"));
+        let output = site.output(&format!("cluster broker retire a {flags}"));
         assert!(!output.status.success(), "{}", printed(&output));
         printed(&output)
     };
@@ -168,7 +169,7 @@ fn a_retirement_says_first_which_retention_it_cannot_keep() {
     site.run("topic update week --retention 7d");
     let said = refusal(RETIRE);
     assert!(said.contains("leave messages of urgent on a") && said.contains("--yes"), "{said}");
-    assert!(!site.run("broker list").contains("retiring"));
+    assert!(!site.run("cluster broker list").contains("retiring"));
 }
 
 /// Sends the messages of the topic `orders` at these offsets as a retirement does.
@@ -241,15 +242,15 @@ fn every_copy_of_a_topic_has_the_retention_of_the_original() {
         assert_eq!(TOPICS.map(|topic| attributes(wire, topic)), expected, "{way}");
     };
 
-    let file = site.data.path().join("cluster.toml").display().to_string();
-    site.run(&format!("export {file} --no-events"));
+    let file = site.data.path().join("cluster.yaml").display().to_string();
+    site.run(&format!("export --out {file} --no-events"));
     let mut other = Site::start(&[]);
     let mut imported = start(&mut other, "z");
-    other.run(&format!("import {file} --no-events"));
-    check(&mut imported, "an import");
+    other.run(&format!("apply -f {file} --no-events"));
+    check(&mut imported, "an applied export");
 
     let mut added = start(&mut site, "b");
-    site.run("broker add b -y");
+    site.run("cluster broker add b -y");
     check(&mut added, "an added group");
 
     let mut updated = start(&mut site, "c");
@@ -259,8 +260,8 @@ fn every_copy_of_a_topic_has_the_retention_of_the_original() {
     check(&mut updated, "an update for every broker");
 
     let mut spread = start(&mut site, "d");
-    site.run(&format!("import {file} --no-events --every-broker -y"));
-    check(&mut spread, "an import for every broker");
+    site.run(&format!("apply -f {file} --no-events --every-broker -y"));
+    check(&mut spread, "an applied export for every broker");
 
     // A value that a person gives is a limit, also on the group that gets the topic with it.
     let mut changed = start(&mut site, "e");

@@ -35,7 +35,7 @@ fn official_clients_and_nothing_else_are_discovered_within_thirty_seconds() {
     let data = tempfile::tempdir().unwrap();
     let site = Site::start(data.path());
     let api = &site.apis[0];
-    wait_until("the bus", || api.shell.run("bus create shop", "").status.success());
+    wait_until("the bus", || api.shell.run("event bus create shop", "").status.success());
     api.shell.ok("topic create orders", "");
     let nameserver = api.shell.nameserver;
     let proxy = api.shell.proxy;

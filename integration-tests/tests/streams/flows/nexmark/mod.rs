@@ -183,7 +183,7 @@ impl Run {
         // Unconsumed results would be appended behind newer results of the same keys.
         let flags = "--skip-unconsumed --grace 0s --wait --timeout 10m --yes";
         let shell = self.shell();
-        let line = format!("broker retire {} {flags}", GROUPS[RETIRING]);
+        let line = format!("cluster broker retire {} {flags}", GROUPS[RETIRING]);
         std::thread::scope(|scope| {
             scope.spawn(|| shell.ok(&line, ""));
             for part in events.chunks(2 * BATCH_EVENTS) {
@@ -291,7 +291,7 @@ impl Run {
             let status = flow["status"].take();
             let name = flow["name"].as_str().unwrap();
             let dead = status["dead"].as_u64()?;
-            assert_eq!(dead, 0, "{name}: {}", shell.ok(&format!("flow dead {name}"), ""));
+            assert_eq!(dead, 0, "{name}: {}", shell.ok(&format!("dead list --flow {name}"), ""));
             statuses.insert(name.to_owned(), status);
         }
         (statuses.len() == QUERIES).then_some(statuses)

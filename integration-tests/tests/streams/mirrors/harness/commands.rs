@@ -9,18 +9,8 @@ use serde_json::{Value, json};
 
 use super::Site;
 
-const WITH_PROXY: &[&str] = &[
-    "mirror",
-    "flow",
-    "apply",
-    "bus",
-    "connection",
-    "export",
-    "import",
-    "doctor",
-    "rule",
-    "schema",
-];
+const WITH_PROXY: &[&str] =
+    &["mirror", "flow", "apply", "event", "connector", "export", "doctor", "rule", "schema"];
 
 /// The standard output and the standard error of a command.
 pub(crate) fn printed(output: &Output) -> String {

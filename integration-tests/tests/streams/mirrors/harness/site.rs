@@ -150,7 +150,7 @@ impl Site {
         of_demo.or_else(|| Some(self.proxies.first()?.1)).expect("the site has no proxy")
     }
 
-    /// Starts another FerroMQ proxy. With `FERROMQ_BEFORE`, every second one is of the older release. Replacing the
+    /// Starts another FerroMQ proxy. With `FERROMQ_BEFORE`, every second one is of the previous release. Replacing the
     /// oldest of two proxies therefore leaves one of each release.
     pub(crate) fn add_proxy(&mut self) {
         let proxy = cluster::mixed_proxy(self.added_proxies, self.nameserver, &[("httpPort", "0")]);
@@ -286,7 +286,7 @@ impl Site {
 
     fn start_standalone(&mut self, ports: [u16; 3]) {
         let mut command = cluster::ferromq();
-        command.args(["standalone", "--data"]).arg(self.data.path());
+        command.args(["server", "standalone", "--data"]).arg(self.data.path());
         for (role, port) in ["nameserver", "broker", "proxy"].into_iter().zip(ports) {
             command.arg(format!("--{role}-port={port}"));
         }

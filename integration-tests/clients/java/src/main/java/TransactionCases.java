@@ -20,7 +20,7 @@ import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.sysflag.MessageSysFlag;
 
 final class TransactionCases {
-    /** The stock broker asks every 30 s about what is older than 6 s, and takes its time. */
+    /** The stock broker asks every 30 s about transactions that began more than 6 s ago, and takes its time. */
     private static final int CHECK_SECONDS = 120;
 
     private TransactionCases() {}

@@ -108,7 +108,7 @@ final class Run {
     }
 
     private String ours(String[] words) throws Exception {
-        List<String> command = new ArrayList<>(List.of(program, "admin"));
+        List<String> command = new ArrayList<>(List.of(program, "tools", "admin"));
         command.addAll(List.of(words));
         Process process = new ProcessBuilder(command).redirectErrorStream(true).start();
         process.getOutputStream().close();

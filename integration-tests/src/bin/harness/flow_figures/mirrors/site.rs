@@ -67,7 +67,7 @@ impl Site {
     pub(super) fn bench_send(&self, messages: u64) -> Result<f64> {
         let broker = self.broker.1;
         let output = run(&format!(
-            "bench send --broker {broker} --limit {messages} --warmup 0 --duration 60 -o json"
+            "tools bench send --broker {broker} --limit {messages} --warmup 0 --duration 60 -o json"
         ))?;
         let figures: Value = serde_json::from_str(output.lines().last().unwrap_or_default())?;
         figures["per_second"].as_f64().with_context(|| format!("no rate in {figures}"))

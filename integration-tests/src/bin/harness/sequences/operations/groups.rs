@@ -27,16 +27,16 @@ fn reroute(world: &mut World, line: &str, flags: &str) -> Result<()> {
 pub(super) fn add(world: &mut World) -> Result<()> {
     let group = world.site().add_group();
     world.site().start()?;
-    reroute(world, &format!("broker add {group}"), "--yes")?;
+    reroute(world, &format!("cluster broker add {group}"), "--yes")?;
     world.produce(4);
     Ok(())
 }
 
 pub(super) fn drain(world: &mut World) -> Result<()> {
     let group = choose(world);
-    reroute(world, &format!("broker drain {group}"), "--yes")?;
+    reroute(world, &format!("cluster broker drain {group}"), "--yes")?;
     world.produce(3);
-    reroute(world, &format!("broker resume {group}"), "--yes")
+    reroute(world, &format!("cluster broker resume {group}"), "--yes")
 }
 
 /// A retirement may lose nothing: the command runs without `--skip-unconsumed`.
@@ -45,7 +45,7 @@ pub(super) fn retire(world: &mut World) -> Result<()> {
     if world.random.random() {
         world.pause_mirror(clock::now_ms() + LAG_MS)?;
     }
-    let line = format!("broker retire {group}");
+    let line = format!("cluster broker retire {group}");
     let flags = format!("--grace 1s --wait --timeout {}s --yes", world.patience.as_secs());
     if let Err(error) = reroute(world, &line, &flags) {
         // A retirement that has not begun cannot be cancelled.

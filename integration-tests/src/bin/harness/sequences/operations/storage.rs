@@ -172,7 +172,7 @@ pub(super) fn restore_store(world: &mut World) -> Result<()> {
     world.site().kill(&group);
     fs::remove_dir_all(world.site().data(&group))?;
     let configuration = world.site().configuration(&group)?;
-    world.must(world.active, &format!("store restore --config {configuration}"))?;
+    world.must(world.active, &format!("server store restore --config {configuration}"))?;
     for topic in &mut world.topics {
         // The last pops and acknowledgements may have been outside the log.
         if topic.paths.iter().any(|path| path.reader == Reader::Pop) {

@@ -69,8 +69,10 @@ pub(super) fn move_queue(world: &mut World) -> Result<()> {
     let (_, name) = choose(world, is_static)?;
     let group = groups::choose(world);
     let queue = world.random.random_range(0..2);
-    world
-        .run(Clients::Running, &format!("topic move {name} --queue {queue} --to {group} --yes"))?;
+    world.run(
+        Clients::Running,
+        &format!("topic move {name} --queue {queue} --to-broker {group} --yes"),
+    )?;
     world.produce(2);
     Ok(())
 }
