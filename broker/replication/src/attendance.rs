@@ -47,7 +47,7 @@ impl Attendance {
         expired
     }
 
-    /// The address for clients of each expected slave. It is empty for a slave of an earlier release.
+    /// The address for clients of each expected slave. It is empty if the slave has sent no valid one.
     pub(crate) fn addresses(&self) -> BTreeMap<i64, String> {
         self.slaves.iter().map(|(id, slave)| (*id, slave.address.clone())).collect()
     }

@@ -140,8 +140,7 @@ async fn of_ours(
     match start {
         Start::Cut(position) => return Err(Ended::Cut(position)),
         Start::Anew if min < end => {
-            let common =
-                master_end.and_then(|theirs_end| hello.epochs.common(end, &theirs, theirs_end));
+            let common = hello.epochs.common(end, &theirs, master_end);
             let is_outdated = offer == Offer::Willing && common == Some(end);
             in_place(|| incomplete::set_outdated(store.root(), is_outdated))?;
             return Err(Ended::Anew);
@@ -186,9 +185,7 @@ async fn of_ours(
         intact_at: None,
         told,
     };
-    if let Some(master_end) = master_end {
-        copy.check_caught_up(master_end);
-    }
+    copy.check_caught_up(master_end);
 
     let Err(ended) = tokio::select! {
         ended = copy.run(stream, input) => ended,
@@ -217,8 +214,8 @@ struct Copy<'a, T> {
     end: u64,
     /// The master waits until this disk has what it sends.
     synced: bool,
-    /// Where the master's log ended when it welcomed this follower, if it said so.
-    master_end: Option<u64>,
+    /// Where the master's log ended when it welcomed this follower.
+    master_end: u64,
     has_caught_up: bool,
     /// Whether the log is confirmed up to `master_end`, so that it has the settings of all topics.
     is_current: bool,
@@ -303,7 +300,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
 
     /// Whether this log is confirmed up to where the master's ended at the start of the connection.
     fn has_reached_master(&self, confirmed: u64) -> bool {
-        self.master_end.is_none_or(|end| self.end.min(confirmed) >= end)
+        self.end.min(confirmed) >= self.master_end
     }
 
     /// Stops all deletions after the connection has ended, because topics may now get a retention unnoticed.
@@ -364,7 +361,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
         match frame {
             Frame::Data { confirmed, held_from, range } => {
                 let start = range.position.saturating_sub(self.receiver.held_bytes());
-                let copies_end = range.end().max(self.master_end.unwrap_or(0));
+                let copies_end = range.end().max(self.master_end);
                 let begun = self.begin_epochs(start, writer).await;
                 let appended = begun.and_then(|()| Ok(self.receiver.append(self.store, range)?));
                 if appended.is_err() {
@@ -373,8 +370,7 @@ impl<T: FnMut(News)> Copy<'_, T> {
                 self.end = appended?.unwrap_or(self.end);
                 self.move_hold(held_from, confirmed);
                 self.confirm(confirmed);
-                let epoch_start = self.theirs.last().map_or(0, |epoch| epoch.start);
-                self.check_caught_up(self.master_end.unwrap_or_else(|| confirmed.max(epoch_start)));
+                self.check_caught_up(self.master_end);
             }
             Frame::Beat { confirmed, held_from, end } => {
                 // A master beats only when it has sent its whole log.

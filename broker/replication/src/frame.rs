@@ -33,20 +33,18 @@ pub struct Hello {
     pub min: u64,
     pub end: u64,
     pub epochs: Epochs,
-    /// It can prove that it belongs to the cluster. Followers of earlier versions do not say it.
+    /// It can prove that it belongs to the cluster.
     pub proves: bool,
-    /// Where it serves clients. Followers of earlier versions leave it empty.
+    /// Where it serves clients.
     pub address: String,
     pub offer: Offer,
     /// The highest cluster level that it supports.
     pub level: Level,
 }
 
-/// Whether the follower's log can be compared by its records.
+/// What a follower offers for a comparison of the logs by their records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offer {
-    /// The follower is of an earlier release.
-    Unable,
     /// The follower collects its evidence after [`Start::Compare`].
     Willing,
     Made(Evidence),
@@ -96,11 +94,10 @@ pub enum Frame {
         start: Start,
         /// Only what is on the follower's disk counts, so that it writes there without waiting for more.
         synced: bool,
-        /// Where the master's log ends at this moment. Masters of earlier versions do not say it.
-        end: Option<u64>,
-        /// A log that begins after this position needs the master's kept files; `u64::MAX` if none does. Masters of
-        /// earlier releases have no kept files, and do not say it.
-        kept_from: Option<u64>,
+        /// Where the master's log ends at this moment.
+        end: u64,
+        /// A log that begins after this position needs the master's kept files; `u64::MAX` if none does.
+        kept_from: u64,
     },
     /// The master's other answer, with the reason.
     Refused(String),
@@ -122,9 +119,9 @@ pub enum Frame {
     Ack {
         received: u64,
         synced: u64,
-        /// The end of the held log files that it has to delete, or 0. Earlier releases neither send nor read it.
+        /// The end of the held log files that it has to delete, or 0.
         wanted: u64,
-        /// It has not copied the master's kept files yet. Earlier releases neither send nor read it.
+        /// It has not copied the master's kept files yet.
         lacks_kept: bool,
     },
     /// A master wants to know whether its follower belongs here.
@@ -158,6 +155,9 @@ pub enum FrameError {
     Short,
     #[error("the replication frame has an incorrect checksum")]
     Checksum,
+    /// The frame ends before the fields that every supported release sends.
+    #[error("a replica of this group runs FerroMQ 0.4.0 or earlier; upgrade it to 0.5.0 first")]
+    Unsupported,
 }
 
 impl Frame {
@@ -178,7 +178,8 @@ impl Frame {
                 put_start(&mut out, *start);
                 put_epochs(&mut out, epochs);
                 out.put_u8(u8::from(*synced));
-                end.iter().chain(kept_from).for_each(|position| out.put_u64(*position));
+                out.put_u64(*end);
+                out.put_u64(*kept_from);
             }
             Self::Refused(reason) => {
                 out.put_u8(3);
@@ -257,6 +258,7 @@ impl Frame {
     fn fields(mut input: Bytes) -> Result<Self, FrameError> {
         let input = &mut input;
         let short = |_| FrameError::Short;
+        let unsupported = |_| FrameError::Unsupported;
         let kind = input.try_get_u8().map_err(short)?;
         let next = |input: &mut Bytes| input.try_get_u64().map_err(short);
         Ok(match kind {
@@ -271,10 +273,10 @@ impl Frame {
                     _ => Start::Anew,
                 };
                 let epochs = epochs(input)?;
-                // Masters of older releases do not say it.
-                let synced = input.try_get_u8() != Ok(0);
-                let end = input.try_get_u64().ok();
-                Self::Welcome { epochs, start, synced, end, kept_from: input.try_get_u64().ok() }
+                let synced = input.try_get_u8().map_err(unsupported)? != 0;
+                let end = input.try_get_u64().map_err(unsupported)?;
+                let kept_from = input.try_get_u64().map_err(unsupported)?;
+                Self::Welcome { epochs, start, synced, end, kept_from }
             }
             3 => Self::Refused(text(input)?),
             4 => {
@@ -304,8 +306,8 @@ impl Frame {
             7 => Self::Ack {
                 received: next(input)?,
                 synced: next(input)?,
-                wanted: next(input).unwrap_or(0),
-                lacks_kept: input.try_get_u8() == Ok(1),
+                wanted: input.try_get_u64().map_err(unsupported)?,
+                lacks_kept: input.try_get_u8().map_err(unsupported)? == 1,
             },
             8 => Self::Question(text(input)?),
             9 => Self::Proof(text(input)?),
@@ -342,8 +344,8 @@ fn hello(input: &mut Bytes) -> Result<Hello, FrameError> {
         min: input.try_get_u64().map_err(short)?,
         end: input.try_get_u64().map_err(short)?,
         epochs: epochs(input)?,
-        proves: input.try_get_u8() == Ok(1),
-        address: text(input).unwrap_or_default(),
+        proves: input.try_get_u8().map_err(|_| FrameError::Unsupported)? == 1,
+        address: text(input).map_err(|_| FrameError::Unsupported)?,
         offer: offer(input)?,
         level: input.try_get_u32().map_or(Level::FIRST, Level),
     })
@@ -371,7 +373,6 @@ fn put_start(out: &mut BytesMut, start: Start) {
 
 fn put_offer(out: &mut BytesMut, offer: Offer) {
     match offer {
-        Offer::Unable => {}
         Offer::Willing => out.put_u8(1),
         Offer::Made(evidence) => {
             out.put_u8(2);
@@ -387,11 +388,13 @@ fn put_offer(out: &mut BytesMut, offer: Offer) {
 }
 
 fn offer(input: &mut Bytes) -> Result<Offer, FrameError> {
-    Ok(match input.try_get_u8() {
-        Ok(1) => Offer::Willing,
-        Ok(2) => Offer::Made(Evidence { last_record: mark(input)?, last_message: mark(input)? }),
-        _ => Offer::Unable,
-    })
+    match input.try_get_u8() {
+        Ok(1) => Ok(Offer::Willing),
+        Ok(2) => {
+            Ok(Offer::Made(Evidence { last_record: mark(input)?, last_message: mark(input)? }))
+        }
+        _ => Err(FrameError::Unsupported),
+    }
 }
 
 fn mark(input: &mut Bytes) -> Result<Option<Mark>, FrameError> {
@@ -458,13 +461,12 @@ mod tests {
             epochs: epochs.clone(),
             proves: true,
             address: "10.0.0.2:10911".into(),
-            offer: Offer::Unable,
+            offer: Offer::Willing,
         };
         let last_record = Some(Mark { position: 80, size: 19, checksum: 5 });
         let offer = Offer::Made(Evidence { last_record, last_message: None });
         vec![
             Frame::Hello(Hello { offer, ..hello.clone() }),
-            Frame::Hello(Hello { offer: Offer::Willing, ..hello.clone() }),
             Frame::KeptHello(hello.clone()),
             Frame::PurgesHello(hello.clone()),
             Frame::Level(Level::NEWEST),
@@ -473,24 +475,30 @@ mod tests {
                 epochs: epochs.clone(),
                 start: Start::Compare,
                 synced: true,
-                end: Some(99),
-                kept_from: Some(7),
+                end: 99,
+                kept_from: 7,
             },
             Frame::Welcome {
                 epochs: epochs.clone(),
                 start: Start::GoOn,
                 synced: true,
-                end: Some(99),
-                kept_from: Some(7),
+                end: 99,
+                kept_from: 7,
             },
             Frame::Welcome {
                 epochs: epochs.clone(),
                 start: Start::Cut(90),
                 synced: false,
-                end: Some(0),
-                kept_from: None,
+                end: 0,
+                kept_from: u64::MAX,
             },
-            Frame::Welcome { epochs, start: Start::Anew, synced: true, end: None, kept_from: None },
+            Frame::Welcome {
+                epochs,
+                start: Start::Anew,
+                synced: true,
+                end: 0,
+                kept_from: u64::MAX,
+            },
             Frame::Refused("of another group".into()),
             Frame::QueueEnds(vec![QueueEnd { topic: "t".into(), queue_id: 3, end: 17 }]),
             Frame::Data { confirmed: 1, held_from: 2, range },
@@ -521,6 +529,20 @@ mod tests {
                 }
             }
             assert_eq!(found, all());
+        }
+    }
+
+    #[test]
+    fn a_frame_without_its_last_field_is_refused_with_the_remedy() {
+        for frame in all() {
+            let last_bytes = match frame {
+                Frame::Hello(Hello { offer: Offer::Willing, .. }) | Frame::Ack { .. } => 1,
+                Frame::Welcome { .. } => 8,
+                _ => continue,
+            };
+            let whole = frame.encode().0.freeze();
+            let cut = whole.slice(4..whole.len() - last_bytes);
+            assert_eq!(Frame::fields(cut), Err(FrameError::Unsupported), "{frame:?}");
         }
     }
 

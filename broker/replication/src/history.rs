@@ -71,7 +71,7 @@ pub fn start(
         Offer::Made(evidence) if is_foreign => {
             by_records(hello.end, &evidence, looks_unrelated, has)
         }
-        _ => (!looks_unrelated).then(|| by_epochs(hello, own)),
+        _ => Some(by_epochs(hello, own)),
     }
 }
 
@@ -116,7 +116,7 @@ mod tests {
         let other = |end: u64| Some(Mark { position: end - 10, size: 10, checksum: 2 });
         let made = |last_record, last_message| Offer::Made(Evidence { last_record, last_message });
         type Case = (&'static [(i32, u64)], Offer, bool, Option<Start>);
-        let cases: [Case; 12] = [
+        let cases: [Case; 10] = [
             (&[(1, 0)], Offer::Willing, false, Some(Start::Cut(50))),
             (&[(1, 0)], Offer::Willing, true, Some(Start::Compare)),
             (&[], Offer::Willing, false, Some(Start::Compare)),
@@ -127,9 +127,6 @@ mod tests {
             (&[], made(shared(90), other(60)), false, None),
             (&[], made(other(80), None), false, Some(Start::Anew)),
             (&[], made(other(80), None), true, None),
-            // Followers of earlier releases cannot be compared.
-            (&[], Offer::Unable, false, Some(Start::Anew)),
-            (&[], Offer::Unable, true, None),
         ];
         let own = epochs(&[(1, 0), (3, 50)]);
         for (theirs, offer, looks_unrelated, expected) in cases {

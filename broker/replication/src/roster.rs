@@ -49,7 +49,7 @@ impl Roster {
         Self { path, slaves: text.lines().filter_map(slave).take(SLAVES_MAX).collect() }
     }
 
-    /// The address of each slave by its id. The address is empty for a slave of an earlier release.
+    /// The address of each slave by its id. The address is empty if the slave has sent no valid one.
     pub fn addresses(&self) -> BTreeMap<i64, String> {
         self.slaves.iter().map(|(id, slave)| (*id, slave.address.clone())).collect()
     }

@@ -249,7 +249,7 @@ impl World {
             epochs: node.epochs.clone(),
             proves: false,
             address: String::new(),
-            offer: Offer::Unable,
+            offer: Offer::Willing,
         };
         match by_epochs(&hello, Log { epochs: &theirs.epochs, min: 0, end: end(&theirs) }) {
             Start::GoOn => {}

@@ -31,7 +31,7 @@ const FILE: &str = "ferromq/commits.json";
 const BATCH_MAX: usize = 20_000;
 const SAVE_PERIOD: Duration = Duration::from_secs(1);
 const HAND_BACK_PERIOD: Duration = Duration::from_millis(200);
-/// The pause after a failure, such as the refusal of a master of an earlier release.
+/// The pause after a failure, such as the refusal of a stock master.
 const RETRY_PERIOD: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(3);
 

@@ -126,7 +126,7 @@ pub(super) async fn ask(pool: &Pool, slave: &str, from: u64) -> Result<Option<Lo
     }))
 }
 
-/// Whether the slave can never give this part: it has deleted it, is of an earlier release, or has other credentials.
+/// Whether the slave can never give this part: it has deleted it, runs RocketMQ, or has other credentials.
 pub(super) fn is_unavailable(error: &Failed) -> bool {
     let codes =
         [ReplyCode::PullOffsetMoved, ReplyCode::RequestCodeNotSupported, ReplyCode::NoPermission];

@@ -44,7 +44,7 @@ impl Task {
         }
     }
 
-    /// Earlier releases did not keep the code.
+    /// Saves the controllers' code if the store has an id without one, as that of a stock broker does.
     fn adopt_check_code(&mut self, code: Option<&str>) {
         if let Some(code) = code.filter(|_| self.links.check_code.is_none())
             && let Err(error) = self.links.keep_check_code(self.id, code)

@@ -34,7 +34,7 @@ const RETRY_MIN: Duration = Duration::from_millis(250);
 pub(super) struct Copier {
     store: Arc<Store>,
     /// See [`Frame::Welcome`].
-    kept_from: Option<u64>,
+    kept_from: u64,
     is_lacking: AtomicBool,
     may_begin: Notify,
 }
@@ -47,11 +47,11 @@ struct Read {
 
 impl Copier {
     /// Marks the store if it needs kept files and has none. Waits for the disk.
-    pub(super) fn new(store: &Arc<Store>, kept_from: Option<u64>) -> io::Result<Self> {
+    pub(super) fn new(store: &Arc<Store>, kept_from: u64) -> io::Result<Self> {
         let is_empty = store.min_position() == store.appended_position();
         let start = if is_empty { u64::MAX } else { store.min_position() };
         let has_none = store.kept_files().archive.first_position().is_none();
-        if has_none && kept_from.is_some_and(|from| start > from) {
+        if has_none && start > kept_from {
             incomplete::set_lacks_kept(store.root(), true)?;
         }
 
@@ -78,7 +78,7 @@ impl Copier {
 
     pub(super) async fn run(&self, target: &Target, hello: &Hello) -> Infallible {
         self.may_begin.notified().await;
-        if self.kept_from == Some(u64::MAX) && !self.is_lacking() {
+        if self.kept_from == u64::MAX && !self.is_lacking() {
             sleep(PERIOD).await;
         }
 
@@ -101,19 +101,16 @@ impl Copier {
     }
 
     async fn compare(&self, target: &Target, hello: &Hello) -> Result<(), Ended> {
-        // A master of an earlier release has nothing to copy.
-        if self.kept_from.is_some() {
-            let Dialed::Ours(stream) = dial(&target.address, SILENCE_MAX).await? else {
-                return Err(LeaderError::Silent.into());
-            };
-            match &target.tls {
-                Some(tls) => {
-                    let shaking_hands = tls.connect(host_of(&target.address), stream);
-                    let stream = timeout(SILENCE_MAX, shaking_hands).await??;
-                    self.copy(target, hello, Box::new(stream)).await?;
-                }
-                None => self.copy(target, hello, stream).await?,
+        let Dialed::Ours(stream) = dial(&target.address, SILENCE_MAX).await? else {
+            return Err(LeaderError::Silent.into());
+        };
+        match &target.tls {
+            Some(tls) => {
+                let shaking_hands = tls.connect(host_of(&target.address), stream);
+                let stream = timeout(SILENCE_MAX, shaking_hands).await??;
+                self.copy(target, hello, Box::new(stream)).await?;
             }
+            None => self.copy(target, hello, stream).await?,
         }
 
         if self.is_lacking() {

@@ -12,7 +12,7 @@ use tracing::{info, warn};
 
 use super::{Beginning, Leader, Settings, kept, purges};
 use crate::authentication::{self, Entry, Side};
-use crate::frame::{Frame, Hello, Offer, Start};
+use crate::frame::{Frame, FrameError, Hello, Offer, Start};
 use crate::history::{self, Log};
 use crate::wire::{LeaderError, read_frame, send};
 use crate::{SILENCE_MAX, evidence};
@@ -41,6 +41,10 @@ impl Leader {
         let (hello, wants_kept) = match first {
             Ok(Frame::Hello(hello) | Frame::PurgesHello(hello)) => (hello, false),
             Ok(Frame::KeptHello(hello)) => (hello, true),
+            Err(error @ LeaderError::Frame(FrameError::Unsupported)) => {
+                send(&mut stream, &Frame::Refused(error.to_string())).await?;
+                return Err(error);
+            }
             _ => return Err(LeaderError::Unexpected),
         };
 
@@ -74,8 +78,8 @@ impl Leader {
 
         let is_empty = hello.min == hello.end;
         let synced = self.settings.synced;
-        let kept_from = Some(kept::needed_from(&self.store, is_empty).await?);
-        let welcome = Frame::Welcome { epochs, start, synced, end: Some(end), kept_from };
+        let kept_from = kept::needed_from(&self.store, is_empty).await?;
+        let welcome = Frame::Welcome { epochs, start, synced, end, kept_from };
         send(&mut stream, &welcome).await?;
 
         let (from, queue_ends) = match start {

@@ -402,7 +402,7 @@ async fn read_log(
         Err(CopyError::Cold) => {
             let store = store.clone();
             let read = move || store.log(from, DATA_BYTES_MAX, Access::Blocking);
-            // `Frame::Beat` would say that the follower has the whole log. Every release ignores an
+            // `Frame::Beat` would say that the follower has the whole log. A follower ignores an
             // empty list.
             Ok(with_heartbeats(writer, &Frame::QueueEnds(Vec::new()), read).await??)
         }

@@ -395,9 +395,13 @@ fn connect(follower: &Machine, master: &Machine, master_epoch: i32, bug: Bug) ->
         epochs: follower.epochs.clone(),
         proves: false,
         address: String::new(),
-        offer: if bug == Bug::ReplacesUnseen { Offer::Unable } else { Offer::Willing },
+        offer: Offer::Willing,
     };
     let own = Log { epochs: &master.epochs, min: 0, end: master.log.len() as u64 };
+    if bug == Bug::ReplacesUnseen {
+        return Some(history::by_epochs(&hello, own));
+    }
+
     let has = |mark: &Mark| {
         master.log.get(mark.position as usize).is_some_and(|it| it.number == mark.checksum)
     };
