@@ -179,12 +179,8 @@ pub fn refusal(index: usize, Refusal { code, remark }: Refusal) -> Command<'stat
 
 /// Returns the index of the message that a response refuses, and the reason.
 pub fn refused_message<'r>(reply: &'r Command<'_>) -> Option<(usize, &'r str)> {
-    let (index, reason) = match reply.fields.get(INDEX_FIELD) {
-        Some(index) => (index, reply.fields.get(REASON_FIELD)?),
-        // Brokers of earlier releases have only the remark, and a proxy may be upgraded before them.
-        None => reply.remark.as_deref()?.strip_prefix("message ")?.split_once(" of the group: ")?,
-    };
-    Some((index.parse().ok()?, reason))
+    let index = reply.fields.get(INDEX_FIELD)?.parse().ok()?;
+    Some((index, reply.fields.get(REASON_FIELD)?))
 }
 
 pub(crate) fn check_size(bytes: usize) -> Result<(), GroupError> {

@@ -2,7 +2,7 @@
 //!
 //! `retention.ms` and `retention.bytes` are limits in both directions: the topic keeps its messages up to the limit, and
 //! no longer. A request that changes `reserve.time` sets `retention.ms` too. A `reserve.time` that stands alone was stored
-//! by RocketMQ or by an earlier release, where it may have had no effect, so it keeps messages but never expires them.
+//! without that rule, as by RocketMQ. It may have had no effect there, so it keeps messages but never expires them.
 
 use std::collections::BTreeMap;
 
@@ -119,7 +119,7 @@ pub fn check(attributes: &Attributes) -> Result<(), String> {
     }
 }
 
-/// The changes of a request in the form that RocketMQ and releases before 0.5.0 accept.
+/// The changes of a request in the form that RocketMQ accepts.
 #[derive(Debug)]
 pub struct Fallback {
     pub changes: Changes,
@@ -130,12 +130,12 @@ pub struct Fallback {
 impl Fallback {
     /// Returns `None` unless `remark` shows that a broker does not know one of the limits in `changes`.
     pub fn after(remark: &str, changes: &Changes) -> Option<Self> {
-        // Each limit with its value that limits nothing.
-        const LIMITS: [(&str, i64); 4] = [
-            (RETENTION_MS, -1),
-            (RETENTION_BYTES, -1),
-            (MIN_INSYNC_REPLICAS, 1),
-            (MAX_MESSAGE_BYTES, i32::MAX as i64),
+        // Each limit with the value that RocketMQ has without it.
+        const LIMITS: [(&str, Option<i64>); 4] = [
+            (RETENTION_MS, None),
+            (RETENTION_BYTES, Some(-1)),
+            (MIN_INSYNC_REPLICAS, Some(1)),
+            (MAX_MESSAGE_BYTES, Some(i32::MAX as i64)),
         ];
 
         if !LIMITS.iter().any(|(name, _)| remark.contains(&format!("unsupported key: {name}"))) {
@@ -150,18 +150,16 @@ impl Fallback {
         for (name, neutral) in LIMITS {
             let Some(value) = given(name) else { continue };
             fallback.changes.remove(&format!("+{name}"));
-            if value != neutral && !(name == RETENTION_MS && is_paired) {
+            let is_observed = if name == RETENTION_MS { is_paired } else { Some(value) == neutral };
+            if !is_observed {
                 fallback.unobserved.push(format!("{name}={value}"));
             }
         }
 
-        let time = given(RETENTION_MS).map(|time_ms| match u64::try_from(time_ms) {
-            Ok(time_ms) => (RESERVE_TIME, time_ms.div_ceil(HOUR_MS as u64).to_string()),
-            Err(_) => (RETENTION_UNLIMITED, "true".to_owned()),
-        });
-        if let Some((name, value)) = time {
-            fallback.changes.remove(&format!("-{name}"));
-            fallback.changes.insert(format!("+{name}"), value);
+        if let Some(time_ms) = given(RETENTION_MS).and_then(|time_ms| u64::try_from(time_ms).ok()) {
+            let hours = time_ms.div_ceil(HOUR_MS as u64);
+            fallback.changes.remove(&format!("-{RESERVE_TIME}"));
+            fallback.changes.insert(format!("+{RESERVE_TIME}"), hours.to_string());
         }
         (fallback.changes != *changes).then_some(fallback)
     }
@@ -237,9 +235,9 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_broker_gets_the_spellings_that_it_knows() {
+    fn a_stock_broker_gets_the_spellings_that_it_knows() {
         for (changes, expected, unobserved) in [
-            ("+retention.ms=-1 +retention.bytes=-1", "+retention.unlimited=true", ""),
+            ("+retention.ms=-1 +retention.bytes=-1", "", "retention.ms=-1"),
             ("+retention.ms=3600000 +reserve.time=1", "+reserve.time=1", ""),
             ("+retention.ms=3600001 +a=1", "+reserve.time=2 +a=1", "retention.ms=3600001"),
             ("+retention.bytes=5 +min.insync.replicas=1", "", "retention.bytes=5"),

@@ -58,8 +58,7 @@ pub enum Request {
     Notes,
     Describe,
     /// Records that a member has received only a part of its assignment. Its heartbeats are then
-    /// refused with [`Error::RebalanceInProgress`] until it joins again. Behind a proxy of an
-    /// earlier release, the member therefore joins again and gets all its partitions.
+    /// refused with [`Error::RebalanceInProgress`] until it joins again.
     Withhold {
         sender: Sender,
         /// Identifies the partitions that it lacks.
@@ -158,9 +157,7 @@ pub enum Reply {
     Lookup(Lookup),
 }
 
-/// A proxy or broker of an earlier release knows only the fields of classic groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Description {
     pub name: String,
     pub kind: Kind,

@@ -23,7 +23,7 @@ pub fn size(context: &Context<'_>) -> Outcome {
     let store = &broker.store;
     if request.work {
         let bytes = crate::work::bytes(broker, &topic).map_err(unreadable)?;
-        return Ok(Command::reply(&GetWorkSizeReply { work_bytes: Some(bytes.cast_signed()) }));
+        return Ok(Command::reply(&GetWorkSizeReply { work_bytes: bytes.cast_signed() }));
     }
 
     if context.request.fields.get(BY_QUEUE) == Some("true") {

@@ -56,8 +56,7 @@ use tracing::{info, warn};
 
 use crate::admin::topics::delete_with_retries;
 
-/// The field that marks a [`Proposal`] in request 300162. An earlier release cannot read that body,
-/// and refuses it.
+/// The field that marks a [`Proposal`] in request 300162.
 pub(super) const FIELD: &str = "expiry";
 /// With the default retention, a step has six hours. A restart loses at most one.
 const STEPS: u32 = 28;
@@ -227,11 +226,7 @@ async fn ask(broker: &Broker, other: &str, proposal: &Proposal) -> Result<Vec<St
         .with_body(coordinator::encode(proposal));
     request.fields = request.fields.with(FIELD, "true");
 
-    let no_answer = || {
-        failed(format!(
-            "the broker group {other} has no master, or runs a release whose groups do not expire"
-        ))
-    };
+    let no_answer = || failed(format!("the broker group {other} has no master, or runs RocketMQ"));
     let reply = peers::call(broker, other, request).await.map_err(|_| no_answer())?;
     let reply = successful(reply).map_err(|_| no_answer())?;
     serde_json::from_slice(&reply.body).map_err(|_| no_answer())

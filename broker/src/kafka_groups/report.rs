@@ -30,7 +30,7 @@ use crate::admin::groups::create_for_kafka;
 
 /// An unchanged report is repeated after this time, for masters that are new.
 const REPEAT_MS: i64 = 5000;
-/// The field of a report that has a [`GroupCopy`]. An earlier release ignores it.
+/// The field of a report that has a [`GroupCopy`].
 const COPY_FIELD: &str = "kafkaGroup";
 
 /// A group as its coordinator has it.

@@ -26,8 +26,8 @@ pub fn records(context: &Context<'_>) -> Outcome {
     let store = &broker.store;
     let mut rest = &context.request.body[..];
     if rest.is_empty() {
-        let appended = Some(store.appended_position().cast_signed());
-        let readable = Some(store.unwrap_adopted().map_err(unwritten)?.cast_signed());
+        let appended = store.appended_position().cast_signed();
+        let readable = store.unwrap_adopted().map_err(unwritten)?.cast_signed();
         return Ok(Command::reply(&AdoptionProgress { appended, readable }));
     }
     let _deciding = broker.deciding.lock();

@@ -162,7 +162,7 @@ impl Admin {
             key: located.map_or_else(|| key.to_owned(), |it| it.message.id()),
             hazards: Vec::from_iter(Hazard::of_missing(&missing)),
             topic: topic.to_owned(),
-            masters: masters.into_iter().map(|it| (it, usize::MAX)).collect(),
+            masters,
             admin: self.clone(),
         })
     }
@@ -265,15 +265,11 @@ fn merge<T>(
     let queue = |(name, part): (String, Part<T>)| (name, VecDeque::from(part.items), part.rest);
     let mut queues: Vec<_> = parts.into_iter().map(queue).collect();
     let mut items = Vec::new();
-    loop {
-        // Items of an older broker have no cursors, so all of them belong to this page.
-        let is_open = |cursor: &String| items.len() < limit || cursor.is_empty();
-        let open = queues.iter_mut().filter(|it| it.1.front().is_some_and(|item| is_open(&item.1)));
+    while items.len() < limit {
+        let open = queues.iter_mut().filter(|it| !it.1.is_empty());
         let Some((name, queue, _)) = open.min_by_key(|it| it.1[0].0) else { break };
         let Some((_, cursor, item)) = queue.pop_front() else { break };
-        if !cursor.is_empty() {
-            cursors.insert(name.clone(), cursor);
-        }
+        cursors.insert(name.clone(), cursor);
         items.push(item);
     }
     let continues = queues.iter().any(|(_, queue, rest)| !queue.is_empty() || rest.is_some());
@@ -344,8 +340,7 @@ pub struct CancelPlan {
     pub key: String,
     pub hazards: Vec<Hazard>,
     topic: String,
-    /// Each master with the most messages that it can cancel.
-    masters: Vec<(Master, usize)>,
+    masters: Vec<Master>,
     admin: Admin,
 }
 
@@ -360,12 +355,7 @@ impl CancelPlan {
             is_visible: &|_| true,
         };
         let page = self.admin.timers(selection, None, None).await?;
-        self.masters.retain_mut(|(master, max)| {
-            let count = page.items.iter().filter(|it| it.broker == master.name).count();
-            // An older broker also counts the messages that were cancelled earlier, which the list leaves out.
-            *max = if page.next.is_none() { count } else { usize::MAX };
-            count > 0
-        });
+        self.masters.retain(|master| page.items.iter().any(|it| it.broker == master.name));
         Ok(page)
     }
 
@@ -374,9 +364,9 @@ impl CancelPlan {
         // The request has the key itself, because a message with another key can share the id of a selected one.
         let request = CancelTimers { topic: self.topic, key: self.key };
         let mut cancelled = 0;
-        for (Master { address, .. }, max) in self.masters {
+        for Master { address, .. } in self.masters {
             let (reply, _) = self.admin.cluster.ask(&address, &request).await?;
-            cancelled += max.min(reply.cancelled.unsigned_abs() as usize);
+            cancelled += reply.cancelled.unsigned_abs() as usize;
         }
         Ok(cancelled)
     }

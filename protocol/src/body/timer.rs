@@ -16,7 +16,7 @@ pub struct Timer {
     pub born_timestamp: i64,
     /// Bytes of the stored message.
     pub bytes: u32,
-    /// The value of `after` that continues the list after this message. Older brokers leave it empty.
+    /// The value of `after` that continues the list after this message.
     pub cursor: String,
     pub due_timestamp: i64,
     pub keys: String,

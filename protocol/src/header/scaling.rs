@@ -23,12 +23,12 @@ header! {
 }
 
 header! {
-    /// Two positions in the log of a broker. Releases before 0.5.0 send neither, and serve adopted messages at once.
+    /// Two positions in the log of a broker.
     pub struct AdoptionProgress {
         /// All messages that the broker has adopted so far are before this position.
-        pub appended: Option<i64>,
+        pub appended: i64,
         /// The adopted messages before this position can be read.
-        pub readable: Option<i64>,
+        pub readable: i64,
     }
 }
 

@@ -12,7 +12,7 @@ header! {
         pub max_num: i32 = 32,
         /// Goes on behind what an earlier answer ended with.
         pub after: Option<String>,
-        /// Selects the messages with this message id or key. Older brokers ignore it.
+        /// Selects the messages with this message id or key.
         pub key: Option<String>,
     }
 }

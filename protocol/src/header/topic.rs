@@ -6,7 +6,7 @@ use crate::{header, name};
 /// and the broker must lead each queue. In `ImportRecords`, it stores each record at its own queue offset.
 pub const KEEP_OFFSETS: &str = "keepOffsets";
 /// With `true` in this field of [`GetTopicSize`], the body of the reply has the size of each queue,
-/// as a JSON object by queue id. Earlier releases send no body.
+/// as a JSON object by queue id.
 pub const BY_QUEUE: &str = "byQueue";
 
 /// A field of FerroMQ beside the requests that create or change topics. With `true`, the attributes are those of the same
@@ -145,7 +145,7 @@ header! {
 
 header! {
     pub struct GetWorkSizeReply {
-        /// An estimate, which includes delayed messages. Releases before 0.5.0 do not send it.
-        pub work_bytes: Option<i64>,
+        /// An estimate, which includes delayed messages.
+        pub work_bytes: i64,
     }
 }

@@ -46,11 +46,8 @@ pub enum AppendError {
     /// The key is not as the condition expects. Nothing was stored.
     #[error("the condition is not met: {0}")]
     Conflict(String),
-    /// The broker is Apache RocketMQ or an earlier release of FerroMQ. Nothing was stored.
-    #[error(
-        "the broker does not support group appends; it needs a FerroMQ release with storage \
-         format 3"
-    )]
+    /// The broker is Apache RocketMQ. Nothing was stored.
+    #[error("the broker does not support group appends; only a FerroMQ broker does")]
     Unsupported,
     /// The message at `index` can never be stored. Nothing was stored.
     #[error("{refusal}")]
@@ -171,18 +168,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn new_and_old_brokers_name_an_invalid_message() {
+    fn the_fields_of_a_refusal_name_the_invalid_message() {
         let code = ReplyCode::MessageIllegal;
         let remark = "message 2 of the group: too: large";
-        let new = protocol::append::refusal(2, Refusal::new(code, "too: large"));
+        let reply = protocol::append::refusal(2, Refusal::new(code, "too: large"));
         let invalid = |remark| {
             let reason = "too: large".to_owned();
             let refusal = refused(code, remark);
             Err(AppendError::Invalid { index: 2, reason, refusal })
         };
-        assert_eq!(appended(new.clone(), 3), invalid(remark));
-        assert_eq!(appended(Command::refusal(Refusal::new(code, remark)), 3), invalid(remark));
-        let reworded = Command { remark: Some("other words".into()), ..new };
+        assert_eq!(appended(reply.clone(), 3), invalid(remark));
+        let reworded = Command { remark: Some("other words".into()), ..reply };
         assert_eq!(appended(reworded, 3), invalid("other words"));
     }
 

@@ -218,7 +218,9 @@ async fn store(
         let stored = server.outages.ask(&master.name, storing).await;
         if stored.as_ref().is_err_and(|refusal| refusal.message.contains("unsupported key")) {
             let broker = &master.name;
-            return Err(invalid(format!("{broker} cannot store this setting; upgrade it first")));
+            return Err(invalid(format!(
+                "{broker} runs RocketMQ, which cannot store this setting"
+            )));
         }
         stored?;
     }

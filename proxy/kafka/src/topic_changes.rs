@@ -407,11 +407,11 @@ fn refusal_of(error: admin::Error, code: ResponseError) -> Refusal {
         admin::Error::Refused { remark, .. } if error.is(ReplyCode::InvalidParameter) => {
             Refusal::new(code, remark)
         }
-        // RocketMQ and earlier releases refuse a change of the cleanup policy with this code.
+        // RocketMQ refuses a change of the cleanup policy with this code.
         admin::Error::Refused { address, remark, .. }
             if error.is(ReplyCode::SystemError) && remark.contains("unchangeable attribute") =>
         {
-            let advice = "upgrade it, or create a new topic";
+            let advice = "create a new topic";
             Refusal::new(code, format!("the broker {address} cannot change compaction; {advice}"))
         }
         _ => error.into(),

@@ -12,6 +12,7 @@ mod checkpoints;
 mod config_store;
 mod error;
 mod members;
+mod migration;
 pub mod offsets;
 mod reader;
 mod supervisor;

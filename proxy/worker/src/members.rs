@@ -140,7 +140,7 @@ mod tests {
 
     /// The values follow from the algorithm of release cb8b51b0. Never edit them.
     #[test]
-    fn hashes_and_owners_are_those_of_earlier_releases() {
+    fn hashes_and_owners_never_change() {
         let members =
             ["proxy-1@0000000a", "proxy-2@0000000b", "proxy-3@0000000c"].map(str::to_owned);
         for (task, first_hash, index) in [

@@ -155,8 +155,8 @@ pub async fn work_bytes(backend: &Backend, broker: &str, topic: &str) -> Result<
         reply => reply?,
     };
 
-    let size = reply.fields.read::<GetWorkSizeReply>().ok();
-    Ok(size.and_then(|size| size.work_bytes).unwrap_or(0).unsigned_abs())
+    let size = reply.fields.read::<GetWorkSizeReply>();
+    Ok(size.map_err(|error| Failed::Unreadable(error.to_string()))?.work_bytes.unsigned_abs())
 }
 
 /// Creates a topic on one broker unless it exists.

@@ -84,7 +84,7 @@ pub async fn first_replaced(
         return Ok(None);
     }
 
-    // Old brokers return the offset nearest to the time, which can be one too low.
+    // Some versions of RocketMQ return the offset nearest to the time, which can be one too low.
     let records = read(backend, group, queue, offset, 2).await?;
     let replaced = topics::decode(&records)
         .find(|record| record.queue_offset < next && record.store_timestamp > newest_ms);

@@ -164,7 +164,6 @@ pub struct User {
     pub name: String,
     pub is_super: bool,
     /// The user may send to some topic, and can therefore take over an id between its transactions.
-    #[serde(default)]
     pub may_write: bool,
 }
 
@@ -209,7 +208,6 @@ pub enum Request {
     Release {
         problem: String,
         /// The commit lacks batches and has copied none, so it becomes an abort.
-        #[serde(default)]
         aborts: bool,
     },
     Complete {

@@ -243,12 +243,6 @@ fn an_id_passes_to_another_writer_unless_its_transaction_is_ongoing() {
     }
 }
 
-#[test]
-fn a_user_from_a_proxy_of_an_earlier_release_takes_over_no_id() {
-    let user: User = serde_json::from_str(r#"{"name": "a", "is_super": false}"#).unwrap();
-    assert!(!user.may_write);
-}
-
 /// The replies that the coordinator has sent to proxies and clients.
 #[derive(Default)]
 struct History {

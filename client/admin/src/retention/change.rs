@@ -92,8 +92,7 @@ impl RetentionChange {
             Some(RetentionTime::Default) => remove_time(stored),
             Some(RetentionTime::Unlimited) if !attributes::is_unlimited(stored) => {
                 remove_time(stored);
-                // Brokers of earlier releases know only this spelling.
-                stored.insert(RETENTION_UNLIMITED.to_owned(), "true".to_owned());
+                stored.insert(RETENTION_MS.to_owned(), "-1".to_owned());
             }
             Some(RetentionTime::Limited(time_ms)) => {
                 if attributes::reserved_ms(stored) != Some(time_ms) {
@@ -296,7 +295,7 @@ mod tests {
             ("reserve.time=1", "1h", paired),
             (paired, "1h", paired),
             (paired, "1m", "retention.ms=60000"),
-            (paired, "unlimited", "retention.unlimited=true"),
+            (paired, "unlimited", "retention.ms=-1"),
             (paired, "default", ""),
             ("", "default", ""),
             ("retention.ms=-1", "unlimited", "retention.ms=-1"),

@@ -124,8 +124,3 @@ pub(super) async fn add_rows(
 pub(super) fn is_reader(row: &Dependent) -> bool {
     row.kind == DependentKind::Mirror && row.detail == ADVICE
 }
-
-/// Whether a group runs a release that registers mirrors.
-pub(super) async fn is_supported(group: &Group) -> Result<bool, Error> {
-    Ok(mirrors::registered(&group.cluster, &group.address, Some(NO_TOPIC)).await?.is_some())
-}

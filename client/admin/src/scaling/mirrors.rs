@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::flows::Configuration;
 use super::group::{Group, Values};
-use super::mirror_readers::{self, Readers};
+use super::mirror_readers::Readers;
 use super::report::{DependentKind, Handling, Rows};
 use super::{partitions, relocations};
 use crate::error::Error;
@@ -69,7 +69,7 @@ pub(super) struct Map {
     pub(super) pairs: Vec<(Value, (String, i32))>,
 }
 
-const FOREIGN: &str = "a mirror of another cluster keeps its state in this topic, and no proxy of this release runs it; \
+const FOREIGN: &str = "a mirror of another cluster keeps its state in this topic, and no proxy runs it; \
                        start one there, or delete the topic if the mirror no longer exists";
 const HOMELESS: &str = "its own cluster has no FerroMQ broker, so it keeps its queue maps in this group, and they cannot \
                         move; delete the mirror, and create it in this cluster";
@@ -227,7 +227,7 @@ impl Survey {
         if is_local(record, "from") && !has_ended && !is_stopped {
             let readers = Readers::without_positions(source).await?;
             if readers.0.iter().all(|it| it.id != id) {
-                wait("it has not registered at this group; start a proxy of this release");
+                wait("it has not registered at this group; start a proxy");
             }
         }
         if must_move {
@@ -336,19 +336,10 @@ impl Mirror {
 /// Refuses to begin a retirement whose drain would stop a mirror for good.
 pub(super) async fn refuse_users(
     info: &ClusterInfo,
-    groups @ (source, target): (&Group, &Group),
+    groups @ (source, _): (&Group, &Group),
 ) -> Result<(), Error> {
     let survey = Box::pin(Survey::read(info, groups, &Dependents::default())).await?;
-    let mut reason = survey.obstacles.iter().find(|it| it.1 == Handling::Manual).cloned();
-    let names = survey.mirrors.iter().map(|it| &it.name);
-    if let Some(name) = names.chain(survey.obstacles.iter().map(|it| &it.0)).next() {
-        for group in [source, target] {
-            if !mirror_readers::is_supported(group).await? {
-                let advice = format!("upgrade {}, or delete the mirror", group.name);
-                reason = reason.or_else(|| Some((name.clone(), Handling::Manual, advice)));
-            }
-        }
-    }
+    let reason = survey.obstacles.iter().find(|it| it.1 == Handling::Manual);
     let Some((name, _, advice)) = reason else { return Ok(()) };
     Err(Error::Invalid(format!(
         "{} cannot be retired while a mirror uses it; `{name}`: {advice}",

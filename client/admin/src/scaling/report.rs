@@ -68,7 +68,7 @@ pub enum DependentKind {
     CompactedTopic,
     StaticTopic,
     Partitions,
-    /// A topic that names its retention. Release 0.4.0 moved only those whose retention is unlimited.
+    /// A topic that names its retention. The name is part of the JSON output.
     UnlimitedTopic,
     Rules,
     Flow,

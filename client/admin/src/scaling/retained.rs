@@ -10,7 +10,7 @@ use protocol::body::scaling::{GroupStatus, ScalingChange, StoredRange, Successor
 use protocol::body::{ClusterInfo, TopicConfig};
 use protocol::header::scaling::{AdoptRecords, AdoptionProgress};
 use protocol::internal::is_of_proxies;
-use protocol::retention::{Retention, Time};
+use protocol::retention::Retention;
 use remoting::clock;
 
 use super::copy::Mover;
@@ -83,15 +83,6 @@ async fn check_heir(heir: &Group, config: &TopicConfig) -> Result<(), Error> {
     let Group { cluster, name, address } = heir;
     let topic = &config.topic_name;
     let retention = Retention::of(&config.attributes);
-
-    // Release 0.4.0 adopts only messages that never expire.
-    let never_expires = retention == Retention { time: Time::Unlimited, bytes: None };
-    if !never_expires && progress(heir).await?.readable.is_none() {
-        return Err(Error::Invalid(format!(
-            "{name} runs an older FerroMQ, which cannot keep the messages of the topic `{topic}` for their retention; \
-             upgrade it first"
-        )));
-    }
 
     let there = cluster.topic_config(address, topic).await?;
     if there.is_some_and(|there| Retention::of(&there.attributes) != retention) {

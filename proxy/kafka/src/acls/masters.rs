@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin::access::{Acl, PolicyEntry};
 use admin::cluster::{Cluster, Master};
 use admin::masters::MissingBroker;
-use auth::{Amendment, Decision, Entry, PolicyType, WrongPolicy};
+use auth::{Amendment, Decision, Entry, PolicyType};
 use futures_util::future::join_all;
 use kafka_core::error::Refusal;
 use kafka_protocol::error::ResponseError;
@@ -145,11 +145,6 @@ async fn amend_one(
     };
 
     let (code, message) = match &error {
-        // An earlier release takes the body for a policy without entries.
-        admin::Error::Refused { remark, .. } if *remark == WrongPolicy::Empty.to_string() => (
-            ResponseError::UnsupportedVersion,
-            format!("the broker group {name} cannot store Kafka's ACLs; upgrade its brokers"),
-        ),
         admin::Error::Refused { remark, .. }
             if error.is(ReplyCode::InvalidParameter) || error.is(ReplyCode::UserNotExist) =>
         {

@@ -90,26 +90,10 @@ async fn exchange(server: &Server, call: &Call) -> Result<Command<'static>, Refu
         Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
             Err(Refusal::new(ResponseError::GroupAuthorizationFailed, failed.to_string()))
         }
-        Err(failed) if failed.has_code(ReplyCode::InvalidParameter) && may_be_unknown(call) => {
-            let message = "the broker that coordinates groups has an earlier release; upgrade all \
-                           brokers, or use group.protocol=classic";
-            Err(Refusal::new(ResponseError::UnsupportedVersion, message))
-        }
         Err(failed) => {
             backend.refresh_route(COORDINATOR_TOPIC).await;
             Err(unavailable(failed))
         }
-    }
-}
-
-/// Whether the sender should learn that a coordinator cannot read this request. A member that has
-/// already joined waits for the upgrade instead.
-fn may_be_unknown(call: &Call) -> bool {
-    let Call::Group(_, request) = call else { return false };
-    match **request {
-        Request::Beat(..) => request.joins(),
-        Request::NotesFor(_) => true,
-        _ => false,
     }
 }
 

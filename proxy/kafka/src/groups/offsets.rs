@@ -363,14 +363,7 @@ async fn fetch(
 
 /// Asks for the notes, which also checks the epoch of a member of the consumer protocol.
 async fn notes(context: &Context, group: &str, member: Option<Sender>) -> Result<Reply, Refusal> {
-    if let Some(member) = member {
-        match ask(context, group, Request::NotesFor(member)).await {
-            // The coordinator has an earlier release, and franz-go names classic members too.
-            Err(refusal) if refusal.code == ResponseError::UnsupportedVersion => {}
-            reply => return reply,
-        }
-    }
-    ask(context, group, Request::Notes).await
+    ask(context, group, member.map_or(Request::Notes, Request::NotesFor)).await
 }
 
 pub(crate) async fn delete_offsets(

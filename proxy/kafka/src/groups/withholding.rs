@@ -62,8 +62,7 @@ pub(super) async fn reduce(
 
     let member = sender.member.clone();
     let request = Request::Withhold { sender, digest: digest(&withheld) };
-    // Without the record, the member would not get the partitions back. An earlier release refuses
-    // the request.
+    // Without the record, the member would not get the partitions back.
     if ask(context, &group.name, request).await.is_err() {
         return assignment;
     }

@@ -84,8 +84,7 @@ impl Update {
                     let is_unlimited = is_unlimited(&self.settings);
                     let time_ms = if is_unlimited { Some("-1".to_owned()) } else { value };
                     put(&mut all, RETENTION_MS, time_ms.filter(|_| has_attributes));
-                    let flag = (is_unlimited && !has_attributes).then(|| "true".to_owned());
-                    put(&mut all, RETENTION_UNLIMITED, flag);
+                    all.remove(RETENTION_UNLIMITED);
                 }
                 RETENTION_BYTES if has_attributes && !is_compacted => put(&mut all, key, value),
                 MIN_INSYNC_REPLICAS if has_attributes => put(&mut all, key, value),

@@ -137,7 +137,7 @@ impl Brokers {
 
         if reply.code == ReplyCode::RequestCodeNotSupported.to_wire() {
             let message =
-                format!("the broker group {broker} cannot serve share groups; upgrade it");
+                format!("the broker group {broker} runs RocketMQ, which has no share groups");
             return Err(Refusal::new(ResponseError::UnknownServerError, message));
         }
         let body = Bytes::from(remoting::pool::successful(reply)?.body.into_owned());

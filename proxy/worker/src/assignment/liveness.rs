@@ -23,9 +23,6 @@ use tracing::debug;
 use crate::offsets;
 use crate::topics::{self, Queue};
 
-/// The id suffix of every proxy that writes heartbeats. Proxies of older releases lack it and
-/// always count as live.
-pub(super) const HEARTBEAT_SUFFIX: &str = "@pulse";
 const HEARTBEAT_PERIOD: Duration = Duration::from_secs(1);
 /// A proxy counts as dead when the other proxies have written heartbeats for this long and it has
 /// not.
@@ -162,10 +159,8 @@ impl Silences {
 
     fn retain_live(&mut self, members: &mut Vec<String>) {
         self.silence_ms.retain(|member, _| members.contains(member));
-        members.retain(|member| {
-            !member.ends_with(HEARTBEAT_SUFFIX)
-                || *self.silence_ms.entry(member.clone()).or_default() <= SILENCE_MS_MAX
-        });
+        members
+            .retain(|member| *self.silence_ms.entry(member.clone()).or_default() <= SILENCE_MS_MAX);
     }
 }
 
@@ -177,15 +172,15 @@ mod tests {
     fn a_member_is_dead_while_only_the_others_send_heartbeats() {
         let mut silences = Silences::default();
         for (from, stored_ms, live) in [
-            ("a@pulse", 0, 3),
-            ("a@pulse", 60_000, 3),
-            ("b@pulse", 60_000, 3),
-            ("a@pulse", 61_000, 3),
-            ("a@pulse", 62_000, 3),
-            ("a@pulse", 63_000, 2),
-            ("b@pulse", 63_500, 3),
+            ("a", 0, 2),
+            ("a", 60_000, 2),
+            ("b", 60_000, 2),
+            ("a", 61_000, 2),
+            ("a", 62_000, 2),
+            ("a", 63_000, 1),
+            ("b", 63_500, 2),
         ] {
-            let mut members = ["a@pulse", "b@pulse", "old"].map(str::to_owned).to_vec();
+            let mut members = ["a", "b"].map(str::to_owned).to_vec();
             silences.observe(from, stored_ms);
             silences.retain_live(&mut members);
             assert_eq!(members.len(), live, "at {stored_ms}");

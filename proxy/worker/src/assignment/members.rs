@@ -22,7 +22,8 @@ use remoting::process::Shutdown;
 use tokio::sync::Notify;
 use tracing::debug;
 
-use super::liveness::{HEARTBEAT_SUFFIX, Heartbeat, Member, WorkerGroup};
+use super::liveness::{Heartbeat, Member, WorkerGroup};
+use crate::migration::MEMBER_ID_SUFFIX;
 
 /// How often the registration with a broker is repeated.
 const REGISTER_PERIOD: Duration = Duration::from_secs(10);
@@ -51,7 +52,7 @@ impl Membership {
         proxy_id: &str,
         shutdown: Shutdown,
     ) -> Self {
-        let id = format!("{proxy_id}@{:08x}{HEARTBEAT_SUFFIX}", rand::random::<u32>());
+        let id = format!("{proxy_id}@{:08x}{MEMBER_ID_SUFFIX}", rand::random::<u32>());
         Self {
             member: Arc::new(Member { backend, group, id, changed: Notify::new(), shutdown }),
             members: HashMap::new(),
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn owners_are_the_same_as_in_earlier_releases() {
+    fn the_owners_of_queues_never_change() {
         let members: Vec<String> = (0..1009).map(|id| id.to_string()).collect();
         for (task, index, expected) in
             [("a", 0, "342"), ("orders%audit", 0, "979"), ("orders%audit", 3, "982")]

@@ -28,8 +28,7 @@ pub(super) struct Change {
     /// key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) cluster: Option<String>,
-    /// The new value; `None` deletes the key. Long numbers are stored with every digit, and older
-    /// releases round them.
+    /// The new value; `None` deletes the key. Long numbers are stored with every digit.
     pub(super) value: Option<Exact>,
 }
 
@@ -221,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_number_is_stored_as_a_number_that_older_releases_can_read() {
+    fn a_long_number_is_stored_as_a_number_with_every_digit() {
         let body = r#"{"value":{"n":123456789012345678901234}}"#;
         let change: Change = serde_json::from_str(body).unwrap();
         assert_eq!(change.encode(false).body, body.as_bytes());

@@ -1,6 +1,6 @@
 //! The capabilities of a broker group, and the topic settings that it can honour. It does no I/O.
 
-use admin::topics::kafka_settings::{HOUR_MS, LAG, RETENTION, Settings, has_policy, is_unlimited};
+use admin::topics::kafka_settings::{HOUR_MS, LAG, RETENTION, Settings, has_policy};
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{MIN_INSYNC_REPLICAS, RETENTION_BYTES, number};
 
@@ -10,8 +10,7 @@ use crate::error::Refusal;
 #[derive(Debug, Clone)]
 pub struct Group {
     pub name: String,
-    /// `None` for RocketMQ and for releases that lack the attributes for retention, replicas and
-    /// message size.
+    /// `None` for RocketMQ, which lacks the attributes for retention, replicas and message size.
     pub replicas: Option<i64>,
     /// The number of replicas that have each confirmed message.
     pub confirming_replicas: i64,
@@ -57,7 +56,7 @@ impl Group {
         let Self { name, replicas, log_ms, flush_ms, .. } = self;
         let is_compacted = has_policy(settings, "compact");
         let needs_attribute = match key {
-            RETENTION => !is_compacted && !is_unlimited(settings),
+            RETENTION => !is_compacted,
             RETENTION_BYTES => !is_compacted && limit >= 0,
             MIN_INSYNC_REPLICAS => limit > 1,
             _ => false,
@@ -66,9 +65,9 @@ impl Group {
         let lag_max_ms = number(settings, "max.compaction.lag.ms");
 
         Some(match key {
-            _ if needs_attribute && replicas.is_none() => format!(
-                "the broker group {name} cannot enforce it; upgrade the group to this release"
-            ),
+            _ if needs_attribute && replicas.is_none() => {
+                format!("the broker group {name} runs RocketMQ, which cannot enforce it")
+            }
             MIN_INSYNC_REPLICAS if limit > replicas.unwrap_or(1) => format!(
                 "the replication factor of the broker group {name} is {}; add slaves to the group, \
                  or ask for less",
@@ -139,21 +138,21 @@ mod tests {
             message_bytes_max: 4 << 20,
             elects_unclean: false,
         };
-        let old = Group { replicas: None, ..usual.clone() };
+        let stock = Group { replicas: None, ..usual.clone() };
         let other = Group { flush_ms: 0, is_tiered: true, elects_unclean: true, ..usual.clone() };
 
         // The first setting of each case is checked.
         for (group, text, is_honoured) in [
             (&usual, "retention.ms=1000", true),
-            (&old, "retention.ms=1000", false),
-            (&old, "retention.ms=-1", true),
-            (&old, "retention.ms=1000 cleanup.policy=compact,delete", true),
-            (&old, "retention.bytes=0", false),
-            (&old, "retention.bytes=-1", true),
+            (&stock, "retention.ms=1000", false),
+            (&stock, "retention.ms=-1", false),
+            (&stock, "retention.ms=1000 cleanup.policy=compact,delete", true),
+            (&stock, "retention.bytes=0", false),
+            (&stock, "retention.bytes=-1", true),
             (&usual, "min.insync.replicas=2", true),
             (&usual, "min.insync.replicas=3", false),
-            (&old, "min.insync.replicas=1", true),
-            (&old, "min.insync.replicas=2", false),
+            (&stock, "min.insync.replicas=1", true),
+            (&stock, "min.insync.replicas=2", false),
             (&usual, "flush.messages=1", false),
             (&other, "flush.messages=1", true),
             (&usual, "flush.ms=499", false),

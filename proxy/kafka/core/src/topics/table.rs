@@ -148,8 +148,8 @@ impl Topic {
         self.settings.get(key).map(String::as_str)
     }
 
-    /// The topic's limit for a batch as it was sent. Only the record has it if an earlier release
-    /// has set it.
+    /// The topic's limit for a batch as it was sent. Only the record has it if a broker lacks the
+    /// attribute.
     pub(crate) fn batch_bytes_max(&self) -> Option<usize> {
         let limit = |of| attributes::number(of, MAX_MESSAGE_BYTES);
         limit(&self.config.attributes).or_else(|| limit(&self.settings))?.try_into().ok()
