@@ -21,6 +21,7 @@ pub mod language;
 pub mod level;
 pub mod light;
 pub mod message;
+mod migration;
 pub mod mirrors;
 pub mod naming;
 pub mod offsets;

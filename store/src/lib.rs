@@ -28,7 +28,7 @@ pub use kept::copy::{KeptFiles, ReadKept};
 pub use kept::rebuild::{FetchRecords, Fetched};
 pub use kept::repair::KeptCheck;
 pub use kept::state::FOLDER as KEPT_FOLDER;
-pub use kept::unwrap::{ADOPTED, PRESERVED_TOPIC, WITHOUT_KEY};
+pub use kept::unwrap::{ADOPTED, PRESERVED_TOPIC, is_for_kept_file};
 pub use kept::usage::TopicBytes;
 pub use level::{LEVEL_FILE, write_level};
 pub use log::append::Appended;

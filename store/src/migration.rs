@@ -1,6 +1,6 @@
-//! Makes release 0.5.0 refuse a store whose level was raised.
+//! Makes release 0.5.0 refuse a store whose level was raised, and recognizes the records of earlier releases.
 //!
-//! That release does not read the file `level`. Before it recovers a store, it reads the request for a truncation, and
+//! Release 0.5.0 does not read the file `level`. Before it recovers a store, it reads the request for a truncation, and
 //! stops unless that file holds only a number. A store above the first level therefore has a sentence there.
 
 use std::io;
@@ -27,4 +27,10 @@ pub(crate) fn without_bar(text: &str) -> &str {
 pub(crate) fn bar_first_level(root: &Path, level: Level) -> io::Result<()> {
     let path = root.join(FILE);
     if level.is_first() || path.exists() { Ok(()) } else { write_atomically(&path, BAR.as_bytes()) }
+}
+
+/// Whether a record of the preserved topic has a copy of a message of this log. Releases before 0.5.0 had no kept files,
+/// and preserved the messages of topics with unlimited retention in this form.
+pub(crate) fn is_preserved_message(flag: i32) -> bool {
+    flag == 1
 }

@@ -89,10 +89,8 @@ impl Compaction {
     /// Finds what was kept. Reads the disk.
     pub fn open(store: &Store) -> io::Result<Self> {
         let this = Self { queues: Mutex::default(), hold: store.hold(store.min_position()) };
-        each_kept(store, &mut |kept, location| match kept.flag {
-            // The store moves these messages to its kept files.
-            store::ADOPTED | store::WITHOUT_KEY => Ok(()),
-            _ => this.found(store, kept, location),
+        each_kept(store, &mut |kept, location| {
+            if store::is_for_kept_file(kept) { Ok(()) } else { this.found(store, kept, location) }
         })?;
         Ok(this)
     }

@@ -18,6 +18,7 @@ use protocol::level::Level;
 use store::Restore;
 use timer::Change;
 
+use super::migration;
 use super::readers::Activity;
 use super::users::StoredUser;
 
@@ -134,7 +135,7 @@ impl Event {
     pub fn write(&self, out: &mut Vec<u8>) {
         let line = match self {
             Self::Topic(config) => return json_line(out, "topic", config),
-            Self::StaticTopic(mapping) => return write_mapping(out, mapping),
+            Self::StaticTopic(mapping) => return json_line(out, "static-topic", mapping),
             Self::Group(config) => return json_line(out, "group", config),
             Self::RequestMode(mode) => return json_line(out, "request-mode", mode),
             Self::User(user) => return json_line(out, "user", user),
@@ -200,9 +201,9 @@ impl Event {
         let (kind, rest) = line.split_once(' ')?;
         let mut words = rest.split(' ');
         let mut word = || words.next().filter(|word| !word.is_empty()).map(str::to_owned);
-        Some(match kind {
+        Some(match migration::current_kind(kind) {
             "topic" => Self::Topic(json::read(rest.as_bytes()).ok()?),
-            "static-topic" | "moved-topic" => Self::StaticTopic(json::read(rest.as_bytes()).ok()?),
+            "static-topic" => Self::StaticTopic(json::read(rest.as_bytes()).ok()?),
             "group" => Self::Group(json::read(rest.as_bytes()).ok()?),
             "request-mode" => Self::RequestMode(json::read(rest.as_bytes()).ok()?),
             "user" => Self::User(json::read(rest.as_bytes()).ok()?),
@@ -280,19 +281,6 @@ impl Event {
             "dead-letters-redriven" => Self::DeadLettersRedriven(word()?),
             _ => return None,
         })
-    }
-}
-
-/// Earlier releases would accept sends for every queue in a `static-topic` line. That line therefore omits the queues
-/// that have moved, and a second line, which these releases skip, has the whole mapping.
-fn write_mapping(out: &mut Vec<u8>, mapping: &TopicQueueMappingDetail) {
-    let mut unmoved = mapping.clone();
-    unmoved.hosted_queues.retain(|_, items| {
-        matches!(items.as_slice(), [only] if only.logic_offset == 0 && only.bname == mapping.bname)
-    });
-    json_line(out, "static-topic", &unmoved);
-    if unmoved != *mapping {
-        json_line(out, "moved-topic", mapping);
     }
 }
 
@@ -381,15 +369,15 @@ mod tests {
     }
 
     #[test]
-    fn earlier_releases_do_not_see_a_queue_that_has_moved() {
+    fn a_mapping_with_a_moved_queue_is_one_line() {
         let line = r#"moved-topic {"bname":"b","hostedQueues":{"0":[{"bname":"a"},{"bname":"b","gen":1,"logicOffset":7}]}}"#;
         let event = Event::read(line).unwrap();
         let mut text = Vec::new();
         event.write(&mut text);
+
         let text = String::from_utf8(text).unwrap();
-        let (old, new) = text.trim_end().split_once('\n').unwrap();
-        assert!(old.starts_with("static-topic ") && old.contains(r#""hostedQueues":{}"#), "{old}");
-        assert!(new.starts_with("moved-topic ") && Event::read(new) == Some(event), "{new}");
+        assert!(text.starts_with("static-topic ") && text.lines().count() == 1, "{text}");
+        assert_eq!(Event::read(text.trim_end()), Some(event));
     }
 
     #[test]

@@ -21,6 +21,7 @@ pub mod journal;
 pub mod kafka_groups;
 pub mod locks;
 pub mod metrics;
+mod migration;
 pub mod mirrors;
 pub mod names;
 pub mod offsets;

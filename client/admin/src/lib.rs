@@ -27,7 +27,7 @@ mod listing;
 pub mod locate;
 pub mod masters;
 pub mod message;
-mod migration;
+pub mod migration;
 pub mod mirrors;
 pub mod names;
 pub mod offsets;

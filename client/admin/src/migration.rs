@@ -1,4 +1,6 @@
-//! Recognizes the servers of release 0.5.0, which report no level.
+//! Recognizes the servers of release 0.5.0, which report no level, and the settings of earlier releases.
+
+pub mod kafka_limits;
 
 use protocol::level::{Level, LevelReport};
 use protocol::request::RequestCode;

@@ -14,9 +14,9 @@ use remoting::settings::Kind::{Flag, Int, Long, Text};
 use remoting::settings::{self, Problems, Setting};
 use remoting::tls;
 
-use crate::directory;
 use crate::raft::Members;
 use crate::waits::TIMEOUT_KEY;
+use crate::{directory, migration};
 
 /// The keys of a controller alone: a nameserver's file may hold them, too.
 #[rustfmt::skip]
@@ -146,13 +146,9 @@ impl Config {
         values.insert("controllerStorePath", folder.display().to_string());
         let mut members = members::read(&values)?;
         let mut folder = folder.join(directory::name(&members, &members.own));
-        // Earlier releases ignored path and id in a file. A lone controller keeps the log that it wrote then.
         let default_lone = data.join("controller/ferromq-n0");
-        if !members.is_jraft && members.all.len() == 1 && !folder.exists() && default_lone.exists()
-        {
-            values.insert("controllerDLegerPeers", format!("n0-{}", members.all[&members.own]));
-            values.insert("controllerDLegerSelfId", "n0".to_owned());
-            values.insert("controllerStorePath", data.join("controller").display().to_string());
+        if let Some(keys) = migration::keys_of_lone_log(&members, &folder, &default_lone) {
+            values.extend(keys);
             members = members::read(&values)?;
             folder.clone_from(&default_lone);
         }

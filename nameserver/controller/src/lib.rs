@@ -10,6 +10,7 @@ pub mod groups;
 mod journal;
 pub mod liveness;
 pub mod metrics;
+mod migration;
 mod raft;
 pub mod recovery;
 mod requests;

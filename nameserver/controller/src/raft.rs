@@ -313,8 +313,8 @@ impl Agreement {
         }
     }
 
-    /// Lets the log of a lone controller become that of a jRaft group. Earlier releases ran each controller of such a group
-    /// alone, so others may hold a log too. This one leads only when all others are known to be empty.
+    /// Lets the log of a lone controller become that of a jRaft group. The other controllers may have run alone
+    /// too, and hold their own logs. This one leads only when all others are known to be empty.
     async fn continue_lone_log(&self) {
         let members = self.members();
         let mut logged = None;
@@ -383,7 +383,7 @@ impl Agreement {
                     Ok(()) => {
                         info!(controllers = members.all.len(), "initialized a new controller group")
                     }
-                    // Controllers of earlier releases all try.
+                    // Another controller has begun since the greeting.
                     Err(error) => debug!(%error, "the controller group is already initialized"),
                 }
                 return;

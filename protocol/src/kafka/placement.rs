@@ -6,16 +6,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use sha2::{Digest as _, Sha256};
 
 use super::{CONFIG_TOPIC, TopicRecord, partition_of, records};
-use crate::attributes::{KAFKA_ID, KAFKA_NAME, KEY_PARTITIONER, is_compacted};
+use crate::attributes::{KAFKA_NAME, KEY_PARTITIONER, is_compacted};
 use crate::body::known_groups::KnownGroups;
+use crate::migration;
 use crate::record::Record;
 use crate::reply::ReplyCode;
 
 /// With `true` in this field, READ_KEY returns the key's newest message in any queue. Otherwise it reads only the queue
 /// to which the condition of an append refers.
 pub const ANY_QUEUE: &str = "anyQueue";
-/// How many successive topics with one name are recognized by their derived ids.
-const NAMESAKES_MAX: usize = 16;
 
 /// Whether writers must place the keys of a topic with [`Partitions`]. In a compacted topic, the broker places them.
 pub fn has_kafka_placement(
@@ -26,15 +25,9 @@ pub fn has_kafka_placement(
     if is_compacted(attributes) {
         return false;
     }
-    if attributes.contains_key(KEY_PARTITIONER) || attributes.contains_key(KAFKA_NAME) {
-        return true;
-    }
-
-    // Release 0.4 has marked the topics that Kafka's clients created only by giving them a random id.
-    let first = || Some(derived_id(topic, ""));
-    let derived = || std::iter::successors(first(), |previous| Some(derived_id(topic, previous)));
-    let is_random = |id: &String| !derived().take(NAMESAKES_MAX).any(|derived| derived == *id);
-    is_static && attributes.get(KAFKA_ID).is_some_and(is_random)
+    attributes.contains_key(KEY_PARTITIONER)
+        || attributes.contains_key(KAFKA_NAME)
+        || is_static && migration::has_random_kafka_id(topic, attributes)
 }
 
 /// The id for a topic that existed before a Kafka client used it. `previous` is the id of a deleted namesake, or empty.
@@ -145,7 +138,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::attributes::CLEANUP_POLICY;
+    use crate::attributes::{CLEANUP_POLICY, KAFKA_ID};
     use crate::properties;
 
     #[test]

@@ -1,7 +1,7 @@
 //! Moves messages that arrive as the bodies of other records to kept files.
 //!
 //! A retirement sends the earlier messages of a queue in this form, because the log cannot take offsets before the end of
-//! a queue. Releases before 0.5.0 also preserved the messages of topics with unlimited retention in this form.
+//! a queue.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -12,16 +12,20 @@ use tracing::info;
 
 use crate::kept::state::Writer;
 use crate::log::segment::Segment;
+use crate::migration;
 use crate::queue::{Queue, QueueRef, Unit};
 use crate::shared::{Core, Store};
 use crate::tier::object::Places;
 
 /// The internal topic whose records have other records as their bodies. Compaction uses it with the flag 0.
 pub const PRESERVED_TOPIC: &str = "rmq_sys_ferromq_compacted";
-/// The flag of a record in [`PRESERVED_TOPIC`] with a copy of a message of this log, whatever its key is.
-pub const WITHOUT_KEY: i32 = 1;
 /// The flag of a record in [`PRESERVED_TOPIC`] with a message of another broker group.
 pub const ADOPTED: i32 = 2;
+
+/// Whether the store moves the message in the body of this record of [`PRESERVED_TOPIC`] to a kept file.
+pub fn is_for_kept_file(record: &Record<'_>) -> bool {
+    record.flag == ADOPTED || migration::is_preserved_message(record.flag)
+}
 
 pub(crate) fn is_adoption(record: &Record<'_>) -> bool {
     record.flag == ADOPTED && record.topic == PRESERVED_TOPIC
@@ -95,7 +99,7 @@ impl Core {
                 }
                 let start = (position - segment.base) as usize;
                 match Record::decode(&log[start..]) {
-                    Ok((outer, _)) if !matches!(outer.flag, WITHOUT_KEY | ADOPTED) => {}
+                    Ok((outer, _)) if !is_for_kept_file(&outer) => {}
                     Ok((outer, size)) => {
                         bytes += size as u64;
                         damaged.extend(outer.check_body().is_err().then_some(position));

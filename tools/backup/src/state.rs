@@ -160,7 +160,7 @@ pub(crate) fn offsets(record: &Record<'_>) -> Range<i64> {
 
 /// Whether a broker moves the message in the body of this record of the preserved topic to a kept file.
 pub(crate) fn is_for_kept_file(record: &Record<'_>) -> bool {
-    matches!(record.flag, store::WITHOUT_KEY | store::ADOPTED)
+    store::is_for_kept_file(record)
 }
 
 /// The message in the body of this record, if it is a preserved or an adopted one.

@@ -15,9 +15,10 @@ use crate::error::{Error, ErrorKind};
 use crate::figures::Figures;
 use crate::handle::Admin;
 use crate::masters::ask_each;
+use crate::migration::kafka_limits;
 use crate::retention::size_text;
 use crate::scaling::kafka_tables;
-use crate::topics::kafka_settings::{self, HOUR_MS};
+use crate::topics::kafka_settings::HOUR_MS;
 
 /// The share of their space at which promised messages are reported, even if they do not grow.
 const USED_PERCENT_MAX: u64 = 60;
@@ -61,7 +62,7 @@ fn rounded(bytes: u64) -> String {
     }
 }
 
-/// A warning for each limit that RocketMQ or an earlier release has only stored.
+/// A warning for each limit that is stored, but not in effect.
 pub(super) async fn unapplied(
     admin: &Admin,
     cluster: &Cluster,
@@ -71,7 +72,7 @@ pub(super) async fn unapplied(
     let Ok(figures) = admin.figures().await else { return Vec::new() };
     let mut findings = of_reserve_times(&figures);
 
-    // An older broker cannot apply Kafka's limits, and an absent one has its own finding.
+    // RocketMQ cannot apply Kafka's limits, and an absent one has its own finding.
     if figures.missing.is_empty() && figures.topics.iter().any(|topic| topic.retention.is_some()) {
         match Box::pin(of_kafka_topics(cluster, info)).await {
             Ok(of_kafka) => findings.extend(of_kafka),
@@ -97,7 +98,7 @@ async fn of_kafka_topics(cluster: &Cluster, info: &ClusterInfo) -> Result<Vec<Fi
     let mut records: BTreeMap<String, TopicRecord> = kafka_tables::topic_records(cluster).await?;
     let without_attributes = TopicConfig::default();
     records.retain(|_, record| {
-        !kafka_settings::unapplied(&record.settings, &without_attributes).is_empty()
+        !kafka_limits::unapplied(&record.settings, &without_attributes).is_empty()
     });
     if records.is_empty() {
         return Ok(Vec::new());
@@ -114,7 +115,7 @@ async fn of_kafka_topics(cluster: &Cluster, info: &ClusterInfo) -> Result<Vec<Fi
             let Some(config) = config else { continue };
 
             let name = Name::of_topic(topic, &config.attributes).to_string();
-            for (key, value) in kafka_settings::unapplied(&record.settings, config) {
+            for (key, value) in kafka_limits::unapplied(&record.settings, config) {
                 let finding = not_applied(&name, &format!("{key}={value}"), &flag(&key, &value));
                 findings.insert((topic, key), finding);
             }
@@ -140,7 +141,7 @@ fn not_applied(topic: &str, setting: &str, flag: &str) -> Finding {
     let command = format!("ferromq topic update {quote}{topic}{quote} {flag}");
 
     let message =
-        format!("{setting} was stored by RocketMQ or an earlier release, and is not in effect");
+        format!("{setting} was stored by a broker that did not enforce it, and is not in effect");
     let advice = format!("to put it into effect, run `{command}`; or set another value");
     Finding::warning(format!("topic {topic}"), message, &advice).coded(
         Code::RetentionNotApplied,

@@ -1,7 +1,6 @@
 //! Kafka's settings of a topic, as its record and its attributes give them.
 //!
-//! A setting that brokers enforce is an attribute, and other tools can change it. The record has the other settings. It
-//! can also have limits that an earlier release accepted without enforcing them; see [`unapplied`].
+//! A setting that brokers enforce is an attribute, and other tools can change it. The record has the other settings.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +10,8 @@ use protocol::attributes::{
 };
 use protocol::body::TopicConfig;
 use protocol::retention::{Retention, Time};
+
+use crate::migration::kafka_limits;
 
 pub type Settings = BTreeMap<String, String>;
 
@@ -54,23 +55,6 @@ pub fn given(recorded: &Settings, config: &TopicConfig) -> Settings {
     settings
 }
 
-/// The limits that an earlier release stored without enforcing them. Each takes effect when a user sets it again.
-pub fn unapplied(recorded: &Settings, config: &TopicConfig) -> Settings {
-    let given = given(recorded, config);
-    let is_limit = |key: &str, value: i64| match key {
-        RETENTION => !config.is_compacted() && !is_unlimited(recorded),
-        RETENTION_BYTES => !config.is_compacted() && value >= 0,
-        MIN_INSYNC_REPLICAS => value > 1,
-        _ => false,
-    };
-
-    let mut limits = recorded.clone();
-    limits.retain(|key, value| {
-        !given.contains_key(key) && value.parse().is_ok_and(|value| is_limit(key, value))
-    });
-    limits
-}
-
 /// The `retention.ms` that a topic has of its own.
 fn time_ms(recorded: &Settings, config: &TopicConfig) -> Option<i64> {
     let attributes = &config.attributes;
@@ -82,10 +66,7 @@ fn time_ms(recorded: &Settings, config: &TopicConfig) -> Option<i64> {
 
     match Retention::of(attributes).time {
         Time::Default => None,
-        // Earlier releases rounded a long time up to the hours of `reserve.time`.
-        Time::AtLeast(time_ms) => {
-            recorded_ms.filter(|ms| (time_ms - HOUR_MS + 1..=time_ms).contains(ms))
-        }
+        Time::AtLeast(_) => kafka_limits::rounded_time_ms(recorded, attributes),
         Time::Limited(time_ms) => Some(time_ms),
         Time::Unlimited => unlimited_ms.or(Some(-1)),
     }
@@ -105,42 +86,4 @@ pub fn retention_ms(settings: &Settings) -> Option<i64> {
 
 pub fn is_unlimited(settings: &Settings) -> bool {
     retention_ms(settings).is_some_and(|ms| !(0..UNLIMITED_MS).contains(&ms))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn pairs(text: &str) -> Settings {
-        let pairs = text.split_whitespace().filter_map(|pair| pair.split_once('='));
-        pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
-    }
-
-    #[test]
-    fn a_limit_that_was_only_stored_does_not_count_as_given() {
-        let limits = "retention.ms=5 retention.bytes=6 min.insync.replicas=2";
-        let others = "retention.ms=7 retention.bytes=8 min.insync.replicas=1";
-        for (recorded, attributes, applied, left) in [
-            (limits, "", "", limits),
-            (limits, others, others, ""),
-            ("retention.ms=-1 retention.bytes=-1 min.insync.replicas=1", "", "", ""),
-            ("retention.ms=-1", "retention.unlimited=true", "retention.ms=-1", ""),
-            ("retention.ms=604799999", "reserve.time=168", "retention.ms=604799999", ""),
-            ("retention.ms=5", "reserve.time=168", "", "retention.ms=5"),
-            ("cleanup.policy=compact", "", "", ""),
-            ("cleanup.policy=delete", "cleanup.policy=COMPACTION", "cleanup.policy=compact", ""),
-            ("max.message.bytes=9 segment.ms=1", "", "max.message.bytes=9 segment.ms=1", ""),
-            (
-                limits,
-                "cleanup.policy=COMPACTION",
-                "cleanup.policy=compact",
-                "min.insync.replicas=2",
-            ),
-        ] {
-            let recorded = pairs(recorded);
-            let config = TopicConfig { attributes: pairs(attributes), ..TopicConfig::default() };
-            assert_eq!(given(&recorded, &config), pairs(applied), "{recorded:?} {attributes}");
-            assert_eq!(unapplied(&recorded, &config), pairs(left), "{recorded:?} {attributes}");
-        }
-    }
 }

@@ -1,5 +1,6 @@
 //! A request's change of settings, and the attributes and the record that result from it.
 
+use admin::migration::kafka_limits;
 use admin::topics::kafka_settings::{self, LAG, RETENTION, is_unlimited};
 use kafka_core::error::Refusal;
 use kafka_core::topics::capabilities::Group;
@@ -8,13 +9,12 @@ use protocol::attributes::{
     MIN_INSYNC_REPLICAS, RESERVE_TIME, RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED, number,
 };
 use protocol::body::TopicConfig;
-use protocol::retention::{Retention, Time};
 
 use super::brokers::Brokers;
 use super::{KEYS, POLICY, Settings, has_policy};
 
-/// Only the keys that a request names are checked and applied. A limit that an earlier release has
-/// only stored thus stays without effect when another setting changes.
+/// Only the keys that a request names are checked and applied. A limit that is only recorded
+/// thus stays without effect when another setting changes.
 #[derive(Debug, Clone)]
 pub(crate) struct Update {
     /// All settings of the topic after the change.
@@ -78,7 +78,7 @@ impl Update {
                     put(&mut all, COMPACTION_RETENTION_MS, expires.then(|| time_ms.to_string()));
                 }
                 RETENTION => {
-                    if is_reserve_time_of_kafka(recorded, current) {
+                    if kafka_limits::rounded_time_ms(recorded, &current.attributes).is_some() {
                         all.remove(RESERVE_TIME);
                     }
                     let is_unlimited = is_unlimited(&self.settings);
@@ -125,12 +125,6 @@ fn switch_compaction(all: &mut Settings, is_compacted: bool) {
         &[CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS]
     };
     all.retain(|key, _| !obsolete.contains(&key.as_str()));
-}
-
-/// Whether an earlier release has turned the topic's `retention.ms` into its `reserve.time`.
-fn is_reserve_time_of_kafka(recorded: &Settings, config: &TopicConfig) -> bool {
-    matches!(Retention::of(&config.attributes).time, Time::AtLeast(_))
-        && kafka_settings::given(recorded, config).contains_key(RETENTION)
 }
 
 fn put(all: &mut Settings, key: &str, value: Option<String>) {
