@@ -29,7 +29,6 @@ pub mod at {
     pub const MAGIC: usize = 4;
     pub const BODY_CRC: usize = 8;
     pub const QUEUE_ID: usize = 12;
-    pub const FLAG: usize = 16;
     pub const QUEUE_OFFSET: usize = 20;
     pub const PHYSICAL_OFFSET: usize = 28;
     pub const SYS_FLAG: usize = 36;

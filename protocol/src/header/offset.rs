@@ -77,13 +77,6 @@ header! {
 }
 
 header! {
-    pub struct InitConsumerOffset {
-        pub topic: Option<String>,
-        pub init_mode: i32 = 0,
-    }
-}
-
-header! {
     pub struct QueryConsumerOffset {
         pub consumer_group: String,
         pub topic: String,

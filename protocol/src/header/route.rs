@@ -145,13 +145,6 @@ header! {
 }
 
 header! {
-    pub struct RegisterOrderTopic {
-        pub topic: String,
-        pub order_topic_string: String,
-    }
-}
-
-header! {
     pub struct RegisterTopic {
         pub topic: String,
     }

@@ -51,16 +51,6 @@ header! {
 }
 
 header! {
-    pub struct StatisticsMessages {
-        pub consumer_group: String,
-        pub topic: String,
-        pub queue_id: i32,
-        pub from_time: i64 = 0,
-        pub to_time: i64 = 0,
-    }
-}
-
-header! {
     pub struct ViewBrokerStatsData {
         pub stats_name: String,
         pub stats_key: String,
