@@ -126,7 +126,7 @@ pub fn settle(context: &Context<'_>) -> Outcome {
 }
 
 /// The readable queues of a group's dead-letter topic, each with the indexes of its messages. Brokers write to the first
-/// queue, but clients and earlier releases may have used the others.
+/// queue, but clients may have used the others.
 fn stored(broker: &Broker, group: &str) -> Vec<(QueueRef, Range<i64>)> {
     let store = &broker.store;
     let topic = name::dead_letter_topic(group);

@@ -213,7 +213,7 @@ impl Limited {
 }
 
 impl Progress {
-    /// The offset after the messages that are older than `time_ms`. It also notes when the next one
+    /// The offset after the messages that were stored before `time_ms`. It also notes when the next one
     /// will be.
     fn end_by_time(
         &mut self,

@@ -192,7 +192,7 @@ async fn compare(
                     Err(error) if is_unsupported(&error) => GroupStatus::default(),
                     status => status?,
                 };
-            // `own` is older than the answer, so this cannot overrule a later retirement.
+            // `own` predates the answer, so this cannot overrule a later retirement.
             let mut known = own.clone();
             known.set_left(&peer.broker_name, status.phase == Phase::Retired);
             Ok((known, false))

@@ -606,7 +606,7 @@ fn write_once(
     let pending = consume::offsets::write_pending(broker);
     let now_ms = clock::now_ms();
     let wants_snapshot = broker.state.journal.wants_snapshot(&broker.store, now_ms);
-    // The files first: what a snapshot leaves out must not come back from an older file.
+    // The files first: what a snapshot leaves out must not come back from an earlier file.
     if writer.tables_are_due(&broker.state) || wants_snapshot || is_last {
         writer.write_tables(&broker.state, root)?;
     }

@@ -452,7 +452,7 @@ async fn an_export_writes_the_files_of_a_stock_broker_from_the_log() {
     stage.consumed("t", "g").await;
     stage.consumed("late", "late-group").await;
     let folder = stage.end().await;
-    // As after a crash, the files are older than the log. A stock broker has left a static topic that is gone.
+    // As after a crash, the files are behind the log. A stock broker has left a static topic that is gone.
     for (path, bytes) in saved {
         std::fs::write(path, bytes).unwrap();
     }

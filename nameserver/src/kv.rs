@@ -21,7 +21,7 @@ type Namespace = BTreeMap<String, String>;
 pub(crate) struct Store {
     path: PathBuf,
     tables: Mutex<KVConfigFile>,
-    /// Held while the file is written, so that an older state never replaces a newer one.
+    /// Held while the file is written, so that an earlier state never replaces a newer one.
     writing: Mutex<()>,
 }
 

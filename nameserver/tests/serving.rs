@@ -272,7 +272,7 @@ async fn registrations_that_do_not_count_say_why() {
     let right = protocol::body::body_crc32(&body);
     let right = RegisterBroker { body_crc32: Some(right), ..broker(0) };
     caller.ask(&at, &right, body).await.unwrap();
-    // A broker older than 3.0.11 sends its topics without anything around them.
+    // A broker before 3.0.11 sends its topics without anything around them.
     let of_old = body_of(&["V", "W"], 1).topic_config_serialize_wrapper;
     let header = RegisterBroker {
         broker_name: "old".into(),

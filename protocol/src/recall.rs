@@ -18,7 +18,7 @@ pub struct RecallHandle<'a> {
     pub due_ms: i64,
     /// The unique key of the message.
     pub id: Cow<'a, str>,
-    /// The number that the broker gave to the send. Handles of stock brokers and of earlier releases have none.
+    /// The number that the broker gave to the send. Handles of stock brokers have none.
     pub send: Option<u64>,
 }
 

@@ -98,8 +98,8 @@ async fn an_unread_response_ends_at_its_deadline(stage: Stage) {
     let _unread = owner.stream::<_, ReceiveMessageResponse>("ReceiveMessage", request).await;
     assert_eq!(stage.proxy.gateway.receipts.lock().len(), 1);
     tokio::time::sleep(deadline).await;
-    let released = stage.gather("t", "g", 1).await.remove(0);
-    assert_eq!(released.system_properties.unwrap().delivery_attempt, Some(1));
+    let returned = stage.gather("t", "g", 1).await.remove(0);
+    assert_eq!(returned.system_properties.unwrap().delivery_attempt, Some(1));
     stage.end().await;
 }
 

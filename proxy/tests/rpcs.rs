@@ -167,7 +167,7 @@ async fn a_receive_ends_within_the_time_of_its_client(stage: Stage) {
         let (status, _) = answer.await;
         assert_eq!(status.code(), Code::MessageNotFound, "{}", status.message);
     }
-    // Older clients do not say how long to wait.
+    // Old clients do not say how long to wait.
     let silent = ReceiveMessageRequest { long_polling_timeout: None, ..receive("t", "g", 0) };
     let (status, _) = stage.receive(silent, Some(Duration::from_secs(1))).await;
     assert_eq!(status.code(), Code::MessageNotFound, "{}", status.message);

@@ -117,7 +117,7 @@ impl Flush {
 /// How long messages are kept, and what happens when the disk fills.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Retention {
-    /// `fileReservedTime`: a log file expires when its last message is older than this.
+    /// `fileReservedTime`: a log file expires when its last message exceeds this age.
     pub reserved_ms: i64,
     /// `deleteWhen`: the hours of the local day in which expired files are deleted.
     pub hours: Vec<u8>,

@@ -14,7 +14,7 @@
 //! object store. A queue's entries for the log begin at or after the end of its kept messages.
 //!
 //! Every change first makes the new file durable, then replaces the manifest, and only then deletes a log file or an
-//! older kept file. A crash therefore leaves either a file that the manifest does not list, which the next start deletes,
+//! earlier kept file. A crash therefore leaves either a file that the manifest does not list, which the next start deletes,
 //! or messages that exist twice. The catalog lists each offset once.
 
 pub(crate) mod awaited;

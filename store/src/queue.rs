@@ -1,5 +1,5 @@
 //! Consume queues, which map offsets to messages. Each entry is called a unit. The newest units of a queue (its tail) are
-//! in memory, and older ones are in extents of files that all queues share.
+//! in memory, and earlier ones are in extents of files that all queues share.
 
 pub(crate) mod backlog;
 pub(crate) mod deletion;
@@ -121,7 +121,7 @@ pub(crate) struct Queue {
 /// The `file_id` of a queue that is not yet in the state file.
 pub(crate) const UNKNOWN: u32 = u32::MAX;
 
-/// The entries of a queue: older ones in queue files (extents), then the newest in memory (the tail). The offsets may
+/// The entries of a queue: earlier ones in queue files (extents), then the newest in memory (the tail). The offsets may
 /// have gaps where a large part of the log is damaged.
 #[derive(Debug)]
 pub(crate) struct State {

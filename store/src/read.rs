@@ -168,7 +168,7 @@ impl Store {
         Ok((offset, found))
     }
 
-    /// Whether the message at `offset` is only in the object store, or older than the last
+    /// Whether the message at `offset` is only in the object store, or precedes the last
     /// `newest_bytes` of the log. Returns false if the answer would need a disk read.
     pub fn is_old(&self, queue: QueueRef, offset: i64, newest_bytes: u64) -> bool {
         let new_from = self.appended_position().saturating_sub(newest_bytes);

@@ -278,7 +278,7 @@ impl Core {
                 self.select_files(cleaned.files, due, now_ms)?;
             files.retain(|(segment, _)| segment.end() <= end);
 
-            // The kept messages are older than those in the log.
+            // The kept messages precede those in the log.
             if is_forced && self.evict(now_ms)? {
                 self.observe();
                 continue;

@@ -80,7 +80,7 @@ pub(crate) struct Core {
     pub(crate) expiries: AtomicU64,
     /// The number of calls of [`Store::change_unused`] that have made their change.
     pub(crate) fences: AtomicU64,
-    /// The end of the log when the store was opened. Older data may not be in the page cache.
+    /// The end of the log when the store was opened. Earlier data may not be in the page cache.
     pub(crate) opened_at: u64,
     /// Whether this is the first opening of a store that was restored from a backup.
     pub(crate) was_restored: bool,

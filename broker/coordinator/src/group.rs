@@ -59,7 +59,7 @@ impl Group {
     pub fn restore_parts(&mut self, parts: Vec<(String, Vec<u8>)>, now_ms: i64) {
         match &mut self.modern {
             Some(modern) => modern.restore(parts, now_ms),
-            // An earlier release has stored the group since.
+            // The group is stored as a classic one, so the parts are outdated.
             None => self.dropped_parts.extend(parts.into_iter().map(|(key, _)| key)),
         }
         self.collect_changes();

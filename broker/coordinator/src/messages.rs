@@ -243,7 +243,7 @@ pub enum Error {
     OtherKind(Kind),
     /// The member must give up its partitions, and join again.
     FencedEpoch,
-    /// The epoch of a commit is older than the member's ownership of a partition.
+    /// The epoch of a commit precedes the member's ownership of a partition.
     StaleEpoch,
     /// The member that has the instance id has not left.
     UnreleasedInstance,

@@ -45,7 +45,7 @@ pub struct Timers {
     pub pending: Mutex<Pending>,
     /// Protects the log files that contain pending messages from deletion.
     hold: Hold,
-    /// Protects the messages that a retirement has released and not yet moved to another broker
+    /// Protects the messages that a retirement has taken out of the timers and not yet moved to another broker
     /// group.
     released_hold: Hold,
     arrived: Notify,
@@ -75,7 +75,7 @@ pub struct Pending {
     /// True until the first step has checked whether the clock was ahead before this process
     /// started.
     clock_unsure: bool,
-    /// Delay levels whose own queues may still hold messages of an earlier release.
+    /// Delay levels whose own queues may still hold messages, as after a stock broker.
     levels: Vec<i32>,
 }
 
@@ -210,7 +210,7 @@ impl Timers {
     }
 }
 
-/// The log position of the first released message that is not purged. It is 0 if the replicas have not confirmed it.
+/// The log position of the first unpurged message that a retirement has yet to move. It is 0 if the replicas have not confirmed it.
 fn first_released(store: &Store) -> io::Result<Option<u64>> {
     let Some(queue) = store.find_queue(RELEASED_TIMERS_TOPIC, 0) else { return Ok(None) };
     let first = store.min_offset(queue).max(store.purged(queue));

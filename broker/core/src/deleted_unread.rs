@@ -119,7 +119,7 @@ fn scan(broker: &Broker) {
 }
 
 /// Counts for mirrors, for groups without an offset in the queue, and for dead letters. The last two have no position
-/// that would show older losses, so they count only if the scan knows the earlier first offset.
+/// that would show earlier losses, so they count only if the scan knows the earlier first offset.
 fn without_commits(
     broker: &Broker,
     queue: QueueRef,

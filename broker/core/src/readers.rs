@@ -159,7 +159,7 @@ pub fn awaited_from(broker: &Broker, topic: &str, queue_id: i32) -> i64 {
         readers.iter().filter_map(|reader| live_position(broker, reader, topic, queue_id));
 
     let offsets = positions.map(|position| position.offset);
-    // The gap of a restore counts as pending only until the older letters before it have expired.
+    // The gap of a restore counts as pending only until the earlier letters before it have expired.
     let pending = unsettled(broker, topic, queue_id).first().map(|range| range.start);
     offsets.chain(pending).min().unwrap_or(i64::MAX)
 }

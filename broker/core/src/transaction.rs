@@ -225,7 +225,7 @@ fn first_offset(half: &Record<'_>) -> i64 {
 /// The property of a later copy of a half message that holds the store time of the first copy.
 const FIRST_STORE_TIME: &str = "TRAN_FIRST_STORE_TIME";
 
-/// When the first copy was stored. A later copy from RocketMQ or an earlier release has only the producer's time.
+/// When the first copy was stored. A later copy from RocketMQ has only the producer's time.
 fn since_ms(half: &Record<'_>) -> i64 {
     if let Some(first_ms) = properties::get_number::<i64>(half.properties, FIRST_STORE_TIME) {
         return first_ms.clamp(0, half.store_timestamp.max(0));

@@ -1,4 +1,4 @@
-//! Marks a store that must not become the master's, because it lacks older records.
+//! Marks a store that must not become the master's, because it lacks earlier records.
 //!
 //! A slave with a full disk must delete before it can receive. Until its log reaches the copies, it may lack topics,
 //! offsets and delayed messages, and must not become the master. The marker is the empty file
@@ -84,7 +84,7 @@ fn set_marker(root: &Path, name: &str, is_set: bool) -> io::Result<()> {
 pub fn check(store: &Store) -> io::Result<()> {
     if lacks_kept(store.root()) {
         return Err(io::Error::other(format!(
-            "this store may lack older messages: as a slave, it had not yet copied the kept files of its master. Let \
+            "this store may lack earlier messages: as a slave, it had not yet copied the kept files of its master. Let \
              it finish as a slave, or promote another slave. To accept the loss, delete {}",
             store.root().join(LACKS_KEPT).display()
         )));

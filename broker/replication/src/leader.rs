@@ -125,7 +125,7 @@ pub struct Leader {
     awake_until_ms: AtomicU64,
     /// The reason why this master refuses all writes, if an operator has replaced it.
     pub replaced: OnceLock<String>,
-    /// The address of an older master of this group that still runs.
+    /// The address of a replaced master of this group that still runs.
     pub second_master: Mutex<Option<String>>,
     /// The number of connections that were closed because of their content.
     refused: AtomicU64,

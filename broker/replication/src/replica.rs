@@ -107,7 +107,7 @@ pub struct Replica {
 struct Now {
     /// The broker's id in its group, where the controller gave it.
     id: Option<i64>,
-    /// The newest epoch that an order named. What comes with an older one is refused.
+    /// The newest epoch that an order named. What comes with an earlier one is refused.
     epoch: i32,
     store: Weak<Store>,
     leader: Option<Arc<Leader>>,
@@ -148,7 +148,7 @@ impl Replica {
 
     /// Makes this broker the master of `epoch`, whose in-sync set is `in_sync`, itself among them. Resolves when it
     /// serves: when every member has what it has, so that nothing a reader sees can be taken back. Members that do not come
-    /// are found by [`Replica::wanted_in_sync`]. An older epoch than one it knows is refused.
+    /// are found by [`Replica::wanted_in_sync`]. An earlier epoch than one it knows is refused.
     pub async fn lead(&self, epoch: i32, in_sync: InSync) -> Result<(), OrderError> {
         self.order(epoch, Order::Lead { epoch: Some(epoch), in_sync }).await
     }

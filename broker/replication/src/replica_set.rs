@@ -129,7 +129,7 @@ struct Follower {
     awaited: bool,
     /// How often the controller has refused a set in which it was new.
     refusals: u32,
-    /// It lacks older messages that are in kept files, so it cannot be a member however much of the
+    /// It lacks earlier messages that are in kept files, so it cannot be a member however much of the
     /// log it has.
     lacks_kept: bool,
 }
@@ -288,7 +288,7 @@ impl ReplicaSet {
         Some(self.advance_safe())
     }
 
-    /// Takes the set to which the controller has agreed. A set with an older epoch is ignored.
+    /// Takes the set to which the controller has agreed. A set with an earlier epoch is ignored.
     pub fn agreed(&mut self, in_sync: InSync, now_ms: u64) {
         if in_sync.epoch < self.in_sync.epoch {
             return;

@@ -158,7 +158,7 @@ async fn with_a_controller_only_followers_of_the_same_epoch_are_taken() {
     let master = Master::start(&a, 1, Rule::InSync { min: Some(2) }, Some(7)).await;
     let hold = b.hold(0);
     for (target, why) in [
-        (master.target(2, Some(6)), "an older epoch"),
+        (master.target(2, Some(6)), "an earlier epoch"),
         (master.target(1, Some(7)), "the master's id"),
         (Target { group: "broker-b".into(), ..master.target(2, Some(7)) }, "another group"),
     ] {
@@ -277,7 +277,7 @@ async fn a_follower_speaks_the_protocol_of_stock_brokers_too() {
     let stop = Shutdown::new();
     let hold = b.hold(0);
     let tell = |news| {
-        assert!(told.len() >= 2 || hold.position() == 0, "silence has released the hold");
+        assert!(told.len() >= 2 || hold.position() == 0, "silence has freed the hold");
         told.push(news);
     };
     let following = follow(&b, &target, &hold, tell, &stop);

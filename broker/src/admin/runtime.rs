@@ -42,7 +42,7 @@ pub fn info(context: &Context<'_>) -> Outcome {
     outside(&mut table);
     if let Some(other) = broker.leader.get().and_then(|it| it.second_master.lock().clone()) {
         let trouble =
-            format!("the broker group has two masters: this one, and an older one at {other}");
+            format!("the broker group has two masters: this one, and an earlier one at {other}");
         put(&mut table, "replicationTrouble", trouble);
         put(&mut table, "secondMaster", other);
     } else if let Some(trouble) = replication_trouble(broker, now_ms) {

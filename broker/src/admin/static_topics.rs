@@ -222,7 +222,7 @@ fn check(given: &TopicQueueMappingDetail, topic: &str, broker: &str) -> Result<(
 fn check_newer(old: &TopicQueueMappingDetail, new: &TopicQueueMappingDetail) -> Result<(), String> {
     if new.epoch < old.epoch {
         return Err(format!(
-            "the mapping has epoch {}, which is older than the current epoch {}",
+            "the mapping has epoch {}, which is lower than the current epoch {}",
             new.epoch, old.epoch
         ));
     }

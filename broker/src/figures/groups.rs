@@ -338,7 +338,7 @@ impl Group<'_> {
             self.memory.queues.insert(queue, memory);
         }
         if topic.is_compacted {
-            // The queue has only the newest messages; the last message of each older key is kept elsewhere.
+            // The queue has only the newest messages; the last message of each earlier key is kept elsewhere.
             figures.progress.estimated |= figures.progress.deleted_unread > 0;
             figures.progress.deleted_unread = 0;
         }

@@ -68,7 +68,7 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
     for (name, parts) in parts {
         match table.groups.get_mut(&name) {
             Some(entry) => entry.group.restore_parts(parts, now_ms(broker)),
-            // An earlier release has deleted the group, and has not known its parts.
+            // The group was deleted without its parts.
             None => {
                 let keys = parts.into_iter().map(|(key, _)| format!("part/{name}/{key}"));
                 append_values(broker, keys.map(|key| (key, Vec::new())).collect())?;

@@ -10,7 +10,7 @@
 //! jump of the clock, or a long outage of the broker, therefore only starts the warnings.
 //!
 //! An idle time begins no earlier than the oldest unread message was stored, so a reader that keeps up causes no record.
-//! A reader that is active in older messages gets a record that covers the next [`LEASES`]th of the timeout. After a
+//! A reader that is active in earlier messages gets a record that covers the next [`LEASES`]th of the timeout. After a
 //! restart or a failover, a reader can thus be abandoned that much later, but not earlier.
 
 use broker_state::readers::Idleness;

@@ -346,7 +346,7 @@ mod tests {
             ((&[(1, 0)], 100), (&[(1, 0)], 100), Contained),
             ((&[(1, 0), (2, 100)], 150), (&[(1, 0)], 90), Contained),
             ((&[(1, 0)], 80), (&[(1, 0)], 100), Ahead(80)),
-            // The store comes from a snapshot that is older than the last restart.
+            // The store comes from a snapshot that predates the last restart.
             ((&[(1, 0)], 80), (&[(1, 0), (2, 90)], 100), Ahead(80)),
             // The master has started once without the slave, and has written nothing.
             ((&[(1, 0), (2, 80)], 80), (&[(1, 0)], 100), Ahead(80)),

@@ -1,7 +1,7 @@
 //! Finds a second master of a group with fixed roles, and stops the one that was replaced.
 //!
 //! A master can start only while no other one responds, so the master that began later is the replacement. Masters
-//! register with their epoch as the state version, which keeps the older one out of the routes. The older one asks the
+//! register with their epoch as the state version, which keeps the earlier one out of the routes. The earlier one asks the
 //! nameservers regularly, and its former slaves if no nameserver routes to it. After its process has hung, it holds back
 //! writes until it has asked.
 //!
@@ -160,7 +160,7 @@ async fn until_hung(leader: &Leader) {
     }
 }
 
-/// Returns the address of a newer master, and notes an older one.
+/// Returns the address of a newer master, and notes an earlier one.
 async fn look(broker: &Broker, leader: &Leader) -> Option<String> {
     let config = broker.config.load_full();
     let own = config.address();
@@ -194,15 +194,15 @@ async fn look(broker: &Broker, leader: &Leader) -> Option<String> {
     let ages =
         join_all(Vec::from_iter(suspects.iter().map(|it| compare(broker, leader, it)))).await;
 
-    let mut older = outdated;
+    let mut earlier = outdated;
     for (address, age) in suspects.into_iter().zip(ages) {
         match age {
             Some(Age::Newer) => return Some(address),
-            Some(Age::Older) => older = Some(address),
+            Some(Age::Earlier) => earlier = Some(address),
             None => {}
         }
     }
-    report(broker, leader, older, &routed);
+    report(broker, leader, earlier, &routed);
     None
 }
 
@@ -228,18 +228,18 @@ async fn promoted_slave(broker: &Broker, leader: &Leader) -> Option<String> {
     is_shared.then_some(promoted)
 }
 
-fn report(broker: &Broker, leader: &Leader, older: Option<String>, routed: &BTreeSet<String>) {
-    let before = std::mem::replace(&mut *leader.second_master.lock(), older.clone());
-    let Some(older) = older else { return };
-    if before.as_ref() != Some(&older) {
+fn report(broker: &Broker, leader: &Leader, earlier: Option<String>, routed: &BTreeSet<String>) {
+    let before = std::mem::replace(&mut *leader.second_master.lock(), earlier.clone());
+    let Some(earlier) = earlier else { return };
+    if before.as_ref() != Some(&earlier) {
         error!(
-            other = older,
-            "this broker group has two masters; stop the other one, which is older"
+            other = earlier,
+            "this broker group has two masters; stop the other one, which began earlier"
         );
     }
 
     // Without epochs, the last registration wins. This one takes the route back, and shows itself to the other master.
-    if routed.contains(&older) {
+    if routed.contains(&earlier) {
         broker.state.topics.permission_changed(clock::now_ms());
         broker.state.topic_changes.send_replace(());
     }
@@ -275,7 +275,7 @@ async fn listing(broker: &Broker, nameserver: &str) -> Result<Listing, Failed> {
 /// When another master began, compared with this one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Age {
-    Older,
+    Earlier,
     Newer,
 }
 
@@ -297,7 +297,7 @@ fn age(theirs: Beginning, own: Beginning) -> Option<Age> {
         // A replacement has no epochs if it is RocketMQ's, or was restored from a backup.
         ((_, their_start_ms), (_, own_start_ms)) => their_start_ms.cmp(&own_start_ms),
     };
-    order.is_ne().then_some(if order.is_gt() { Age::Newer } else { Age::Older })
+    order.is_ne().then_some(if order.is_gt() { Age::Newer } else { Age::Earlier })
 }
 
 /// The beginning of the master of this group at an address.
@@ -330,9 +330,9 @@ mod tests {
     fn epochs_decide_only_between_masters_that_both_have_one() {
         for (theirs, own, expected) in [
             ((Some(8), 100), (Some(7), 200), Some(Age::Newer)),
-            ((Some(7), 200), (Some(8), 100), Some(Age::Older)),
+            ((Some(7), 200), (Some(8), 100), Some(Age::Earlier)),
             ((None, 200), (Some(7), 100), Some(Age::Newer)),
-            ((Some(7), 100), (None, 200), Some(Age::Older)),
+            ((Some(7), 100), (None, 200), Some(Age::Earlier)),
             ((Some(7), 100), (Some(7), 100), None),
         ] {
             assert_eq!(age(theirs, own), expected, "{theirs:?} {own:?}");

@@ -47,7 +47,7 @@ const TABLES: [(Code, &str); 6] = [
 /// Those that brokers of 4.x do not have.
 const OPTIONAL: [Code; 2] = [Code::GetAllMessageRequestMode, Code::GetTimerCheckPoint];
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How often they are copied. Offsets that are older than that are consumed again after a switch.
+/// How often they are copied. The messages consumed since are consumed again after a switch.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The ends of so many topics are saved together. A lost connection repeats at most this work.
 const TOPICS_PER_CHECKPOINT: usize = 1000;
@@ -358,7 +358,7 @@ fn save_tables(root: &Path, tables: &[(&str, Vec<u8>)]) -> Result<()> {
         }
         write_atomically(&path, bytes)?;
     }
-    // The master's log may have older state, from a time when FerroMQ used it.
+    // The master's log may have earlier state, from a time when FerroMQ used it.
     if !folder.join(files::OURS).exists() {
         files::disown(root)?;
     }

@@ -1,4 +1,4 @@
-//! Decides when a journal writes a snapshot, so that a start need not read older events.
+//! Decides when a journal writes a snapshot, so that a start need not read earlier events.
 
 use std::path::PathBuf;
 

@@ -48,7 +48,7 @@ pub struct Config {
     pub given_keys: BTreeSet<String>,
     /// Counts the changes while running.
     pub version: DataVersion,
-    /// Keys of older brokers that were given.
+    /// The given keys that only old versions of RocketMQ have.
     pub passed_over: Vec<String>,
     pub cluster: String,
     pub name: String,

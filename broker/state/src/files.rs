@@ -255,7 +255,7 @@ fn with_light(file: &ConsumerOffsetFile) -> LightConsumerOffsetFile {
     light
 }
 
-/// Writes all files for a stock broker, whatever its `enableLmq` says. After a crash, the files are older than the log.
+/// Writes all files for a stock broker, whatever its `enableLmq` says. After a crash, the files are behind the log.
 pub fn export(state: &State, root: &Path, now_ms: i64) -> std::io::Result<()> {
     let mut writer = Writer { always_light: true, ..Writer::default() };
     writer.write_tables(state, root)?;
@@ -286,7 +286,7 @@ fn read_file<T: DeserializeOwned + Default>(
             Ok(text) if text.is_empty() => {}
             Ok(text) => match json::read(&text) {
                 Ok(value) => {
-                    // A backup is older than something, and never a reason to give up what the log says.
+                    // A backup always lacks something, and is never a reason to give up what the log says.
                     let unknown = ours.is_some_and(|ours| !ours.knows(name, &text));
                     return Read { value, replaced: unknown && !is_backup };
                 }
@@ -496,7 +496,7 @@ mod tests {
             let found = newer(plain, Read { value: light.clone(), replaced: false });
             assert_eq!(found.value, offsets(expected, "%LMQ%a@%LMQ%g"));
         }
-        // The file that the stock broker has written wins, even with an older version.
+        // The file that the stock broker has written wins, even with an earlier version.
         for (plain, is_light, expected) in [(1, false, 1), (3, true, 2)] {
             let plain = Read { value: offsets(plain, "%LMQ%a@%LMQ%g"), replaced: !is_light };
             let found = newer(plain, Read { value: light.clone(), replaced: is_light });

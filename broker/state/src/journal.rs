@@ -258,7 +258,7 @@ impl Journal {
         self.snapshot_then(store, now_ms, state, || ())
     }
 
-    /// Like [`Journal::snapshot`]. `written` runs after the last part, while a start would still read the older events.
+    /// Like [`Journal::snapshot`]. `written` runs after the last part, while a start would still read the earlier events.
     pub fn snapshot_then(
         &self,
         store: &Store,

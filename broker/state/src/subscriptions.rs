@@ -18,7 +18,7 @@ pub struct Since {
 }
 
 impl Since {
-    /// For a group whose offsets come from an earlier release or from RocketMQ, which record no such moment.
+    /// For a group whose offsets were stored without such a moment, as by RocketMQ.
     pub const ALWAYS: Self = Self { time_ms: 0, earliest_ms: 0, position: 0 };
 }
 

@@ -164,7 +164,7 @@ impl Admin {
             let start = starts.iter().find(|it| it.broker == broker.name && it.queue == *queue);
             clamp(selected, start.map_or(0, |it| it.offset), i64::MAX);
             let read = read(&self.cluster, group, broker, *queue, selected, limit).await?;
-            // The unread letters of this queue may be older than later ones of another queue.
+            // The unread letters of this queue may precede later ones of another queue.
             let last = read.last().filter(|_| (read.len() as i64) < count(selected));
             complete_ms = complete_ms.min(last.map_or(i64::MAX, |it| it.message.store_timestamp));
             selected.retain(|_| !read.is_empty());
@@ -205,7 +205,7 @@ impl Admin {
         let (brokers, missing) = self.shares(group, selection).await?;
         if let Some(stock) = brokers.iter().find(|it| it.is_stock && !it.selected.is_empty()) {
             let remark = format!(
-                "the broker {} cannot redrive or purge dead letters; this requires a current FerroMQ broker",
+                "the broker {} cannot redrive or purge dead letters; this requires a FerroMQ broker",
                 stock.broker.name
             );
             return Err(Error::refusal(ReplyCode::RequestCodeNotSupported, remark));

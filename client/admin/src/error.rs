@@ -161,12 +161,12 @@ impl Error {
         self
     }
 
-    /// Explains that a broker must be upgraded, if it does not know the request that would `action`.
+    /// Explains that a broker must run FerroMQ, if it does not know the request that would `action`.
     pub(crate) fn with_upgrade_advice(mut self, action: &str) -> Self {
         if self.is(ReplyCode::RequestCodeNotSupported)
             && let Self::Refused { remark, .. } = &mut self
         {
-            *remark = format!("only a current FerroMQ broker can {action}");
+            *remark = format!("only a FerroMQ broker can {action}");
         }
         self
     }

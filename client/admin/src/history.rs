@@ -1,6 +1,6 @@
 //! Reads the history, the health and the list of proxies from masters.
 //!
-//! Each request returns `None` for a broker that does not know it: a stock broker or an older release.
+//! Each request returns `None` for a stock broker, which does not know it.
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::body::history::{

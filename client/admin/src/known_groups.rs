@@ -179,7 +179,7 @@ impl Cluster {
         lists
     }
 
-    /// Returns `None` if the broker refuses the request, as RocketMQ and older releases do.
+    /// Returns `None` if the broker refuses the request, as RocketMQ does.
     async fn list_at(
         &self,
         group: &str,

@@ -73,7 +73,7 @@ impl MirrorRemoval {
     }
 }
 
-/// The registrations of one master, with their positions in one topic or in all. RocketMQ and older releases have `None`.
+/// The registrations of one master, with their positions in one topic or in all. RocketMQ has `None`.
 pub(crate) async fn registered(
     cluster: &Cluster,
     address: &str,

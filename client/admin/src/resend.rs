@@ -65,7 +65,7 @@ impl Admin {
         // A stock broker does not give the messages of this retry topic to consumers that pop.
         if dead_letters::pending(cluster, &broker.address, group).await?.1 {
             let remark = format!(
-                "the broker {} cannot send a message to one group; this requires a current FerroMQ broker",
+                "the broker {} cannot send a message to one group; this requires a FerroMQ broker",
                 broker.name
             );
             return Err(Error::refusal(ReplyCode::RequestCodeNotSupported, remark));

@@ -24,7 +24,7 @@ pub struct TopicRetention {
     pub bytes: Option<u64>,
     /// The topic names its retention, so a full disk refuses sends and does not delete its messages early.
     pub promised: bool,
-    /// A shorter `reserve.time` that was stored by RocketMQ or an earlier release. It applies once the retention is set to it.
+    /// A shorter `reserve.time` that is only stored, as by RocketMQ. It applies once the retention is set to it.
     pub unapplied_ms: Option<i64>,
 }
 

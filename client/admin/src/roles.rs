@@ -163,7 +163,7 @@ pub(crate) fn has_member(members: &BTreeSet<String>, name: &str) -> bool {
 }
 
 impl Cluster {
-    /// The roles that a broker stores. A broker of RocketMQ or of an earlier release has none.
+    /// The roles that a broker stores. A broker of RocketMQ has none.
     pub(crate) async fn roles(&self, address: &str) -> Result<BTreeMap<String, Role>, Error> {
         let roles: Vec<Role> = match self.plain(address, RequestCode::ListRoles, Vec::new()).await {
             Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => Vec::new(),

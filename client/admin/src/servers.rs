@@ -311,12 +311,16 @@ impl WritablePlan {
         match self.status {
             // The master then registers the real permissions, which corrects those of read-only topics.
             Some(status) => {
-                let phase = if self.writable { Phase::Open } else { status.phase.max(Phase::Drained) };
-                outcome.record(&master.address, master.set_status(GroupStatus { phase, ..status }).await);
+                let phase =
+                    if self.writable { Phase::Open } else { status.phase.max(Phase::Drained) };
+                outcome.record(
+                    &master.address,
+                    master.set_status(GroupStatus { phase, ..status }).await,
+                );
             }
             None if self.writable => {}
             None => outcome.warnings.push(format!(
-                "{} runs RocketMQ or an older FerroMQ, so a failover or a restart ends the drain; set its \
+                "{} runs RocketMQ, so a failover or a restart ends the drain; set its \
                  brokerPermission to 4 to keep it",
                 self.broker
             )),

@@ -23,7 +23,7 @@ use crate::topics::{TopicPlan, TopicSpec};
 use layout::take_emptiest;
 use mappings::Mappings;
 
-/// The queue in which a broker keeps released messages for moved queues, and the group that forwards them.
+/// The queue in which a broker keeps due messages for moved queues, and the group that forwards them.
 const OUTBOX: (&str, &str) = ("rmq_sys_ferromq_moved", "CID_RMQ_SYS_MOVED");
 
 /// The move of one queue.
@@ -176,7 +176,7 @@ impl Admin {
         Ok(plans)
     }
 
-    /// The unread messages that a broker group stores for queues that have moved away from it. Released delayed and
+    /// The unread messages that a broker group stores for queues that have moved away from it. Delayed and
     /// transactional messages that it has not forwarded yet are listed under a system topic.
     pub async fn unread_in_moved_queues(
         &self,

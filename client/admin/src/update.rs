@@ -50,7 +50,7 @@ pub(crate) struct TopicRequest<'a> {
 }
 
 impl TopicRequest<'_> {
-    /// Sends the request. RocketMQ and earlier releases get it again in a form that they know, if that means the same.
+    /// Sends the request. RocketMQ gets it again in a form that it knows, if that means the same.
     pub(crate) async fn put(
         self,
         cluster: &Cluster,
@@ -80,8 +80,8 @@ impl TopicRequest<'_> {
             };
             if !unobserved.is_empty() {
                 return Err(Error::Invalid(format!(
-                    "{address} runs RocketMQ or an older FerroMQ, which cannot observe {} of the topic `{topic}`; \
-                     upgrade that broker first",
+                    "{address} runs RocketMQ, which cannot observe {} of the topic `{topic}`; \
+                     move that broker to FerroMQ first",
                     unobserved.join(" and ")
                 )));
             }
@@ -112,7 +112,7 @@ impl TopicRequest<'_> {
     }
 }
 
-/// The other attributes, if a broker has refused `kafka.name`. RocketMQ and earlier releases do not know it.
+/// The other attributes, if a broker has refused `kafka.name`. RocketMQ does not know it.
 fn without_refused_name<T>(
     result: &Result<T, Error>,
     attributes: &BTreeMap<String, String>,

@@ -445,7 +445,7 @@ async fn save(
         cluster.ask_with(address, &request, json::write(&acl, Dialect::Fastjson)).await?;
     }
 
-    // Each spelling of a resource is deleted, because an older broker does not know that they are the same.
+    // Each spelling of a resource is deleted, because RocketMQ does not know that they are the same.
     let gone =
         old.iter().filter(|entry| !after.policies.iter().any(|kept| kept.has_place_of(entry)));
     for (is_default, resource) in

@@ -28,8 +28,7 @@ pub struct Group {
     pub replicas: BTreeMap<BrokerId, Replica>,
     pub next_id: BrokerId,
     pub master: Option<BrokerId>,
-    /// The run of the master's process that was elected. Stock brokers and earlier releases have
-    /// none.
+    /// The run of the master's process that was elected. Stock brokers have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub master_incarnation: Option<u64>,
     /// Increases with each election, and with each loss of the master. It is 0 until the first

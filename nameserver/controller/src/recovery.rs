@@ -103,7 +103,7 @@ pub fn complete_member<'b>(
 }
 
 /// A position counts only when the replica knows that there is no master to copy from. Stock
-/// brokers and earlier releases do not report that.
+/// brokers do not report that.
 fn is_final(group: &Group, beat: &Heartbeat) -> bool {
     group.master.is_none() && (beat.reported_in == Some(group.epoch) || beat.incarnation.is_none())
 }

@@ -73,8 +73,7 @@ pub(crate) fn is_internal(kind: Kind, stored: &str) -> bool {
 
 /// Adds and removes single actions of a user's custom policy, so that concurrent changes are kept.
 ///
-/// It is a body of the request that updates an ACL. RocketMQ finds no entries in that body
-/// and refuses it.
+/// It is a body of the request that updates an ACL.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Amendment {

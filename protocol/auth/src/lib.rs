@@ -5,6 +5,7 @@ pub mod copies;
 mod copy_check;
 mod credentials;
 mod kafka;
+mod migration;
 pub mod nameserver;
 mod need;
 pub mod network;

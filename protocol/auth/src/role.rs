@@ -6,6 +6,7 @@ use protocol::name::{EVENT_RULES_TOPIC, SYSTEM_TOPICS};
 use protocol::naming::KAFKA_DEAD_LETTER_PREFIX;
 use serde::{Deserialize, Serialize};
 
+use crate::migration;
 use crate::policy::{Decision, Entry, Policy, PolicyType, WrongPolicy};
 use crate::temporary::PERSON_PREFIX;
 use crate::user::NAME_BYTES_MAX;
@@ -166,9 +167,7 @@ impl Role {
             add("*".to_owned(), "All", Decision::Allow);
         } else if let Some(level) = self.level() {
             let all = self.names.is_empty().then_some("*");
-            // Earlier releases accepted the Kafka names of dead letters, which then matched nothing.
-            let names =
-                self.names.iter().filter(|name| !name.starts_with(KAFKA_DEAD_LETTER_PREFIX));
+            let names = self.names.iter().filter(|name| !migration::is_void_role_name(name));
             for name in names.map(String::as_str).chain(all) {
                 for (kind, actions) in ACTIONS.iter().filter(|it| !it.1[level].is_empty()) {
                     let rules = if *kind == "Rule" && !name.ends_with('*') { "/*" } else { "" };

@@ -2,7 +2,7 @@
 //!
 //! The access key is `sso~PERSON~EXPIRY~GROUPS~TAG`. The tag and the secret key are two parts of an HMAC under the
 //! cluster credentials, so every process can check a pair, and none stores it. A key with [`Marks`] has their letters
-//! as a further part before the tag, where earlier releases ignore them.
+//! as a further part before the tag.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

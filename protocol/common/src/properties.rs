@@ -74,9 +74,6 @@ pub mod name {
     pub const TRANSACTION_PREPARED: &str = "TRAN_MSG";
     pub const TRANSACTION_PREPARED_QUEUE_OFFSET: &str = "TRAN_PREPARED_QUEUE_OFFSET";
     pub const TRANSFER_FLAG: &str = "TRANSFER_FLAG";
-    pub const TRANSIENT_GROUP_CONFIG: &str = "__RMQ.TRANSIENT.GROUP_SYS_FLAG";
-    pub const TRANSIENT_PREFIX: &str = "__RMQ.TRANSIENT.";
-    pub const TRANSIENT_TOPIC_CONFIG: &str = "__RMQ.TRANSIENT.TOPIC_SYS_FLAG";
     pub const TRANS_OFFSET: &str = "TRANS_OFFSET";
     pub const UNIQ_KEY: &str = "UNIQ_KEY";
     pub const WAIT_STORE_MSG_OK: &str = "WAIT";
@@ -189,7 +186,7 @@ pub fn contains(properties: &[u8], name: &str) -> bool {
     values(properties, name).next().is_some()
 }
 
-/// Adds a pair at the end, closing a last pair that was left open. Does not look for an older value.
+/// Adds a pair at the end, closing a last pair that was left open. Does not look for an earlier value.
 #[inline]
 pub fn append(properties: &mut Vec<u8>, name: &str, value: &[u8]) {
     if properties.last().is_some_and(|last| *last != VALUE_END) {
@@ -201,7 +198,7 @@ pub fn append(properties: &mut Vec<u8>, name: &str, value: &[u8]) {
     properties.push(VALUE_END);
 }
 
-/// Sets a pair, in place of all older ones of this name.
+/// Sets a pair, in place of all earlier ones of this name.
 pub fn set(properties: &mut Vec<u8>, name: &str, value: &[u8]) {
     remove(properties, name);
     append(properties, name, value);

@@ -290,7 +290,7 @@ impl Budget {
 
     /// Connections that are already closing do not count.
     fn evict(&self, bytes_max: usize, stalled_seconds_min: u64) {
-        // The lock is released first, because dropping an account takes it.
+        // The lock is freed first, because dropping an account takes it.
         let accounts: Vec<_> = self.accounts.lock().values().filter_map(Weak::upgrade).collect();
 
         let now_ms = self.now_ms();

@@ -70,7 +70,7 @@ impl KnownGroups {
         }
     }
 
-    /// The entries of `other` that this list lacks or has in an older version, as far as the limits allow.
+    /// The entries of `other` that this list lacks or has in an earlier version, as far as the limits allow.
     pub fn news_in(&self, other: &Self) -> Self {
         let mut room = GROUPS_MAX.saturating_sub(self.groups.len());
         let mut groups = BTreeMap::new();

@@ -99,7 +99,7 @@ pub struct BrokerStatsItem {
     pub tps: f64,
 }
 
-/// How far a reset put a queue back, as older brokers answered.
+/// How far a reset put a queue back, as old versions of RocketMQ answered.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct RollbackStats {

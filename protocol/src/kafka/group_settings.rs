@@ -23,7 +23,7 @@ pub enum Start {
     #[default]
     Latest,
     Earliest,
-    /// The first record that is not older than this.
+    /// The first record of at most this age.
     ByDuration(Duration),
 }
 

@@ -211,7 +211,7 @@ pub fn to_record<'a>(
     let Body { value: body, long_key, long_headers } = Body::with_mark(mark, stored.body);
     let merged = long_headers.or(others).and_then(|it| headers::merge(&headers, it));
     let body = match body {
-        // A proxy of an earlier release forwards the messages of an outbox without their flags.
+        // The mark identifies such a body also if the message has lost its flags.
         EMPTY_BODY if send_flags(stored.properties, body) != 0 => Cow::default(),
         _ if stored.sys_flag & sys_flag::COMPRESSED == 0 || body.is_empty() => slice(body),
         EMPTY_BODY => Cow::default(),

@@ -29,7 +29,7 @@ use crate::config::Config;
 use crate::grpc::status::Failure;
 use crate::half_messages::HalfMessages;
 use crate::lite::RateLimit;
-use crate::receipts::{Left, Receipts, Released};
+use crate::receipts::{Left, Receipts, Release};
 use crate::receives::Receives;
 use crate::request_times::RequestTimes;
 use crate::schemas::{SchemaCheck, Schemas};
@@ -217,9 +217,9 @@ impl Gateway {
                     let open = newest.iter_mut().zip(handles).filter(|(newest, _)| newest.is_err());
                     for (newest, handle) in open {
                         match receipts.release(client, group, handle, self.running_ms()) {
-                            Released::Unknown => *newest = Ok((*handle).to_owned()),
-                            Released::Now(handle) => *newest = Ok(handle),
-                            Released::Busy => all_released = false,
+                            Release::Unknown => *newest = Ok((*handle).to_owned()),
+                            Release::Now(handle) => *newest = Ok(handle),
+                            Release::Busy => all_released = false,
                         }
                     }
                 }
@@ -230,7 +230,7 @@ impl Gateway {
                 renewed.await;
             }
         };
-        // After a timeout, the handles that were released are still returned.
+        // After a timeout, the handles that were given up are still returned.
         let _ = tokio::time::timeout(RENEWAL_WAIT, waiting).await;
         newest
     }

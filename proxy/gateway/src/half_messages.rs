@@ -54,9 +54,9 @@ impl HalfMessages {
 
     fn insert(&self, position: i64, unique_id: &str, broker: &str) {
         let key = self.hasher.hash_one((position, unique_id));
-        let [newer, older] = &mut *self.brokers.lock();
+        let [newer, previous] = &mut *self.brokers.lock();
         if newer.len() >= REMEMBERED {
-            *older = std::mem::take(newer);
+            *previous = std::mem::take(newer);
         }
         newer.insert(key, broker.into());
     }

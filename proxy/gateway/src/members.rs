@@ -188,7 +188,7 @@ async fn send(gateway: &Gateway, broker: &str, reports: &[(&String, &ConsumerCon
         let Err(error) = gateway.backend.ask(broker, &request, body).await else { continue };
         debug!(broker, group, %error, "cannot report gRPC consumers to a broker");
         let Failed::Refused { code, .. } = error else { return false };
-        // RocketMQ's brokers and older releases do not know this request.
+        // RocketMQ's brokers do not know this request.
         if code == ReplyCode::RequestCodeNotSupported.to_wire() {
             break;
         }

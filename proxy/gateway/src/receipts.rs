@@ -130,7 +130,7 @@ pub struct Renewal {
 
 /// The result of releasing a receipt.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Released {
+pub enum Release {
     /// No newer handle is known.
     Unknown,
     /// The handle that the broker knows.
@@ -175,18 +175,17 @@ impl Receipts {
 
     /// Stops renewing a receipt, because its consumer has finished with the message. A repeated
     /// call returns the same handle.
-    pub fn release(&mut self, client: &str, group: &str, handle: &str, now_ms: i64) -> Released {
+    pub fn release(&mut self, client: &str, group: &str, handle: &str, now_ms: i64) -> Release {
         let key = Key { group: group.to_owned(), handle: handle.to_owned() };
         match self.by_client.get(client).and_then(|held| held.get(&key)) {
-            Some(held) if held.busy => Released::Busy,
+            Some(held) if held.busy => Release::Busy,
             Some(held) => {
                 held.leave_to(&mut self.former, &key, now_ms);
-                self.remove(client, &key)
-                    .map_or(Released::Unknown, |held| Released::Now(held.newest))
+                self.remove(client, &key).map_or(Release::Unknown, |held| Release::Now(held.newest))
             }
             None => match self.former.get(group, handle) {
-                Some(former) => Released::Now(former.newest.clone()),
-                None => Released::Unknown,
+                Some(former) => Release::Now(former.newest.clone()),
+                None => Release::Unknown,
             },
         }
     }
@@ -265,7 +264,7 @@ impl Receipts {
     }
 
     /// Begins a renewal, unless it is no longer needed. If this returns true, the receipt cannot be
-    /// released until the caller reports the result with `renewed` or `failed`.
+    /// given up until the caller reports the result with `renewed` or `failed`.
     pub fn begin(&mut self, renewal: &Renewal, now_ms: i64) -> bool {
         let is_current = |held: &&mut Held| !held.busy && held.newest == renewal.newest;
         let Some(held) = self.held(renewal).filter(is_current) else { return false };
@@ -405,12 +404,12 @@ mod tests {
     fn a_consumer_acknowledges_with_the_handle_it_got_and_the_broker_sees_the_newest() {
         let mut receipts = taken();
         let renewal = begun(&mut receipts, 55_000);
-        assert_eq!(receipts.release("c", "g", H, 55_000), Released::Busy);
+        assert_eq!(receipts.release("c", "g", H, 55_000), Release::Busy);
         assert!(receipts.renewed(&renewal, NEWER.to_owned(), 120_000));
         for _repeated in 0..2 {
-            assert_eq!(receipts.release("c", "g", H, 55_000), Released::Now(NEWER.to_owned()));
+            assert_eq!(receipts.release("c", "g", H, 55_000), Release::Now(NEWER.to_owned()));
         }
-        assert_eq!(receipts.release("c", "other", H, 55_000), Released::Unknown);
+        assert_eq!(receipts.release("c", "other", H, 55_000), Release::Unknown);
         assert!(receipts.is_empty() && due(&mut receipts, 115_000).is_empty());
     }
 
@@ -418,7 +417,7 @@ mod tests {
     fn what_waits_for_its_renewal_can_be_acknowledged_and_is_not_renewed_then() {
         let mut receipts = taken();
         let renewal = due(&mut receipts, 55_000).pop().unwrap();
-        assert_eq!(receipts.release("c", "g", H, 55_000), Released::Now(H.to_owned()));
+        assert_eq!(receipts.release("c", "g", H, 55_000), Release::Now(H.to_owned()));
         assert!(!receipts.begin(&renewal, 55_000));
         let mut receipts = taken();
         let renewal = due(&mut receipts, 55_000).pop().unwrap();
@@ -451,7 +450,7 @@ mod tests {
             receipts.failed(&renewal, false, now_ms);
         }
         assert!(due(&mut receipts, 110_000).is_empty() && receipts.is_empty());
-        assert_eq!(receipts.release("c", "g", H, 120_000), Released::Now(NEWER.to_owned()));
+        assert_eq!(receipts.release("c", "g", H, 120_000), Release::Now(NEWER.to_owned()));
     }
 
     #[test]

@@ -142,7 +142,7 @@ async fn renew(gateway: &Gateway, renewal: Renewal) {
                     Reason::Renewal,
                 );
                 if let Err(failure) = undone.await {
-                    debug!(group, topic, %failure, "cannot undo the renewal of a released message");
+                    debug!(group, topic, %failure, "cannot undo the renewal of a message that was given back");
                 }
             }
         }

@@ -188,7 +188,7 @@ async fn versions(context: &Context, software: Software) -> ApiVersionsResponse 
 
 fn supported() -> ApiVersionsResponse {
     let range = |api: &Api| {
-        // Older versions of librdkafka compress only if Produce is advertised from version 0.
+        // Old versions of librdkafka compress only if Produce is advertised from version 0.
         let min = if api.key == ApiKey::Produce { 0 } else { *api.versions.start() };
         let range = ApiVersion::default().with_api_key(api.key as i16);
         range.with_min_version(min).with_max_version(*api.versions.end())

@@ -26,7 +26,7 @@ const ABSENCE_MAX: Duration = Duration::from_secs(15);
 /// How long the first connections of a proxy wait for the addresses of the other proxies.
 const FIRST_EXCHANGE_MAX: Duration = Duration::from_secs(3);
 
-/// One distinct address. Older versions of librdkafka hang if two ids have the same address.
+/// One distinct address. Old versions of librdkafka hang if two ids have the same address.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Node {
     pub(crate) id: i32,

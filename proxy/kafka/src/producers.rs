@@ -115,7 +115,7 @@ impl StoredStates {
         let taker = row.state.moved.clone().filter(|group| *group != queue.broker);
         let mut is_known = topic.former.iter().any(|(group, _)| *group == taker);
         if let Some(taker) = taker.as_ref().filter(|_| !is_known) {
-            // The cached table may be older than a move to that group and back. A group that is
+            // The cached table may predate a move to that group and back. A group that is
             // down still counts.
             let groups = self.loader.groups().await;
             is_known = groups.map_err(|refusal| unavailable(&refusal.message))?.contains_key(taker);

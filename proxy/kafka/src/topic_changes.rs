@@ -352,7 +352,7 @@ async fn exclusively<T>(
     };
 
     let outcome = tokio::time::timeout(LEASE / 2, change).await;
-    // A lease that cannot be released expires.
+    // A lease that cannot be given back expires.
     let _ = Box::pin(store.put(&key, None, Some(revision))).await;
     outcome.unwrap_or_else(|_| Err(timed_out()))
 }

@@ -154,8 +154,7 @@ pub(super) async fn delete_subscription(
                 }
                 Some(ReplyCode::RequestCodeNotSupported) => {
                     let message = format!(
-                        "broker {broker} cannot delete a subscription, because it runs Apache RocketMQ or an \
-                         earlier FerroMQ release"
+                        "broker {broker} cannot delete a subscription, because it runs Apache RocketMQ"
                     );
                     return Err(Failure::new(Code::NotImplemented, message));
                 }

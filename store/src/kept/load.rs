@@ -129,7 +129,7 @@ impl Core {
     }
 
     /// Drops the topics whose offsets have restarted without a deletion that the log still has. RocketMQ writes no such
-    /// record, and an earlier release deletes its log file without changing the manifest.
+    /// record.
     fn forget_recreated_topics(&self, catalog: &mut Catalog) {
         let log_start = self.segments.min_position();
         let recreated = catalog.queues().filter(|(topic, queue_id, spans)| {

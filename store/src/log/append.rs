@@ -138,7 +138,7 @@ impl Store {
 
 impl Core {
     /// Assigns offsets and positions, writes the batch, and adds it to the queues and the key
-    /// index. The caller wakes the flusher after it has released the log lock.
+    /// index. The caller wakes the flusher after it has dropped the log lock.
     pub(crate) fn append(
         &self,
         log: &mut MutexGuard<'_, Log>,

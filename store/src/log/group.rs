@@ -1,7 +1,7 @@
 //! Atomic groups: consecutive records of one log file that are stored, replicated and made visible together.
 //!
 //! Every record of a group carries a mark in its field for the prepared transaction offset. That field is otherwise
-//! never negative, and neither RocketMQ nor an earlier release of FerroMQ acts on it.
+//! never negative, and RocketMQ does not act on it.
 
 use bytes::{Bytes, BytesMut};
 use protocol::record::{self, at};

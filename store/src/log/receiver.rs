@@ -8,7 +8,7 @@ use crate::shared::Store;
 
 /// The receiving end of one replication connection.
 ///
-/// A range can end inside a group if the group is very large, or if the sender runs an earlier release. The first part
+/// A range can end inside a group if the group is very large. The first part
 /// of the group then stays in memory until the rest arrives, and is discarded if the receiver is dropped.
 #[derive(Debug, Default)]
 pub struct Receiver {
@@ -34,8 +34,8 @@ impl Receiver {
         self.collector.held_bytes() as u64
     }
 
-    /// Appends the held records, because the sender's log has no more of their group. This happens only if RocketMQ or
-    /// an earlier release has kept a part of a group. The replica must then have the same part.
+    /// Appends the held records, because the sender's log has no more of their group. This happens only if RocketMQ
+    /// has kept a part of a group. The replica must then have the same part.
     pub fn finish(&mut self, store: &Store) -> Result<(), CopyError> {
         let Some((file, end)) = self.end else { return Ok(()) };
         let bytes = self.collector.take();

@@ -192,7 +192,7 @@ impl Segment {
     /// last reader drops its slice.
     pub(crate) fn unmap_if_unused(&self) {
         if !self.is_map_used.swap(false, Ordering::Relaxed) {
-            // Unmapping takes milliseconds, so it happens after the lock is released.
+            // Unmapping takes milliseconds, so it happens after the lock is dropped.
             let _map = self.map.lock().take();
         }
     }

@@ -212,7 +212,7 @@ impl Files {
     /// Deletes unused queue files. The caller ensures that the state file no longer refers to them.
     pub(crate) fn delete(&self, numbers: &[u32]) -> io::Result<()> {
         for number in numbers {
-            // Readers need the lock, so the file is deleted and closed after it is released.
+            // Readers need the lock, so the file is deleted and closed without it.
             let file = self.open.write().remove(number);
             file.map_or(Ok(()), |file| std::fs::remove_file(&file.path))?;
         }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::log::segment::sync_dir;
 
-/// The second line of the file. RocketMQ 5 and earlier releases replace the file with their process id alone.
+/// The second line of the file. RocketMQ 5 replaces the file with its process id alone.
 const FLUSHED: &str = "flushed ";
 
 /// The `abort` file. A stock broker that finds it rebuilds its consume queues from the whole log. It must do so after
@@ -41,7 +41,7 @@ impl Abort {
     }
 
     /// Records that the log is durable up to `position`. Only the first successful call waits for the disk, because
-    /// an older, lower position is still true.
+    /// an earlier, lower position is still true.
     pub(crate) fn record(&self, position: u64) -> io::Result<()> {
         let text = format!("{}\n{FLUSHED}{position:020}\n", std::process::id());
         // Overwrite in place: one sector is written atomically, and needs no space on a full disk.

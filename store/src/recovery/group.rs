@@ -15,7 +15,7 @@ const SECTOR_BYTES: usize = 512;
 pub(super) enum Found {
     /// All records are intact.
     Whole,
-    /// RocketMQ or an earlier release kept a part of the group and appended other records after it. Those records may
+    /// RocketMQ kept a part of the group and appended other records after it. Those records may
     /// have been acknowledged, so the part has to stay. It ends at `end`.
     Abandoned { end: u64 },
     /// All records are present, but a checksum is wrong. `has_hole` is true if a damaged record has a sector of zeros.

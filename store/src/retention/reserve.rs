@@ -12,7 +12,7 @@ const FILE: &str = "ferromq/reserve";
 #[derive(Debug)]
 pub(crate) struct Reserve {
     path: PathBuf,
-    /// Whether space was released since the last call of [`Reserve::resize`]. The lock is held while the size changes,
+    /// Whether space was freed since the last call of [`Reserve::resize`]. The lock is held while the size changes,
     /// which a stalled disk can delay for any time, so a measurement never takes it.
     is_lent: Mutex<bool>,
 }

@@ -208,7 +208,7 @@ impl Catalog {
         self.expired_by_ms.iter().any(|(topic, by_ms)| reserved_ms(topic) > *by_ms)
     }
 
-    /// Removes the offset ranges that are older than their topic's retention time, and returns their number.
+    /// Removes the offset ranges that have exceeded their topic's retention time, and returns their number.
     /// `unawaited` says how many of a queue's old ranges may go.
     pub(crate) fn expire(
         &mut self,

@@ -71,7 +71,7 @@ impl Core {
     }
 
     /// Allows a deleted topic to be purged from objects that a restore still needs. The broker writes a new state
-    /// snapshot and that log file is closed. After its upload, a restore no longer needs the older objects.
+    /// snapshot and that log file is closed. After its upload, a restore no longer needs the earlier objects.
     pub(super) fn release_for_purge(&self, uploader: &mut Uploader) {
         let Some(end) = uploader.purge.needed_end else { return };
         self.holds.wanted.fetch_max(end, Ordering::AcqRel);
@@ -115,8 +115,9 @@ impl Core {
         // Skip objects that are already scheduled for deletion. Some were removed from the manifest only just now.
         known.extend(uploader.garbage.iter().map(|(name, _)| name.clone()));
         for object in remote.list(SEGMENTS)? {
-            let older = manifest::epoch_of_segment(&object.name).is_some_and(|other| other < epoch);
-            if !older || known.contains(&object.name) {
+            let earlier =
+                manifest::epoch_of_segment(&object.name).is_some_and(|other| other < epoch);
+            if !earlier || known.contains(&object.name) {
                 continue;
             }
             // A restart forgets which deletions were scheduled. Delete the object when it is a day old, without waiting
@@ -133,9 +134,9 @@ impl Core {
         let mut manifests = remote.list(MANIFESTS)?;
         manifests.sort_by_key(|object| std::cmp::Reverse(Version::of(&object.name)));
         for object in manifests.iter().skip(MANIFESTS_KEPT) {
-            let older =
+            let earlier =
                 Version::of(&object.name).is_some_and(|version| version < uploader.fence.version);
-            if older && now_ms.saturating_sub(object.modified_ms) > 7 * DAY_MS {
+            if earlier && now_ms.saturating_sub(object.modified_ms) > 7 * DAY_MS {
                 remote.delete(&object.name)?;
             }
         }

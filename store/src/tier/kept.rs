@@ -72,8 +72,8 @@ impl Core {
 
         let unlisted =
             copies.files.extract_if(|_, copy| manifest.find(copy.position) != Some(&*copy));
-        let older = copies.version.replace(version).map(|version| version.to_string());
-        let garbage = unlisted.map(|(_, copy)| copy.name()).chain(older);
+        let earlier = copies.version.replace(version).map(|version| version.to_string());
+        let garbage = unlisted.map(|(_, copy)| copy.name()).chain(earlier);
         uploader.garbage.extend(garbage.map(|name| (format!("{PREFIX}{name}"), now_ms)));
         copies.published = Some(manifest);
         Ok(true)

@@ -127,7 +127,7 @@ impl Core {
         Ok(())
     }
 
-    /// Removes the messages that are older than their topic's retention time from the catalog, unless a reader awaits them.
+    /// Removes the messages that have exceeded their topic's retention time from the catalog, unless a reader awaits them.
     pub(crate) fn expire(&self, tier: &Tier, now_ms: i64) -> io::Result<()> {
         if !tier.settings.delete {
             return Ok(());

@@ -115,7 +115,7 @@ pub struct Directory {
 }
 
 const TEMPORARY: &str = ".part";
-/// A temporary file counts as abandoned if it is this much older than the newest file in its folder.
+/// A temporary file counts as abandoned if it was written this long before the newest file in its folder.
 const ABANDONED_MS: i64 = 24 * 3_600_000;
 
 impl Directory {

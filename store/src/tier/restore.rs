@@ -61,7 +61,7 @@ pub struct Progress {
 }
 
 /// Creates a store directory from the object store alone. It rebuilds only the log files that a start needs and those with
-/// messages stored since `since_ms`. Older messages stay in the object store.
+/// messages stored since `since_ms`. Earlier messages stay in the object store.
 pub fn restore(
     root: &Path,
     commit_log: &Path,

@@ -401,7 +401,7 @@ fn query_object(
     }
     let mut found = Vec::new();
     let mut candidates = query.candidates_max();
-    while let Some(((position, bytes), older)) = heads.pop() {
+    while let Some(((position, bytes), earlier)) = heads.pop() {
         let is_wanted = |record: &Record<'_>| query.is_answered_by(record) && tier.is_kept(record);
         if Record::decode(&bytes).is_ok_and(|(record, _)| is_wanted(&record)) {
             found.push(bytes);
@@ -410,8 +410,8 @@ fn query_object(
         if found.len() >= max || candidates == 0 {
             return Ok((found, Some(position)));
         }
-        if let Some((at, older)) = older.split_last() {
-            heads.push((read(*at)?, older));
+        if let Some((at, earlier)) = earlier.split_last() {
+            heads.push((read(*at)?, earlier));
         }
     }
     Ok((found, None))

@@ -43,7 +43,7 @@ pub struct Settings {
     pub cache_expiry_ms: i64,
     /// The bandwidth limit for uploads.
     pub upload_bytes_per_second: Option<u64>,
-    /// Whether an object is read back and checksummed before its local file is released. If not, only its size is checked.
+    /// Whether an object is read back and checksummed before its local file is deleted. If not, only its size is checked.
     pub read_back: bool,
     /// Whether log files that were not uploaded may be deleted when the disk is full.
     pub drop_when_full: bool,

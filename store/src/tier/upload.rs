@@ -1,4 +1,4 @@
-//! Uploads an object made from a log file or from an older object, and reads it back.
+//! Uploads an object made from a log file or from an earlier object, and reads it back.
 
 use std::io;
 use std::sync::Arc;

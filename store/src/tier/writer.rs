@@ -303,9 +303,9 @@ impl Core {
             all.filter(|(_, (topic, _, end))| *end > 0 && !is_internal_topic(topic)).collect();
         let remote = &*tier.settings.remote;
         let name = ends::write(remote, version, used.iter().map(|(_, end)| *end))?;
-        if let Some(older) = uploader.ends_name.replace(name) {
+        if let Some(earlier) = uploader.ends_name.replace(name) {
             // Ignore errors, so that uploads continue if the bucket forbids deleting. The daily listing tries again.
-            let _ = remote.delete(&older);
+            let _ = remote.delete(&earlier);
         }
         uploader.with_ends = used.iter().map(|(queue_ref, _)| *queue_ref).collect();
         Ok(())

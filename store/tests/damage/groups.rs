@@ -160,7 +160,7 @@ fn damage_to_a_durable_group_does_not_end_the_log() {
     }
 }
 
-/// RocketMQ and earlier releases keep the first part of a group, and acknowledge messages after it.
+/// RocketMQ keeps the first part of a group, and acknowledges messages after it.
 #[test]
 fn messages_that_other_software_appended_to_a_part_of_a_group_are_kept() {
     for (checkpoint, bytes) in [(true, 1), (false, 1), (true, 1000)] {

@@ -48,7 +48,7 @@ fn a_message_that_lacks_the_end_of_its_topic_or_properties_is_cut() {
     }
 }
 
-/// Earlier releases kept such messages and wrote on behind them.
+/// The messages after such a message may have been acknowledged.
 #[test]
 fn properties_that_end_in_zeros_do_not_end_a_log_that_goes_on() {
     let dir = tempfile::tempdir().unwrap();

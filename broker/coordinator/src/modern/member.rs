@@ -60,7 +60,7 @@ impl Holding {
 /// The outcome of a heartbeat.
 #[derive(Default)]
 pub(super) struct Step {
-    /// The member has gained or released partitions.
+    /// The member has gained or given up partitions.
     pub(super) needs_epoch: bool,
     pub(super) began_revocation: bool,
     /// The free partitions of its target that were not named as reachable.
@@ -306,7 +306,7 @@ impl Member {
         step: &mut Step,
     ) {
         for (name, partitions) in &self.target {
-            // The target may be older than the topic.
+            // The target may predate the topic.
             let Some(topic) = topics.get(name) else { continue };
             for &partition in partitions.range(..topic.partitions) {
                 if contains(taken, name, partition) {

@@ -165,8 +165,8 @@ fn a_partition_moves_only_after_its_owner_has_released_it() {
     stage.fail_over();
     assert_eq!(stage.beat(beat("b", second.epoch)).unwrap().assignment, None);
 
-    let released = stage.beat(Heartbeat { owned: of_t0(&[0]), ..beat("a", epoch) }).unwrap();
-    assert!(released.epoch > epoch);
+    let revoked = stage.beat(Heartbeat { owned: of_t0(&[0]), ..beat("a", epoch) }).unwrap();
+    assert!(revoked.epoch > epoch);
     assert_eq!(stage.beat(beat("b", second.epoch)).unwrap().assignment, of_t0(&[1]));
 
     // A commit that has crossed the heartbeat counts only for the partition that was kept.
@@ -177,7 +177,7 @@ fn a_partition_moves_only_after_its_owner_has_released_it() {
 
     // The earlier epoch is valid until the member has used the later one.
     assert_eq!(stage.beat(beat("a", epoch)).unwrap().assignment, of_t0(&[0]));
-    assert_eq!(stage.beat(beat("a", released.epoch)).unwrap().assignment, None);
+    assert_eq!(stage.beat(beat("a", revoked.epoch)).unwrap().assignment, None);
     assert_eq!(stage.beat(beat("a", epoch)), Err(Error::FencedEpoch));
 }
 
@@ -248,10 +248,10 @@ fn an_unreachable_partition_is_assigned_when_it_returns() {
     stage.ask(&Request::Revoke { sender, partitions: stage.unreachable.clone() }).unwrap();
     assert_eq!(stage.beat(beat("a", epoch)).unwrap().assignment, of_t0(&[0]));
 
-    let released = stage.beat(Heartbeat { owned: of_t0(&[0]), ..beat("a", epoch) }).unwrap();
-    assert_eq!(released.assignment, of_t0(&[0]));
+    let revoked = stage.beat(Heartbeat { owned: of_t0(&[0]), ..beat("a", epoch) }).unwrap();
+    assert_eq!(revoked.assignment, of_t0(&[0]));
     stage.unreachable.clear();
-    assert_eq!(stage.beat(beat("a", released.epoch)).unwrap().assignment, of_t0(&[0, 1]));
+    assert_eq!(stage.beat(beat("a", revoked.epoch)).unwrap().assignment, of_t0(&[0, 1]));
 }
 
 #[test]
@@ -385,7 +385,7 @@ fn the_stored_records_keep_their_format() {
         ]
     );
 
-    // An earlier release has stored the group again, which outdates the parts.
+    // The record of a classic group outdates the parts.
     stage.record = format!("{classic}}}").into_bytes();
     stage.fail_over();
     stage.save();

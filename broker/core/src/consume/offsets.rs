@@ -141,7 +141,7 @@ fn first(context: &Context<'_>) -> Outcome {
     match start {
         Some(Start::Recent) => Ok(offset_reply(0)),
         Some(Start::First(offset)) => Ok(offset_reply(offset)),
-        // Other consumers may want the older messages too, and choose their own start.
+        // Other consumers may want the earlier messages too, and choose their own start.
         Some(Start::Within(offset))
             if offset < broker.store.max_offset(queue) && starts_at_end(broker, group) =>
         {

@@ -24,7 +24,7 @@ use crate::moved::reads::WholeQueue;
 pub(crate) enum Start {
     /// The queue is recent, so every group reads all of it.
     Recent,
-    /// The group is older than all messages, which begin at this offset.
+    /// The group predates all messages, which begin at this offset.
     First(i64),
     /// The group began when the queue ended at this offset.
     Within(i64),
@@ -89,7 +89,7 @@ impl Starter<'_> {
     }
 
     /// If the moment is uncertain, the group gets a queue that may be newer, but no single message
-    /// that may be older.
+    /// that may be earlier.
     fn start_since(self, since: Since) -> Result<Start, Refusal> {
         let start = self.start_after(since.earliest_ms, since.position)?;
         if matches!(start, Start::First(_)) || since.earliest_ms == since.time_ms {

@@ -45,7 +45,7 @@ const RECORDED_AT_ONCE: usize = 10_000;
 pub struct Ages {
     /// For how many milliseconds each group has consumed the topic.
     ages: Option<BTreeMap<String, i64>>,
-    /// RocketMQ and earlier releases send only this list, which includes connected groups without
+    /// RocketMQ sends only this list, which includes connected groups without
     /// an offset.
     group_list: BTreeSet<String>,
 }
@@ -118,7 +118,7 @@ fn aged(broker: &Broker, age_ms: i64, took_ms: i64) -> Since {
 }
 
 /// Consumers must not fail because the log takes no records. If the record is lost, the group
-/// counts as older than every message, so it skips none.
+/// counts as preceding every message, so it skips none.
 fn record(broker: &Broker, events: &[Event]) {
     if broker.follows || broker.record(events).is_err() {
         for event in events {

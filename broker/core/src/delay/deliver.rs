@@ -429,8 +429,8 @@ impl Pending {
         self.follow(broker)
     }
 
-    /// Moves one batch from the queue of a delay level to the timer queue. Earlier releases and
-    /// stock brokers leave messages in those queues. Returns false when all levels are done.
+    /// Moves one batch from the queue of a delay level to the timer queue. A stock broker
+    /// leaves messages in those queues. Returns false when all levels are done.
     fn take_over_levels(&mut self, broker: &Broker, now_ms: i64) -> Result<bool, Refusal> {
         let Some(&level) = self.levels.last() else { return Ok(false) };
         let from = broker.state.delay_offsets.lock().get(&level).copied().unwrap_or(0);

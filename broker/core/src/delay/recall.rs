@@ -15,7 +15,7 @@ use protocol::record::Record;
 /// The property with the number of a send, in a pending message and in the record that recalls it.
 pub const SEND_NUMBER: &str = "TIMER_SEND_NUMBER";
 /// The send number of a message without one: a message with a delay level, or one stored by a stock
-/// broker or an earlier release.
+/// broker.
 pub(super) const UNNUMBERED: u64 = 0;
 
 /// Generates the numbers of sends.
@@ -140,10 +140,10 @@ mod tests {
             ("same due time", (200, Some(1)), vec![(200, Some(2)), (200, Some(1))], (200, Some(1))),
             ("delivered", (50, Some(1)), vec![(200, Some(2))], (50, Some(1))),
             ("clock corrected", (900, Some(1)), vec![(200, Some(1))], (200, Some(1))),
-            ("earlier release", (200, None), vec![(300, old), (200, old)], (200, old)),
+            ("unnumbered", (200, None), vec![(300, old), (200, old)], (200, old)),
             ("sent again since", (200, None), vec![(200, Some(1)), (200, old)], (200, old)),
-            ("earlier release, delivered", (50, None), vec![(300, old)], (50, None)),
-            ("earlier release, clock corrected", (900, None), vec![(200, old)], (200, old)),
+            ("unnumbered, delivered", (50, None), vec![(300, old)], (50, None)),
+            ("unnumbered, clock corrected", (900, None), vec![(200, old)], (200, old)),
             ("stock broker", (201, None), vec![(300, old), (200, old)], (200, old)),
             ("without its number", (200, None), vec![(300, Some(2)), (200, Some(1))], (200, None)),
         ] {

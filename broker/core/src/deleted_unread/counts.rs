@@ -6,7 +6,7 @@ use store::QueueRef;
 
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// The first offset of each queue at the last scan, unless that is 0. Older deletions are settled for all groups.
+    /// The first offset of each queue at the last scan, unless that is 0. Earlier deletions are settled for all groups.
     pub(super) floors: HashMap<QueueRef, i64>,
     /// For groups that were counted since that scan, the offset up to which they were.
     counted: HashMap<(String, QueueRef), i64>,

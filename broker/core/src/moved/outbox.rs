@@ -1,4 +1,4 @@
-//! Forwards delayed and transactional messages that are released after their queue has moved.
+//! Forwards delayed and transactional messages that become visible after their queue has moved.
 //!
 //! They enter a local queue in the same append as their release, and go from there to the leader, at least once.
 
@@ -32,7 +32,7 @@ const GROUP: &str = "CID_RMQ_SYS_MOVED";
 const DESTINATION: &str = "MOVED_TO";
 const LIMITS: Limits = Limits { messages: 256, bytes: 1 << 20, scan: 256 };
 
-/// Adds a released message to its queue, or to the outbox if that queue continues on another broker.
+/// Adds a message that has become visible to its queue, or to the outbox if that queue continues on another broker.
 pub(crate) fn push(
     broker: &Broker,
     batch: &mut Batch,
@@ -110,8 +110,8 @@ impl Forwarder {
         self.is_failing = result.is_err();
         let broker = broker.clone();
         let hold = self.hold.clone();
-        let released = spawn_blocking(move || release_log(&broker, &hold)).await;
-        if let Err(error) = released.unwrap_or_else(|_| Err(defect())) {
+        let freed = spawn_blocking(move || release_log(&broker, &hold)).await;
+        if let Err(error) = freed.unwrap_or_else(|_| Err(defect())) {
             warn!(%error, "cannot copy messages for moved queues to the end of the log, so their log file is not deleted yet");
         }
     }

@@ -92,7 +92,7 @@ pub async fn ask(
     pool::successful(call(broker, group, request).await?).map_err(|error| match error {
         Failed::Refused { code, .. } if code == ReplyCode::RequestCodeNotSupported.to_wire() => {
             failed(format!(
-                "broker group {group} does not support moving queues; upgrade it to this release of FerroMQ first"
+                "broker group {group} runs RocketMQ, which does not support moving queues"
             ))
         }
         Failed::Refused { remark, .. } => unavailable(group, remark),

@@ -62,7 +62,7 @@ impl Progress<'_> {
             return None;
         }
         let floor = self.broker.state.floors.get(self.group, &self.topic.name, self.queue_id);
-        // The ledger is older than the first move, or an earlier release has opened it.
+        // A ledger without a floor was opened before the first move.
         floor.or_else(|| self.is_popping().then_some(0))
     }
 
@@ -125,7 +125,7 @@ impl Progress<'_> {
         Ok(())
     }
 
-    /// Asks the leader for the offset of the group. `None` if it runs an earlier release and has none.
+    /// Asks the leader for the offset of the group. `None` if it has none.
     pub(crate) async fn start_at_leader(self, from_start: bool) -> Result<Option<i64>, Refusal> {
         let leader = leader_of(self.broker, &self.topic.name, self.queue_id).await?;
         let header = QueryConsumerOffset {

@@ -23,7 +23,7 @@ pub struct Handle {
     /// The message came from the retries of the group.
     pub retry: bool,
     pub queue_id: i32,
-    /// The queue offset of the message. Older clients omit it.
+    /// The queue offset of the message. Old clients omit it.
     pub offset: Option<i64>,
 }
 

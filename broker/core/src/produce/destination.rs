@@ -100,7 +100,7 @@ pub(super) fn choose<'a>(
         }
     }
 
-    // Clients older than 4.6.1 keep `TRAN_MSG` on a message that they send as a retry.
+    // Clients before 4.6.1 keep `TRAN_MSG` on a message that they send as a retry.
     let is_half = props.transaction && !(reconsume_times > 0 && delay_level > 0);
     if is_half {
         may_begin(broker, props.timer.is_given() || delay_level > 0)?;

@@ -290,8 +290,8 @@ fn check_half(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<
     }
 }
 
-/// The record of a half message. The transaction ends instead if its topic was deleted, if the record is damaged, or if
-/// an earlier release has deleted it.
+/// The record of a half message. The transaction ends instead if its topic was deleted, or if the record is
+/// damaged or missing.
 fn read_half(broker: &Broker, half: &Half) -> Result<Option<Bytes>, Refusal> {
     let bytes = broker.store.known_message_at(half.position).map_err(unreadable)?;
     let is_intact =

@@ -203,7 +203,7 @@ impl Leader {
         let mut unrelated = self.unrelated.lock();
         if !has_log || !has_common {
             unrelated.remove(&hello.id);
-            // With fixed roles, epochs are numbered by time. A slave with an older log shows that
+            // With fixed roles, epochs are numbered by time. A slave with an earlier log shows that
             // this master has lost its store.
             let first = |epochs: &Epochs| epochs.all().first().map_or(i32::MAX, |it| it.number);
             let is_older = self.settings.epoch.is_none() && first(&hello.epochs) < first(&epochs);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use store::QueueRef;
 
-/// How long one answer may read the disk for this. The rest keeps what was last known, which is older than
+/// How long one answer may read the disk for this. The rest keeps what was last known, which is earlier than
 /// what is true now, and is looked up first the next time.
 const READING_MAX: Duration = Duration::from_millis(50);
 

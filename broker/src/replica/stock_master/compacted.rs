@@ -1,4 +1,4 @@
-//! Copies a compacted queue from a stock master, which keeps its older messages outside the commit log.
+//! Copies a compacted queue from a stock master, which keeps its earlier messages outside the commit log.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -65,8 +65,8 @@ pub(super) async fn copy(
     }
     let replace = move || -> Result<()> {
         replace_with(&file, &partial, &path)?;
-        let mut older = numbered(&[&folder])?.into_iter().filter(|it| it.path != path);
-        Ok(older.try_for_each(|it| std::fs::remove_file(it.path))?)
+        let mut earlier = numbered(&[&folder])?.into_iter().filter(|it| it.path != path);
+        Ok(earlier.try_for_each(|it| std::fs::remove_file(it.path))?)
     };
     spawn_blocking(replace).await?
 }

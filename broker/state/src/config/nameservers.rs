@@ -8,7 +8,7 @@ use super::reader::addresses;
 
 pub(super) const KEY: &str = "namesrvAddr";
 
-/// The record is a comment, because earlier releases refuse a file of saved changes that has an unknown key.
+/// The record is a comment, because a broker refuses a file of saved changes that has an unknown key.
 const REPLACES: &str = "# namesrvAddr replaces:";
 
 /// Refuses a list with which the broker could not register anywhere.

@@ -106,7 +106,7 @@ impl Replicas {
             // A typo gives up no safety.
             all_acknowledge: read.flag("allAckInSyncStateSet").unwrap_or(true),
             min_in_sync_replicas: Some(count("minInSyncReplicas")?).filter(|count| *count > 0),
-            // These two were ignored by earlier releases, so an unreadable value must not stop an upgraded broker.
+            // As in RocketMQ, an unreadable value of these two leaves the default.
             auto_in_sync: read.flag("enableAutoInSyncReplicas").unwrap_or(false),
             gap_max: read.number("haMaxGapNotInSync", 0, i64::MAX).unwrap_or(256 << 20) as u64,
             recovery_timeout,

@@ -6,7 +6,7 @@
 //! continue the numbering of the log's records. Each frame also names the end of the log that it
 //! depends on, so it is ignored if the log was truncated before that position.
 //!
-//! A sweep writes the whole state of every ledger, so that a start need not read older records.
+//! A sweep writes the whole state of every ledger, so that a start need not read earlier records.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};

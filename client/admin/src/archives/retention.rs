@@ -27,7 +27,7 @@ pub struct BrokerRetention {
     pub local: i64,
     /// The retention of a topic without its own in tiered storage, if the broker has that.
     pub tiered: Option<i64>,
-    /// RocketMQ and releases before 0.5.0 observe the retention of a topic only in tiered storage.
+    /// RocketMQ observes the retention of a topic only in tiered storage.
     pub keeps_topics: bool,
 }
 
@@ -64,8 +64,8 @@ impl BrokerRetention {
             return Ok(());
         }
         Err(format!(
-            "the broker `{broker}` runs RocketMQ or an older FerroMQ, which deletes messages after {} hours \
-             (fileReservedTime), and the archive needs {hours}; upgrade it, or enable tiered storage on it",
+            "the broker `{broker}` runs RocketMQ, which deletes messages after {} hours \
+             (fileReservedTime), and the archive needs {hours}; upgrade it to FerroMQ, or enable tiered storage on it",
             self.local
         ))
     }

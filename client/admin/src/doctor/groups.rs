@@ -298,7 +298,7 @@ pub(super) async fn dead_letters(
     let old: u64 = groups.values().filter(|(_, is_new)| !is_new).map(|(count, _)| count).sum();
     if old > 0 {
         let message =
-            format!("groups without a new dead letter for a day still have {old} older ones");
+            format!("groups without a new dead letter for a day still have {old} earlier ones");
         findings.push(Finding::ok("dead letters", message));
     }
     (

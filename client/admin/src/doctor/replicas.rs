@@ -65,7 +65,7 @@ pub(super) async fn unregistered(
     let names = Vec::from_iter(running.map(|it| it.broker_name.as_str()));
     let mut findings = Vec::new();
     let states = sync_states(cluster, controllers, &names).await.unwrap_or_else(|error| {
-        // A group without a master, or with one of an earlier release, reports nothing.
+        // A group without a master, or with one of RocketMQ, reports nothing.
         let masters = reports.iter().filter(|report| report.is_master);
         let reported: BTreeMap<_, _> = masters
             .filter_map(|master| Some((master.name.clone(), reported_sync_state(&master.runtime)?)))

@@ -20,7 +20,7 @@ pub struct TopicDetail {
     pub row: TopicRow,
     /// The shortest time for which the brokers keep messages. It is absent if it is unknown or unlimited.
     pub retention_ms: Option<i64>,
-    /// A broker moves the older messages to an object store. `retentionMs` includes their time there.
+    /// A broker moves the earlier messages to an object store. `retentionMs` includes their time there.
     pub tiered: bool,
     /// The settings on each broker group that has the topic.
     pub brokers: Vec<TopicSettings>,
@@ -33,7 +33,7 @@ pub struct TopicDetail {
     pub group_list: Vec<GroupRow>,
     /// The broker groups that did not answer. Their queues are not counted.
     pub missing: Vec<MissingBroker>,
-    /// The broker groups that run RocketMQ or an older FerroMQ, and so report fewer figures.
+    /// The broker groups that run RocketMQ, and so report fewer figures.
     pub limited: Vec<String>,
 }
 
@@ -46,7 +46,7 @@ pub struct TopicSettings {
     pub write_queues: i32,
     pub access: Access,
     pub attributes: BTreeMap<String, String>,
-    /// It is absent for a compacted topic, and if the broker runs RocketMQ or an older FerroMQ.
+    /// It is absent for a compacted topic, and if the broker runs RocketMQ.
     pub retention: Option<TopicRetention>,
 }
 
@@ -64,7 +64,7 @@ pub struct GroupDetail {
     pub member_list: Vec<GroupMember>,
     /// The broker groups that did not answer. Their queues are not counted.
     pub missing: Vec<MissingBroker>,
-    /// The broker groups that run RocketMQ or an older FerroMQ, and so report fewer figures.
+    /// The broker groups that run RocketMQ, and so report fewer figures.
     pub limited: Vec<String>,
 }
 

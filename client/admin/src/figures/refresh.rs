@@ -26,7 +26,7 @@ const FRESH_MIN: Duration = Duration::from_millis(500);
 const FRESH_MAX: Duration = Duration::from_secs(10);
 /// If an update takes longer than this, callers get the previous figures while the brokers are asked.
 const WAIT_MAX: Duration = Duration::from_millis(100);
-/// Callers wait for an update in any case if the previous figures are older than this.
+/// Callers wait for an update in any case if the previous figures exceed this age.
 const STALE_MAX: Duration = Duration::from_secs(20);
 /// The figures are freed when they have not been updated for this long.
 const IDLE_MAX: Duration = Duration::from_secs(60);

@@ -23,7 +23,7 @@ pub struct Figures {
     pub brokers: Vec<String>,
     /// The broker groups that did not answer. The rows contain their last known figures.
     pub missing: Vec<MissingBroker>,
-    /// The broker groups that run RocketMQ or an older FerroMQ. Their topics and groups are listed without figures.
+    /// The broker groups that run RocketMQ. Their topics and groups are listed without figures.
     pub limited: Vec<String>,
     pub kafka_names: Arc<KafkaNames>,
     pub updated_ms: i64,
@@ -115,7 +115,7 @@ pub struct TopicRow {
     pub delayed_rate: Option<f64>,
     /// When the last delayed message was sent, if one was since the brokers started.
     pub last_delayed_ms: Option<i64>,
-    /// The shortest retention on the topic's brokers. It is absent for a compacted topic, and if a broker runs RocketMQ or an older FerroMQ.
+    /// The shortest retention on the topic's brokers. It is absent for a compacted topic, and if a broker runs RocketMQ.
     pub retention: Option<TopicRetention>,
     /// The number of groups that consume the topic, including those of rules and flows.
     pub groups: Option<u32>,

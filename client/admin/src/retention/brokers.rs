@@ -33,8 +33,7 @@ impl Admin {
     }
 }
 
-/// The retention of a topic without its own on a broker. It is `None` for a broker on which topics cannot have limits:
-/// RocketMQ, or an earlier release.
+/// The retention of a topic without its own on a broker. It is `None` for RocketMQ, where topics cannot have limits.
 pub(crate) async fn default_ms(cluster: &Cluster, address: &str) -> Result<Option<i64>, Error> {
     // No topic has this name, so the page has no rows.
     Ok(figures(cluster, address, "").await?.and_then(|page| page.default_retention_ms))

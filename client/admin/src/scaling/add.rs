@@ -68,10 +68,12 @@ impl Admin {
         let mut warnings = spread.warnings.clone();
         match status {
             None => warnings.push(format!(
-                "{broker} runs RocketMQ or an older FerroMQ, so consumer groups get no first offsets there; a consumer \
+                "{broker} runs RocketMQ, so consumer groups get no first offsets there; a consumer \
                  that starts at the last offset can miss its first messages"
             )),
-            Some(it) if it.drained_ms > 0 => warnings.push(format!("{broker} is drained; resume it afterwards")),
+            Some(it) if it.drained_ms > 0 => {
+                warnings.push(format!("{broker} is drained; resume it afterwards"))
+            }
             Some(_) => {}
         }
         let topics = of_users(spread.topics.keys());

@@ -125,7 +125,7 @@ impl Mover {
             .map(drop)
     }
 
-    /// Moves the pending delayed messages, beginning with those that an interrupted run has released.
+    /// Moves the pending delayed messages, beginning with those that an interrupted run has taken out of the timers.
     pub(super) async fn timers(&self) -> Result<(), Error> {
         let Group { cluster, address, .. } = &self.source;
         loop {

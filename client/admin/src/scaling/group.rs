@@ -68,7 +68,7 @@ impl Group {
         Ok(peers.map(|it| it.broker_name.clone()).collect())
     }
 
-    /// Returns `None` for RocketMQ and for older releases.
+    /// Returns `None` for RocketMQ.
     pub(crate) async fn status(&self) -> Result<Option<GroupStatus>, Error> {
         match self.cluster.plain(&self.address, RequestCode::GetGroupStatus, Vec::new()).await {
             Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => Ok(None),

@@ -72,7 +72,7 @@ impl Readers {
         }
     }
 
-    /// The mirrors that have not ended, and have not released the group since it was settled.
+    /// The mirrors that have not ended, and have not given up the group since it was settled.
     pub(super) fn holding(mut self, settled_ms: i64) -> Vec<Registration> {
         self.0.retain(|it| {
             it.reader.as_ref().is_some_and(|reader| !reader.has_ended)

@@ -28,11 +28,11 @@ use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::mirrors::has_state;
 
-/// Clients refresh their routes every 30 seconds, and a proxy's copy can be 20 seconds older.
+/// Clients refresh their routes every 30 seconds, and a proxy's copy can lag by 20 seconds more.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(60);
 /// A message can be between two lists of a report, so a second report after this pause must be empty too.
 const CONFIRMATION_PAUSE: Duration = Duration::from_millis(1500);
-/// A round looks this often, at this interval, whether the mirrors have released the group.
+/// A round looks this often, at this interval, whether the mirrors have given up the group.
 const RELEASE_LOOKS: (usize, Duration) = (20, Duration::from_millis(200));
 
 #[derive(Debug, Clone)]
@@ -72,7 +72,7 @@ impl Admin {
         let peers = Group::peers(&info, broker)?;
         let status = Group::of(&cluster, &info, broker)?.status().await?.ok_or_else(|| {
             Error::Invalid(format!(
-                "{broker} runs RocketMQ or an older FerroMQ; upgrade it before you retire it"
+                "{broker} runs RocketMQ; move it to FerroMQ before you retire it"
             ))
         })?;
         let mut open = Vec::new();
@@ -103,7 +103,7 @@ impl Admin {
             (Some(earlier), _) => Ok(earlier),
             (None, wanted) => open.iter().find(|it| wanted.as_ref().is_none_or(|wanted| wanted == *it)).ok_or_else(|| {
                 format!(
-                    "the target must be another group of the same cluster that runs a current FerroMQ, has a master \
+                    "the target must be another group of the same cluster that runs FerroMQ, has a master \
                      and is not drained; such groups: {}",
                     if open.is_empty() { "none".to_owned() } else { open.join(", ") }
                 )
@@ -395,7 +395,7 @@ impl RetirePlan {
     }
 }
 
-/// Tells the mirrors that read the group whether only they still need it. Returns true if they have just released it.
+/// Tells the mirrors that read the group whether only they still need it. Returns true if they have just given it up.
 async fn settle(
     source: &Group,
     status: &mut GroupStatus,

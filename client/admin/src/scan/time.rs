@@ -19,7 +19,7 @@ pub fn offset_at(source: &dyn Source, offsets: Range<i64>, at_ms: i64) -> Respon
         }
         let start = source.offset_at(at_ms.max(0)).await?.max(offsets.start).min(offsets.end);
         match archives::has_copies(&source.queue().topic) {
-            // Brokers know only the times of copies, and a copy is never older than its original.
+            // Brokers know only the times of copies, and a copy never precedes its original.
             true => search(source, start..offsets.end, &is_earlier).await,
             false => Ok(start),
         }

@@ -42,7 +42,7 @@ pub struct TopicDescription {
     pub bytes: Option<i64>,
     /// The size was computed from a sample of the messages.
     pub estimated: bool,
-    /// The retention that applies. It is absent for a compacted topic, and on RocketMQ or an older FerroMQ.
+    /// The retention that applies. It is absent for a compacted topic, and on RocketMQ.
     #[serde(skip)]
     pub retention: Option<TopicRetention>,
     /// The time for which the broker keeps the topic's messages on its disk. It is absent if it is unlimited or unknown.

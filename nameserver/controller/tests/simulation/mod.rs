@@ -28,7 +28,7 @@ enum Bug {
     AcksByOldSetOnly,
     /// A copy counts before it is on the disk.
     AcksWhatIsNotSynced,
-    /// What a replica said of its log in an older epoch counts in the next.
+    /// What a replica said of its log in an earlier epoch counts in the next.
     TakesAcksOfAnOldEpoch,
     /// A replica enters the set that has not all that was acknowledged.
     JoinsTooEarly,
@@ -211,7 +211,7 @@ impl World {
             _ => synced,
         };
         self.stop(id, kept);
-        // A copy of the files voids the claim. A snapshot of the volume has its own, and is older than a heartbeat.
+        // A copy of the files voids the claim. A snapshot of the volume has its own, and predates a heartbeat.
         if kept < synced {
             self.replicas.get_mut(&id).unwrap().intact =
                 (kept as i64) < self.positions.position("g");

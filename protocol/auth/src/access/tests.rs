@@ -169,7 +169,7 @@ fn a_pattern_cannot_reach_internal_topics() {
 fn a_role_covers_the_stored_names_of_its_kafka_names() {
     let mut access = cluster();
     access.put_role(Role { entries: denial("shop.cards"), ..limited("shop", "reader", "shop.*") });
-    // Earlier releases stored these names.
+    // A new role cannot have these names, but a stored one can.
     access.put_role(limited("dots", "reader", ".*"));
     access.put_role(limited("dead", "reader", ".DLQ.*"));
     let keys = access.issue("ann", &["shop", "dots", "dead"].map(str::to_owned), 500).unwrap();

@@ -245,7 +245,7 @@ pub fn invisible_on_receive(config: &Config, duration_ms: i64) -> Checked {
     invisible(range, duration_ms)
 }
 
-/// Checks a new invisible time. With 0, the message is released at once.
+/// Checks a new invisible time. With 0, the message is visible again at once.
 pub fn invisible_on_change(config: &Config, duration_ms: i64) -> Checked {
     invisible(0..=config.invisible_max_ms, duration_ms)
 }

@@ -1,6 +1,6 @@
 //! `ReceiveMessage`: pops messages. Waits if there are none, but never longer than the client does.
 //!
-//! A pop hides messages from the whole group, so those that do not reach the client are released.
+//! A pop hides messages from the whole group, so those that do not reach the client are given back.
 //! [`PendingPop`] does that if the call ends before the pop, and [`Answers`] if it ends during the
 //! response.
 
@@ -36,7 +36,7 @@ use crate::{lite, renewal};
 
 /// How long after the end of its poll a broker may still answer.
 const GRACE: Duration = Duration::from_secs(10);
-/// How long a repeated pop waits for the messages that it has just released.
+/// How long a repeated pop waits for the messages that it has just given back.
 const REPEATED_POLLING: Duration = Duration::from_millis(100);
 
 /// A validated request, with everything that its pop needs.
@@ -106,7 +106,7 @@ pub(crate) async fn receive_message(
 }
 
 /// Pops messages, and reserves the memory for their response. A call that waits for messages or
-/// for memory holds neither, so messages without memory are released and popped again.
+/// for memory holds neither, so messages without memory are given back and popped again.
 async fn pop_within_budget(
     gateway: &Arc<Gateway>,
     request: Arc<ReceiveRequest>,
@@ -120,10 +120,10 @@ async fn pop_within_budget(
     }
 
     let PoppedBatch { taken, request, .. } = batch;
-    let released = give_back(gateway, &request, taken.into_iter().map(|taken| taken.handle));
+    let given_back = give_back(gateway, &request, taken.into_iter().map(|taken| taken.handle));
     Box::pin(async move {
         lacks_memory.store(true, Ordering::Relaxed);
-        let _ = released.await;
+        let _ = given_back.await;
         let reservation = Purpose::ProxyWork.reserve_response(bytes).await;
 
         let batch = PendingPop::new(gateway.clone(), request, REPEATED_POLLING).await?;

@@ -198,7 +198,7 @@ async fn check_kinds(gateway: &Gateway, topic: &str, messages: &[Message]) -> Re
 }
 
 /// Splits a request into sends. The messages of one key keep their order. A message is sent alone
-/// if a batch cannot carry it to every broker, including those of RocketMQ and of earlier releases.
+/// if a batch cannot carry it to every broker, including those of RocketMQ.
 fn split_into_parts<'m>(
     messages: &'m [Message],
     topic: &str,

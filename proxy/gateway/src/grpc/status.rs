@@ -39,7 +39,7 @@ impl Failure {
 /// The first version of the clients that know `MESSAGE_BODY_EMPTY`.
 const BODY_EMPTY_SINCE: [u32; 3] = [5, 0, 8];
 
-/// Whether a client is older than `since`. A client without a valid version is not.
+/// Whether a client's version is below `since`. An invalid version is not.
 pub(super) fn is_before(version: &str, since: [u32; 3]) -> bool {
     let digits = |part: &str| part.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok();
     let parts: Option<Vec<u32>> = version.split('.').take(since.len()).map(digits).collect();

@@ -8,7 +8,7 @@ use protocol::request::RequestCode as Code;
 
 const BORN_TIME: &str = "bornTime";
 
-/// RocketMQ and earlier releases compare `bornTime` with their own clock unless it is 0. A signed request is left
+/// RocketMQ compares `bornTime` with its own clock unless it is 0. A signed request is left
 /// unchanged, because its signature covers the field.
 pub(super) fn clear_born_time(code: Code, request: &mut Command<'static>) {
     let is_poll = matches!(code, Code::PopMessage | Code::PopLiteMessage | Code::Notification);

@@ -44,7 +44,7 @@ impl<const FLAG_VERSION: i16> Decode for Describe<FLAG_VERSION> {
     }
 }
 
-/// Unlike Kafka, it also shows a group of the consumer protocol, which older tools would otherwise
+/// Unlike Kafka, it also shows a group of the consumer protocol, which Kafka's old tools would otherwise
 /// take for dead.
 pub(crate) async fn describe(
     context: &Context,

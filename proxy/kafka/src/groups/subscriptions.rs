@@ -66,7 +66,7 @@ pub(super) async fn look_up(context: &Context, lookup: Lookup) -> Result<Topics,
     Ok(concurrently(names, find).await.into_iter().flatten().collect())
 }
 
-/// The cache of this proxy may be older than the coordinator's knowledge, so a difference is read
+/// The cache of this proxy may be behind the coordinator's knowledge, so a difference is read
 /// again.
 async fn find_topic(
     context: &Context,
