@@ -14,7 +14,7 @@ use broker_core::placement::{fetch, nameservers};
 use broker_state::events::Event;
 use futures_util::future::join_all;
 use protocol::body::known_groups::{KnownGroup, KnownGroups, NAMESPACE};
-use protocol::body::scaling::{GroupStatus, Phase};
+use protocol::body::scaling::Phase;
 use protocol::body::{BrokerData, ClusterInfo};
 use protocol::header::route::{GetKvListByNamespace, PutKvConfig};
 use protocol::json::{self, Dialect};
@@ -174,7 +174,6 @@ async fn compare(
     let Some(address) = peer.broker_addrs.get(&0) else {
         return Err(Failed::Unreadable("the group has no master".to_owned()));
     };
-    let is_unsupported = |error: &Failed| error.has_code(ReplyCode::RequestCodeNotSupported);
     match ask::<KnownGroups>(&broker.pool, address, RequestCode::GetKnownGroups, Vec::new()).await {
         Ok(theirs) => {
             let news = theirs.news_in(own);
@@ -186,15 +185,11 @@ async fn compare(
             let merged = ask(&broker.pool, address, RequestCode::ShareKnownGroups, news).await;
             Ok((merged.unwrap_or(theirs), true))
         }
-        Err(error) if is_unsupported(&error) => {
-            let status =
-                match ask(&broker.pool, address, RequestCode::GetGroupStatus, Vec::new()).await {
-                    Err(error) if is_unsupported(&error) => GroupStatus::default(),
-                    status => status?,
-                };
+        // RocketMQ keeps no list, and cannot be retired.
+        Err(error) if error.has_code(ReplyCode::RequestCodeNotSupported) => {
             // `own` predates the answer, so this cannot overrule a later retirement.
             let mut known = own.clone();
-            known.set_left(&peer.broker_name, status.phase == Phase::Retired);
+            known.set_left(&peer.broker_name, false);
             Ok((known, false))
         }
         Err(error) => Err(error),
@@ -230,6 +225,8 @@ pub(crate) async fn ask<T: DeserializeOwned>(
 
 #[cfg(test)]
 mod tests {
+    use protocol::body::scaling::GroupStatus;
+
     use super::*;
     use crate::testing::blank;
 
