@@ -533,10 +533,12 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_without_its_last_field_is_refused_with_the_remedy() {
+    fn a_frame_without_a_required_field_is_refused_with_the_remedy() {
         for frame in all() {
             let last_bytes = match frame {
-                Frame::Hello(Hello { offer: Offer::Willing, .. }) | Frame::Ack { .. } => 1,
+                // The level after the offer is optional.
+                Frame::Hello(Hello { offer: Offer::Willing, .. }) => 5,
+                Frame::Ack { .. } => 1,
                 Frame::Welcome { .. } => 8,
                 _ => continue,
             };
