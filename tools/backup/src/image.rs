@@ -3,13 +3,12 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use protocol::light;
 use protocol::record::Record;
-use remoting::clock::rfc3339;
 use store::tier::{Archive, ArchivedObject, ArchivedRun};
 
 use crate::error::Error;
 use crate::manifest::{ArchivedFile, Group, LogFile, Manifest, Object, Piece, Tier};
+use crate::migration;
 use crate::objects::{Objects, PARALLEL, in_parallel};
 use crate::piece::Chunk;
 use crate::repository::{Repository, manifest_name};
@@ -76,7 +75,7 @@ impl<'a> Image<'a> {
             files.retain(|file| file.position < group.start);
             files.extend(objects.log_files(group)?);
         }
-        // A new master may have older files than the previous one. The archive of the base has their messages.
+        // A new master may have files that the previous one had deleted. The archive of the base has their messages.
         files.retain(|file| file.position >= base.start);
         check_layout(&files, base.start, last.end)
             .map_err(|defect| Error::damaged(manifest_name(&backup.id), defect))?;
@@ -90,33 +89,10 @@ impl<'a> Image<'a> {
         let mut image =
             Self { objects, backup: backup.clone(), time_ms, base, files, end, archive, kept };
         if point.time_ms.is_some() {
-            image.check_later_deletions()?;
+            migration::check_later_deletions(&image)?;
             image.cut()?;
         }
         Ok(image)
-    }
-
-    /// Earlier releases did not record when tiered storage dropped the messages of a deleted topic.
-    fn check_later_deletions(&self) -> Result<(), Error> {
-        let Self { base, time_ms, .. } = self;
-        let is_known = base.request_ms.is_some() || base.start == 0 || !self.archive.is_in_use();
-        if is_known || base.time_ms <= *time_ms {
-            return Ok(());
-        }
-        let is_early = |piece: &&Piece| piece.oldest_ms.is_some_and(|it| it <= *time_ms);
-        let from = self.pieces().filter(is_early).last().map_or(0, |piece| piece.position);
-        let is_wanted = |piece: &Piece| (from..base.end).contains(&piece.position);
-        self.each_record(is_wanted, &mut |record| match store::deleted_topic(record) {
-            Some(topic) if record.store_timestamp > *time_ms && !light::is_light(topic) => {
-                Err(Error::Invalid(format!(
-                    "{} cannot be restored to {}: the topic `{topic}` was deleted afterwards, and an earlier release \
-                     took the next backup, which may lack the messages that the topic had in tiered storage",
-                    base.broker,
-                    rfc3339(*time_ms)
-                )))
-            }
-            _ => Ok(()),
-        })
     }
 
     /// Ends the log after the last record that was stored at or before the time. The records of an atomic group have

@@ -8,6 +8,7 @@ mod image;
 mod location;
 mod lock;
 mod manifest;
+mod migration;
 mod objects;
 mod observer;
 mod offsets;

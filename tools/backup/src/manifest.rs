@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 const MAGIC: &str = "ferromq-backup";
 const VERSION: &str = "2";
-/// The format of a backup without kept files, which earlier releases can restore.
-const VERSION_WITHOUT_KEPT: &str = "1";
+/// Format 1 needs no conversion: it is format 2 without the optional fields of kept files.
+const READABLE_VERSIONS: [&str; 2] = ["1", VERSION];
 
 /// One backup of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,8 +39,7 @@ pub struct Group {
     pub kept_bytes: u64,
     /// The earlier backup whose log this one continues without a gap.
     pub parent: Option<String>,
-    /// When the command sent the request that began the copy, and when it had the answer, by its own clock. Earlier
-    /// releases did not record this.
+    /// When the command sent the request that began the copy, and when it had the answer, by its own clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) request_ms: Option<(i64, i64)>,
     /// The periods whose records a failover or a restore has removed from this log, each from its first time to before
@@ -157,22 +156,21 @@ impl Manifest {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let json = serde_json::to_string_pretty(self).expect("a manifest is plain data") + "\n";
-        let has_kept = self.groups.iter().any(|group| !group.kept.is_empty());
-        let version = if has_kept { VERSION } else { VERSION_WITHOUT_KEPT };
-        format!("{MAGIC} {version} {}\n{json}", Digest::of(json.as_bytes())).into_bytes()
+        format!("{MAGIC} {VERSION} {}\n{json}", Digest::of(json.as_bytes())).into_bytes()
     }
 
     /// The error completes a sentence about the object.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let text = String::from_utf8_lossy(bytes);
         let (head, json) = text.split_once('\n').unwrap_or((&text, ""));
+        let is_known = |version| READABLE_VERSIONS.contains(&version);
         match head.split(' ').collect::<Vec<_>>()[..] {
-            [MAGIC, VERSION | VERSION_WITHOUT_KEPT, digest]
-                if digest == Digest::of(json.as_bytes()).to_string() =>
+            [MAGIC, version, digest]
+                if is_known(version) && digest == Digest::of(json.as_bytes()).to_string() =>
             {
                 serde_json::from_str(json).map_err(|error| format!("is malformed: {error}"))
             }
-            [MAGIC, VERSION | VERSION_WITHOUT_KEPT, ..] => {
+            [MAGIC, version, ..] if is_known(version) => {
                 Err("does not match its checksum".to_owned())
             }
             [MAGIC, version, ..] if version.parse::<u32>().is_ok() => Err(format!(
@@ -281,7 +279,7 @@ mod tests {
         for (changed, defect) in [
             (text.replace("one", "two"), "does not match its checksum"),
             (text[..40].to_owned(), "does not match its checksum"),
-            (text.replace("backup 1", "backup 3"), "has backup format 3"),
+            (text.replace("backup 2", "backup 3"), "has backup format 3"),
             (String::new(), "is not the manifest"),
         ] {
             assert!(Manifest::decode(changed.as_bytes()).unwrap_err().starts_with(defect));

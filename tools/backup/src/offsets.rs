@@ -90,9 +90,9 @@ mod tests {
         assert!(ages.0.len() < 400, "{}", ages.0.len());
 
         for age in [60, 3_600, 86_400] {
-            let older = 100_000 - age + 1;
+            let least = 100_000 - age + 1;
             let count = ages.stored_by(now_ms - age * 1000).count_from(0).cast_signed();
-            assert!((older..=older + age / AGE_STEP_DIVISOR).contains(&count), "{age}: {count}");
+            assert!((least..=least + age / AGE_STEP_DIVISOR).contains(&count), "{age}: {count}");
         }
     }
 }

@@ -31,9 +31,9 @@ pub struct Effects {
     pub left_out: Counts,
     /// Whether `left_out` is incomplete, because objects of the backup are damaged or missing.
     pub has_uncounted: bool,
-    /// The messages that are older than the retention time of the restored broker, by topic.
+    /// The messages that have exceeded the retention time of the restored broker, by topic.
     pub expired: Counts,
-    /// The messages that are older than the `retention.ms` of their topic, by topic. No key of the broker keeps them.
+    /// The messages that have exceeded the `retention.ms` of their topic, by topic. No key of the broker keeps them.
     pub past_own_limit: Counts,
     /// The pieces of the log, the kept files and the objects of tiered storage that were damaged on the original broker.
     pub damaged: u64,
@@ -204,7 +204,7 @@ impl Review {
         })
     }
 
-    /// The offsets at which queues continue. `listed` are those of the base, which may be older or newer than the image.
+    /// The offsets at which queues continue. `listed` are those of the base, which may precede or follow the image.
     pub(crate) fn queue_ends(&self, image: &Image<'_>, mut listed: Vec<QueueEnd>) -> Vec<QueueEnd> {
         let base = &image.base;
         // A topic that was deleted after the base starts again at offset 0.

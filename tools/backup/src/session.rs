@@ -134,8 +134,8 @@ impl Link {
             Ok(reply) => Ok(reply.body.into_owned()),
             Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => {
                 Err(Error::Invalid(format!(
-                    "the master of {name} at {address} does not support backups; it is a RocketMQ broker or an earlier \
-                 release of FerroMQ. Upgrade it, or add --without-broker {name}"
+                    "the master of {name} at {address} does not support backups; it is a RocketMQ broker. \
+                     Replace it with FerroMQ, or add --without-broker {name}"
                 )))
             }
             Err(source) => Err(Error::Broker { broker: name.clone(), source }),

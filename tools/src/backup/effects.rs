@@ -15,12 +15,12 @@ pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String>
     }
     if let Some(topics) = with_counts(&effects.expired) {
         all.push(format!(
-            "these messages are older than the retention time, so the broker may delete them once you resume its expiry: {topics}. To keep them, raise fileReservedTime first; set readerIdleTimeoutMs too, or unread messages expire after that time"
+            "these messages have exceeded the retention time, so the broker may delete them once you resume its expiry: {topics}. To keep them, raise fileReservedTime first; set readerIdleTimeoutMs too, or unread messages expire after that time"
         ));
     }
     if let Some(topics) = with_counts(&effects.past_own_limit) {
         all.push(format!(
-            "these messages are older than the retention of their own topic, so the broker purges them once you resume its expiry: {topics}. To keep them, first raise it with `ferromq topic update NAME --retention TIME`"
+            "these messages have exceeded the retention of their own topic, so the broker purges them once you resume its expiry: {topics}. To keep them, first raise it with `ferromq topic update NAME --retention TIME`"
         ));
     }
     if effects.damaged > 0 {

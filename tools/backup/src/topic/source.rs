@@ -7,12 +7,12 @@ use protocol::body::TopicConfig;
 use protocol::name;
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag};
-use protocol::retention::Retention;
 
 use super::earlier::Earlier;
 use crate::error::Error;
 use crate::image::{Image, Visitor};
 use crate::manifest::{Piece, Tier};
+use crate::migration;
 use crate::observer::Meter;
 use crate::registry_records::RegistryRecords;
 use crate::state::{self, State, is_for_kept_file, offsets, position, preserved};
@@ -174,7 +174,7 @@ impl<'a> Source<'a> {
         })?;
         let live = keys.into_iter().filter(|(_, it)| !it.is_tombstone);
         let mut live: Vec<_> = live.map(|((queue_id, _), it)| (queue_id, it)).collect();
-        // Preserved messages are older than all others, and compaction writes them queue by queue.
+        // Preserved messages precede all others, and compaction writes them queue by queue.
         live.sort_unstable_by_key(|(queue_id, it)| match it.is_preserved {
             true => (false, *queue_id, it.offset.cast_unsigned()),
             false => (true, 0, it.position),
@@ -248,8 +248,7 @@ impl Found {
 
     /// Drops the earlier messages that are purged, and the copies of messages that are still in the log.
     fn choose_earlier(&mut self, config: &TopicConfig, state: &state::Topic) {
-        // Releases before 0.5.0 made the copies, and ignored them once the topic had lost its retention.
-        let has_copies = Retention::of(&config.attributes).is_named();
+        let has_copies = migration::uses_copies(config);
         let queues = &self.queues;
         self.earlier.finish(|queue_id, offsets, is_copy| {
             let first_in_log = queues.get(&queue_id).and_then(|queue| queue.first_in_log);

@@ -22,7 +22,7 @@ use crate::error::Error;
 #[derive(Debug)]
 pub(super) struct Candidate {
     master: Master,
-    /// `None` for RocketMQ and for releases that cannot import messages.
+    /// `None` for RocketMQ, which cannot import messages.
     phase: Option<Phase>,
     config: Option<TopicConfig>,
 }
