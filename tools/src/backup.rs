@@ -54,7 +54,7 @@ struct Create {
     #[arg(long)]
     full: bool,
     /// Leave out this broker group, for example because it was retired; repeat the flag for several groups
-    #[arg(long = "without-broker", alias = "without", value_name = "GROUP")]
+    #[arg(long = "without-broker", value_name = "GROUP")]
     without: Vec<String>,
     /// Leave out the key that decrypts the secrets of users (the brokers' file config/auth.key)
     #[arg(long)]

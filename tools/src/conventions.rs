@@ -4,9 +4,8 @@ use clap::builder::ValueParser;
 use clap::{Arg, Command, CommandFactory as _};
 
 use crate::Cli;
-use crate::spelling::normalize;
 
-/// The only visible short flags, each with its long flag.
+/// The only short flags, each with its long flag.
 const SHORT_FLAGS: [(char, &str); 13] = [
     ('a', "all"),
     ('b', "bus"),
@@ -22,7 +21,7 @@ const SHORT_FLAGS: [(char, &str); 13] = [
     ('V', "version"),
     ('y', "yes"),
 ];
-/// Names that the conventions replace. They may exist only as hidden aliases.
+/// Names that the conventions replace.
 const REPLACED_FLAGS: [&str; 10] =
     ["count", "max", "hours", "minutes", "seconds", "json", "force", "format", "from", "without"];
 const REPLACED_VERBS: [&str; 8] = ["set", "get", "save", "edit", "remove", "del", "rm", "ls"];
@@ -50,7 +49,7 @@ fn commands() -> Vec<(String, Command)> {
     let mut open = vec![("ferromq".to_owned(), root)];
     while let Some((path, command)) = open.pop() {
         for below in command.get_subcommands() {
-            if !["help", "admin"].contains(&below.get_name()) && !below.is_hide_set() {
+            if !["help", "admin"].contains(&below.get_name()) {
                 open.push((format!("{path} {}", below.get_name()), below.clone()));
             }
         }
@@ -68,7 +67,7 @@ fn is_about_brokers(help: &clap::builder::StyledStr) -> bool {
     help.to_string().to_lowercase().starts_with("broker group")
 }
 
-/// The conventions that a visible flag or argument breaks.
+/// The conventions that a flag or argument breaks.
 fn faults(arg: &Arg) -> Vec<&'static str> {
     let long = arg.get_long().unwrap_or_default();
     let value = arg.get_value_names().and_then(<[_]>::first).map_or("", |it| it.as_str());
@@ -77,9 +76,13 @@ fn faults(arg: &Arg) -> Vec<&'static str> {
     let short = SHORT_FLAGS.iter().find(|(_, name)| *name == long).map(|(short, _)| *short);
     // `--version` of a subcommand selects the version of a schema.
     let short = short.filter(|_| long != "version" || !arg.get_action().takes_values());
+    let has_hidden_alias = arg.get_all_short_aliases().is_some()
+        || arg.get_all_aliases().unwrap_or_default()
+            != arg.get_visible_aliases().unwrap_or_default();
     let rules = [
         (arg.get_help().is_none(), "it has no help text"),
-        (REPLACED_FLAGS.contains(&long), "its name must be a hidden alias"),
+        (arg.is_hide_set() || has_hidden_alias, "the help must show it, with all its names"),
+        (REPLACED_FLAGS.contains(&long), "the conventions have another name for it"),
         (arg.get_short() != short, "it must have the short flag of SHORT_FLAGS, or none"),
         (
             is_path && arg.is_positional() && !STORES.contains(&arg.get_id().as_str()),
@@ -126,6 +129,9 @@ fn every_command_follows_the_conventions() {
         if command.get_about().is_none() {
             all.push(format!("{path} has no help text"));
         }
+        if command.is_hide_set() || command.get_aliases().next().is_some() {
+            all.push(format!("{path}: the help must show it, with all its names"));
+        }
         if REPLACED_VERBS.contains(&command.get_name()) && !REMOVALS.contains(&path.as_str()) {
             all.push(format!("{path}: the verbs are list, show, create, update and delete"));
         }
@@ -139,7 +145,7 @@ fn every_command_follows_the_conventions() {
         if has("yes") && !has("dry-run") {
             all.push(format!("{path} has --yes, so it needs --dry-run"));
         }
-        for arg in command.get_arguments().filter(|it| !it.is_hide_set()) {
+        for arg in command.get_arguments() {
             all.extend(faults(arg).into_iter().map(|fault| format!("{path} {arg}: {fault}")));
         }
     }
@@ -147,59 +153,13 @@ fn every_command_follows_the_conventions() {
 }
 
 #[test]
-fn released_commands_and_flags_keep_working() {
-    let mut root = Cli::command();
-    let mut missing = Vec::new();
-    root.build();
-    let lines = include_str!("conventions/released.txt").lines().skip(1);
-    let (sets, commands): (Vec<_>, Vec<_>) = lines
-        .map(|line| line.split_once(':').unwrap())
-        .partition(|(name, _)| name.starts_with('@'));
-    assert!(commands.len() > 250);
-
-    for (path, flags) in commands {
-        let flags =
-            sets.iter().fold(flags.to_owned(), |flags, (name, set)| flags.replace(name, set));
-        let words = normalize(&root, ["ferromq"].into_iter().chain(path.split(' ')));
-        let command = words[1..].iter().try_fold(&root, Command::find_subcommand);
-        let command = command.unwrap_or_else(|| panic!("`{path}` is missing"));
-        for flag in flags.split_whitespace() {
-            let name = flag.trim_end_matches('=');
-            let is_it = |arg: &Arg| {
-                let longs =
-                    arg.get_all_aliases().unwrap_or_default().into_iter().chain(arg.get_long());
-                let shorts = arg
-                    .get_all_short_aliases()
-                    .unwrap_or_default()
-                    .into_iter()
-                    .chain(arg.get_short());
-                let mut names =
-                    longs.map(|it| format!("--{it}")).chain(shorts.map(|it| format!("-{it}")));
-                names.any(|it| it == name) && arg.get_action().takes_values() == flag.ends_with('=')
-            };
-            if !command.get_arguments().any(is_it) {
-                missing.push(format!("{path} {flag}"));
-            }
+fn only_benchmarks_take_a_number_without_a_unit_as_a_time() {
+    for (path, command) in commands().iter().filter(|(path, _)| !path.contains(" bench")) {
+        // The timestamp of a record is a number of milliseconds since 1970.
+        for arg in command.get_arguments().filter(|arg| arg.get_long() != Some("timestamp")) {
+            let mut values = arg.get_value_names().into_iter().flatten();
+            let is_time = values.any(|value| ["TIME", "DURATION"].contains(&value.as_str()));
+            assert!(!is_time || !accepts(arg, "5"), "{path} {arg}");
         }
-    }
-    assert!(missing.is_empty(), "{missing:?}");
-}
-
-#[test]
-fn released_values_without_a_unit_keep_working() {
-    for line in [
-        "event list --hours 0.5 -n 3",
-        "event replay again --hours 2 --until 0.5",
-        "rule create big --hours 1",
-        "timer list --from 5 --until 60 --max 1",
-        "topic list --watch 5",
-        "store restore --since 12",
-        "demo cluster --again 0",
-        "bench send --duration 0.5 --warmup 0 --count 5 --delays 10,20 --json",
-    ] {
-        let words = normalize(&Cli::command(), ["ferromq"].into_iter().chain(line.split(' ')));
-        Cli::command()
-            .try_get_matches_from(words)
-            .unwrap_or_else(|error| panic!("{line}: {error}"));
     }
 }

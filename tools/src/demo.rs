@@ -55,8 +55,8 @@ struct Cluster {
     /// The first of 100 consecutive ports on 127.0.0.1.
     #[arg(long, default_value_t = 9876)]
     first_port: u16,
-    /// Restart a killed process after this time; 0 disables restarts.
-    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = cli::time::duration_or_seconds)]
+    /// Restart a killed process after this time; 0s disables restarts.
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = cli::time::duration)]
     again: Duration,
     /// Messages per second of a test producer, which reports when its sends fail; 0 disables the producer.
     #[arg(long, default_value_t = 20)]
@@ -165,7 +165,7 @@ fn parts(cluster: &Cluster, ports: &Ports) -> Vec<Part> {
         // Eleven processes would want the same port.
         let settings = settings.into_iter().chain([(remoting::http::PORT_KEY, "off".to_owned())]);
         let settings = settings.map(|(key, value)| format!("--set={key}={value}"));
-        let arguments = std::iter::once(role.to_owned()).chain(settings).collect();
+        let arguments = ["server", role].map(str::to_owned).into_iter().chain(settings).collect();
         Part { name, address, arguments, child: None, gone_since: None }
     };
     let data = |name: &str| cluster.data.join(name).display().to_string();

@@ -110,12 +110,13 @@ pub(crate) fn completions(args: Completions, out: &mut dyn Write) -> Result<()> 
 /// Write a man page for each command to a directory.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Man {
-    #[command(flatten)]
-    folder: cli::file_flags::OutputFolder,
+    /// Folder for the files; it is created if it does not exist
+    #[arg(long, value_name = "DIR")]
+    out: std::path::PathBuf,
 }
 
 pub(crate) fn man(args: Man, cli: clap::Command) -> Result<()> {
-    let folder = args.folder.path();
+    let folder = &args.out;
     std::fs::create_dir_all(folder)?;
     clap_mangen::generate_to(cli, folder)
         .with_context(|| format!("cannot write to {}", folder.display()))?;

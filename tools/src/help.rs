@@ -88,7 +88,7 @@ fn document(mut command: Command, parent: &str, inherited: &[Arg], entries: &Ent
     let entry = entries.get(&path);
     let applies = |flag: &str| match entry {
         Some(entry) => entry.flags.contains(&flag),
-        None => command.is_hide_set() || !command.has_subcommands(),
+        None => !command.has_subcommands(),
     };
     let needless = Vec::from_iter(OPTIONAL_FLAGS.into_iter().filter(|flag| !applies(flag)));
     command = command.mut_args(|arg| match arg.get_long() {
@@ -111,7 +111,7 @@ fn path_of(parent: &str, command: &Command) -> String {
 fn visible_commands<'a>(parent: &'a Command, parent_path: &str) -> Vec<(String, &'a Command)> {
     let mut all = Vec::new();
     for command in parent.get_subcommands() {
-        if !command.is_hide_set() && command.get_name() != "help" {
+        if command.get_name() != "help" {
             let path = path_of(parent_path, command);
             let below = visible_commands(command, &path);
             all.push((path, command));
@@ -172,7 +172,7 @@ mod tests {
     fn the_first_page_lists_every_command_on_one_screen() {
         let help = page("ferromq --help");
         let program = Cli::command();
-        let visible = Vec::from_iter(program.get_subcommands().filter(|it| !it.is_hide_set()));
+        let visible = Vec::from_iter(program.get_subcommands());
         for command in &visible {
             let name = command.get_name();
             let about = command.get_about().unwrap().to_string();
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn the_documented_tree_holds_together_and_accepts_hidden_flags() {
+    fn the_documented_tree_holds_together_and_accepts_the_global_flags_that_a_page_omits() {
         documented(Cli::command()).debug_assert();
 
         let words = ["ferromq", "topic", "list", "--yes", "--dry-run"];

@@ -3,7 +3,6 @@
 mod archive;
 mod migration;
 
-use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -48,13 +47,11 @@ enum Command {
     /// Convert a tiered storage object back to the original commit log file.
     Unpack {
         /// A local copy of the object.
-        #[arg(short, long, value_name = "FILE", required_unless_present = "arguments")]
-        file: Option<PathBuf>,
+        #[arg(short, long, value_name = "FILE")]
+        file: PathBuf,
         /// The log file to write.
-        #[arg(long, value_name = "FILE", required_unless_present = "arguments")]
-        out: Option<PathBuf>,
-        #[arg(hide = true, num_args = 2, value_names = ["OBJECT", "FILE"], conflicts_with_all = ["file", "out"])]
-        arguments: Vec<PathBuf>,
+        #[arg(long, value_name = "FILE")]
+        out: PathBuf,
     },
 }
 
@@ -63,8 +60,8 @@ enum Command {
 struct Restore {
     #[command(flatten)]
     broker: RestoredBroker,
-    /// Also download the commit log files since this time or age, such as 12h; older messages are read from the object store.
-    #[arg(long, value_name = "TIME", value_parser = cli::time::Moment::parse_or_hours)]
+    /// Also download the commit log files since this time or age, such as 12h; earlier messages are read from the object store.
+    #[arg(long, value_name = "TIME", value_parser = cli::time::Moment::parse)]
     since: Option<cli::time::Moment>,
 }
 
@@ -131,14 +128,10 @@ pub(crate) fn run(args: Args) -> Result<()> {
                 "nothing was compared, because the store has no consume queues of a RocketMQ broker"
             );
         }
-        Command::Restore(args) => changed(restore(&args, output)?)?,
-        Command::Unpack { file, out, arguments } => {
-            let paths = Vec::from_iter(file.into_iter().chain(out).chain(arguments));
-            let [object, file] = &paths[..] else {
-                anyhow::bail!("name one object with -f FILE, and the log file with --out FILE");
-            };
-            ::store::tier::unpack_file(object, file)?;
-            changed(format!("the commit log file was written to {}", file.display()))?;
+        Command::Restore(args) => changed(restore(&args)?)?,
+        Command::Unpack { file, out } => {
+            ::store::tier::unpack_file(&file, &out)?;
+            changed(format!("the commit log file was written to {}", out.display()))?;
         }
     }
     Ok(())
@@ -198,34 +191,17 @@ fn verify(config: &Config) -> Result<Comparison> {
 }
 
 /// Shows people its progress, and returns what is to be said at the end.
-#[expect(clippy::print_stdout, reason = "this is what the command says")]
-fn restore(args: &Restore, output: Format) -> Result<String> {
+fn restore(args: &Restore) -> Result<String> {
     let (config, remote) = archive::find(&args.broker)?;
     broker::migration::check(&config)?;
     let settings = config.store_settings();
     let since_ms = args.since.map(|since| since.at(settings.clock.now_ms()));
     let bar = cli::progress::Progress::start("restoring indexes and log files");
-    let prints_lines = output.is_for_people() && !std::io::stdout().is_terminal();
-    let mut told = 0;
-    let done = restore_store(
-        &settings.root,
-        &settings.commit_log,
-        &*remote,
-        since_ms,
-        |progress| {
-            let Progress { indexes, objects, files, files_wanted, bytes, .. } = progress;
+    let done =
+        restore_store(&settings.root, &settings.commit_log, &*remote, since_ms, |progress| {
+            let Progress { indexes, objects, files, files_wanted, .. } = progress;
             bar.set((indexes + files) as u64, Some((objects + files_wanted) as u64));
-
-            let step = indexes / 100 + files;
-            if step > told && prints_lines {
-                told = step;
-                println!(
-                    "{indexes} of {objects} objects indexed, {files} of {files_wanted} log files downloaded ({} MiB)",
-                    bytes >> 20
-                );
-            }
-        },
-    )?;
+        })?;
     broker_name::Pending::of(&config).save()?;
 
     let mut said = format!(

@@ -41,13 +41,13 @@ enum Command {
         #[arg(short, long)]
         topic: Option<String>,
         /// List only messages that are due at or after this time; a duration such as 1h30m counts from now.
-        #[arg(long, alias = "from", value_name = "TIME", value_parser = due)]
+        #[arg(long, value_name = "TIME", value_parser = due)]
         since: Option<Moment>,
         /// List only messages that are due by this time; a duration such as 1h30m counts from now.
         #[arg(long, value_name = "TIME", value_parser = due)]
         until: Option<Moment>,
         /// Maximum number of messages to list.
-        #[arg(long, alias = "max", value_name = "N", default_value_t = 32)]
+        #[arg(long, value_name = "N", default_value_t = 32)]
         limit: usize,
     },
     /// Cancel the pending messages with a message id or key.
@@ -164,16 +164,12 @@ async fn list(admin: &Admin, query: &Query<'_>) -> Result<Waiting> {
     }
 }
 
-/// Parses a due time. A duration lies in the future, and a small number without a unit means seconds.
+/// Parses a due time. A duration lies in the future.
 fn due(text: &str) -> Result<Moment, String> {
-    match (Moment::parse(text), text.parse::<u64>()) {
-        (Ok(Moment::Ago(ms)), _) => Ok(Moment::Ago(-ms)),
-        (Err(error), Ok(seconds)) => {
-            let ms = i64::try_from(seconds).ok().and_then(|seconds| seconds.checked_mul(-1000));
-            ms.map(Moment::Ago).ok_or(error)
-        }
-        (parsed, _) => parsed,
-    }
+    Ok(match Moment::parse(text)? {
+        Moment::Ago(ms) => Moment::Ago(-ms),
+        time @ Moment::At(_) => time,
+    })
 }
 
 /// Cancels the messages, and describes the result.

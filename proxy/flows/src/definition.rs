@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use json::node::{Node, Value};
-use json::yaml::{self, Dialect};
+use json::yaml;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::error::DefinitionError;
@@ -160,7 +160,7 @@ pub fn read_file(text: &str) -> Result<Vec<Definition>, DefinitionError> {
             let line_at = |at| breaks.partition_point(|known| *known < at) as u32 + 1;
             vec![Node::from_parsed(&json, &line_at)?]
         }
-        Err(_) => yaml::read(text, Dialect::Strict)?,
+        Err(_) => yaml::read(text)?,
     };
     let mut definitions = Vec::new();
     let mut names = HashSet::new();

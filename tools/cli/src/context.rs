@@ -143,7 +143,6 @@ pub(crate) enum Saved {
     #[command(visible_alias = "ls")]
     List,
     /// Create or replace a context; with --access-key, the secret key is read from standard input
-    #[command(aliases = ["set", "update"])]
     Create {
         /// Name of the context
         name: String,

@@ -4,7 +4,6 @@ pub(crate) mod apply;
 pub(crate) mod archive;
 pub(crate) mod catalog;
 pub(crate) mod change;
-mod computed;
 mod connection;
 mod connector;
 pub(crate) mod dead;
@@ -41,9 +40,6 @@ use server::Server;
 pub enum Command {
     /// Register and check JSON Schemas, Avro schemas and Protobuf files
     Schema(Box<schema::SchemaArgs>),
-    /// Manage the schema registry, which has the versions of JSON Schemas, Avro schemas and Protobuf files
-    #[command(hide = true)]
-    Subject(Box<schema::subject::SubjectArgs>),
     /// Query topics and buses with SQL
     Sql(sql::SqlArgs),
     /// Publish and trace events; buses, webhooks, archives, the catalog
@@ -83,7 +79,6 @@ enum EventCommand {
 pub fn run(command: Command) -> Result<()> {
     match command {
         Command::Schema(args) => args.server.watching(|| schema::run(&args)),
-        Command::Subject(args) => args.server.watching(|| schema::subject::run(&args)),
         Command::Sql(args) => sql::run(&args),
         Command::Event(args) => run_event(args.command),
         Command::Rule(args) => args.on.server.watching(|| rule::run(RuleArgs::clone(&args))),
@@ -162,9 +157,7 @@ fn bus(args: BusArgs) -> Result<()> {
         }
         BusCommand::Show { name } => {
             let mut bus = server.get(&format!("/v1/buses/{name}"))?;
-            if let Some(Value::String(topic)) = bus.get_mut("topic")
-                && !server.out.is_for_script()
-            {
+            if let Some(Value::String(topic)) = bus.get_mut("topic") {
                 named::show(server, vec![topic]);
             }
             server.out.show(&bus)

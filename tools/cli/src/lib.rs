@@ -15,10 +15,10 @@ pub mod doctor;
 pub mod events;
 pub mod explain;
 pub mod failure;
-pub mod file_flags;
 mod interrupt;
 pub mod login;
 pub mod manage;
+mod migration;
 pub mod names;
 mod outage;
 pub mod output;
@@ -64,15 +64,11 @@ pub enum Command {
     /// Check a cluster for problems, and suggest how to fix them
     Doctor(doctor::Args),
     /// Manage brokers; list nameservers, proxies and clients
-    #[command(alias = "debug")]
     Cluster(Args<manage::cluster::Command>),
     /// Manage users, their permissions and roles
     User(Args<manage::user::Command>),
     /// Write topics, groups, users, rules and flows to a file
     Export(transfer::Export),
-    /// Change a cluster to match an exported file, or compare it with the file
-    #[command(hide = true)]
-    Import(transfer::Import),
     /// Save the address and credentials of a cluster; login and logout
     Context(manage::context::Args),
 }
@@ -112,7 +108,6 @@ pub fn run(command: Command) -> ExitCode {
         Command::Doctor(args) => Ok(doctor::run(args, out).await?),
         Command::Context(args) => manage::context::run(args, out).await.map(|()| None),
         Command::Export(args) => transfer::export(args, out).await.map(|()| None),
-        Command::Import(args) => transfer::import(args, out).await.map(|()| None),
     }))
 }
 
@@ -123,10 +118,7 @@ pub fn run_simply(command: impl AsyncFnOnce(&mut dyn Write) -> Result<()>) -> Ex
 
 /// Runs a subcommand of `ferromq message`. It is separate from [`run`] because the binary adds `message timer`.
 pub fn run_message(command: manage::message::Command) -> ExitCode {
-    let is_data = command.writes_bodies() && !std::io::stdout().is_terminal();
-    exit_code(on_runtime_as(is_data, command.streams(), async |out| {
-        manage::message::run(command, out).await.map(|()| None)
-    }))
+    run_simply(async |out| manage::message::run(command, out).await)
 }
 
 /// Runs a command of `mqadmin`, with the exit statuses of the other commands.

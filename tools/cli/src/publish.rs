@@ -48,7 +48,7 @@ pub struct Args {
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub input: Option<Input>,
     /// The message tag, which consumers can filter by
-    #[arg(long, short_alias = 't')]
+    #[arg(long)]
     pub tag: Option<String>,
     /// A key for looking up the message later
     #[arg(short, long, group = "key_source")]
@@ -60,7 +60,7 @@ pub struct Args {
     #[arg(long, value_name = "PATH", group = "key_source")]
     pub key_field: Option<String>,
     /// Add a user property to the message
-    #[arg(long = "property", short_alias = 'p', value_name = "NAME=VALUE")]
+    #[arg(long = "property", value_name = "NAME=VALUE")]
     pub properties: Vec<String>,
     /// Delay the delivery by this duration, such as 10s, 5m or 2h
     #[arg(long, value_name = "DURATION", value_parser = crate::time::duration_ms)]
@@ -75,7 +75,7 @@ pub struct Args {
     #[arg(long, requires = "input")]
     pub keep_ids: bool,
     /// Print nothing on success
-    #[arg(long, short_alias = 'q')]
+    #[arg(long)]
     pub quiet: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]

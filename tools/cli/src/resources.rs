@@ -1,4 +1,4 @@
-//! The resources that `apply`, `export` and `import` handle, driven by one table of kinds.
+//! The resources that `apply` and `export` handle, driven by one table of kinds.
 
 pub(crate) mod batch;
 pub(crate) mod change;

@@ -101,7 +101,6 @@ impl Schemas {
             self.read_subject(&format!("{topic}-value"))?;
         }
 
-        // A proxy of an earlier release has no subjects.
         let of_tags = registry::name::of_tag(&self.topic, "");
         let found = self.server.get(&format!("/v1/subjects?limit=1000&q={}", encoded(&of_tags)));
         for row in found.unwrap_or_default()["items"].as_array().into_iter().flatten() {

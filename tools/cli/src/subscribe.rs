@@ -45,6 +45,8 @@ const SUSPEND: Duration = Duration::from_secs(15);
 const RETRY: Duration = Duration::from_secs(1);
 /// How often the topic's route is refreshed to find new queues.
 const ROUTE_PERIOD: Duration = Duration::from_secs(20);
+/// The existing messages that are printed before the new ones.
+const LAST_DEFAULT: usize = 10;
 /// The allowed invisible time of a group's messages.
 const INVISIBLE: std::ops::RangeInclusive<Duration> =
     Duration::from_secs(1)..=Duration::from_secs(12 * 3600);
@@ -55,17 +57,11 @@ pub struct Args {
     /// The topic; if it does not exist yet, the command waits for it
     #[arg(add = ArgValueCompleter::new(complete::topics))]
     pub topic: String,
-    /// Number of existing messages to print first
-    #[arg(
-        long,
-        short_alias = 'l',
-        value_name = "N",
-        default_value_t = 10,
-        conflicts_with = "since"
-    )]
-    pub last: usize,
+    /// Number of existing messages to print first [default: 10, and all with --no-follow]
+    #[arg(long, value_name = "N", conflicts_with = "since")]
+    pub last: Option<usize>,
     /// Print the messages from here on in the order of time: `start`, `end`, a time such as 2026-07-30T12:00:00, or an age such as 10m
-    #[arg(long, alias = "from", value_name = "TIME", value_parser = From::parse)]
+    #[arg(long, value_name = "TIME", value_parser = From::parse)]
     pub since: Option<From>,
     /// Read only the queue with this number
     #[arg(long, value_name = "QUEUE", value_parser = clap::value_parser!(i32).range(0..))]
@@ -81,10 +77,10 @@ pub struct Args {
     #[arg(long)]
     pub no_follow: bool,
     /// Stop after this number of messages
-    #[arg(long, alias = "count", short_alias = 'c', value_name = "N")]
+    #[arg(long, value_name = "N")]
     pub limit: Option<u64>,
     /// Print only messages with these tags, such as 'a || b'; a group skips the others permanently
-    #[arg(long, short_alias = 't', default_value = "*")]
+    #[arg(long, default_value = "*")]
     pub tags: String,
     /// Consume as a member of this group, and acknowledge each message; a new group starts at the first message
     #[arg(short, long, help_heading = "Consumer group", value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
@@ -99,7 +95,7 @@ pub struct Args {
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = invisible)]
     #[arg(requires = "group", help_heading = "Consumer group")]
     pub invisible: Duration,
-    /// Output format: `body` prints only the body, `wide` adds metadata, and the others print all fields
+    /// Output format: `body` prints only the body, `table` and `wide` add metadata, and the others print all fields
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Shape,
     #[command(flatten)]
@@ -124,8 +120,8 @@ pub enum From {
 impl From {
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         match text {
-            "start" | "beginning" | "earliest" => Ok(Self::Start),
-            "end" | "now" | "latest" => Ok(Self::End),
+            "start" => Ok(Self::Start),
+            "end" | "now" => Ok(Self::End),
             time => Moment::parse(time).map(Self::At),
         }
     }
@@ -149,7 +145,11 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     }
     let mut printer =
         Printer { out, shape: args.output, viewer: &viewer, left: args.limit.unwrap_or(u64::MAX) };
-    let since = if args.offset.is_some() { Some(From::Start) } else { after_wait.or(args.since) };
+    let reads_all = args.no_follow && args.last.is_none() && args.since.is_none();
+    let since = match args.offset.is_some() || reads_all {
+        true => Some(From::Start),
+        false => after_wait.or(args.since),
+    };
     // An age must mean the same time in all queues.
     let since = since.map(|since| match since {
         From::At(moment) => From::At(Moment::At(moment.at(clock::now_ms()))),
@@ -334,13 +334,14 @@ async fn last_messages<'r>(
     args: &Args,
     damage: &mut Vec<Error>,
 ) -> Result<Vec<(Message, &'r Reading)>> {
+    let count = args.last.unwrap_or(LAST_DEFAULT);
     let mut found: Vec<(Message, &Reading)> = Vec::new();
-    for reading in readings.iter().filter(|it| it.end > 0 && args.last > 0) {
+    for reading in readings.iter().filter(|it| it.end > 0 && count > 0) {
         let start = start_of(cluster, reading.broker_queue.clone(), Some(From::Start)).await?.next;
         let options = ReadOptions { tags: args.tags.as_str().into(), ..Direction::Backward.into() };
         let source = cluster.source(&reading.broker_queue);
         let mut messages = Reader::new(source, start..reading.end, options).messages();
-        for _ in 0..args.last {
+        for _ in 0..count {
             match messages.next().await {
                 Ok(Some(message)) => found.push((message, reading)),
                 Ok(None) => break,
@@ -352,7 +353,7 @@ async fn last_messages<'r>(
             }
         }
         found.sort_by_key(|(message, _)| stored::rank(message));
-        found.drain(..found.len().saturating_sub(args.last));
+        found.drain(..found.len().saturating_sub(count));
     }
     Ok(found)
 }

@@ -35,16 +35,13 @@ pub(crate) fn report(outcome: Outcome) -> Result<(), admin::Error> {
     outcome.into_result()
 }
 
-/// Asks for confirmation on a terminal. Without a terminal it fails, because a script must pass `--yes`.
+/// Asks the user to confirm an `action`, such as "delete the topic orders". Without a terminal it fails, because a script
+/// must pass `--yes`.
 pub fn require_confirmation(action: &str) -> Result<(), Failure> {
     if !std::io::stdin().is_terminal() {
         return Err(Failure::Wrong(format!("this command would {action}; add --yes to confirm")));
     }
-    confirm(action)
-}
 
-/// Prompts the user to confirm an `action`, such as "delete the topic orders".
-pub(crate) fn confirm(action: &str) -> Result<(), Failure> {
     let mut answer = String::new();
     progress::prompting(|| {
         write!(std::io::stderr(), "{}? [y/N] ", one_line(&names::shown(action)))?;

@@ -38,14 +38,6 @@ impl Moment {
         })
     }
 
-    /// Like [`Self::parse`], but a small number without a unit means that many hours ago.
-    pub fn parse_or_hours(text: &str) -> Result<Self, String> {
-        Self::parse(text).or_else(|error| {
-            let hours = text.parse::<f64>().ok().filter(|hours| hours.is_finite());
-            hours.map(|hours| Self::Ago((hours * 3_600_000.0) as i64)).ok_or(error)
-        })
-    }
-
     pub fn at(self, now_ms: i64) -> i64 {
         match self {
             Self::At(ms) => ms,
@@ -77,11 +69,6 @@ pub fn duration_ms(text: &str) -> Result<i64, String> {
 /// Parses a duration such as `500ms`, `10s`, `1h30m` or `7d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     duration_ms(text).map(|ms| Duration::from_millis(ms.unsigned_abs()))
-}
-
-/// Like [`duration`], but a number without a unit means seconds.
-pub fn duration_or_seconds(text: &str) -> Result<Duration, String> {
-    text.parse().map(Duration::from_secs).or_else(|_| duration(text))
 }
 
 /// Parses a duration into seconds. A number without a unit means seconds, and may have a fraction.
@@ -132,10 +119,5 @@ mod tests {
         assert_eq!(Moment::Ago(5).at(15), 10);
         assert_eq!(Moment::parse("1h30m"), Ok(Moment::Ago(5_400_000)));
         assert_eq!(Moment::parse("now"), Ok(Moment::Ago(0)));
-    }
-
-    #[test]
-    fn a_bare_number_can_mean_seconds() {
-        assert_eq!(duration_or_seconds("90"), duration("1m30s"));
     }
 }

@@ -20,7 +20,7 @@ pub(crate) fn is_repeating() -> bool {
 pub struct Watch {
     /// Repeat the command at this interval, such as 10s; without a value, every 2s
     #[arg(long, global = true, value_name = "DURATION", num_args = 0..=1, default_missing_value = "2s",
-        value_parser = crate::time::duration_or_seconds, help_heading = "Output")]
+        value_parser = crate::time::duration, help_heading = "Output")]
     watch: Option<Duration>,
 }
 

@@ -34,7 +34,6 @@ pub(super) struct Flags {
     /// Leave out the messages of this broker group; repeat the flag for several groups
     #[arg(
         long = "without-broker",
-        alias = "without",
         value_name = "GROUP",
         requires = "topic",
         help_heading = "One topic"

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail, ensure};
 use serde::Serialize;
 
-use super::figures::Figures;
+use super::figures::{Figures, Output};
 use super::pages::WarmPages;
 use super::target::{Header, Target};
 use super::{disk, e2e, floor, limits, process, pull, send, timers};
@@ -62,7 +62,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = limits::seconds)]
     warmup: Option<f64>,
     /// Duration of each run, in seconds or as in 1m30s [default: 8, quick: 2]
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = limits::seconds)]
+    #[arg(long = "duration", value_name = "DURATION", value_parser = limits::seconds)]
     seconds: Option<f64>,
     /// Size of the commit log for the restart measurement, in GB
     #[arg(long, default_value_t = 2.0)]
@@ -79,11 +79,9 @@ pub(crate) struct Args {
     /// Java heap size of the RocketMQ broker
     #[arg(long, default_value = "4g")]
     heap: String,
-    #[arg(long, hide = true, default_value_if("output", "json", "true"))]
-    json: bool,
     /// Output format; `json` prints all measurements as one line of JSON at the end
-    #[arg(short, long, value_parser = ["table", "json"])]
-    pub(super) output: Option<String>,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Output,
 }
 
 /// A round is disturbed when something else used more than this.
@@ -220,7 +218,7 @@ fn print(args: &Args, effort: Effort, measured: &Measured) -> Result<()> {
     if let Some(disk) = disk {
         writeln!(out, "{}", table::disk(disk, runs))?;
     }
-    if args.json {
+    if args.output == Output::Json {
         writeln!(out, "{}", serde_json::to_string(measured)?)?;
     }
     Ok(())
@@ -446,7 +444,7 @@ impl Comparison {
         if let Some(nameserver) = &self.nameserver {
             nameserver.freeze()?;
         }
-        disk::run(&disk::Args { dir, duration: self.effort.seconds, json: false, output: None })
+        disk::run(&disk::Args { dir, duration: self.effort.seconds, output: Output::Table })
     }
 
     fn state(&self, state: rows::State) -> Result<Vec<table::State>> {
@@ -512,8 +510,7 @@ fn target(server: &Server, header: Header) -> Target {
         namesrv: None,
         header,
         server_pid: Some(server.process.id()),
-        json: false,
-        output: None,
+        output: Output::Table,
         user: None,
     }
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use remoting::clock;
 use rustix::fs::{FallocateFlags, fallocate};
 
-use super::figures::{self, Errors, Figures};
+use super::figures::{self, Errors, Figures, Output};
 use super::{limits, process};
 
 /// What a message of 1 KiB takes in the log.
@@ -23,11 +23,9 @@ pub(crate) struct Args {
     /// Duration of the measurement, in seconds or as in 1m30s
     #[arg(long, default_value_t = 5.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) duration: f64,
-    #[arg(long, hide = true, default_value_if("output", "json", "true"))]
-    pub(super) json: bool,
     /// Output format; `json` prints the results as one line of JSON at the end
-    #[arg(short, long, value_parser = ["table", "json"])]
-    pub(super) output: Option<String>,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Output,
 }
 
 pub(super) fn run(args: &Args) -> Result<Figures> {

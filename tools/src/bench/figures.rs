@@ -13,6 +13,14 @@ use super::process::Use;
 /// The longest latency told apart from longer ones.
 const LATENCY_NS_MAX: u64 = 120_000_000_000;
 
+/// The value of `-o`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
+pub(super) enum Output {
+    #[default]
+    Table,
+    Json,
+}
+
 /// The outcome of one measured window.
 #[derive(Debug, Clone, Default, Serialize)]
 pub(super) struct Figures {
@@ -96,10 +104,10 @@ impl Figures {
     }
 
     /// Prints itself, and as one line of JSON at the end if asked. Fails if no request succeeded.
-    pub(super) fn print(&self, json: bool) -> Result<()> {
+    pub(super) fn print(&self, output: Output) -> Result<()> {
         let mut out = std::io::stdout().lock();
         write!(out, "{self}")?;
-        if json {
+        if output == Output::Json {
             writeln!(out, "{}", serde_json::to_string(self)?)?;
         }
         let has_succeeded = self.messages + self.drained > 0;

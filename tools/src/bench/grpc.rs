@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::figures::{Errors, Figures};
+use super::figures::{Errors, Figures, Output};
 use super::process::{self, Use};
 use super::wire::Wire;
 use super::{limits, poll, target};
@@ -44,13 +44,11 @@ pub(crate) struct Target {
     #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) duration: f64,
     /// Stop after this number of messages
-    #[arg(long = "limit", alias = "count", value_name = "N")]
+    #[arg(long = "limit", value_name = "N")]
     pub(super) count: Option<u64>,
-    #[arg(long, hide = true, default_value_if("output", "json", "true"))]
-    pub(super) json: bool,
     /// Output format; `json` prints the results as one line of JSON at the end
-    #[arg(short, long, value_parser = ["table", "json"])]
-    pub(super) output: Option<String>,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Output,
 }
 
 /// Send messages, as fast as possible or at a fixed rate.

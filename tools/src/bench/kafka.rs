@@ -4,7 +4,7 @@ use anyhow::Result;
 use hdrhistogram::Histogram;
 use remoting::clock;
 
-use super::figures::{self, Figures};
+use super::figures::{self, Figures, Output};
 use super::{limits, process};
 
 mod connection;
@@ -37,8 +37,8 @@ pub(crate) struct Target {
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
     /// Output format; `json` prints the results as one line of JSON at the end
-    #[arg(short, long, value_parser = ["table", "json"])]
-    output: Option<String>,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Output,
 }
 
 struct Tally {
@@ -71,9 +71,5 @@ impl Target {
         let Tally { records: messages, bytes, latency } = tally;
         let figures = Figures { workload, messages, bytes, seconds, timed, ..Figures::default() };
         Ok(figures.complete(&latency, (client, process::own()?), server))
-    }
-
-    pub(super) fn is_json(&self) -> bool {
-        self.output.as_deref() == Some("json")
     }
 }

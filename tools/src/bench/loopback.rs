@@ -9,7 +9,7 @@ use anyhow::{Result, anyhow};
 use remoting::clock;
 
 use super::disk::RECORD_BYTES;
-use super::figures::{self, Figures};
+use super::figures::{self, Figures, Output};
 use super::{limits, process};
 
 #[derive(Debug, Clone, clap::Args)]
@@ -20,11 +20,9 @@ pub(crate) struct Args {
     /// Duration of the measurement, in seconds or as in 1m30s
     #[arg(long, default_value_t = 5.0, value_name = "DURATION", value_parser = limits::seconds)]
     duration: f64,
-    #[arg(long, hide = true, default_value_if("output", "json", "true"))]
-    pub(super) json: bool,
     /// Output format; `json` prints the results as one line of JSON at the end
-    #[arg(short, long, value_parser = ["table", "json"])]
-    pub(super) output: Option<String>,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Output,
 }
 
 pub(super) fn run(args: &Args) -> Result<Figures> {
@@ -75,8 +73,7 @@ mod tests {
 
     #[test]
     fn no_more_is_sent_than_the_rate_allows() {
-        let figures =
-            run(&Args { rate: Some(100), duration: 0.1, json: false, output: None }).unwrap();
+        let figures = run(&Args { rate: Some(100), duration: 0.1, output: Output::Table }).unwrap();
         assert!((1..=10).contains(&figures.messages), "{figures}");
     }
 }

@@ -67,7 +67,7 @@ pub(crate) struct Load {
     #[arg(long, default_value_t = 10.0, value_name = "DURATION", value_parser = limits::seconds)]
     pub(super) duration: f64,
     /// Stop after this number of messages
-    #[arg(long = "limit", alias = "count", value_name = "N")]
+    #[arg(long = "limit", value_name = "N")]
     pub(super) count: Option<u64>,
     /// Send delayed messages, cycling through these delays; a plain number means milliseconds
     #[arg(long, value_delimiter = ',', value_name = "DURATION", value_parser = cli::time::milliseconds)]
@@ -466,8 +466,7 @@ mod tests {
                     namesrv: None,
                     header,
                     server_pid: None,
-                    json: false,
-                    output: None,
+                    output: figures::Output::Table,
                     user: None,
                 };
                 let load = Load {

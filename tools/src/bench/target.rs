@@ -11,6 +11,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use serde_json::json;
 
+use super::figures::Output;
 use super::wire::Wire;
 
 /// The topic every broker with automatic creation has.
@@ -33,11 +34,9 @@ pub(crate) struct Target {
     /// Also report the CPU and memory use of this server process
     #[arg(long, value_name = "PID")]
     pub(super) server_pid: Option<u32>,
-    #[arg(long, hide = true, default_value_if("output", "json", "true"))]
-    pub(super) json: bool,
     /// Output format; `json` prints the results as one line of JSON at the end
-    #[arg(short, long, value_parser = ["table", "json"])]
-    pub(super) output: Option<String>,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Output,
     /// The credentials with which requests are signed, if any.
     #[arg(skip)]
     pub(super) user: Option<Credentials>,

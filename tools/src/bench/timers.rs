@@ -25,7 +25,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(super) target: Target,
     /// Number of messages that are due at the same time
-    #[arg(long = "messages", alias = "count", value_name = "N", default_value_t = 200_000)]
+    #[arg(long = "messages", value_name = "N", default_value_t = 200_000)]
     pub(super) count: u64,
     /// Message size in bytes
     #[arg(long, default_value_t = 1024, value_parser = limits::message_size())]

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use broker::config::SECRETS;
-use cli::file_flags::InputFile;
 use cli::output::{Format, Table};
 use protocol::java_properties;
 
@@ -23,8 +22,9 @@ pub(crate) struct Args {
 enum Command {
     /// Check a configuration file, and the certificates and keys that it names
     Check {
-        #[command(flatten)]
-        file: InputFile,
+        /// The configuration file
+        #[arg(short, long, value_name = "FILE")]
+        file: PathBuf,
         /// The role that a RocketMQ configuration file belongs to; a TOML file is checked for all roles
         #[arg(long, value_parser = SECTIONS)]
         role: Option<String>,
@@ -37,8 +37,6 @@ enum Command {
         /// The configuration file; without it, only the environment and the defaults apply
         #[arg(short, long, value_name = "FILE")]
         file: Option<PathBuf>,
-        #[arg(hide = true, value_name = "FILE", conflicts_with = "file")]
-        argument: Option<PathBuf>,
         /// Show only the settings of this role
         #[arg(long, value_parser = SECTIONS)]
         role: Option<String>,
@@ -52,20 +50,15 @@ enum Command {
     /// Convert RocketMQ configuration files to one TOML file, and print it
     Convert {
         /// The files to convert, such as broker.conf, namesrv.conf and rmq-proxy.json
-        #[arg(short, long = "file", value_name = "FILE", num_args = 1.., required_unless_present = "arguments")]
+        #[arg(short, long = "file", value_name = "FILE", num_args = 1.., required = true)]
         files: Vec<PathBuf>,
-        #[arg(hide = true, value_name = "FILE")]
-        arguments: Vec<PathBuf>,
     },
 }
 
 pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
     match args.command {
-        Command::Check { file, role, output } => {
-            check_file(file.path(), role.as_deref(), output, out)
-        }
-        Command::Show { file, argument, role, all, output } => {
-            let file = file.or(argument);
+        Command::Check { file, role, output } => check_file(&file, role.as_deref(), output, out),
+        Command::Show { file, role, all, output } => {
             let mut table = Table::new("role key value from");
             let sections = match (&file, &role) {
                 (None, None) => SECTIONS.to_vec(),
@@ -97,7 +90,7 @@ pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
             }
             Ok(table.print(output, out)?)
         }
-        Command::Convert { files, arguments } => convert(&[arguments, files].concat(), out),
+        Command::Convert { files } => convert(&files, out),
     }
 }
 

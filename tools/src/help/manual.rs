@@ -43,8 +43,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     all
 }
 
-/// The name and text of each file that teaches commands. The upgrade notes, with the folder of
-/// earlier releases, name earlier forms on purpose.
+/// The name and text of each file that teaches commands. The upgrade notes name removed commands on purpose.
 fn teaching_texts() -> Vec<(String, String)> {
     let mut texts = Vec::new();
     for file in files(repository()) {
@@ -77,63 +76,54 @@ pub(super) fn calls(script: &str) -> Vec<Vec<String>> {
     calls
 }
 
-/// The hidden commands and flags in a text: after `ferromq`, or in code that begins with two words of a command.
-fn hidden_forms(program: &Command, text: &str) -> Vec<String> {
+/// The calls in a text that have an unknown command, or a flag that the help of their command does not list.
+fn unlisted_words(program: &Command, text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
     let mut found = Vec::new();
     for line in text.lines() {
-        let called = line.split("ferromq ").skip(1).map(|rest| (rest, 1));
-        let quoted = line.split('`').skip(1).step_by(2).map(|code| (code, 2));
-        for (rest, depth_min) in called.chain(quoted) {
-            let call = rest.split('`').next().unwrap_or_default();
+        for (at, _) in line.match_indices("ferromq ") {
+            let call = line[at..].split('`').next().unwrap_or_default();
             let words = shlex::split(call)
                 .unwrap_or_else(|| call.split([' ', '"', '\'']).map(str::to_owned).collect());
             let words = words.split(|word| ["|", "&&", "--"].contains(&word.as_str())).next();
 
-            let (depth, hidden) = inspect(program, words.unwrap_or_default());
-            if depth >= depth_min && !hidden.is_empty() {
-                found.push(format!("`{}` in `{call}`", hidden.join(" ")));
-            }
+            let is_code = line[..at].ends_with('`');
+            let unlisted = first_unlisted(program, words.unwrap_or_default(), is_code);
+            found.extend(unlisted.map(|word| format!("`{word}` in `{call}`")));
         }
     }
     found
 }
 
-/// The number of words that name a command, and the words that are hidden forms. Unknown words are prose.
-fn inspect(program: &Command, typed: &[String]) -> (usize, Vec<String>) {
-    let words = normalize(program, ["ferromq"].into_iter().chain(typed.iter().map(String::as_str)));
-    let words = Vec::from_iter(words[1..].iter().map(|word| word.to_string_lossy().into_owned()));
-    let is_moved = words.len() > typed.len();
-    let mut hidden = Vec::from_iter(words.get(1).filter(|_| is_moved).cloned());
+/// Outside of code, an unknown word is prose.
+fn first_unlisted(program: &Command, typed: &[String], is_code: bool) -> Option<String> {
+    let words = normalize(program, typed);
+    let mut words = words.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
 
     let mut command = program;
-    let mut depth = 0;
-    while let Some(below) = words.get(depth).and_then(|word| command.find_subcommand(word)) {
-        if below.is_hide_set() || !below.get_name_and_visible_aliases().contains(&&*words[depth]) {
-            hidden.push(words[depth].clone());
-        }
+    while command.has_subcommands() {
+        let word = words.next()?;
+        let Some(below) = command.find_subcommand(&word) else {
+            // RocketMQ's programs, such as `mqbroker`, are not in the tree, and a server logs `ferromq is ready`.
+            let is_command =
+                word.chars().all(|letter| letter.is_ascii_lowercase() || letter == '-')
+                    && !word.starts_with('-')
+                    && !word.starts_with("mq")
+                    && !["", "is"].contains(&word.as_str());
+            return (is_code && is_command).then_some(word);
+        };
         command = below;
-        depth += 1;
     }
 
-    // A command with subcommands hides flags that apply only to some of them.
-    if !command.has_subcommands() {
-        let flags = words[depth..].iter().filter_map(|word| word.split('=').next());
-        let is_hidden = |flag: &&str| command.get_arguments().any(|arg| is_hidden_name(arg, flag));
-        hidden.extend(flags.filter(is_hidden).map(str::to_owned));
-    }
-    (depth - usize::from(is_moved), hidden)
+    words.find(|word| {
+        let flag = word.split('=').next().unwrap_or_default();
+        command.get_arguments().any(|arg| arg.is_hide_set() && has_name(arg, flag))
+    })
 }
 
-fn is_hidden_name(arg: &Arg, flag: &str) -> bool {
-    let is_long = |name: &str| flag.strip_prefix("--") == Some(name);
-    let is_short = |name: char| flag == format!("-{name}");
-
-    let is_listed = arg.get_long_and_visible_aliases().into_iter().flatten().any(is_long)
-        || arg.get_short_and_visible_aliases().into_iter().flatten().any(is_short);
-    let is_alias = arg.get_all_aliases().into_iter().flatten().any(is_long)
-        || arg.get_all_short_aliases().into_iter().flatten().any(is_short);
-    if is_listed { arg.is_hide_set() } else { is_alias }
+fn has_name(arg: &Arg, flag: &str) -> bool {
+    arg.get_long().is_some_and(|long| flag == format!("--{long}"))
+        || arg.get_short().is_some_and(|short| flag == format!("-{short}"))
 }
 
 fn built_program() -> Command {
@@ -164,7 +154,7 @@ fn every_command_in_the_manual_has_flags_that_exist() {
 }
 
 #[test]
-fn no_text_teaches_a_hidden_form() {
+fn no_text_teaches_a_word_that_the_help_lacks() {
     let program = built_program();
     let mut texts = teaching_texts();
     for (path, command) in visible_commands(&program, "ferromq") {
@@ -173,24 +163,23 @@ fn no_text_teaches_a_hidden_form() {
 
     let mut faults = Vec::new();
     for (name, text) in texts {
-        faults.extend(hidden_forms(&program, &text).iter().map(|form| format!("{name}: {form}")));
+        faults.extend(unlisted_words(&program, &text).iter().map(|word| format!("{name}: {word}")));
     }
     assert!(faults.is_empty(), "{}", faults.join("\n"));
 }
 
 #[test]
-fn each_kind_of_hidden_form_is_found() {
+fn unknown_commands_and_needless_flags_are_found() {
     let program = built_program();
     for (text, count) in [
-        ("Run `ferromq bus list`, or `timer list`.", 2),
-        ("ferromq -n a:1 broker list", 1),
-        ("ferromq import a.toml; ferromq debug bundle", 2),
-        ("ferromq event list \\\n --hours=1", 1),
+        ("Run `ferromq bus list`, or `ferromq topic describe orders`.", 2),
+        ("`ferromq -n a:1 cluster broker list`, `ferromq mqbroker`, `ferromq COMMAND`", 0),
+        ("ferromq event list \\\n --dry-run", 1),
         ("hint: \"ferromq topic list --yes\",", 1),
-        ("ferromq event bus list | grep --hours", 0),
+        ("ferromq event bus list | grep --yes", 0),
         ("The `broker` key, `store size` and ferromq itself", 0),
     ] {
-        assert_eq!(hidden_forms(&program, text).len(), count, "{text}");
+        assert_eq!(unlisted_words(&program, text).len(), count, "{text}");
     }
 }
 

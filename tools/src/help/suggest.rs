@@ -1,4 +1,4 @@
-//! Suggests commands for a mistyped or guessed word. Clap compares a word only with its siblings, hidden ones included.
+//! Suggests commands for a mistyped or guessed word. Clap compares a word only with its siblings.
 
 use std::ffi::OsString;
 
@@ -15,7 +15,7 @@ const APPLY_VERBS: [&str; 8] =
     ["create", "add", "update", "edit", "run", "start", "deploy", "apply"];
 
 /// The end of a command's path, and the words that other tools use for that command.
-const SYNONYMS: [(&str, &str); 24] = [
+const SYNONYMS: [(&str, &str); 26] = [
     ("pub", "produce producer publish send write"),
     ("sub", "consume subscribe receive read tail peek"),
     ("group", "consumer consumer-group subscription"),
@@ -30,6 +30,7 @@ const SYNONYMS: [(&str, &str); 24] = [
     ("flow", "pipeline transform"),
     ("connector", "connect source sink"),
     ("mirror", "replicate replication"),
+    ("apply", "import load"),
     ("context", "ctx profile"),
     ("status", "health info stats top"),
     ("server standalone", "start run serve console kafka"),
@@ -37,8 +38,9 @@ const SYNONYMS: [(&str, &str); 24] = [
     ("tools admin", "mqadmin"),
     ("list", "ls"),
     ("show", "describe get info inspect view"),
-    ("create", "add new register"),
+    ("create", "add new register save"),
     ("update", "alter edit set"),
+    ("test", "check preview validate try dry-run"),
     ("delete", "remove rm del drop"),
 ];
 
@@ -183,6 +185,14 @@ mod tests {
             ("flow create", "apply -f FILE"),
             ("flow run", "apply -f FILE"),
             ("mirror update", "apply -f FILE"),
+            ("standalone -d data", "server standalone"),
+            ("broker -c broker.conf", "server broker, cluster broker"),
+            ("bench send", "tools bench"),
+            ("import cluster.toml", "apply"),
+            ("topic describe orders", "topic show"),
+            ("message tail orders", "sub"),
+            ("group redrive billing", "dead redrive"),
+            ("flow preview count", "flow test"),
             ("xylophone", ""),
         ] {
             let mut program = Cli::command();

@@ -102,7 +102,7 @@ mod tests {
             ("mqcontroller -c mqnamesrv", "controller"),
             ("ferromq mqbrokercontainer -c file", "brokerContainer"),
             ("ferromq mqbroker --in-container -c file", ""),
-            ("ferromq broker", ""),
+            ("ferromq server broker", ""),
             ("ferromq mqshutdown broker", ""),
             ("sh mqbroker", ""),
             ("tail -f mqbroker", ""),

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use json::node::{self, Node};
-use json::yaml::{self, Dialect};
+use json::yaml;
 use serde_json::{Map, Value};
 
 use crate::error::{Budget, Error, Result};
@@ -16,7 +16,7 @@ pub(crate) const VALUE_BYTES: usize = 48;
 pub(crate) fn parse(name: &str, text: &str, budget: &Budget) -> Result<Value> {
     let nodes = match text.trim_start().starts_with('{') {
         true => Node::from_json(text).map(|it| vec![it]),
-        false => yaml::read(text, Dialect::Strict),
+        false => yaml::read(text),
     };
     let mut nodes = nodes.map_err(|error| Error::new(&name, error.to_string()))?;
     nodes.retain(|it| it.value != node::Value::Null);

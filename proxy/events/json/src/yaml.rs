@@ -10,7 +10,6 @@ use granit_parser::{Event, Parser, ScalarStyle, ScanError, StrInput};
 
 use crate::node::{Node, ReadError, Value};
 
-pub use scalar::Dialect;
 pub use write::{portable, write};
 
 /// Limit (Flow definitions): Levels in a YAML file.
@@ -21,9 +20,9 @@ const TREE_BYTES_MAX: usize = 128 << 20;
 type Checked<T> = Result<T, ReadError>;
 
 /// Reads all documents of a text. An error never quotes a value, because it may be a secret.
-pub fn read(text: &str, dialect: Dialect) -> Result<Vec<Node>, ReadError> {
+pub fn read(text: &str) -> Result<Vec<Node>, ReadError> {
     let parser = Parser::new_from_str(text);
-    let mut reader = Reader { parser, dialect, anchors: HashMap::new(), bytes: 0 };
+    let mut reader = Reader { parser, anchors: HashMap::new(), bytes: 0 };
     let mut documents = Vec::new();
     while let Some(item) = reader.item(0)? {
         documents.push(item.node);
@@ -31,21 +30,8 @@ pub fn read(text: &str, dialect: Dialect) -> Result<Vec<Node>, ReadError> {
     Ok(documents)
 }
 
-/// The lines with a tag that [`Dialect::Lenient`] ignores, such as `!env`.
-pub fn ignored_tags(text: &str) -> Vec<usize> {
-    let mut parser = Parser::new_from_str(text);
-    let mut lines = Vec::new();
-    while let Some(Ok((event, span))) = parser.next_event() {
-        if event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()) {
-            lines.push(span.start.line());
-        }
-    }
-    lines
-}
-
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    dialect: Dialect,
     anchors: HashMap<usize, Anchor<'a>>,
     bytes: usize,
 }
@@ -73,9 +59,7 @@ impl<'a> Reader<'a> {
             let mut line = span.start.line() as u32;
             let bytes_before = self.bytes;
             let mut plain = None;
-            if self.dialect == Dialect::Strict
-                && event.tag().is_some_and(|tag| !tag.is_yaml_core_schema())
-            {
+            if event.tag().is_some_and(|tag| !tag.is_yaml_core_schema()) {
                 let reason =
                     "YAML tags are not supported; put a value that begins with `!` in quotes";
                 return Err(ReadError::new(line, reason));
@@ -89,7 +73,7 @@ impl<'a> Reader<'a> {
                         line = line.saturating_sub(empty_lines as u32);
                     }
                     plain = matches!(style, ScalarStyle::Plain { .. }).then(|| value.clone());
-                    let value = scalar::read(value, plain.is_some(), event.tag(), self.dialect);
+                    let value = scalar::read(value, plain.is_some(), event.tag());
                     (value.map_err(|reason| ReadError::new(line, reason))?, 0)
                 }
                 Event::SequenceStart { .. } => self.list(depth, line)?,
@@ -139,9 +123,6 @@ impl<'a> Reader<'a> {
                     let reason =
                         "a key must be a string; put a value that contains `${…}` in quotes";
                     return Err(ReadError::new(key.line, reason));
-                }
-                (_, Some(name)) if self.dialect == Dialect::Lenient => {
-                    entries.push((name.into(), node))
                 }
                 (other, _) => entries.push((Node::from(other).to_json(), node)),
             }

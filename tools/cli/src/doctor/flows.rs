@@ -87,8 +87,6 @@ fn of_list(
     };
     let items = match proxy.get(&format!("/v1/{kind}")) {
         Ok(mut response) => response[kind].take(),
-        // Older proxies do not have this route.
-        Err(error) if has_status(&error, &[404]) => Value::Null,
         // A proxy that answers with an error can have such items.
         Err(error) if !is_expected && !has_status(&error, &[500, 503, 504]) => Value::Null,
         Err(error) => {

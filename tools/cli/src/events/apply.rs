@@ -1,11 +1,10 @@
 //! `ferromq apply`: makes a cluster match YAML or JSON files, or an export.
 
-pub(crate) mod brokers;
+mod brokers;
 pub(super) mod files;
 mod singly;
 
 use std::collections::HashMap;
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use admin::Admin;
@@ -51,25 +50,22 @@ pub struct ApplyArgs {
     /// A file that `ferromq export` has written, or a YAML or JSON file with `topics`, `groups`, `users`, `roles`, `buses`, `connections`, `destinations`, `subjects`, `schemas`, `rules`, `archives`, `flows`, `mirrors`,
     /// `webhooks`, and the catalogue's `teams`, `services`, `channels` and `types`, or a folder of such files; `-` reads standard input. Can be repeated.
     #[arg(short, long = "file", value_name = "FILE", required = true)]
-    pub(crate) files: Vec<PathBuf>,
+    files: Vec<PathBuf>,
     /// Also delete the resources that are not in the files, but only of the kinds for which the files have a list.
     #[arg(long)]
-    pub(crate) prune: bool,
+    prune: bool,
     /// Also create existing topics and groups on the brokers that lack them; compacted topics are not copied.
     #[arg(long)]
-    pub(crate) every_broker: bool,
+    every_broker: bool,
     /// Allow changes to the stateful steps of flows, and discard the state of these flows.
     #[arg(long)]
-    pub(crate) reset_state: bool,
+    reset_state: bool,
     /// Allow a flow to get another outside source, and discard the positions and the state of such flows.
     #[arg(long)]
-    pub(crate) reset_positions: bool,
+    reset_positions: bool,
     /// Apply only the topics, groups, users and roles of the files.
     #[arg(long)]
-    pub(crate) no_events: bool,
-    /// `ferromq import` always uses a nameserver, which may be that of the current context even with `--proxy`.
-    #[arg(skip)]
-    pub(crate) is_import: bool,
+    no_events: bool,
 }
 
 pub(super) fn run(args: &ApplyArgs) -> Result<()> {
@@ -151,7 +147,7 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
             .map(|(kind, name)| json!({"kind": kind, "name": name, "change": "delete"}));
         applied["changes"] = saved.chain(deleted).collect();
     }
-    let line = summary(&applied, std::io::stdout().is_terminal());
+    let line = summary(&applied);
     server.out.tell(&applied, || if is_summarized { say(&line) } else { Ok(()) })
 }
 
@@ -163,11 +159,11 @@ async fn connect(
     wanted: &Lists,
 ) -> Result<(Option<Admin>, Option<Server>)> {
     let needs_brokers = KINDS.iter().any(|kind| kind.is_of_brokers() && wanted.has(kind.list));
-    if !needs_brokers && target.namesrv.is_none() && !args.is_import {
+    if !needs_brokers && target.namesrv.is_none() {
         return Ok((None, Some(args.server.clone())));
     }
     let uses_current = target.given().is_none() && !target.context()?.namesrv.is_empty();
-    if uses_current && !args.is_import && args.server.is_outside_contexts()? {
+    if uses_current && args.server.is_outside_contexts()? {
         let message = "the files have topics, groups or users, and --proxy is not the proxy of the current context; \
                        add --namesrv with the nameservers of the cluster of --proxy, or add --context";
         return Err(Failure::Wrong(message.to_owned()).into());
@@ -233,7 +229,7 @@ impl Pending {
         let planned = match body.as_ref().filter(|_| !is_divided) {
             None => Ok(Value::Null),
             Some(body) if server.is_dry_run() => change::dry_run(server, "POST", PATH, JSON, body),
-            Some(body) => server.validate("POST", PATH, JSON, body).map(Option::unwrap_or_default),
+            Some(body) => server.validate("POST", PATH, JSON, body),
         };
         // The route needs a super user. Other users may have the permission for each resource.
         is_divided |=
@@ -357,16 +353,15 @@ fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
     Ok(())
 }
 
-/// Released scripts can match this line, so its order stays, and only a terminal gets nouns in the singular.
-fn summary(applied: &Value, is_terminal: bool) -> String {
+/// The number of applied resources of each kind.
+fn summary(applied: &Value) -> String {
     const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects roles";
     let part = |key: &str| match (key, applied[key].as_u64()?) {
         ("webhooks", 0) => None,
-        ("webhooks", 1) if is_terminal => Some("1 webhook source".to_owned()),
-        ("buses", 1) if is_terminal => Some("1 bus".to_owned()),
-        (_, 1) if is_terminal => Some(counted(1, key.trim_end_matches('s'))),
+        ("webhooks", 1) => Some("1 webhook source".to_owned()),
+        ("buses", 1) => Some("1 bus".to_owned()),
+        (_, 1) => Some(counted(1, key.trim_end_matches('s'))),
         ("webhooks", count) => Some(format!("{count} webhook sources")),
-        ("archives", count) => Some(counted(count, "archive")),
         (_, count) => Some(format!("{count} {key}")),
     };
     format!("applied: {}", Vec::from_iter(COUNTS.split(' ').filter_map(part)).join(", "))
@@ -428,22 +423,17 @@ fn confirm_plan(
     if !losses.is_empty() {
         actions.push(format!("drop {}", losses.join(", ")));
     }
-    confirm(common, "change", &actions, brokers.map_or(&[], |it| &it.plan.hazards))?;
+    confirm(common, &actions, brokers.map_or(&[], |it| &it.plan.hazards))?;
     Ok(deleted)
 }
 
 /// Asks for confirmation of destructive actions and hazards. A dry run and `--yes` print them instead.
-pub(crate) fn confirm(
-    common: &Common,
-    noun: &str,
-    actions: &[String],
-    hazards: &[Hazard],
-) -> Result<()> {
+fn confirm(common: &Common, actions: &[String], hazards: &[Hazard]) -> Result<()> {
     let action = (!actions.is_empty()).then(|| actions.join(" and "));
     // With `--yes`, the guard prints the hazards.
     let warning = effects(action.as_deref(), if common.dry_run { hazards } else { &[] });
     if let Some(warning) = warning.filter(|_| common.dry_run || common.yes) {
-        notice(&format!("warning: this {noun} will {warning}"));
+        notice(&format!("warning: this change will {warning}"));
     }
     common.guard(action.as_deref(), hazards)?;
     Ok(())
@@ -483,9 +473,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_terminal_gets_the_singular_in_the_summary() {
+    fn the_summary_counts_in_singular_and_plural() {
         let applied = json!({"buses": 1, "rules": 2, "users": 1});
-        assert_eq!(summary(&applied, true), "applied: 1 bus, 2 rules, 1 user");
-        assert_eq!(summary(&applied, false), "applied: 1 buses, 2 rules, 1 users");
+        assert_eq!(summary(&applied), "applied: 1 bus, 2 rules, 1 user");
     }
 }

@@ -13,7 +13,6 @@ use super::flags::{Since, json_of, with_pattern};
 use super::print::{list, say, text, time};
 use super::server::{JSON, Server, encoded};
 use crate::failure::Failure;
-use crate::file_flags::OutputFolder;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct ArchiveArgs {
@@ -31,7 +30,7 @@ struct Settings {
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     days: Option<u32>,
     /// Archive only the events that match this pattern.
-    #[arg(long, short_alias = 'p')]
+    #[arg(long)]
     pattern: Option<String>,
     /// Archive only the events for which a condition is true, such as '$.data.total > 100'.
     #[arg(long, value_name = "CONDITION", conflicts_with = "pattern")]
@@ -66,7 +65,7 @@ enum ArchiveCommand {
         #[command(flatten)]
         settings: Settings,
         /// Remove the pattern or the condition, so that all events are archived.
-        #[arg(long, alias = "no-pattern", conflicts_with_all = ["pattern", "expr"])]
+        #[arg(long, conflicts_with_all = ["pattern", "expr"])]
         no_filter: bool,
     },
     /// Delete an archive with its events.
@@ -79,8 +78,9 @@ enum ArchiveCommand {
     Export {
         /// The name of the archive.
         name: String,
-        #[command(flatten)]
-        dir: OutputFolder,
+        /// Folder for the files; it is created if it does not exist
+        #[arg(long, value_name = "DIR")]
+        out: std::path::PathBuf,
     },
 }
 
@@ -126,16 +126,19 @@ pub(super) fn run(ArchiveArgs { server, command }: &ArchiveArgs) -> Result<()> {
         }
         ArchiveCommand::Update { settings, no_filter } => update(server, settings, *no_filter),
         ArchiveCommand::Delete { name } => {
-            let planned = server.validate("DELETE", &path(name), JSON, "")?.unwrap_or_default();
+            let planned = server.validate("DELETE", &path(name), JSON, "")?;
             if !server.is_dry_run() {
                 change::warn(&planned);
             }
-            confirm(server, &planned)?;
             let action = format!("delete the archive {name}");
+            match losses(&planned).is_empty() {
+                true => server.confirm_deletion(&action)?,
+                false => confirm(server, &planned)?,
+            }
             change::warn(&change::send(server, "DELETE", &path(name), "", &action)?);
             server.out.deleted(&format!("deleted the archive {name}"))
         }
-        ArchiveCommand::Export { name, dir } => export::run(server, name, dir.path()),
+        ArchiveCommand::Export { name, out } => export::run(server, name, out),
     }
 }
 
@@ -178,7 +181,7 @@ fn remove_filter(archive: &mut Value) {
 /// Repeating a creation is allowed, but it must not change the archive.
 fn create(server: &Server, name: &str, before: Option<&Value>, body: &str) -> Result<()> {
     if let Some(before) = before {
-        let after = server.validate("PUT", &path(name), JSON, body)?.unwrap_or_default();
+        let after = server.validate("PUT", &path(name), JSON, body)?;
         if !diff::lines(before, &after).is_empty() {
             let message = format!(
                 "the archive {name} already exists with other settings; change it with `ferromq event archive update`"
@@ -197,7 +200,7 @@ fn update(server: &Server, settings: &Settings, no_filter: bool) -> Result<()> {
         remove_filter(&mut archive);
     }
     let body = body(settings, archive)?;
-    confirm(server, &server.validate("PUT", &resource.path, JSON, &body)?.unwrap_or_default())?;
+    confirm(server, &server.validate("PUT", &resource.path, JSON, &body)?)?;
     resource.save(Some(&before), &body).map(drop)
 }
 

@@ -7,15 +7,12 @@ pub(super) mod impact;
 pub(crate) mod requests;
 mod show;
 
-use std::path::{Path, PathBuf};
-
 use admin::text::counted;
 use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use self::requests::{all, channel, get, only_channel, parameter};
-use super::flags::{exact_json_of, read_text};
 use super::print::{joined, list, say, say_lines, text, time};
 use super::server::{Server, encoded};
 use crate::output::Format;
@@ -73,12 +70,6 @@ enum CatalogCommand {
         /// Sample all types of this topic or bus [default: buses, declared types and recently opened topics]
         channel: Option<String>,
     },
-    /// Print a JSON Schema that the newest messages of a type fit.
-    #[command(hide = true)]
-    Infer(TypeName),
-    /// Manage the Protobuf and Avro schemas with which SQL, exports and the console decode messages.
-    #[command(subcommand, hide = true)]
-    Format(format::FormatCommand),
     /// Print all declarations as a JSON file for `ferromq apply`.
     Declarations,
     /// Print an AsyncAPI or OpenAPI document, as YAML or with `-o json` as JSON.
@@ -89,15 +80,6 @@ enum CatalogCommand {
     Check(CheckArgs),
     /// Show where the messages of a topic, bus, service, group, rule, flow or mirror come from, and where they go.
     Graph(GraphArgs),
-    /// Show the consumers, owners and stored messages that a new schema affects, without saving it.
-    #[command(hide = true)]
-    Impact {
-        #[command(flatten)]
-        name: TypeName,
-        /// A file with the JSON Schema to check; `-` reads standard input.
-        #[arg(short, long)]
-        file: PathBuf,
-    },
 }
 
 #[derive(Debug, Clone, Args)]
@@ -219,10 +201,6 @@ pub(super) fn run(CatalogArgs { server, command }: &CatalogArgs) -> Result<()> {
                 say(&format!("sampled {}", counted(&sampled["sampled"], "type")))
             })
         }
-        CatalogCommand::Infer(name) => server
-            .out
-            .show(&server.get(&format!("/v1/catalog/inferred-schema?{}", name.query()))?["schema"]),
-        CatalogCommand::Format(command) => format::run(server, command),
         CatalogCommand::Declarations => {
             show::declarations(&exact(server, "/v1/catalog/declarations")?)
         }
@@ -230,7 +208,6 @@ pub(super) fn run(CatalogArgs { server, command }: &CatalogArgs) -> Result<()> {
         CatalogCommand::Import(args) => documents::import(server, args),
         CatalogCommand::Check(args) => check(server, args),
         CatalogCommand::Graph(args) => print_graph(server, args),
-        CatalogCommand::Impact { name, file } => print_impact(server, name, file),
     }
 }
 
@@ -310,14 +287,4 @@ fn search(server: &Server, words: &[String], limit: usize) -> Result<()> {
         &answer["items"],
         row,
     )
-}
-
-fn print_impact(server: &Server, name: &TypeName, file: &Path) -> Result<()> {
-    let schema = exact_json_of(&read_text(file)?, "schema")?;
-    let answer = impact::ask(
-        server,
-        &json!({"channel": channel(&name.channel), "type": name.r#type, "schema": schema}),
-    )?;
-    server.out.tell(&answer, || impact::lines(&answer).iter().try_for_each(|line| say(line)))?;
-    impact::require_compatible(&answer)
 }

@@ -1,7 +1,5 @@
 //! Makes the changes of the event commands: the dry run, the confirmation, and the line that reports the result.
 
-use std::io::IsTerminal as _;
-
 use anyhow::Result;
 use serde_json::Value;
 
@@ -9,7 +7,7 @@ use super::diff;
 use super::print::{list, text};
 use super::server::{DryRun, JSON, Server};
 use crate::failure::Failure;
-use crate::terminal::{self, notice};
+use crate::terminal::notice;
 
 /// Sends a change. `action` completes "would …" for a dry run, which ends the command after the validation.
 pub(super) fn send(
@@ -26,7 +24,7 @@ pub(super) fn send(
     server.ask(method, path, JSON, body)
 }
 
-/// Lets the proxy validate a change, and prints its warnings. The result is null if the proxy cannot validate.
+/// Lets the proxy validate a change, and prints its warnings.
 pub(super) fn dry_run(
     server: &Server,
     method: &str,
@@ -34,12 +32,7 @@ pub(super) fn dry_run(
     kind: &str,
     body: &str,
 ) -> Result<Value> {
-    let planned = server.validate(method, path, kind, body)?.unwrap_or_else(|| {
-        notice("warning: the change was not validated, because the proxy is of an earlier release");
-        Value::Null
-    });
-    warn(&planned);
-    Ok(planned)
+    server.validate(method, path, kind, body).inspect(warn)
 }
 
 /// Prints the warnings in a proxy's response.
@@ -90,21 +83,22 @@ impl<'a> Resource<'a> {
         if server.is_dry_run() {
             let after = dry_run(server, "PUT", path, JSON, body)?;
             let verb = if before.is_some() { "update" } else { "create" };
-            let details = before.filter(|_| !after.is_null()).map(|it| diff::lines(it, &after));
+            let details = before.map(|it| diff::lines(it, &after));
             let action = format!("{verb} {noun}");
             return Err(DryRun { action, details: details.unwrap_or_default() }.into());
         }
         server.ask("PUT", path, JSON, body).inspect(warn)
     }
 
-    /// Deletes the resource. A terminal asks for confirmation; released scripts delete without `--yes`.
+    /// Deletes the resource after a confirmation.
     pub(super) fn delete(&self) -> Result<()> {
         let Self { server, path, noun } = self;
         let action = format!("delete {noun}");
-        if !server.is_dry_run() && !server.is_confirmed() && std::io::stdin().is_terminal() {
+        // The user is not asked about a deletion that would fail.
+        if server.needs_confirmation() {
             server.validate("DELETE", path, JSON, "")?;
-            terminal::confirm(&action)?;
         }
+        server.confirm_deletion(&action)?;
         send(server, "DELETE", path, "", &action)?;
         server.out.deleted(&format!("deleted {noun}"))
     }

@@ -45,7 +45,6 @@ pub(super) enum ConnectionCommand {
     },
     /// Create or update a connection. The credentials are read from standard input as JSON, such as `{"type": "bearer",
     /// "token": "…"}`.
-    #[command(alias = "save")]
     Create(ConnectionSettings),
     /// Replace the credentials of an existing connection. They are read from standard input as JSON.
     Update(ConnectionSettings),
@@ -136,7 +135,7 @@ pub(super) fn include_files(manifest: &mut Value, folder: &Path) -> Result<bool>
     Ok(has_included)
 }
 
-/// Finds the mistakes for which a proxy would quote a secret in its error, and the fields that an older one would ignore.
+/// Finds the mistakes for which a proxy would quote a secret in its error.
 fn check_auth(name: &str, auth: &Value) -> Result<()> {
     let Some(fields) = auth.as_object() else {
         ensure!(

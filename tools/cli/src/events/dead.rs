@@ -214,7 +214,7 @@ fn redrive(
     if server.is_dry_run() {
         change::warn(&json!(planned.sum));
     }
-    flows::confirm_redrive(server, Some(&planned.sum))?;
+    flows::confirm_redrive(server, &planned.sum)?;
 
     let done = change.apply(planned.sum.redriven)?;
     match owner {
@@ -291,7 +291,7 @@ impl<'a> Change<'a> {
     fn plan(&self) -> Result<Settled> {
         let mut planned = Settled::default();
         for path in &self.paths {
-            planned.add(&self.server.validate("POST", path, JSON, &self.body)?.unwrap_or_default());
+            planned.add(&self.server.validate("POST", path, JSON, &self.body)?);
         }
         Ok(planned)
     }

@@ -20,10 +20,10 @@ use crate::time::Moment;
 #[derive(Debug, Clone, Args)]
 pub(super) struct PutArgs {
     /// The event type, such as `order.created`.
-    #[arg(long, short_alias = 't')]
+    #[arg(long)]
     r#type: String,
     /// The event source, as a URI reference.
-    #[arg(long, short_alias = 's', default_value = "/ferromq/cli")]
+    #[arg(long, default_value = "/ferromq/cli")]
     source: String,
     /// The event id [default: a generated id]
     #[arg(long)]
@@ -32,7 +32,7 @@ pub(super) struct PutArgs {
     #[arg(long)]
     subject: Option<String>,
     /// Set another CloudEvents attribute. Can be repeated.
-    #[arg(long = "attribute", short_alias = 'a', value_name = "NAME=VALUE")]
+    #[arg(long = "attribute", value_name = "NAME=VALUE")]
     attributes: Vec<String>,
     /// The event data, as JSON or plain text.
     data: Option<String>,
@@ -52,7 +52,7 @@ pub(super) enum EventCommand {
         /// The event id.
         id: String,
         /// Show only the event from this source [default: the events of all sources with this id]
-        #[arg(long, short_alias = 's')]
+        #[arg(long)]
         source: Option<String>,
         #[command(flatten)]
         on: OnBus,
@@ -61,39 +61,16 @@ pub(super) enum EventCommand {
     #[command(visible_alias = "ls")]
     List {
         /// List only events of this type.
-        #[arg(long, short_alias = 't')]
+        #[arg(long)]
         r#type: Option<String>,
         /// List only events from this source.
-        #[arg(long, short_alias = 's')]
+        #[arg(long)]
         source: Option<String>,
         #[command(flatten)]
         since: Since,
         /// The maximum number of events to list.
         #[arg(long, default_value_t = 20)]
         limit: usize,
-        #[command(flatten)]
-        on: OnBus,
-    },
-    /// List dead letters, the events that could not be delivered; by default those of the last 24 hours.
-    #[command(hide = true)]
-    Dead {
-        #[command(flatten)]
-        since: Since,
-        /// The maximum number of dead letters to list.
-        #[arg(long, default_value_t = 20)]
-        limit: usize,
-        #[command(flatten)]
-        on: OnBus,
-    },
-    /// Retry the delivery of dead letters. Dead letters that were already retried with this command are skipped.
-    #[command(hide = true)]
-    Redrive {
-        /// Retry only the dead letters of this rule.
-        #[arg(long)]
-        rule: Option<String>,
-        /// Retry only the dead letters of this target.
-        #[arg(long)]
-        target: Option<String>,
         #[command(flatten)]
         on: OnBus,
     },
@@ -108,7 +85,7 @@ pub(super) enum EventCommand {
         #[arg(long = "rule")]
         rules: Vec<String>,
         /// Replay only events that match this pattern.
-        #[arg(long, short_alias = 'p')]
+        #[arg(long)]
         pattern: Option<String>,
         /// Replay only the events for which a condition is true, such as '$.data.total > 100'.
         #[arg(long, value_name = "CONDITION", conflicts_with = "pattern")]
@@ -116,7 +93,7 @@ pub(super) enum EventCommand {
         #[command(flatten)]
         since: Since,
         /// End at this time, or this long ago
-        #[arg(long, value_name = "TIME", default_value = "now", value_parser = Moment::parse_or_hours)]
+        #[arg(long, value_name = "TIME", default_value = "now", value_parser = Moment::parse)]
         until: Moment,
         #[command(flatten)]
         on: OnBus,
@@ -134,8 +111,6 @@ impl EventCommand {
             Self::Put(PutArgs { on, .. })
             | Self::Show { on, .. }
             | Self::List { on, .. }
-            | Self::Dead { on, .. }
-            | Self::Redrive { on, .. }
             | Self::Replay { on, .. }
             | Self::Counters { on } => on,
         }
@@ -168,22 +143,6 @@ pub(super) fn run(command: &EventCommand) -> Result<()> {
             let printed =
                 server.out.table(["STORED", "ID", "TYPE", "SOURCE"], &found["events"], row);
             printed.map(|()| note_limit(&found["events"], limit))
-        }
-        EventCommand::Dead { since, limit, .. } => {
-            let found = server.get(&format!(
-                "{base}/dead-letters?limit={limit}&fromMs={}",
-                since.or_hours_ago(24)
-            ))?;
-            let row = |dead: &Value| {
-                let target = format!("{}/{}", text(&dead["rule"]), text(&dead["target"]));
-                [time(&dead["diedMs"]), text(&dead["event"]["id"]), target, text(&dead["error"])]
-            };
-            let printed =
-                server.out.table(["DIED", "ID", "TARGET", "ERROR"], &found["deadLetters"], row);
-            printed.map(|()| note_limit(&found["deadLetters"], limit))
-        }
-        EventCommand::Redrive { rule, target, .. } => {
-            redrive(server, bus, rule.as_deref(), target.as_deref(), "")
         }
         EventCommand::Replay { name, archive, rules, pattern, expr, since, until, .. } => {
             let from_ms = since.or_hours_ago(1);

@@ -66,14 +66,12 @@ pub(super) struct Since {
     /// Start at this time, such as 2026-07-30T12:00:00, or this long ago, such as 1h30m
     #[arg(long, value_name = "TIME", value_parser = Moment::parse)]
     since: Option<Moment>,
-    #[arg(long, hide = true, conflicts_with = "since", value_parser = Moment::parse_or_hours)]
-    hours: Option<Moment>,
 }
 
 impl Since {
     /// The given time in milliseconds since 1970.
     pub(super) fn given(&self) -> Option<i64> {
-        self.since.or(self.hours).map(|moment| moment.at(clock::now_ms()))
+        self.since.map(|moment| moment.at(clock::now_ms()))
     }
 
     pub(super) fn or_hours_ago(&self, hours: i64) -> i64 {

@@ -6,8 +6,6 @@ mod draft;
 pub(crate) mod exact;
 mod show;
 
-use std::io::IsTerminal as _;
-
 use admin::text::counted;
 use anyhow::Result;
 use clap::{Args, Subcommand};
@@ -19,7 +17,6 @@ use super::change;
 use super::print::say;
 use super::server::{DryRun, JSON, Server, read};
 use crate::time::Moment;
-use draft::Subject;
 pub(crate) use exact::flow_path;
 
 #[derive(Debug, Clone, Args)]
@@ -39,23 +36,11 @@ enum Command {
     #[command(after_help = "Edit the file, and create the flow with `ferromq apply -f FILE`.")]
     New {
         /// The name of the template.
-        #[arg(long, short_alias = 't', value_name = "NAME")]
+        #[arg(long, value_name = "NAME")]
         template: Option<String>,
     },
     /// Run a flow on the samples in its `tests` or on stored messages, or try its connections. Nothing is written.
     Test(draft::TestArgs),
-    /// The same as `ferromq flow test --stored`.
-    #[command(hide = true)]
-    Preview {
-        #[command(flatten)]
-        subject: Subject,
-        /// The number of source messages.
-        #[arg(long, default_value_t = draft::PREVIEW_MESSAGES)]
-        limit: usize,
-    },
-    /// The same as `ferromq flow test --connections`.
-    #[command(hide = true)]
-    Check(Subject),
     /// List the flows with their state and lag.
     #[command(visible_alias = "ls")]
     List,
@@ -89,23 +74,8 @@ enum Command {
         /// The name of the flow.
         name: String,
         /// Delete the flow even if it cannot remove what it has created at other servers, such as a replication slot.
-        #[arg(long = "skip-cleanup", alias = "force")]
+        #[arg(long = "skip-cleanup")]
         force: bool,
-    },
-    /// List the oldest dead letters of a flow.
-    #[command(hide = true)]
-    Dead {
-        /// The name of the flow.
-        name: String,
-        /// The maximum number of dead letters.
-        #[arg(long, default_value_t = 100)]
-        limit: usize,
-    },
-    /// Process the dead letters of a flow again, each from the step or target that failed.
-    #[command(hide = true)]
-    Redrive {
-        /// The name of the flow.
-        name: String,
     },
     /// Turn the waiting events that block a target into dead letters.
     Skip(copies::SkipArgs),
@@ -138,17 +108,13 @@ pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
     match command {
         Command::New { template } => draft::new(server, template.as_deref()),
         Command::Test(args) => draft::test(server, args),
-        Command::Preview { subject, limit } => draft::preview(server, subject, *limit),
-        Command::Check(subject) => draft::check(server, subject),
         Command::List => show::flows(server),
         Command::Show { name } => show::flow(server, name),
-        Command::Dead { name, limit } => show::dead_letters(server, name, *limit),
         Command::State { name, prefix, limit } => show::state(server, name, prefix, *limit),
         Command::Pause { name } => post(server, name, "pause", "paused"),
         Command::Resume { name } => post(server, name, "resume", "resumed"),
         Command::Reset { name, to } => reset(server, name, to),
         Command::Delete { name, force } => delete(server, name, *force),
-        Command::Redrive { name } => redrive(server, name, ""),
         Command::Skip(args) => copies::skip(server, args),
         Command::Snapshot(args) => copies::snapshot(server, args),
         Command::Verify(args) => copies::verify(server, args),
@@ -158,19 +124,18 @@ pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
 /// `to` has the query parameter that chooses another target.
 pub(super) fn redrive(server: &Server, name: &str, to: &str) -> Result<()> {
     let path = format!("{}/redrive?{to}", flow_path(name));
-    let planned: Option<FlowRedrive> = read(&change::dry_run(server, "POST", &path, JSON, "")?)?;
-    confirm_redrive(server, planned.as_ref())?;
+    let planned: FlowRedrive = read(&change::dry_run(server, "POST", &path, JSON, "")?)?;
+    confirm_redrive(server, &planned)?;
     tell_redrive(server, name, &server.ask("POST", &path, JSON, "")?)
 }
 
-/// Asks before a redrive that loses data, and ends a dry run. An earlier proxy has no plan.
-pub(super) fn confirm_redrive(server: &Server, planned: Option<&FlowRedrive>) -> Result<()> {
-    for loss in planned.iter().flat_map(|plan| &plan.losses) {
+/// Asks before a redrive that loses data, and ends a dry run.
+pub(super) fn confirm_redrive(server: &Server, planned: &FlowRedrive) -> Result<()> {
+    for loss in &planned.losses {
         server.confirm(&format!("apply old changes, which overwrite {loss}"))?;
     }
     if server.is_dry_run() {
-        let letters = planned.map(|plan| counted(plan.redriven, "dead letter"));
-        let letters = letters.as_deref().unwrap_or("the dead letters");
+        let letters = counted(planned.redriven, "dead letter");
         return Err(DryRun::new(format!("redrive {letters}")).into());
     }
     Ok(())
@@ -223,10 +188,9 @@ fn reset(server: &Server, name: &str, to: &str) -> Result<()> {
 fn delete(server: &Server, name: &str, is_forced: bool) -> Result<()> {
     let losses = losses_of_deletion(server, name)?;
     let action = format!("delete the flow `{name}`");
-    if !losses.is_empty() {
-        server.confirm(&format!("delete {}", losses.join(", ")))?;
-    } else if !server.is_dry_run() && !server.is_confirmed() && std::io::stdin().is_terminal() {
-        crate::terminal::confirm(&action)?;
+    match losses.is_empty() {
+        true => server.confirm_deletion(&action)?,
+        false => server.confirm(&format!("delete {}", losses.join(", ")))?,
     }
     let query = if is_forced { "?force=true" } else { "" };
     change::send(server, "DELETE", &format!("{}{query}", flow_path(name)), "", &action)?;

@@ -1,18 +1,19 @@
-//! Parses one YAML or JSON file with lists of resources, or converts an export in TOML or JSON to such lists.
+//! Parses one YAML or JSON file with lists of resources.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use json::node::{self, Node};
-use json::yaml::{self, Dialect};
+use json::yaml;
 use serde_json::Value;
 
 use super::connection::include_files;
 use super::flags::json_of;
 use super::format_files;
 use super::print::list;
-use crate::resources::snapshot::{CREATE_PAUSED, Snapshot};
+use crate::migration::{self, ConvertedExport};
+use crate::resources::snapshot::CREATE_PAUSED;
 
 #[derive(Debug)]
 pub(super) struct File {
@@ -33,22 +34,14 @@ pub(super) struct File {
 
 impl File {
     pub(super) fn parse(path: PathBuf, text: String) -> Result<Self> {
-        let is_toml = path.extension().is_some_and(|ending| ending.eq_ignore_ascii_case("toml"));
-        if is_toml || Snapshot::is_format_of(&text) {
-            let unreadable = format!("cannot read {}", path.display());
-            return Self::from_export(path, &text).context(unreadable);
-        }
+        let export = migration::convert_export(&path, &text);
+        let export = export.with_context(|| format!("cannot read {}", path.display()))?;
+        let Some(ConvertedExport { manifest, switched }) = export else {
+            let is_yaml = is_yaml(&path, &text);
+            return Self::from_lists(path, text, is_yaml);
+        };
 
-        let is_yaml = is_yaml(&path, &text);
-        Self::from_lists(path, text, is_yaml)
-    }
-
-    fn from_export(path: PathBuf, text: &str) -> Result<Self> {
-        let snapshot = Snapshot::read(text)?;
-        let switched = snapshot.events.of("mirrors").filter(|(_, mirror)| mirror.switched);
-        let switched = switched.map(|(name, _)| name.clone()).collect();
-
-        let mut file = Self::from_lists(path, snapshot.manifest()?, true)?;
+        let mut file = Self::from_lists(path, manifest, true)?;
         file.retain_lists(&|_| true);
         Ok(Self { is_export: true, switched, ..file })
     }
@@ -114,7 +107,7 @@ fn is_yaml(file: &Path, text: &str) -> bool {
 /// Merges the lists of all documents of a YAML file, and returns them as JSON.
 fn from_yaml(text: &str) -> Result<String> {
     let mut all = BTreeMap::<String, Vec<Node>>::new();
-    for document in yaml::read(text, Dialect::Lenient)? {
+    for document in yaml::read(text)? {
         let lists = match document.value {
             node::Value::Null => continue,
             node::Value::Map(lists) => lists,
@@ -155,6 +148,7 @@ mod tests {
             ("- name: a", "`buses:`"),
             ("rules:\n  name: a", "`rules` is not a list"),
             ("rules: []\nrules: []", "line 2"),
+            ("rules: [{a: !env B}]", "tags are not supported"),
             ("rules: [{a: $.b[0].c}]", "in quotes"),
             ("connections:\n- token: open-sesame\n x: [", "line 3"),
         ] {

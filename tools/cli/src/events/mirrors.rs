@@ -48,10 +48,7 @@ enum Command {
     /// Check the addresses, credentials and permissions of a saved mirror.
     Check {
         /// The name of the mirror.
-        #[arg(required_unless_present = "file")]
-        name: Option<String>,
-        #[arg(short, long, hide = true)]
-        file: Option<PathBuf>,
+        name: String,
     },
     /// Try the addresses, credentials and permissions of the mirrors in a file, without saving them.
     Test {
@@ -122,7 +119,7 @@ pub(super) fn run(MirrorArgs { server, command }: &MirrorArgs) -> Result<()> {
         Command::Show { name, all, limit } => {
             show::mirror(server, &server.get(&mirror_path(name))?, *all, *limit)
         }
-        Command::Check { name, file } => check(server, name.as_deref(), file.as_deref()),
+        Command::Check { name } => check(server, Some(name), None),
         Command::Test { name, file } => check(server, name.as_deref(), Some(file.as_path())),
         Command::Create(args) => create::run(server, args, &mirror_path(&args.name)),
         Command::Pause { name } => set_phase(server, name, "pause"),
@@ -164,8 +161,8 @@ fn set_phase(server: &Server, name: &str, verb: &str) -> Result<()> {
 fn skip_gap(server: &Server, name: &str, topic: Option<&str>) -> Result<()> {
     let query = topic.map(|topic| format!("?topic={}", encoded(topic))).unwrap_or_default();
     let path = format!("{}/skip-gap{query}", mirror_path(name));
-    let before = server.validate("POST", &path, JSON, "")?.unwrap_or_default();
-    let status = read::<Option<Mirror>>(&before)?.and_then(|it| it.status);
+    let before = server.validate("POST", &path, JSON, "")?;
+    let status = read::<Mirror>(&before)?.status;
     for problem in status.unwrap_or_default().problems {
         if problem.kind.stops() && (topic.is_none() || problem.topic.as_deref() == topic) {
             notice(&problem.message);
@@ -209,6 +206,6 @@ fn check(server: &Server, name: Option<&str>, file: Option<&Path>) -> Result<()>
 
 /// Describes the data that deleting a mirror would drop.
 pub(crate) fn losses_of_deletion(server: &Server, name: &str) -> Result<Vec<String>> {
-    let planned = server.validate("DELETE", &mirror_path(name), JSON, "")?.unwrap_or_default();
-    Ok(read::<Option<MirrorLosses>>(&planned)?.unwrap_or_default().losses)
+    let planned = server.validate("DELETE", &mirror_path(name), JSON, "")?;
+    Ok(read::<MirrorLosses>(&planned)?.losses)
 }

@@ -36,7 +36,7 @@ pub(super) fn show(server: &Server, texts: Vec<&mut String>) {
 
     for stored in Vec::from_iter(names::unknown(&texts)).chunks(REQUEST_NAMES_MAX) {
         let query = Vec::from_iter(stored.iter().map(|name| format!("stored={}", encoded(name))));
-        // The proxy of an earlier release lacks the route, and the stored names are valid too.
+        // If the request fails, the stored names are valid too.
         let Ok(mut found) = server.get(&format!("/v1/kafka-names?{}", query.join("&"))) else {
             break;
         };

@@ -1,6 +1,6 @@
 //! Prints a proxy's responses, for people and for programs.
 
-use std::io::{IsTerminal as _, Write as _};
+use std::io::Write as _;
 
 use anyhow::Result;
 use remoting::clock;
@@ -14,35 +14,25 @@ use crate::progress::Stdout;
 /// The output of an event command. The machine-readable formats use the field names of the HTTP API.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Output {
-    /// The value of `-o`, if it was given.
-    pub(super) output: Option<Format>,
+    format: Format,
 }
 
 impl Output {
+    pub(super) fn new(format: Format) -> Self {
+        Self { format }
+    }
+
     pub(super) fn format(&self) -> Format {
-        self.output.unwrap_or_default()
+        self.format
     }
 
-    /// Whether the output goes to a pipe without `-o`, as in released scripts.
-    pub(super) fn is_for_script(&self) -> bool {
-        self.output.is_none() && !std::io::stdout().is_terminal()
-    }
-
-    /// Reports a deletion. Without `-o`, a pipe gets nothing, because released scripts expect no output.
+    /// Reports a deletion.
     pub(super) fn deleted(&self, sentence: &str) -> Result<()> {
-        if self.is_for_script() {
-            crate::terminal::notice(sentence);
-            return Ok(());
-        }
-        Ok(self.format().print_change(true, sentence, &mut crate::progress::Stdout)?)
+        Ok(self.format.print_change(true, sentence, &mut Stdout)?)
     }
 
-    /// Reports a saved object in one line. Without `-o`, a pipe gets the object as JSON, which released scripts parse.
+    /// Reports a saved object: to people in one sentence, and to programs with its fields.
     pub(super) fn saved(&self, object: &Value, sentence: &str) -> Result<()> {
-        if self.is_for_script() {
-            let indented = json::indented(&numbers::to_json(object));
-            return say_lines(&indented.lines().map(str::trim).collect::<Vec<_>>().join(" "));
-        }
         self.tell(object, || say(sentence))
     }
 

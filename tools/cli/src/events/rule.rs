@@ -28,19 +28,19 @@ pub struct RuleArgs {
 #[derive(Debug, Clone, Args)]
 struct Filter {
     /// Match events with an event pattern, such as `{"type": ["order.created"]}`. A rule without a filter matches all events.
-    #[arg(long, short_alias = 'p')]
+    #[arg(long)]
     pattern: Option<String>,
     /// Match the events for which a condition is true, such as '$.data.total > 100'.
     #[arg(long, value_name = "CONDITION")]
     expr: Option<String>,
     /// Match events with a CloudEvents SQL expression, such as `type LIKE 'order.%'`.
-    #[arg(long, hide = true)]
+    #[arg(long, value_name = "EXPRESSION")]
     cesql: Option<String>,
     /// Match attributes and properties with RocketMQ's SQL92, such as `region = 'north' AND sum > 5`.
-    #[arg(long, hide = true)]
+    #[arg(long, value_name = "EXPRESSION")]
     sql: Option<String>,
     /// Match event types with a RocketMQ tag expression, such as `order.created || order.paid`.
-    #[arg(long, hide = true)]
+    #[arg(long, value_name = "EXPRESSION")]
     tags: Option<String>,
 }
 
@@ -105,19 +105,19 @@ struct Receiver {
     #[arg(long, value_name = "URL")]
     http: Option<String>,
     /// Deliver events as messages to this topic.
-    #[arg(long = "to-topic", alias = "topic", value_name = "TOPIC")]
+    #[arg(long = "to-topic", value_name = "TOPIC")]
     topic: Option<String>,
     /// Forward events to another bus.
     #[arg(long, value_name = "BUS")]
     to_bus: Option<String>,
     /// Append events as lines to this file in the proxy's directory for file targets.
-    #[arg(long = "to-file", alias = "file", value_name = "NAME")]
+    #[arg(long = "to-file", value_name = "NAME")]
     file: Option<String>,
     /// Write events as lines to the proxy's standard output.
     #[arg(long)]
     stdout: bool,
     /// The type of the target, such as http, rocketmq, bus, file or stdout; give its parameters with --set.
-    #[arg(long = "target-type", alias = "type", value_name = "NAME")]
+    #[arg(long = "target-type", value_name = "NAME")]
     kind: Option<String>,
 }
 
@@ -165,7 +165,7 @@ struct CreateArgs {
     #[arg(long, requires = "schedule")]
     skip_missed: bool,
     /// Also apply a new rule to all events that are already stored on the bus; --since selects the later ones.
-    #[arg(long, conflicts_with_all = ["since", "hours"])]
+    #[arg(long, conflicts_with = "since")]
     earliest: bool,
     #[command(flatten)]
     since: Since,
@@ -277,20 +277,12 @@ enum RuleCommand {
         #[command(flatten)]
         timing: Timing,
         /// The event to test, as JSON; give the filter with --expr or --pattern.
-        #[arg(required_unless_present_any = ["schedule", "stored", "since", "hours"])]
-        #[arg(conflicts_with_all = ["schedule", "stored", "since", "hours"])]
+        #[arg(required_unless_present_any = ["schedule", "stored", "since"])]
+        #[arg(conflicts_with_all = ["schedule", "stored", "since"])]
         event: Option<String>,
         /// Count the stored events that match, by default those of the last 24 hours; --since implies it.
         #[arg(long, conflicts_with = "schedule")]
         stored: bool,
-        #[command(flatten)]
-        since: Since,
-    },
-    /// The same as `ferromq rule test --stored`.
-    #[command(hide = true)]
-    DryRun {
-        #[command(flatten)]
-        filter: Filter,
         #[command(flatten)]
         since: Since,
     },
@@ -301,7 +293,7 @@ enum RuleCommand {
 #[derive(Debug, Clone, Args)]
 struct TargetArgs {
     /// The rule that the target belongs to; this option is required.
-    #[arg(long, short_alias = 'r', global = true, default_value = "", hide_default_value = true)]
+    #[arg(long, global = true, default_value = "", hide_default_value = true)]
     rule: String,
     #[command(subcommand)]
     command: TargetCommand,
@@ -358,7 +350,6 @@ impl Receiver {
 
     /// Warns if the proxy says that the topic of `--to-topic` does not exist. `saved` is the stored target.
     fn warn_of_missing_topic(&self, server: &Server, saved: Option<&Value>) {
-        const TOPICS: &str = "/v1/topics/";
         if saved.is_some_and(|target| !target["config"]["nameserver"].is_null()) {
             return;
         }
@@ -368,10 +359,9 @@ impl Receiver {
             return;
         };
         let Ok(stored) = names::topic(topic) else { return };
-        let Err(error) = server.get(&format!("{TOPICS}{}", encoded(&stored))) else { return };
+        let Err(error) = server.get(&format!("/v1/topics/{}", encoded(&stored))) else { return };
 
-        // A proxy that lacks the route names the path in its error.
-        if has_status(&error, &[404]) && !error.to_string().contains(TOPICS) {
+        if has_status(&error, &[404]) {
             notice(&format!(
                 "warning: the topic `{topic}` does not exist; create it with `ferromq topic create {topic}`"
             ));
@@ -435,7 +425,7 @@ pub(super) fn run(args: RuleArgs) -> Result<()> {
             let verdict = if answer["matched"] == true { "yes" } else { "no" };
             server.out.tell(&answer, || say(&format!("{verdict}: {}", text(&answer["reason"]))))
         }
-        RuleCommand::Test { filter, since, .. } | RuleCommand::DryRun { filter, since } => {
+        RuleCommand::Test { filter, since, .. } => {
             let path = format!("{base}/dry-run?limit=5&fromMs={}", since.or_hours_ago(24));
             let answer = server.query(&path, &filter.request(json!({}))?)?;
             change::warn(&answer);
@@ -476,7 +466,7 @@ fn preview_losses(server: &Server, method: &str, path: &str, body: &str) -> Resu
     if !server.is_dry_run() {
         return Ok(());
     }
-    archive::confirm(server, &server.validate(method, path, JSON, body)?.unwrap_or_default())
+    archive::confirm(server, &server.validate(method, path, JSON, body)?)
 }
 
 fn target_of<'r>(rule: &'r Value, name: &str) -> Option<&'r Value> {
@@ -499,7 +489,7 @@ fn list_rules(server: &Server, base: &str) -> Result<()> {
     server.out.table(["RULE", "STATE", "TARGETS", "FILTER"], &answer["rules"], row)?;
 
     // Rules are listed for one bus, which a new user does not expect.
-    if list(&answer["rules"]).next().is_none() && !server.out.is_for_script() {
+    if list(&answer["rules"]).next().is_none() && server.out.format().is_for_people() {
         let buses = server.get("/v1/buses").unwrap_or_default();
         let names = list(&buses["buses"]).map(|bus| text(&bus["name"]));
         let others = Vec::from_iter(names.filter(|name| base != format!("/v1/buses/{name}")));

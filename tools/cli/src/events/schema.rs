@@ -11,7 +11,7 @@ mod import;
 mod infer;
 mod name;
 mod save;
-pub(super) mod subject;
+mod subject;
 mod verbs;
 
 use anyhow::Result;
@@ -59,13 +59,11 @@ enum SchemaCommand {
         id: Option<u32>,
     },
     /// Register a schema or its next version. With --dry-run, check its compatibility and name its consumers.
-    #[command(alias = "save")]
     Create(save::SaveArgs),
     /// Save a new version or new settings of an existing schema. With --dry-run, check them only.
     Update(save::SaveArgs),
-    /// Check a new version without saving it, as `create --dry-run` does.
-    #[command(hide = true)]
-    Check {
+    /// Check a new version and name its consumers. Unlike --dry-run, this needs no permission to change the schema.
+    Test {
         #[command(flatten)]
         name: NameFlags,
         #[command(flatten)]
@@ -75,10 +73,10 @@ enum SchemaCommand {
     Diff {
         #[command(flatten)]
         name: NameFlags,
-        /// The older version [default: the one before the newest]
+        /// The old version [default: the one before the newest]
         #[arg(long, value_name = "VERSION")]
         old: Option<u32>,
-        /// The newer version [default: the newest]
+        /// The new version [default: the newest]
         #[arg(long, value_name = "VERSION")]
         new: Option<u32>,
     },
@@ -125,7 +123,7 @@ pub(super) fn run(SchemaArgs { bus, server, command }: &SchemaArgs) -> Result<()
         SchemaCommand::Update(args) => {
             with_name("update", &args.name, &|name| save::run(server, name, args, true))
         }
-        SchemaCommand::Check { name, flags } => verbs::check(server, &name.name(bus)?, flags),
+        SchemaCommand::Test { name, flags } => verbs::check(server, &name.name(bus)?, flags),
         SchemaCommand::Diff { name, old, new } => with_name("diff", name, &|name| {
             subject::print_diff(server, &name.subject(server)?, *old, *new)
         }),

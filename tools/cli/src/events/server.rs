@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use admin::Admin;
 use anyhow::{Context as _, Result, bail};
-use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use remoting::clock;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::computed;
 use super::http::Endpoint;
 pub(crate) use super::http::encoded;
 use super::numbers;
@@ -63,13 +61,9 @@ impl Args for Server {
     }
 }
 
-/// Written by hand, because the output to a pipe depends on whether `-o` was given.
 impl FromArgMatches for Server {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let common = Common::from_arg_matches(matches)?;
-        let is_given = matches.value_source("output") == Some(ValueSource::CommandLine);
-        let out = Output { output: is_given.then_some(common.output) };
-        Ok(Self { common, out, ..Self::default() })
+        Ok(Self::with_flags(&Common::from_arg_matches(matches)?))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -236,8 +230,7 @@ impl Server {
 
     /// The flags of a command for brokers as those of an event command.
     pub(crate) fn with_flags(common: &Common) -> Self {
-        let out = Output { output: Some(common.output) };
-        Self { common: common.clone(), out, ..Self::default() }
+        Self { common: common.clone(), out: Output::new(common.output), ..Self::default() }
     }
 
     /// The proxy of a command that has its own output flags.
@@ -416,21 +409,29 @@ impl Server {
         }
     }
 
-    pub(super) fn is_confirmed(&self) -> bool {
-        self.common.yes
-    }
-
     pub(super) fn is_dry_run(&self) -> bool {
         self.common.dry_run
     }
 
     /// Asks for confirmation before a change that loses data. `what` completes "this change will …".
     pub(super) fn confirm(&self, what: &str) -> Result<()> {
-        if self.common.yes || self.common.dry_run {
+        if !self.needs_confirmation() {
             terminal::notice(&format!("warning: this change will {what}"));
             return Ok(());
         }
         Ok(terminal::require_confirmation(what)?)
+    }
+
+    /// Asks for confirmation before a deletion that loses no data. `action` begins with "delete".
+    pub(super) fn confirm_deletion(&self, action: &str) -> Result<()> {
+        if self.needs_confirmation() {
+            terminal::require_confirmation(action)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn needs_confirmation(&self) -> bool {
+        !self.common.yes && !self.common.dry_run
     }
 
     /// Sends a POST request that changes nothing, so `--dry-run` does not stop it.
@@ -438,22 +439,16 @@ impl Server {
         self.exchange("POST", path, JSON, body)
     }
 
-    /// Lets the proxy validate a change without making it. Returns `None` if the proxy is of an earlier release.
+    /// Lets the proxy validate a change without making it.
     pub(crate) fn validate(
         &self,
         method: &str,
         path: &str,
         kind: &str,
         body: &str,
-    ) -> Result<Option<Value>> {
-        // Such a proxy would ignore `dryRun=true` and make the change, but it refuses this path.
-        const PREFIX: &str = "/v1/dry-run/";
-        match self.exchange(method, &path.replacen("/v1/", PREFIX, 1), kind, body) {
-            Err(error) if has_status(&error, &[404]) && error.to_string().contains(PREFIX) => {
-                Ok(None)
-            }
-            response => response.map(Some),
-        }
+    ) -> Result<Value> {
+        let separator = if path.contains('?') { '&' } else { '?' };
+        self.exchange(method, &format!("{path}{separator}dryRun=true"), kind, body)
     }
 
     /// Sends a request. With `--dry-run`, it refuses every method but GET. If the proxy refuses to drop waiting events,
@@ -521,12 +516,6 @@ impl Server {
 
     /// Sends one request. An error status, or a failed event in the response, becomes an error.
     fn exchange(&self, method: &str, path: &str, kind: &str, body: &str) -> Result<Value> {
-        if computed::is_saved_by(method, path, body)
-            && self.send("POST", "/v1/test-pattern", JSON, computed::PROBE)?.0 == 400
-        {
-            bail!("{}", computed::REFUSAL);
-        }
-
         self.has_sent.fetch_or(method != "GET", Ordering::Relaxed);
         let (status, body) = self.send(method, path, kind, body)?;
         let value = match self.is_exact {

@@ -35,7 +35,7 @@ pub struct SqlArgs {
     #[arg(short, long, value_enum, help_heading = "Output")]
     output: Option<Format>,
     /// Write the result to this file, which is created only if the query succeeds; CSV gets a byte-order mark
-    #[arg(long = "out", alias = "file", value_name = "FILE", help_heading = "Output")]
+    #[arg(long = "out", value_name = "FILE", help_heading = "Output")]
     file: Option<PathBuf>,
     /// Time limit, at most 1h [default: 1m for a table, otherwise 1h]
     #[arg(long, value_name = "DURATION", value_parser = time::duration_ms)]
@@ -59,7 +59,6 @@ enum Format {
     /// One JSON array, with an object for each row
     Json,
     /// One line with a JSON object for each row
-    #[value(alias = "ndjson")]
     Jsonl,
     Yaml,
     Csv,

@@ -99,7 +99,7 @@ struct Settings {
     #[command(flatten)]
     secrets: Secrets,
     /// The replay window; 0 accepts any timestamp [default: 5m, or 1h for feishu and dingtalk]
-    #[arg(long, alias = "tolerance-seconds", value_name = "DURATION", value_parser = crate::time::duration_or_seconds)]
+    #[arg(long, value_name = "DURATION", value_parser = crate::time::duration)]
     tolerance: Option<Duration>,
     /// The networks that may send requests, separated by commas.
     #[arg(long, value_name = "NETWORKS", value_delimiter = ',')]

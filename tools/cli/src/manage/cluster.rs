@@ -10,7 +10,6 @@ use super::common::{Args, Common, Output};
 use super::{broker, level};
 use crate::bundle;
 use crate::failure::Failure;
-use crate::file_flags::OutputFile;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Listing {
@@ -38,7 +37,11 @@ pub enum Command {
     #[command(subcommand)]
     Level(level::Command),
     /// Write the settings, statistics, topics, groups and clients of a cluster to one JSON file, without secrets or messages
-    Bundle(OutputFile),
+    Bundle {
+        /// File to write [default: standard output]
+        #[arg(long = "out", value_name = "FILE")]
+        file: Option<std::path::PathBuf>,
+    },
 }
 
 pub async fn run(
@@ -49,7 +52,9 @@ pub async fn run(
         Command::Listing(listing) => list(&common, listing, out).await,
         Command::Broker(command) => broker::run(&common, command, out).await,
         Command::Level(command) => level::run(&common, command, out).await,
-        Command::Bundle(file) => bundle::run(&common.target, file.path(), common.output, out).await,
+        Command::Bundle { file } => {
+            bundle::run(&common.target, file.as_deref(), common.output, out).await
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use admin::retention::TopicRetention;
 use admin::text::counted;
 use admin::topics::contents::TopicDescription;
 use admin::topics::{KafkaTopic, TopicSummary};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::common::{Common, Output, cannot_read};
 use crate::failure::Failure;
@@ -45,6 +45,35 @@ pub(super) async fn list(
         table.set_kafka_names(common.output, topics.iter().map(|topic| &topic.kafka_name));
     }
     Ok(output)
+}
+
+/// The fields of a broker group's row that programs get with each of its queues, and their names there.
+const BROKER_FIELDS: [(&str, &str); 14] = [
+    ("kind", "kind"),
+    ("queues", "queues"),
+    ("readQueues", "readQueues"),
+    ("access", "access"),
+    ("attributes", "attributes"),
+    ("compacted", "compacted"),
+    ("retentionMs", "retentionMs"),
+    ("tieredRetentionMs", "tieredRetentionMs"),
+    ("retentionBytes", "retentionBytes"),
+    ("bytes", "bytes"),
+    ("estimated", "estimated"),
+    ("messages", "brokerMessages"),
+    ("lastStored", "brokerLastStored"),
+    ("retention", "brokerRetention"),
+];
+
+/// Adds to the row of each queue the settings and the size of its broker group. They are null if `settings` lacks it.
+pub(super) fn add_broker_fields(queues: &mut [Value], settings: &Table) {
+    let brokers = settings.records();
+    for queue in queues {
+        let broker = brokers.iter().find(|broker| broker["broker"] == queue["broker"]);
+        for (field, name) in BROKER_FIELDS {
+            queue[name] = broker.map_or(Value::Null, |broker| broker[field].clone());
+        }
+    }
 }
 
 /// The settings and the size of a topic on each broker group, and warnings about the groups that are missing.
@@ -106,7 +135,7 @@ fn retention(name: &str, topic: &TopicDescription) -> Option<String> {
     });
 
     let Some(applied) = topic.retention else {
-        // RocketMQ and earlier releases apply `reserve.time` only in an object store.
+        // RocketMQ applies `reserve.time` only in an object store.
         if protocol::attributes::is_unlimited(&topic.attributes) {
             return Some("unlimited".to_owned());
         }

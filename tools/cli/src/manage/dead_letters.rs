@@ -22,23 +22,12 @@ use protocol::reply::ReplyCode;
 use serde_json::json;
 
 use super::common::{Common, Output, phrase};
+use crate::complete;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::progress::Progress;
 use crate::terminal::{notice, report};
 use crate::time::{self, Moment};
-use crate::{complete, names};
-
-#[derive(Debug, clap::Args)]
-pub struct List {
-    /// Consumer group name
-    #[arg(id = "consumer", value_name = "GROUP", value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
-    group: Option<String>,
-    #[command(flatten)]
-    selection: Criteria,
-    #[command(flatten)]
-    limit: Limit,
-}
 
 #[derive(Debug, Clone, Copy, clap::Args)]
 pub(crate) struct Limit {
@@ -54,26 +43,17 @@ pub(crate) enum Action {
     Purge,
 }
 
-#[derive(Debug, clap::Args)]
-pub struct Change {
-    /// Consumer group name
-    #[arg(id = "consumer", value_name = "GROUP", value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
-    group: String,
-    #[command(flatten)]
-    selection: Criteria,
-}
-
-// The flags that select dead letters. A command names their owner with the argument or group `consumer`.
+// The flags that select dead letters. A command names their owner with a flag of the group `consumer`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Criteria {
     /// Select the dead letter with this id or position; the flag can be repeated
     #[arg(long = "id", value_name = "ID", requires = "consumer")]
     pub(crate) ids: Vec<String>,
     /// Select the dead letters since a time such as 2026-07-30T12:00:00, or an age such as 10m
-    #[arg(long, alias = "from", value_name = "TIME", requires = "consumer", value_parser = Moment::parse)]
+    #[arg(long, value_name = "TIME", requires = "consumer", value_parser = Moment::parse)]
     since: Option<Moment>,
     /// Select the dead letters up to this time
-    #[arg(long, alias = "to", value_name = "TIME", requires = "consumer", value_parser = Moment::parse)]
+    #[arg(long, value_name = "TIME", requires = "consumer", value_parser = Moment::parse)]
     until: Option<Moment>,
     /// Select the dead letters that were consumed from this topic
     #[arg(short, long, requires = "consumer", value_parser = NonEmptyStringValueParser::new(), add = ArgValueCompleter::new(complete::topics))]
@@ -81,40 +61,6 @@ pub(crate) struct Criteria {
     /// Select the dead letters that have this text in the body, the tag, a key or a user property, in any case
     #[arg(long, requires = "consumer", value_parser = phrase)]
     pub(crate) text: Option<Phrase>,
-}
-
-impl List {
-    pub(super) fn topic(&mut self) -> Option<&mut String> {
-        self.selection.topic.as_mut()
-    }
-
-    pub(super) async fn run(&self, admin: &Admin, common: &Common) -> Result<Output, Failure> {
-        match &self.group {
-            Some(group) => {
-                run(admin, common, group, &self.selection, Action::List(self.limit)).await
-            }
-            None => counts(admin).await,
-        }
-    }
-}
-
-impl Change {
-    pub(super) fn topic(&mut self) -> Option<&mut String> {
-        self.selection.topic.as_mut()
-    }
-
-    pub(super) async fn run(
-        &self,
-        admin: &Admin,
-        common: &Common,
-        action: Action,
-    ) -> Result<Output, Failure> {
-        // The released commands of `group` report a change also for no dead letters.
-        Ok(match run(admin, common, &self.group, &self.selection, action).await? {
-            Output::Unchanged(sentence) => Output::Change(sentence),
-            output => output,
-        })
-    }
 }
 
 impl Criteria {
@@ -189,16 +135,6 @@ pub(crate) async fn run(
         Action::Redrive => settle(admin, common, group, &selection, true).await,
         Action::Purge => settle(admin, common, group, &selection, false).await,
     }
-}
-
-async fn counts(admin: &Admin) -> Result<Output, Failure> {
-    let counts = admin.dead_letter_counts().await?;
-    let mut table = Table::new("group count oldest newest");
-    for (group, it) in counts.value {
-        let [oldest, newest] = [it.oldest_ms, it.newest_ms].map(|ms| json!(ms.map(time::text)));
-        table.row([json!(group), json!(it.count), oldest, newest]);
-    }
-    Ok(Output::Table(table, counts.warnings))
 }
 
 async fn list(

@@ -13,7 +13,7 @@ use protocol::kafka::group_settings::SHARE_LIMIT_GIVEN;
 use protocol::name::retry_group;
 
 use super::common::{Args, Attributes, Common, Output};
-use super::dead_letters::{self, Action};
+use super::dead_letters;
 use super::reset;
 use crate::failure::Failure;
 use crate::output::Table;
@@ -44,7 +44,6 @@ pub enum Command {
     /// Create a group on all brokers
     Create(Settings),
     /// Change the settings of a group
-    #[command(alias = "set")]
     Update(Settings),
     /// Reset the offsets of a group in a topic, to skip messages or to consume them again
     Reset(reset::Args),
@@ -56,15 +55,6 @@ pub enum Command {
         #[arg(short, long, add = ArgValueCompleter::new(complete::topics))]
         topic: String,
     },
-    /// List the dead letters of a group, oldest first; without a group, count them for all groups
-    #[command(hide = true)]
-    Dead(dead_letters::List),
-    /// Deliver dead letters to their group again; each is delivered once, and other groups do not receive it
-    #[command(hide = true)]
-    Redrive(dead_letters::Change),
-    /// Discard dead letters of a group
-    #[command(hide = true)]
-    PurgeDead(dead_letters::Change),
     /// Delete a group and its offsets
     #[command(visible_alias = "rm")]
     Delete(GroupName),
@@ -76,8 +66,6 @@ impl Command {
             Self::Lag { topic, .. } => topic.as_mut(),
             Self::Forget { topic, .. } => Some(topic),
             Self::Reset(args) => Some(&mut args.topic),
-            Self::Dead(args) => args.topic(),
-            Self::Redrive(args) | Self::PurgeDead(args) => args.topic(),
             Self::List { .. }
             | Self::Show(_)
             | Self::Members(_)
@@ -145,9 +133,6 @@ pub async fn run(
         }
         Command::Reset(args) => reset::run(admin, &common, args).await,
         Command::Forget { name, topic } => forget(admin, &common, &name.group, topic).await,
-        Command::Dead(args) => args.run(admin, &common).await,
-        Command::Redrive(args) => args.run(admin, &common, Action::Redrive).await,
-        Command::PurgeDead(args) => args.run(admin, &common, Action::Purge).await,
         Command::Delete(GroupName { group }) => delete(admin, &common, group).await,
     };
     common.run_on(&admin, out, execute).await

@@ -1,4 +1,4 @@
-//! The `ferromq message` commands, which find, track, read, send and resend messages.
+//! The `ferromq message` commands, which find, track, read and resend messages.
 
 use std::io::Write;
 
@@ -17,19 +17,7 @@ use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::notice;
 use crate::time::{self, Moment};
-use crate::{complete, names, publish, subscribe, viewer};
-
-impl Command {
-    /// Whether the command is another name for `pub` or `sub`.
-    pub(crate) fn streams(&self) -> bool {
-        matches!(self, Command::Tail(_) | Command::Send(_))
-    }
-
-    /// Whether the command prints only the bodies of messages.
-    pub(crate) fn writes_bodies(&self) -> bool {
-        matches!(self, Command::Tail(args) if args.output == subscribe::Shape::Body)
-    }
-}
+use crate::{complete, names, viewer};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -70,12 +58,6 @@ pub enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// Print the last messages of a topic and wait for new ones; the same as `ferromq sub`
-    #[command(hide = true)]
-    Tail(subscribe::Args),
-    /// Publish messages; the same as `ferromq pub`
-    #[command(hide = true)]
-    Send(publish::Args),
     /// List open transactions, and ask their producers for the outcome
     Transaction(Args<transaction::Command>),
 }
@@ -97,7 +79,7 @@ pub struct Find {
     #[arg(long)]
     queue: Option<i32>,
     /// Maximum number of messages; for --key and --offset, from each broker
-    #[arg(long, alias = "max", short_alias = 'm', value_name = "N", default_value_t = 32)]
+    #[arg(long, value_name = "N", default_value_t = 32)]
     limit: i32,
     #[command(flatten)]
     common: Common,
@@ -115,7 +97,7 @@ struct Criterion {
     #[arg(short, long)]
     key: Option<String>,
     /// Find the message with this id, offset id or position (BROKER:QUEUE:OFFSET)
-    #[arg(long, short_alias = 'i')]
+    #[arg(long)]
     id: Option<String>,
     /// Show the messages of a queue, starting at this offset
     #[arg(long)]
@@ -125,8 +107,6 @@ struct Criterion {
 pub async fn run(command: Command, out: &mut dyn Write) -> anyhow::Result<()> {
     match command {
         Command::Transaction(args) => Ok(transaction::run(args, out).await?),
-        Command::Tail(args) => subscribe::run(args, out).await,
-        Command::Send(args) => publish::run(args, out).await,
         Command::Find(mut args) => {
             let admin = args.common.admin_for(Some(&mut args.topic)).await?;
             Ok(args.common.run_on(&admin, out, async |admin| find(admin, &args).await).await?)

@@ -8,10 +8,10 @@ pub(super) struct Permissions {
     #[arg(required = true, value_delimiter = ',')]
     pub(super) resources: Vec<String>,
     /// Actions, separated by commas: Pub, Sub, Get, List, View, Create, Update, Delete or All
-    #[arg(long, short_alias = 'a', value_delimiter = ',', default_value = "Pub,Sub")]
+    #[arg(long, value_delimiter = ',', default_value = "Pub,Sub")]
     actions: Vec<String>,
     /// Apply the permission or denial only to clients with these IP addresses
-    #[arg(long = "source-ip", alias = "from", value_name = "IP", value_delimiter = ',')]
+    #[arg(long = "source-ip", value_name = "IP", value_delimiter = ',')]
     source_ips: Vec<String>,
 }
 

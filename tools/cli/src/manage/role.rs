@@ -33,7 +33,7 @@ pub enum Command {
         members: Members,
     },
     /// Change the permissions of a role
-    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true), alias = "set")]
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
     Update {
         /// Role name
         role: String,
@@ -89,7 +89,7 @@ pub struct Members {
     #[arg(long = "user", value_name = "NAME")]
     users: Vec<String>,
     /// A group of the identity provider; can be repeated
-    #[arg(long = "sso-group", alias = "group", value_name = "NAME")]
+    #[arg(long = "sso-group", value_name = "NAME")]
     provider_groups: Vec<String>,
 }
 

@@ -41,7 +41,7 @@ pub struct RetireArgs {
     #[arg(value_name = "GROUP", add = ArgValueCompleter::new(complete::brokers))]
     broker: String,
     /// Broker group that receives the data [default: the first group in service]
-    #[arg(long = "to-broker", alias = "target", value_name = "GROUP", add = ArgValueCompleter::new(complete::brokers))]
+    #[arg(long = "to-broker", value_name = "GROUP", add = ArgValueCompleter::new(complete::brokers))]
     target: Option<String>,
     /// Continue until the group can be switched off
     #[arg(long)]

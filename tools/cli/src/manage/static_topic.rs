@@ -20,10 +20,10 @@ pub struct MoveArgs {
     #[arg(long = "queue", value_name = "N", value_delimiter = ',')]
     queues: Vec<i32>,
     /// Move all queues that this broker group leads
-    #[arg(long = "from-broker", alias = "from", value_name = "GROUP")]
+    #[arg(long = "from-broker", value_name = "GROUP")]
     from: Option<String>,
     /// Broker group that takes the queues; can be repeated [default: the groups with the fewest queues]
-    #[arg(long = "to-broker", alias = "to", value_name = "GROUP", value_delimiter = ',')]
+    #[arg(long = "to-broker", value_name = "GROUP", value_delimiter = ',')]
     to: Vec<String>,
     /// Stop serving the earlier messages that this broker group stores, so that it can be switched off
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["queues", "from", "to"])]

@@ -80,7 +80,7 @@ pub(super) async fn search(
         found.missing.iter().map(|(broker, error)| format!("cannot read {broker}: {error}"));
     let stopped = (found.stop != Stop::End).then(|| {
         format!(
-            "the search stopped at --limit {limit}; to see older matches, raise it or give an earlier --until"
+            "the search stopped at --limit {limit}; to see earlier matches, raise it or give an earlier --until"
         )
     });
     Ok(Matches { warnings: unread.chain(stopped).collect(), messages: found.items })

@@ -30,9 +30,6 @@ pub enum Command {
     },
     /// Show the queues of a topic with their offsets, and its settings, size and retention
     Show(TopicName),
-    /// Show the settings, size and retention of a topic on each broker group
-    #[command(hide = true)]
-    Describe(TopicName),
     /// Show the groups that consume a topic, with their lag
     Groups(TopicName),
     /// Create a topic on all brokers; a compacted topic is created on the first broker only
@@ -46,7 +43,6 @@ pub enum Command {
     /// Move queues of a static topic to other broker groups, or complete an interrupted move
     Move(super::static_topic::MoveArgs),
     /// Change a topic; asks for confirmation if the change would shorten its retention, hide messages or move order keys
-    #[command(alias = "set")]
     Update {
         #[command(flatten)]
         settings: Settings,
@@ -65,11 +61,9 @@ impl Command {
     fn topic(&mut self) -> Option<&mut String> {
         match self {
             Self::List { .. } => None,
-            Self::Show(name)
-            | Self::Describe(name)
-            | Self::Groups(name)
-            | Self::Purge(name)
-            | Self::Delete(name) => Some(&mut name.topic),
+            Self::Show(name) | Self::Groups(name) | Self::Purge(name) | Self::Delete(name) => {
+                Some(&mut name.topic)
+            }
             Self::Create { settings, .. } | Self::Update { settings, .. } => {
                 Some(&mut settings.name.topic)
             }
@@ -90,13 +84,13 @@ pub struct Settings {
     #[command(flatten)]
     name: TopicName,
     /// Number of queues on each broker
-    #[arg(long, short_alias = 'q', value_parser = clap::value_parser!(i32).range(topics::QUEUES))]
+    #[arg(long, value_parser = clap::value_parser!(i32).range(topics::QUEUES))]
     queues: Option<i32>,
     /// Type of the topic's messages
-    #[arg(long, short_alias = 'k', value_enum)]
+    #[arg(long, value_enum)]
     kind: Option<Kind>,
     /// Whether clients may consume from the topic (read) and send to it (write)
-    #[arg(long, short_alias = 'a', value_enum)]
+    #[arg(long, value_enum)]
     access: Option<Access>,
     /// How long messages are kept, such as 30m or 7d; `unlimited`; or `default` for the time of the broker
     #[arg(long, value_name = "DURATION")]
@@ -176,10 +170,6 @@ pub async fn run(
             let plan = admin.plan_update_topic(&spec).await?;
             save(&common, &settings.name.topic, plan, "changed").await
         }
-        Command::Describe(TopicName { topic }) => {
-            let (table, warnings) = contents::describe(admin, &common, topic).await?;
-            Ok(Output::Table(table, warnings))
-        }
         Command::Purge(TopicName { topic }) => contents::purge(admin, &common, topic).await,
         Command::Delete(TopicName { topic }) => delete(admin, &common, topic).await,
     };
@@ -202,12 +192,26 @@ async fn show(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Fai
         row["retention"] = json!(applied.map(|applied| contents::retention_text(topic, applied)));
         rows.push(row);
     }
+    let described = Box::pin(contents::describe(admin, common, topic)).await;
+    let (settings, warnings) = described.unwrap_or_else(|error| {
+        (Table::default(), vec![format!("the settings are not shown: {error}")])
+    });
+
     if !common.output.is_for_people() {
+        contents::add_broker_fields(&mut rows, &settings);
         let columns = match is_of_kafka {
-            true => "broker queue start end messages lastStored kafkaName partition retention",
-            false => "broker queue start end messages lastStored retention",
+            true => {
+                "broker queue start end messages lastStored kafkaName partition retention kind queues readQueues \
+                 access attributes compacted retentionMs tieredRetentionMs retentionBytes bytes estimated \
+                 brokerMessages brokerLastStored brokerRetention"
+            }
+            false => {
+                "broker queue start end messages lastStored retention kind queues readQueues \
+                 access attributes compacted retentionMs tieredRetentionMs retentionBytes bytes estimated \
+                 brokerMessages brokerLastStored brokerRetention"
+            }
         };
-        return Ok(Output::table(columns, &rows));
+        return Ok(Output::Table(Table::of(columns, &rows), warnings));
     }
 
     // The flag `--queue` of other commands needs the queue, so it is shown unless it equals the partition.
@@ -216,11 +220,7 @@ async fn show(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Fai
         true => "partition broker start end messages lastStored retention | queue kafkaName",
         false => "partition broker queue start end messages lastStored retention | kafkaName",
     };
-    let table = Table::of(columns, &rows);
-    Ok(match Box::pin(contents::describe(admin, common, topic)).await {
-        Ok((settings, warnings)) => Output::Table(table.above(settings), warnings),
-        Err(error) => Output::Table(table, vec![format!("the settings are not shown: {error}")]),
-    })
+    Ok(Output::Table(Table::of(columns, &rows).above(settings), warnings))
 }
 
 async fn save(

@@ -26,7 +26,7 @@ pub enum Command {
         /// List only the transactions with this message id, key or producer group
         key: Option<String>,
         /// Maximum number of transactions to list
-        #[arg(long, alias = "max", value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+        #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
         limit: u32,
     },
     /// Ask a producer for the outcome of transactions now; this does not count towards transactionCheckMax

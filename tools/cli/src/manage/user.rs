@@ -46,7 +46,7 @@ pub enum UserCommand {
     /// Change the password of a user; it is read from the first line of standard input
     Password(UserName),
     /// Enable or disable a user, or change whether the user is an administrator
-    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true), alias = "set")]
+    #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
     Update {
         #[command(flatten)]
         name: UserName,
@@ -86,7 +86,7 @@ pub struct CheckArgs {
     #[arg(value_parser = action)]
     action: Action,
     /// IP address of the user's client
-    #[arg(long = "source-ip", alias = "from", value_name = "IP", default_value = "127.0.0.1")]
+    #[arg(long = "source-ip", value_name = "IP", default_value = "127.0.0.1")]
     from: IpAddr,
 }
 

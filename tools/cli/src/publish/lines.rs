@@ -52,7 +52,7 @@ impl<R: BufRead> Lines<R> {
         }
         ensure!(line.len() <= self.bytes_max, "it is longer than {} bytes", self.bytes_max);
         let has_line_feed = line.pop_if(|last| *last == b'\n').is_some();
-        // Older Windows programs convert an existing CRLF to CR CR LF.
+        // Some Windows programs convert an existing CRLF to CR CR LF.
         while line.pop_if(|last| *last == b'\r').is_some() {}
         // Joined files have a mark at the start of each part.
         if line.starts_with(UTF8_MARK) {

@@ -21,7 +21,7 @@ pub struct Flags {
     #[arg(long)]
     pub record: bool,
     /// Add a header; a name can be repeated, and NAME alone has a null value
-    #[arg(long = "header", short_alias = 'H', value_name = "NAME=VALUE")]
+    #[arg(long = "header", value_name = "NAME=VALUE")]
     pub headers: Vec<String>,
     /// The timestamp: milliseconds since 1970, or a time such as 2026-07-30T12:00:00 [default: now]
     #[arg(long, value_name = "TIME", value_parser = timestamp, allow_negative_numbers = true)]

@@ -11,14 +11,9 @@ use crate::resources::change::{Change, concurrently};
 use crate::resources::entry::{Entry, Lists};
 use crate::resources::kind::{Form, Kind, Place};
 use crate::resources::snapshot::exported;
-use crate::terminal::notice;
 
 /// The resources other than subjects that are new or differ, in the order of saving.
-pub(crate) fn changes<'a>(
-    desired: &'a Lists,
-    stored: &Lists,
-    reset_state: bool,
-) -> Vec<Change<'a>> {
+pub(crate) fn changes<'a>(desired: &'a Lists, stored: &Lists) -> Vec<Change<'a>> {
     let mut changes = Vec::new();
     for kind in exported().filter(|it| it.name != "subject") {
         for (name, entry) in desired.of(kind.list) {
@@ -27,7 +22,7 @@ pub(crate) fn changes<'a>(
                 Some(stored) if is_same(kind, stored, entry) => continue,
                 Some(_) => Action::Change,
             };
-            changes.push(Change { kind, action, entry, reset_state });
+            changes.push(Change::new(kind, action, entry));
         }
     }
     // The schemas of a bus need the bus, but a proxy refuses new declarations for the topic of a bus.
@@ -42,43 +37,8 @@ fn is_same(kind: &Kind, a: &Entry, b: &Entry) -> bool {
         && (!kind.keeps_order || a.without(kind.identity) == b.without(kind.identity))
 }
 
-/// Changes `desired` so that an import neither starts a mirror nor switches one. A file has no positions, and may come
-/// from another cluster, so only the operator knows whether a mirror may write to its target.
-pub(crate) fn keep_switches(desired: &mut Lists, current: &Lists) {
-    let Some(mirrors) = desired.0.get_mut("mirrors") else { return };
-    mirrors.retain(|name, mirror| match current.get("mirrors", name) {
-        None if mirror.switched => {
-            notice(&format!(
-                "the mirror `{name}` is not created, because it was promoted or failed over before the export"
-            ));
-            false
-        }
-        Some(stored) if stored.switched || mirror.switched => {
-            (mirror.paused, mirror.switched) = (stored.paused, stored.switched);
-            true
-        }
-        None => {
-            if !std::mem::replace(&mut mirror.paused, true) {
-                notice(&format!(
-                    "the mirror `{name}` is created paused, because an export has no positions and the mirror would \
-                     copy from its `start` again; check its sites, then run `ferromq mirror resume {name}`"
-                ));
-            }
-            true
-        }
-        Some(stored) => {
-            if stored.paused && !std::mem::replace(&mut mirror.paused, true) {
-                notice(&format!(
-                    "the mirror `{name}` stays paused; to start it, run `ferromq mirror resume {name}`"
-                ));
-            }
-            true
-        }
-    });
-}
-
 /// The command that the user must run if a change creates a webhook source whose secrets the file does not contain.
-pub(crate) fn missing_secret(change: &Change<'_>) -> Option<String> {
+fn missing_secret(change: &Change<'_>) -> Option<String> {
     change.entry.secret_command().filter(|_| change.action == Action::Create)
 }
 
@@ -94,7 +54,7 @@ pub(crate) fn validate(
         let is_new =
             |bus| desired.get("buses", bus).is_some() && stored.get("buses", bus).is_none();
         let planned = match change.validate(proxy) {
-            // A proxy checks last that the bus exists, and the import will create it.
+            // A proxy checks last that the bus exists, and an earlier change will create it.
             Err(error) if has_status(&error, &[404]) && change.entry.bus().is_some_and(is_new) => {
                 return Ok(Vec::new());
             }

@@ -1,13 +1,12 @@
 //! Validates, saves and deletes one resource through its own route of a proxy.
 
 use admin::import::Action;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use serde_json::Value;
 
 use super::entry::Entry;
 use super::kind::{Form, Kind, Place};
 use crate::events::change::warn;
-use crate::events::flows::exact;
 use crate::events::server::{JSON, Server};
 
 const REQUESTS_IN_FLIGHT: usize = 8;
@@ -18,37 +17,21 @@ pub(crate) struct Change<'a> {
     pub(crate) action: Action,
     /// The new resource, or the stored one for a deletion.
     pub(crate) entry: &'a Entry,
-    /// Allows a flow to lose its state.
-    pub(crate) reset_state: bool,
 }
 
 impl<'a> Change<'a> {
     pub(crate) fn new(kind: &'static Kind, action: Action, entry: &'a Entry) -> Self {
-        Self { kind, action, entry, reset_state: false }
+        Self { kind, action, entry }
     }
 
     pub(crate) fn name(&self) -> String {
         self.kind.name_of(&self.entry.fields)
     }
 
-    /// Lets the proxy validate the change. The result is null if the proxy is of a release that cannot do this.
+    /// Lets the proxy validate the change.
     pub(crate) fn validate(&self, server: &Server) -> Result<Value> {
-        let Self { kind, .. } = self;
         let (method, path, body) = self.request();
-        if kind.name == "flow" {
-            // Flows are older than the path for dry runs.
-            let separator = if path.contains('?') { '&' } else { '?' };
-            let path = format!("{path}{separator}dryRun=true");
-            return Ok(exact::send(server, method, &path, &body)?.value);
-        }
-        let planned = server.validate(method, &path, JSON, &body)?;
-        // The releases without that path have neither mirrors nor a catalogue.
-        ensure!(
-            planned.is_some() || matches!(kind.form, Form::Absent | Form::Fields),
-            "the proxy is of an earlier release, which has no {0}; upgrade it, or remove the {0} from the file",
-            kind.section().0
-        );
-        Ok(planned.unwrap_or_default())
+        server.validate(method, &path, JSON, &body)
     }
 
     /// Makes the change, and prints the proxy's warnings.
@@ -60,7 +43,7 @@ impl<'a> Change<'a> {
     }
 
     fn request(&self) -> (&'static str, String, String) {
-        let Self { kind, action, entry, reset_state } = *self;
+        let Self { kind, action, entry } = *self;
         let mut path = kind.path(&entry.fields);
         if action == Action::Delete {
             return ("DELETE", path, String::new());
@@ -70,9 +53,6 @@ impl<'a> Change<'a> {
         }
         if kind.form == Form::Definition && !entry.switched {
             path += &format!("?paused={}", entry.paused);
-        }
-        if kind.name == "flow" {
-            path += &format!("&resetState={reset_state}");
         }
         ("PUT", path, entry.without(kind.identity))
     }

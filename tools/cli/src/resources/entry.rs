@@ -109,10 +109,6 @@ impl Lists {
     ) -> impl Iterator<Item = (&'a String, &'a Entry)> + use<'a> {
         self.0.get(list).into_iter().flatten()
     }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.values().all(BTreeMap::is_empty)
-    }
 }
 
 /// The text of a member of a valid JSON object.

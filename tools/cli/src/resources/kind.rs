@@ -72,13 +72,13 @@ pub(crate) struct Kind {
     pub(crate) form: Form,
     /// The fields that a file omits, because a proxy sets them.
     pub(crate) maintained: &'static [&'static str],
-    /// Whether the order of keys is part of a definition. Otherwise, the export format sorts them.
+    /// Whether the order of keys is part of a definition.
     pub(crate) keeps_order: bool,
     /// Whether other resources refer to this kind, in a field with the kind's name.
     pub(crate) is_referred: bool,
     /// Whether each resource has fields that its list omits.
     pub(crate) has_details: bool,
-    /// The permission without which an export omits the kind instead of failing. Older policies may lack it.
+    /// The permission without which an export omits the kind instead of failing.
     pub(crate) permission: Option<&'static str>,
 }
 
@@ -126,7 +126,7 @@ impl Kind {
         self.key.unwrap_or(self.identity)
     }
 
-    /// The section of the export format, and the word with which `import` reports its entries.
+    /// The section of the export format, and the word for its entries in errors.
     pub(crate) fn section(&self) -> (&'static str, &'static str) {
         match self.form {
             Form::Declaration => ("declarations", "declaration"),

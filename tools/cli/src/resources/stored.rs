@@ -69,8 +69,8 @@ pub(crate) fn load(
 fn get(server: &Server, kind: &Kind, path: &str, purpose: Purpose) -> Result<Option<Response>> {
     let is_transfer = purpose == Purpose::Transfer;
     match (exact::send(server, "GET", path, ""), kind.permission) {
-        // A proxy of an earlier release lacks some kinds, but every proxy has buses.
-        (Err(error), _) if has_status(&error, &[404]) && kind.name != "bus" => Ok(None),
+        // A proxy can run without the catalogue.
+        (Err(error), _) if has_status(&error, &[404]) && kind.place == Place::Catalog => Ok(None),
         (Err(error), Some(permission)) if has_status(&error, &[403]) && is_transfer => {
             let list = kind.list;
             notice(&format!(

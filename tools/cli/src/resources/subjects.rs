@@ -139,9 +139,7 @@ impl Requests {
         for (body, is_complete) in &self.0 {
             let answer = match is_saved {
                 true => server.ask("POST", "/v1/apply", JSON, body),
-                false => {
-                    server.validate("POST", "/v1/apply", JSON, body).map(Option::unwrap_or_default)
-                }
+                false => server.validate("POST", "/v1/apply", JSON, body),
             };
             if !is_saved && !is_complete && answer.as_ref().is_err_and(|it| has_status(it, &[404]))
             {

@@ -1,6 +1,6 @@
 //! Translates between the words of a cluster file, which are those of the flags, and the fields of [`admin::setup`].
 //!
-//! Those fields were the words of earlier releases, so a file may still use them.
+//! A file may also use those fields, because the words cannot express every value.
 
 use admin::access::PolicyEntry;
 use admin::roles::RoleSpec;

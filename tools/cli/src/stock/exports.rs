@@ -139,18 +139,13 @@ pub(super) async fn metrics(call: &mut Call<'_>) -> Result<(), Failure> {
         }
         report.insert(broker.clone(), figures);
     }
-    const KINDS: [&str; 4] = ["NormalIn", "NormalOut", "TransIn", "ScheduleIn"];
-    let named = |end: &str, values: Vec<Value>| -> BTreeMap<String, Value> {
-        KINDS.iter().map(|kind| format!("total{kind}{end}")).zip(values).collect()
-    };
-    // RocketMQ's names are added to those that earlier releases wrote.
-    let mut totals = named("Num", days.iter().map(|it| json!(it)).collect());
-    let stock =
+    const RATES: [&str; 4] =
+        ["totalNormalInTps", "totalNormalOutTps", "totalTransInTps", "totalScheduleInTps"];
+    const DAYS: [&str; 4] =
         ["normalOneDayInNum", "normalOneDayOutNum", "transOneDayInNum", "scheduleOneDayInNum"];
-    totals.extend(stock.into_iter().map(str::to_owned).zip(days.map(Value::from)));
     let total = json!({
-        "totalTps": named("Tps", rates.iter().map(|it| json!(it)).collect()),
-        "totalOneDayNum": totals,
+        "totalTps": BTreeMap::from_iter(RATES.into_iter().zip(rates)),
+        "totalOneDayNum": BTreeMap::from_iter(DAYS.into_iter().zip(days)),
     });
     save(call, "metrics.json", &json!({ "evaluateReport": report, "totalData": total }))
 }

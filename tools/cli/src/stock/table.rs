@@ -115,7 +115,7 @@ commands! {
     cleanExpiredCQ CleanExpiredCQSubCommand "b:brokerAddr c:cluster"
         "Delete consume queues that have no messages left" => brokers::clean_queues;
     deleteExpiredCommitLog DeleteExpiredCommitLogSubCommand "b:brokerAddr c:cluster"
-        "Delete commit log files that are older than the retention time" => brokers::delete_log;
+        "Delete commit log files that have exceeded the retention time" => brokers::delete_log;
     cleanUnusedTopic CleanUnusedTopicCommand "b:brokerAddr c:cluster"
         "Delete consume queues of topics that no longer exist" => brokers::clean_topics;
     startMonitoring StartMonitoringSubCommand ""

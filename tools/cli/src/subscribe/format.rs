@@ -19,9 +19,8 @@ pub(super) const CSV_HEADER: &str =
 pub enum Shape {
     #[default]
     Body,
-    #[value(alias = "table")]
+    Table,
     Wide,
-    #[value(alias = "jsonl")]
     Json,
     Yaml,
     Csv,
@@ -32,7 +31,7 @@ impl Shape {
     pub(super) fn decodes(self, is_terminal: bool) -> bool {
         match self {
             Self::Body => is_terminal,
-            Self::Wide | Self::Json | Self::Yaml => true,
+            Self::Table | Self::Wide | Self::Json | Self::Yaml => true,
             Self::Csv => false,
         }
     }
@@ -57,7 +56,7 @@ impl Shape {
         match self {
             Self::Body if viewer.decodes() => line = decoded_body(message, shown()),
             Self::Body => line.clone_from(&message.body),
-            Self::Wide => write_wide(&mut line, message, &shown(), attempt)?,
+            Self::Table | Self::Wide => write_wide(&mut line, message, &shown(), attempt)?,
             Self::Json => write!(line, "{}", whole())?,
             // JSON is also valid YAML.
             Self::Yaml => write!(line, "- {}", whole())?,

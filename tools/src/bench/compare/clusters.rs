@@ -231,7 +231,7 @@ fn write_configuration(dir: &Path, ports: Ports, flush: Flush) -> Result<()> {
 
 fn one(program: &Path, dir: &Path, ports: Ports) -> Command {
     let mut command = Command::new(program);
-    command.arg("standalone").arg("--data").arg(dir.join("data"));
+    command.args(["server", "standalone", "--data"]).arg(dir.join("data"));
     command.arg("--config").arg(dir.join("broker.conf"));
     command.args(["--nameserver-port", &ports.nameserver.to_string()]);
     command.arg("--proxy-config").arg(dir.join("conf/rmq-proxy.json"));
@@ -242,7 +242,7 @@ fn one(program: &Path, dir: &Path, ports: Ports) -> Command {
 fn two(program: &Path, dir: &Path, ports: Ports) -> Vec<(&'static str, Command)> {
     let role = |name: &str| {
         let mut command = Command::new(program);
-        command.arg(name);
+        command.args(["server", name]);
         command
     };
     let mut nameserver = role("nameserver");

@@ -17,7 +17,7 @@ use super::clusters::{Cluster, PROXY_HEAP, Shape};
 use super::servers::{self, Flush, Ground};
 use super::table::{self, Runs, State};
 use super::{NATIVE_WARMUP_MAX, PAUSE_AFTER_SYNC, say};
-use crate::bench::figures::Figures;
+use crate::bench::figures::{Figures, Output};
 use crate::bench::pages::WarmPages;
 use crate::bench::target::{self, Header, Target};
 use crate::bench::{grpc, limits, process, send};
@@ -54,7 +54,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DURATION", value_parser = limits::seconds)]
     warmup: Option<f64>,
     /// Duration of each run, in seconds or as in 1m30s [default: 8, quick: 2]
-    #[arg(long = "duration", alias = "seconds", value_name = "DURATION", value_parser = limits::seconds)]
+    #[arg(long = "duration", value_name = "DURATION", value_parser = limits::seconds)]
     seconds: Option<f64>,
     /// Minimum number of messages for the `receive` benchmark [default: 1000000, quick: 400000]
     #[arg(long)]
@@ -77,11 +77,9 @@ pub(crate) struct Args {
     /// Java heap size of the RocketMQ proxy
     #[arg(long, default_value = PROXY_HEAP)]
     proxy_heap: String,
-    #[arg(long, hide = true, default_value_if("output", "json", "true"))]
-    json: bool,
     /// Output format; `json` prints all measurements as one line of JSON at the end
-    #[arg(short, long, value_parser = ["table", "json"])]
-    pub(super) output: Option<String>,
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(super) output: Output,
 }
 
 /// A load that is run in turns.
@@ -178,7 +176,7 @@ fn print(args: &Args, comparison: &Comparison, runs: &[Runs], states: &[State]) 
         let names: Vec<&str> = comparison.shapes.iter().map(|shape| shape.name()).collect();
         writeln!(out, "{}", table::states(states, &names))?;
     }
-    if args.json {
+    if args.output == Output::Json {
         writeln!(out, "{}", serde_json::to_string(&(runs, states))?)?;
     }
     Ok(())
@@ -268,8 +266,7 @@ impl Comparison {
             namesrv: None,
             header: Header::Binary,
             server_pid: None,
-            json: false,
-            output: None,
+            output: Output::Table,
             user: None,
         };
         let sent = send::run(&send::Args { target, load })?;
@@ -292,8 +289,7 @@ impl Comparison {
             warmup,
             duration,
             count: None,
-            json: false,
-            output: None,
+            output: Output::Table,
         }
     }
 

@@ -319,7 +319,7 @@ pub(super) fn fetch_jars(folder: &Path, pom: &str, properties: &[(&str, &str)]) 
 /// FerroMQ with all roles in one process, and a stock broker.conf.
 fn standalone(program: &Path, dir: &Path, conf: &Path, nameserver_port: u16) -> Command {
     let mut command = Command::new(program);
-    command.arg("standalone").arg("--data").arg(dir).arg("--config").arg(conf);
+    command.args(["server", "standalone", "--data"]).arg(dir).arg("--config").arg(conf);
     command.arg("--nameserver-port").arg(nameserver_port.to_string());
     command.args(["--proxy-port", "0", "--set", "httpPort=0"]);
     command

@@ -1,17 +1,15 @@
 use super::*;
 
-const DIALECTS: [Dialect; 2] = [Dialect::Strict, Dialect::Lenient];
-
 /// The documents as JSON, or the error.
-fn json(text: &str, dialect: Dialect) -> String {
-    match read(text, dialect) {
+fn json(text: &str) -> String {
+    match read(text) {
         Ok(nodes) => nodes.iter().map(Node::to_json).collect::<Vec<_>>().join(" "),
         Err(error) => error.to_string(),
     }
 }
 
 #[test]
-fn both_dialects_agree_on_common_yaml() {
+fn only_decimal_numbers_and_the_core_words_are_not_strings() {
     let exact = "[12345678901234567890.123,123456789012345678901234,1.10,1e3,-0]";
     for (text, expected) in [
         (exact, exact),
@@ -26,28 +24,18 @@ fn both_dialects_agree_on_common_yaml() {
         ("[&a {a: 1}, {<<: [*a, {a: 2, b: 2}], c: 3}]", r#"[{"a":1},{"c":3,"a":1,"b":2}]"#),
         (r#"{<<: null, "<<": {a: 1}}"#, r#"{"<<":{"a":1}}"#),
         ("1: a\n\"1\": b", "line 2: the key `1` appears twice"),
+        ("[0x1F, -0o17, 0b11, 1_000]", r#"["0x1F","-0o17","0b11","1_000"]"#),
+        ("[1., 1.e3, 01.5, -.inf]", r#"["1.","1.e3","01.5","-.inf"]"#),
+        ("{True: a, +5: b}", r#"{"true":"a","5":"b"}"#),
+        ("!!binary aGk=", r#""hi""#),
     ] {
-        for dialect in DIALECTS {
-            assert_eq!(json(text, dialect), expected, "{text} {dialect:?}");
-        }
+        assert_eq!(json(text), expected, "{text}");
     }
 }
 
 #[test]
-fn rare_spellings_depend_on_the_dialect() {
-    let no_tags = "line 1: YAML tags are not supported";
-    for (text, strict, lenient) in [
-        ("[0x1F, -0o17, 0b11, 1_000]", r#"["0x1F","-0o17","0b11","1_000"]"#, "[31,-15,3,1000]"),
-        ("[1., 1.e3, 01.5]", r#"["1.","1.e3","01.5"]"#, "[1.0,1.0e3,1.5]"),
-        ("{True: a, +5: b}", r#"{"true":"a","5":"b"}"#, r#"{"True":"a","+5":"b"}"#),
-        ("[!a b, !a 5, ! 5, !!binary aGk=]", no_tags, r#"["b",5,"5","hi"]"#),
-        ("-.inf", r#""-.inf""#, "line 1: a number must be finite"),
-    ] {
-        for (dialect, expected) in DIALECTS.into_iter().zip([strict, lenient]) {
-            let found = json(text, dialect);
-            assert!(found.starts_with(expected), "{text} {dialect:?}: {found}");
-        }
-    }
+fn an_unknown_tag_is_refused() {
+    assert!(json("a: 1\nb: !env B").starts_with("line 2: YAML tags are not supported"));
 }
 
 struct Random(u64);
@@ -91,9 +79,7 @@ fn written_yaml_is_read_back_unchanged() {
     for seed in 0..2000 {
         let node = Random(seed).node(3);
         let text = write(&node);
-        for dialect in DIALECTS {
-            assert_eq!(read(&text, dialect), Ok(vec![node.clone()]), "seed {seed}: {text}");
-        }
+        assert_eq!(read(&text), Ok(vec![node]), "seed {seed}: {text}");
     }
 }
 

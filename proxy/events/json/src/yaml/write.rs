@@ -9,7 +9,7 @@ const RESERVED: [&str; 9] = ["y", "n", "yes", "no", "on", "off", "true", "false"
 const SIMPLE_KEY_BYTES_MAX: usize = 1000;
 
 /// Writes one document, which ends with a line break. Within its limits of depth and size, [`super::read`] returns an
-/// equal node in both dialects.
+/// equal node.
 pub fn write(node: &Node) -> String {
     let mut out = String::new();
     value(node, 0, &mut out);

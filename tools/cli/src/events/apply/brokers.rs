@@ -214,7 +214,7 @@ fn skipped_users<'a>(plan: &'a ImportPlan, passwords: &PasswordPlan) -> Vec<&'a 
     plan.desired.users.keys().filter(|name| is_skipped(name)).collect()
 }
 
-pub(crate) async fn apply(plan: &ImportPlan) -> Result<()> {
+async fn apply(plan: &ImportPlan) -> Result<()> {
     let progress = Progress::start("changing topics, groups and users on each broker");
     Ok(report(plan.apply_reporting(&|done, total| progress.set(done, Some(total))).await)?)
 }

@@ -20,7 +20,6 @@ use crate::resources::snapshot::CREATE_PAUSED;
 use crate::resources::subjects;
 use crate::resources::words::PASSWORD_FILE;
 use crate::secret;
-use crate::terminal::notice;
 
 /// The limit of nested folders, which also ends a cycle of symbolic links.
 const DEPTH_MAX: usize = 16;
@@ -44,14 +43,6 @@ impl Files {
             let text = read_text(&path)?;
             let file = File::parse(path, text)?;
             check_list_names(&file)?;
-            if file.is_yaml
-                && let Some(line) = json::yaml::ignored_tags(&file.text).first()
-            {
-                notice(&format!(
-                    "warning: {}, line {line}: YAML tags are ignored; put a value that begins with `!` in quotes",
-                    file.path.display()
-                ));
-            }
             if !file.is_yaml || file.lists.as_object().is_some_and(|lists| !lists.is_empty()) {
                 files.push(file);
             }

@@ -60,13 +60,13 @@ impl Singly {
         }
         keep_omitted(&mut desired, &mut stored)?;
 
-        let changes = batch::changes(&desired, &stored, false);
+        let changes = batch::changes(&desired, &stored);
         let losses = batch::validate(server, &changes, (&desired, &stored), server.is_dry_run())?;
         Ok(Self { desired, stored, counts, losses })
     }
 
     fn changes(&self) -> Vec<Change<'_>> {
-        batch::changes(&self.desired, &self.stored, false)
+        batch::changes(&self.desired, &self.stored)
     }
 
     /// The changes in the form of the response of `/v1/apply`.

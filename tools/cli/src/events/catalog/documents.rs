@@ -13,7 +13,6 @@ use crate::events::apply::describe;
 use crate::events::flags::read_text;
 use crate::events::print::{list, say, say_lines, text};
 use crate::events::server::{JSON, Server, encoded};
-use crate::file_flags::InputFile;
 use crate::output::Format;
 use crate::progress::Progress;
 use crate::terminal::notice;
@@ -47,15 +46,14 @@ pub(super) struct ExportArgs {
     #[arg(short, long, value_name = "NAME")]
     topic: Option<String>,
     /// The kind of document.
-    #[arg(long, alias = "format", value_enum, default_value = "asyncapi")]
+    #[arg(long, value_enum, default_value = "asyncapi")]
     kind: DocumentFormat,
 }
 
 #[derive(Debug, Clone, Args)]
-#[command(mut_arg("file", |flag| flag.help(DOCUMENT_HELP)))]
 pub(super) struct ImportArgs {
-    #[command(flatten)]
-    file: InputFile,
+    #[arg(short, long, value_name = "FILE", help = DOCUMENT_HELP)]
+    file: std::path::PathBuf,
     /// The name of the service [default: the document's title]
     #[arg(long, value_name = "NAME")]
     service: Option<String>,
@@ -98,7 +96,7 @@ pub(super) fn export(server: &Server, args: &ExportArgs) -> Result<()> {
 }
 
 pub(super) fn import(server: &Server, args: &ImportArgs) -> Result<()> {
-    let (name, document, files) = read(args.file.path())?;
+    let (name, document, files) = read(&args.file)?;
     let body = json!({
         "document": document, "fileName": name, "files": files, "service": args.service,
         "channel": channel(args.bus.as_deref(), args.topic.as_deref()),

@@ -1,64 +1,22 @@
-//! Prints, saves and deletes the Protobuf and Avro formats of types and channels. The hidden `catalog format` does no more.
-
-use std::path::{Path, PathBuf};
+//! Prints, saves and deletes the Protobuf and Avro formats of types and channels.
 
 use anyhow::Result;
-use clap::{Args, Subcommand};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::events::change;
-use crate::events::format_files::FormatFiles;
 use crate::events::print::{list, say_lines, text};
 use crate::events::server::{JSON, Server, encoded, has_status};
-use crate::failure::Failure;
 use crate::terminal::notice;
 
 const PATH: &str = "/v1/catalog/formats";
 
-#[derive(Debug, Clone, Subcommand)]
-pub(super) enum FormatCommand {
-    /// List the types and channels that have a format.
-    #[command(visible_alias = "ls")]
-    List,
-    /// Print the schema of a format.
-    Show(Place),
-    /// Decode the messages of a type or a channel with a .proto or .avsc file.
-    Update(Box<UpdateArgs>),
-    /// Stop decoding. The rest of the declaration stays.
-    Delete(Place),
-}
-
 /// A channel or one of its types, whose declaration can have a format.
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone)]
 pub(in crate::events) struct Place {
-    /// A topic or bus, as `topic:NAME`, `bus:NAME` or only the name of its topic.
+    /// A topic or bus, as `topic:NAME` or `bus:NAME`.
     pub(in crate::events) channel: String,
-    /// The event type or the tag; `""` stands for messages without a tag [default: the whole channel]
+    /// The event type or the tag; `""` stands for messages without a tag, and `None` for the whole channel.
     pub(in crate::events) r#type: Option<String>,
-}
-
-#[derive(Debug, Clone, Args)]
-pub(super) struct UpdateArgs {
-    #[command(flatten)]
-    place: Place,
-    /// A Protobuf file whose name ends in .proto, or an Avro schema whose name ends in .avsc or .json.
-    #[arg(short, long)]
-    file: PathBuf,
-    /// The Protobuf message of the bodies, if the file has several.
-    #[arg(long, value_name = "NAME")]
-    message: Option<String>,
-    /// A folder with imported .proto files. The file's folder and the current folder are searched too. Can be repeated.
-    #[arg(long, short_alias = 'I', value_name = "FOLDER")]
-    import_path: Vec<PathBuf>,
-    /// An Avro schema that defines named types which the file uses. Can be repeated.
-    #[arg(long, value_name = "FILE")]
-    import: Vec<PathBuf>,
-    /// An earlier Avro schema that stored messages were written with. Can be repeated, newest first.
-    #[arg(long, value_name = "FILE")]
-    earlier: Vec<PathBuf>,
-    /// Whether the bodies have a prefix [default: auto]
-    #[arg(long, value_parser = ["auto", "none", "confluent"])]
-    framing: Option<String>,
 }
 
 impl Place {
@@ -89,21 +47,6 @@ impl Place {
         let key = (json!(self.channel()), json!(self.r#type));
         let found = list(&all["items"]).find(|it| it["channel"] == key.0 && it["type"] == key.1);
         Ok(found.map(|it| it["format"].clone()))
-    }
-}
-
-pub(super) fn run(server: &Server, command: &FormatCommand) -> Result<()> {
-    match command {
-        FormatCommand::List => {
-            let head = ["CHANNEL", "TYPE", "FORMAT", "MESSAGE", "FRAMING"];
-            crate::events::named::table(server, head, &server.get(PATH)?["items"], row)
-        }
-        FormatCommand::Show(place) => {
-            let none = || Failure::NotFound(format!("{} has no format of its own", place.name()));
-            print(server, &place.stored(server)?.ok_or_else(none)?)
-        }
-        FormatCommand::Update(args) => save(server, &args.place, &read(args)?.into()),
-        FormatCommand::Delete(place) => delete(server, place),
     }
 }
 
@@ -151,33 +94,4 @@ pub(in crate::events) fn kind(format: &Value) -> &'static str {
 fn avro_schemas(format: &Value) -> Vec<Value> {
     let texts = list(&format["earlier"]).chain([&format["avro"]]);
     texts.filter_map(|it| serde_json::from_str(it.as_str()?).ok()).collect()
-}
-
-fn row(it: &Value) -> [String; 5] {
-    let name = match it["type"].as_str() {
-        None => "(all)",
-        Some("") => "(no tag)",
-        Some(name) => name,
-    };
-    let format = &it["format"];
-    let channel = text(&it["channel"]);
-    let framing = format["framing"].as_str().unwrap_or("auto");
-    [channel, name.into(), kind(format).into(), text(&format["message"]), framing.into()]
-}
-
-fn read(args: &UpdateArgs) -> Result<Map<String, Value>> {
-    let UpdateArgs { file, message, import_path, import, earlier, framing, .. } = args.clone();
-    let mut files =
-        FormatFiles { import_paths: import_path, imports: import, earlier, ..Default::default() };
-    match file.extension().unwrap_or_default().to_string_lossy().to_lowercase().as_str() {
-        "proto" => files.protobuf = Some(file),
-        "avsc" | "json" => files.avro = Some(file),
-        _ => {
-            let reason = "the name of --file must end in .proto, .avsc or .json";
-            return Err(Failure::Wrong(reason.to_owned()).into());
-        }
-    }
-    let given = [("message", message), ("framing", framing)].into_iter();
-    let mut format = given.filter_map(|(key, it)| Some((key.to_owned(), it?.into()))).collect();
-    files.add_to(&mut format, Path::new(".")).map(|()| format)
 }

@@ -94,8 +94,7 @@ pub(in crate::events) fn lines(impact: &Value) -> Vec<String> {
     lines
 }
 
-/// Adds the impact to the answer of `schema check`. People get it on standard error, because scripts compare the
-/// standard output of that command.
+/// Adds the impact to the answer of a check. People get it on standard error, beside the verdict.
 pub(in crate::events) fn add_to_check(
     server: &Server,
     bus: &str,
@@ -115,7 +114,7 @@ pub(in crate::events) fn add_to_check(
             };
             lines(&impact).iter().filter(|it| !is_repeated(it)).for_each(|line| notice(line));
         }
-        // A proxy of an earlier release has no catalogue.
+        // A proxy can run without the catalogue.
         Err(error) if has_status(&error, &[404]) => {}
         Err(error) => notice(&format!("warning: cannot find the consumers of this type: {error}")),
     }

@@ -35,9 +35,7 @@ impl PendingFlows {
             files.map(|(path, text)| FlowFile::parse(path, text)).collect::<Result<Vec<_>>>()?;
         let definitions =
             files.iter().flat_map(|it| &it.definitions).map(|it| it.to_json()).collect();
-        // Older proxies do not know the second parameter.
-        let positions = if reset_positions { "&resetPositions=true" } else { "" };
-        let path = format!("/v1/flows?resetState={reset_state}{positions}");
+        let path = format!("/v1/flows?resetState={reset_state}&resetPositions={reset_positions}");
         let mut flows = Self { path, definitions, planned: Value::Null };
         if !files.is_empty() {
             let sent =

@@ -1,6 +1,5 @@
 //! `flow snapshot`, `flow verify` and `flow skip`, which keep the copies of a database's tables right.
 
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use admin::text::counted;
@@ -66,7 +65,7 @@ pub(super) struct SkipArgs {
     /// The name of the target.
     target: String,
     /// Skip all waiting events with this subject, such as the table `shop.orders`, instead of the refused ones.
-    #[arg(long, alias = "table")]
+    #[arg(long)]
     subject: Option<String>,
 }
 
@@ -112,11 +111,7 @@ fn request_snapshot(
     let plan: FlowSnapshotPlan =
         exact::send(server, "POST", &format!("{path}?dryRun=true"), &body)?.read()?;
     if !plan.losses.is_empty() {
-        let action = format!("remove {}", plan.losses.join(", and "));
-        match request.removal == FlowRemoval::Truncation || std::io::stdin().is_terminal() {
-            true => server.confirm(&action)?,
-            false => notice(&format!("the snapshot will {action}")),
-        }
+        server.confirm(&format!("remove {}", plan.losses.join(", and ")))?;
     }
     let action = format!("take a snapshot of {}", plan.tables.join(", "));
     Ok((change::send(server, "POST", &path, &body, &action)?, plan.tables))

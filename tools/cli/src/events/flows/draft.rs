@@ -21,15 +21,15 @@ use crate::output::Format;
 use crate::terminal::notice;
 
 /// The number of stored messages on which a flow is tested by default.
-pub(super) const PREVIEW_MESSAGES: usize = 10;
+const PREVIEW_MESSAGES: usize = 10;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct TestArgs {
     /// A saved flow, for --stored and --connections. With --file, test only this flow of the file.
     #[arg(value_name = "FLOW")]
-    words: Vec<String>,
+    names: Vec<String>,
     /// A YAML or JSON file with `flows`; `-` reads standard input. Running its `tests` needs no server.
-    #[arg(short, long = "file", value_name = "FILE", required_unless_present = "words")]
+    #[arg(short, long = "file", value_name = "FILE", required_unless_present = "names")]
     files: Vec<PathBuf>,
     /// Show the output of each step for the newest messages of the source.
     #[arg(long)]
@@ -42,22 +42,12 @@ pub(super) struct TestArgs {
     connections: bool,
 }
 
-/// Whether an argument names a file, as earlier releases allowed, and not a flow.
-fn is_file(word: &str) -> bool {
-    let extension = Path::new(word).extension().unwrap_or_default().to_ascii_lowercase();
-    word == "-" || word.contains('/') || ["yaml", "yml", "json"].iter().any(|it| extension == *it)
-}
-
 /// A saved flow, or the flows in a file.
-#[derive(Debug, Clone, Args)]
-#[group(required = true, multiple = true)]
-pub(super) struct Subject {
-    /// A saved flow, or a file whose name ends in .yaml, .yml or .json. With `--file`, the name of one flow in the file.
-    #[arg(value_name = "FLOW_OR_FILE")]
-    name: Option<String>,
-    /// A YAML or JSON file with `flows`; `-` reads standard input.
-    #[arg(short, long)]
-    file: Option<PathBuf>,
+#[derive(Debug, Clone, Copy)]
+struct Subject<'a> {
+    /// With a file, the name of one flow in it.
+    name: Option<&'a str>,
+    file: Option<&'a Path>,
 }
 
 /// The flows of a file.
@@ -87,22 +77,19 @@ impl FlowFile {
     }
 }
 
-impl Subject {
+impl Subject<'_> {
     /// Posts to an action of each selected flow, and returns the names with the responses.
-    fn send(&self, server: &Server, action: &str) -> Result<Vec<(String, Result<Response>)>> {
+    fn send(self, server: &Server, action: &str) -> Result<Vec<(String, Result<Response>)>> {
         let url = |name: &str| format!("{}/{action}", flow_path(name));
-        let (path, only) = match (&self.file, self.name.as_deref().unwrap_or_default()) {
-            (Some(file), _) => (file.as_path(), self.name.as_ref()),
-            (None, name) if is_file(name) => (Path::new(name), None),
-            (None, name) => {
-                return Ok(vec![(name.to_owned(), exact::send(server, "POST", &url(name), ""))]);
-            }
+        let Self { name: only, file } = self;
+        let Some(path) = file else {
+            let name = only.unwrap_or_default();
+            return Ok(vec![(name.to_owned(), exact::send(server, "POST", &url(name), ""))]);
         };
         let text = read_text(path)?;
         let file = FlowFile::parse(path, &text)?;
         let connections = connections_in(path, &text)?;
-        let selected =
-            file.definitions.iter().filter(|it| only.is_none_or(|name| it.name == *name));
+        let selected = file.definitions.iter().filter(|it| only.is_none_or(|name| it.name == name));
         let send = |it: &Definition| {
             let response = exact::send(server, "POST", &url(&it.name), &draft(it, &connections));
             (it.name.clone(), response.map_err(|error| file.locate(error)))
@@ -153,35 +140,25 @@ pub(super) fn new(server: &Server, name: Option<&str>) -> Result<()> {
 }
 
 pub(super) fn test(server: &Server, args: &TestArgs) -> Result<()> {
-    let uses_samples = !args.stored && !args.connections;
-    let mut files = args.files.clone();
-    let mut names = Vec::new();
-    for word in &args.words {
-        if is_file(word) || uses_samples && args.files.is_empty() && Path::new(word).exists() {
-            files.push(word.into());
-        } else {
-            names.push(word.clone());
-        }
-    }
-
-    if uses_samples {
-        ensure!(
-            !files.is_empty(),
-            "there is no file `{}`; name a file with -f, or test a saved flow with --stored or --connections",
-            names.join(" ")
-        );
-        return run_samples(server, &files, &names);
+    let TestArgs { names, files, .. } = args;
+    if !args.stored && !args.connections {
+        let reason = "name a file with -f, or test a saved flow with --stored or --connections";
+        ensure!(!files.is_empty(), Failure::Wrong(reason.to_owned()));
+        return run_samples(server, files, names);
     }
 
     ensure!(
         files.len() <= 1 && names.len() <= 1,
         "--stored and --connections take one flow or one file"
     );
-    let subject = Subject { name: names.pop(), file: files.pop() };
+    let subject = Subject {
+        name: names.first().map(String::as_str),
+        file: files.first().map(PathBuf::as_path),
+    };
     if args.stored {
-        preview(server, &subject, args.limit.unwrap_or(PREVIEW_MESSAGES))
+        preview(server, subject, args.limit.unwrap_or(PREVIEW_MESSAGES))
     } else {
-        check(server, &subject)
+        check(server, subject)
     }
 }
 
@@ -235,7 +212,7 @@ fn run_samples(server: &Server, files: &[PathBuf], names: &[String]) -> Result<(
     Ok(())
 }
 
-pub(super) fn preview(server: &Server, subject: &Subject, limit: usize) -> Result<()> {
+fn preview(server: &Server, subject: Subject<'_>, limit: usize) -> Result<()> {
     let responses = subject.send(server, &format!("preview?limit={limit}"))?;
     let responses = responses.into_iter().map(|(_, it)| it).collect::<Result<Vec<_>>>()?;
     let texts: Vec<&str> = responses.iter().map(|response| response.text.as_str()).collect();
@@ -254,7 +231,7 @@ fn print_preview(server: &Server, preview: &FlowPreview<Raw, Value>) -> Result<(
     say(&format!("flow {}", preview.name))?;
     section("source", &preview.source)?;
     for it in &preview.steps {
-        section(&show::place(Some(it.step), &it.kind, None, None), &it.events)?;
+        section(&show::place(Some(it.step), &it.kind, None), &it.events)?;
     }
     for target in &preview.targets {
         section(&format!("target {}", target.name), &target.events)?;
@@ -267,7 +244,7 @@ fn print_preview(server: &Server, preview: &FlowPreview<Raw, Value>) -> Result<(
         }
     }
     for it in &preview.dead_letters {
-        let place = show::place(it.step, &it.kind, None, it.line);
+        let place = show::place(it.step, &it.kind, it.line);
         say(&format!("  dead letter at {place}: {}", it.reason))?;
         say(&format!("    {}", show(&it.event)))?;
     }
@@ -280,7 +257,7 @@ fn print_preview(server: &Server, preview: &FlowPreview<Raw, Value>) -> Result<(
     Ok(())
 }
 
-pub(super) fn check(server: &Server, subject: &Subject) -> Result<()> {
+fn check(server: &Server, subject: Subject<'_>) -> Result<()> {
     let mut checks = Vec::new();
     let mut items = Vec::new();
     let mut refusal = None;

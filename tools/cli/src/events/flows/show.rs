@@ -1,15 +1,11 @@
-//! Prints saved flows with their tasks, dead letters and state.
+//! Prints saved flows with their tasks and state.
 
 use admin::text::counted;
 use anyhow::Result;
-use flow::api::{
-    Counts, DeadLetter, Failure, Figures, Flow, FlowDeadLetter, FlowDeadLetterList, FlowKey,
-    FlowKeyList, FlowList, FlowSnapshot, TaskStatus,
-};
+use flow::api::{Counts, Figures, Flow, FlowKey, FlowKeyList, FlowList, FlowSnapshot, TaskStatus};
 use json::{Json, indented};
 
 use super::exact::{self, Raw, Response, cell, flow_path, member};
-use crate::events::named;
 use crate::events::print::{self, or_empty, say, say_lines, time, words};
 use crate::events::server::{Server, encoded};
 use crate::output::Format;
@@ -136,17 +132,8 @@ fn print_tasks(server: &Server, tasks: Vec<TaskStatus>) -> Result<()> {
 }
 
 /// The place at which an event failed, such as `step 2 (js), line 3`.
-pub(super) fn place(
-    step: Option<usize>,
-    kind: &str,
-    target: Option<&str>,
-    line: Option<u32>,
-) -> String {
-    let place = match (step, target) {
-        (Some(step), _) => format!("step {step} ({kind})"),
-        (None, Some(target)) => format!("target {target}"),
-        (None, None) => kind.to_owned(),
-    };
+pub(super) fn place(step: Option<usize>, kind: &str, line: Option<u32>) -> String {
+    let place = step.map_or_else(|| kind.to_owned(), |step| format!("step {step} ({kind})"));
     place + &or_empty(line.map(|line| format!(", line {line}")))
 }
 
@@ -155,34 +142,6 @@ pub(super) fn data(event: &Raw) -> String {
     let Ok(event) = json::parse(event.get().as_bytes()) else { return event.to_string() };
     let data = member(&event, "data").or_else(|| member(&event, "data_base64"));
     data.map_or_else(|| "(no data)".to_owned(), Json::to_text)
-}
-
-pub(super) fn dead_letters(server: &Server, name: &str, limit: usize) -> Result<()> {
-    let path = format!("{}/dead-letters?limit={limit}", flow_path(name));
-    let response = exact::send(server, "GET", &path, "")?;
-    let FlowDeadLetterList { total, dead_letters } = response.read()?;
-    let row = |FlowDeadLetter { letter: DeadLetter { stored_ms, failure, .. }, event, decoded }| {
-        let event = decoded.unwrap_or(event);
-        let Failure { step, kind, target, line, position, reason, .. } = failure;
-        let data = data(&event);
-        let data = match data.char_indices().nth(60) {
-            Some((end, _)) if server.out.format() == Format::Table => format!("{}…", &data[..end]),
-            _ => data,
-        };
-        let place = place(step, &kind, target.as_deref(), line);
-        [time(&stored_ms.into()), place, or_empty(position), reason, data]
-    };
-    let head = ["TIME", "FAILED AT", "SOURCE", "REASON", "DATA"];
-    let shown = dead_letters.len();
-    let mut rows = Vec::from_iter(dead_letters.into_iter().map(row));
-    named::show(server, rows.iter_mut().map(|[_, _, source, ..]| source).collect());
-    table(server, (&response, "deadLetters"), head, rows)?;
-    if total > shown as u64 {
-        notice(&format!(
-            "these are the oldest {shown} of {total} dead letters; `--limit` lists more"
-        ));
-    }
-    Ok(())
 }
 
 pub(super) fn state(server: &Server, name: &str, prefix: &str, limit: usize) -> Result<()> {

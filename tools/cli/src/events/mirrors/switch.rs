@@ -65,10 +65,7 @@ pub(super) fn restart(server: &Server, name: &str) -> Result<()> {
 
 /// Lets the proxy validate a request, and returns the mirror as it is now.
 fn validate(server: &Server, request: &str) -> Result<Value> {
-    match server.validate("POST", request, JSON, "")? {
-        Some(mirror) => Ok(mirror),
-        None => bail!("the proxy is of an earlier release, which has no mirrors"),
-    }
+    server.validate("POST", request, JSON, "")
 }
 
 /// Prints the plan, asks for confirmation of the `effect`, and sends the request. A dry run ends with the plan.

@@ -1,4 +1,4 @@
-//! The JSON Schemas of event types, through the routes of their bus. Released scripts parse these answers.
+//! The JSON Schemas of event types, through the routes of their bus.
 
 use anyhow::Result;
 use serde_json::{Value, json};

@@ -22,7 +22,7 @@ pub(in crate::events) struct FileFlags {
     reference: Vec<Value>,
     /// A folder with imported .proto files. The file's folder and the current folder are searched too. An import without
     /// --reference becomes the subject that has its path as the name. Can be repeated.
-    #[arg(long, short_alias = 'I', requires = "file", value_name = "FOLDER")]
+    #[arg(long, requires = "file", value_name = "FOLDER")]
     import_path: Vec<PathBuf>,
 }
 

@@ -1,12 +1,8 @@
-//! Lists, prints, saves and deletes the subjects of the schema registry. The hidden `ferromq subject` names them directly.
-
-use std::path::PathBuf;
+//! Lists, prints, saves and deletes the subjects of the schema registry.
 
 use anyhow::Result;
-use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::file::FileFlags;
 use super::flags::{CheckFlags, Settings};
 use crate::events::catalog::{impact, requests};
 use crate::events::change::{self, Resource};
@@ -16,110 +12,8 @@ use crate::events::{diff, named};
 use crate::failure::Failure;
 use crate::terminal::notice;
 
-#[derive(Debug, Clone, Args)]
-pub struct SubjectArgs {
-    #[command(flatten)]
-    pub(in crate::events) server: Server,
-    #[command(subcommand)]
-    command: SubjectCommand,
-}
-
-#[derive(Debug, Clone, Subcommand)]
-enum SubjectCommand {
-    /// List the subjects, or the versions of one subject.
-    #[command(visible_alias = "ls")]
-    List {
-        /// List the versions of this subject, with the deleted ones.
-        subject: Option<String>,
-        /// Also list the subjects that have no live version.
-        #[arg(long)]
-        deleted: bool,
-    },
-    /// Print a schema; by default the newest version of a subject.
-    Show {
-        /// The subject, such as `orders-value` for the topic `orders`.
-        #[arg(required_unless_present = "id")]
-        subject: Option<String>,
-        /// The version to print.
-        #[arg(long)]
-        version: Option<u32>,
-        /// Print the schema that has this id.
-        #[arg(long, conflicts_with_all = ["subject", "version"])]
-        id: Option<u32>,
-    },
-    /// Create a subject, or save a new version or new settings of an existing one.
-    Create(SaveArgs),
-    /// Save a new version or new settings of an existing subject.
-    Update(SaveArgs),
-    /// Check whether a new version is compatible, and name the consumers that it would break, without saving it.
-    Check {
-        /// The subject, such as `orders-value` for the topic `orders`.
-        subject: String,
-        #[command(flatten)]
-        flags: CheckFlags,
-    },
-    /// Show the differences between two versions.
-    Diff {
-        /// The subject, such as `orders-value` for the topic `orders`.
-        subject: String,
-        /// The older version [default: the one before the newest]
-        from: Option<u32>,
-        /// The newer version [default: the newest]
-        to: Option<u32>,
-    },
-    /// Delete a subject or one version. Messages that have their ids stay readable.
-    #[command(visible_alias = "rm")]
-    Delete {
-        /// The subject, such as `orders-value` for the topic `orders`.
-        subject: String,
-        /// Delete only this version.
-        #[arg(long)]
-        version: Option<u32>,
-        /// Remove versions that are already deleted. Messages that have their ids can then no longer be decoded.
-        #[arg(long)]
-        permanent: bool,
-    },
-}
-
-#[derive(Debug, Clone, Args)]
-struct SaveArgs {
-    /// The subject, such as `orders-value` for the topic `orders`. `__GLOBAL` has the default compatibility and mode.
-    subject: String,
-    /// A file with a JSON Schema, an Avro schema or Protobuf messages; `-` reads standard input.
-    #[arg(short, long, required_unless_present_any = ["enforce", "compatibility", "description", "mode"])]
-    file: Option<PathBuf>,
-    #[command(flatten)]
-    flags: FileFlags,
-    #[command(flatten)]
-    settings: Settings,
-}
-
 pub(super) fn path(subject: &str) -> String {
     format!("/v1/subjects/{}", encoded(subject))
-}
-
-pub(in crate::events) fn run(SubjectArgs { server, command }: &SubjectArgs) -> Result<()> {
-    match command {
-        SubjectCommand::List { subject: None, deleted } => {
-            print_all(server, &all(server, *deleted)?)
-        }
-        SubjectCommand::List { subject: Some(subject), .. } => list_versions(server, subject),
-        SubjectCommand::Show { subject: Some(subject), version, .. } => {
-            show(server, subject, *version)
-        }
-        SubjectCommand::Show { subject: None, id, .. } => show_id(server, id.unwrap_or_default()),
-        SubjectCommand::Create(args) | SubjectCommand::Update(args) => {
-            let body =
-                args.file.as_ref().map_or_else(|| Ok(json!({})), |file| args.flags.read(file))?;
-            let is_update = matches!(command, SubjectCommand::Update(_));
-            save(server, &args.subject, body, &args.settings, is_update)
-        }
-        SubjectCommand::Check { subject, flags } => check(server, subject, flags),
-        SubjectCommand::Diff { subject, from, to } => print_diff(server, subject, *from, *to),
-        SubjectCommand::Delete { subject, version, permanent } => {
-            delete(server, subject, *version, *permanent)
-        }
-    }
 }
 
 /// The subjects without their schemas.
@@ -258,7 +152,7 @@ fn references(version: &Value) -> Vec<String> {
     list(&version["references"]).map(one).collect()
 }
 
-/// `body` is empty, or has the fields that [`FileFlags::read`] returns.
+/// `body` is empty, or has the fields that `FileFlags::read` returns.
 pub(super) fn save(
     server: &Server,
     subject: &str,
@@ -296,9 +190,7 @@ pub(super) fn save(
     let stored = server.existing(&path(subject)).ok().flatten().unwrap_or_default();
     if stored["ofTopic"] == false
         && stored["enforce"] != "off"
-        && server
-            .validate("PUT", &path(subject), JSON, &body.to_string())?
-            .is_some_and(|it| it["ofTopic"] == true)
+        && server.validate("PUT", &path(subject), JSON, &body.to_string())?["ofTopic"] == true
     {
         server.confirm(&format!(
             "give {subject} to its topic, and stop enforcing it on the default bus"
@@ -337,7 +229,7 @@ pub(super) fn delete(
     let request = format!("{}?permanent={is_permanent}{only}", path(subject));
     let noun = format!("{part}the subject {subject}");
     let before = server.existing(&path(subject))?.unwrap_or_default();
-    let after = server.validate("DELETE", &request, JSON, "")?.unwrap_or_default();
+    let after = server.validate("DELETE", &request, JSON, "")?;
     let chosen =
         list(&before["versions"]).filter(|it| number.is_none_or(|number| it["version"] == number));
     let ids = joined(&chosen.map(|it| it["id"].clone()).collect());

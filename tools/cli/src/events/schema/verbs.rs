@@ -17,7 +17,7 @@ use crate::events::server::{Server, encoded, has_status};
 use crate::failure::Failure;
 use crate::terminal::notice;
 
-/// Lists the event types of a bus, as released scripts expect. Without `--bus`, a second table has all other schemas.
+/// Lists the event types of a bus. Without `--bus`, a second table has all other schemas.
 pub(super) fn list(
     server: &Server,
     bus: Option<&str>,
@@ -33,11 +33,7 @@ pub(super) fn list(
     }
 
     let types = event_type::all(server, DEFAULT_BUS);
-    let mut others = match subject::all(server, false) {
-        // A proxy of an earlier release has no subjects.
-        Err(error) if has_status(&error, &[404]) => Vec::new(),
-        others => others?,
-    };
+    let mut others = subject::all(server, false)?;
     let listed = types.as_ref().unwrap_or(&Value::Null);
     let listed = print::list(listed)
         .map(|schema| subjects::of_type(DEFAULT_BUS, &print::text(&schema["type"])));
@@ -146,7 +142,7 @@ pub(super) fn delete(
     }
 }
 
-/// The hidden `schema check`.
+/// Checks a new version without saving it.
 pub(super) fn check(server: &Server, name: &Name, flags: &CheckFlags) -> Result<()> {
     match name {
         Name::Bus { bus, kind: Some(kind) } => check_on_bus(server, bus, kind, flags.request()?),
