@@ -239,17 +239,14 @@ impl Digest {
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let mut bytes = [0; 32];
-        for (at, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(text.get(2 * at..2 * at + 2)?, 16).ok()?;
-        }
+        let bytes = const_hex::decode_to_array(text).ok()?;
         Some(Self(bytes)).filter(|digest| digest.to_string() == text)
     }
 }
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&const_hex::encode(self.0))
     }
 }
 
@@ -291,7 +288,12 @@ mod tests {
         let digest = Digest::of(b"abc");
         assert!(digest.to_string().starts_with("ba7816bf8f01cfea"));
         assert_eq!(Digest::parse(&digest.to_string()), Some(digest));
-        for text in [format!("{digest}/../x"), format!("+a{}", "0".repeat(62)), "é".repeat(32)] {
+        for text in [
+            format!("{digest}/../x"),
+            format!("0x{digest}"),
+            format!("+a{}", "0".repeat(62)),
+            "é".repeat(32),
+        ] {
             assert_eq!(Digest::parse(&text), None);
         }
     }

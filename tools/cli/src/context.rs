@@ -78,7 +78,8 @@ impl Context {
 /// Reads the credentials of RocketMQ's `mqadmin` from `$ROCKETMQ_HOME/conf/tools.yml`.
 pub(crate) fn of_stock_tools() -> Option<Credentials> {
     let home = std::env::var_os("ROCKETMQ_HOME")?;
-    let text = std::fs::read_to_string(Path::new(&home).join("conf/tools.yml")).ok()?;
+    let bytes = std::fs::read(Path::new(&home).join("conf/tools.yml")).ok()?;
+    let text = protocol::text::decode(&bytes).ok()?;
     let value = |name: &str| {
         let mut lines = text.lines().filter_map(|line| line.split_once(':'));
         let (_, value) = lines.find(|(key, _)| key.trim() == name)?;

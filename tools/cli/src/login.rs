@@ -139,18 +139,19 @@ fn exchange(server: &Server, proof: &Value) -> Result<Value> {
 }
 
 fn token(path: &Path) -> Result<String> {
-    let mut text = String::new();
+    let mut content = Vec::new();
     let limit = TOKEN_BYTES_MAX + 1;
     let bytes = match path == Path::new("-") {
-        true => std::io::stdin().take(limit).read_to_string(&mut text),
-        false => std::fs::File::open(path).and_then(|it| it.take(limit).read_to_string(&mut text)),
+        true => std::io::stdin().take(limit).read_to_end(&mut content),
+        false => std::fs::File::open(path).and_then(|it| it.take(limit).read_to_end(&mut content)),
     };
     let bytes = bytes.with_context(|| format!("cannot read {}", path.display()))?;
     ensure!(
         bytes as u64 <= TOKEN_BYTES_MAX,
         "--token-file must contain one token of at most {TOKEN_BYTES_MAX} bytes"
     );
-    Ok(text.trim().to_owned())
+    let text = protocol::text::decode(&content);
+    Ok(text.with_context(|| format!("cannot read {}", path.display()))?.trim().to_owned())
 }
 
 /// Runs the device flow of RFC 8628 through the proxy.

@@ -5,12 +5,13 @@ use std::io::{self, Write};
 use admin::cluster::Cluster;
 use serde::Serialize;
 use serde_json::{Map, Value};
+use unicode_width::UnicodeWidthStr as _;
 
 use crate::printable::{csv_cell, one_line};
 use crate::{names, time};
 
-/// The width up to which a column is padded. A longer value exceeds its column.
-const PADDING_CHARS_MAX: usize = 1000;
+/// The width on a terminal up to which a column is padded. A longer value exceeds its column.
+const PADDING_WIDTH_MAX: usize = 1000;
 /// The columns that name or mention topics and groups. No column with the contents of a message is among them.
 const NAME_COLUMNS: &str =
     "name topic topics group consumerGroups subscriptions partitions about said todo reason";
@@ -221,19 +222,19 @@ impl Table {
         let lines = || std::iter::once(&head).chain(&self.rows);
         let mut layout = Vec::new();
         for (at, column) in self.columns.iter().enumerate().filter(|(_, it)| wide || !it.wide) {
-            let width =
-                lines().map(|line| readable(column, &line[at]).chars().count()).max().unwrap_or(0);
+            let width = lines().map(|line| readable(column, &line[at]).width()).max().unwrap_or(0);
             let numeric = column.numeric || self.rows.iter().any(|row| row[at].is_number());
-            layout.push((at, width.min(PADDING_CHARS_MAX), numeric));
+            layout.push((at, width.min(PADDING_WIDTH_MAX), numeric));
         }
         for line in lines() {
             let mut padded = String::new();
             for &(at, width, numeric) in &layout {
-                let cell = one_line(&readable(&self.columns[at], &line[at]));
+                let cell = readable(&self.columns[at], &line[at]);
+                let padding = " ".repeat(width.saturating_sub(cell.width()));
                 padded += &if numeric {
-                    format!("{cell:>width$}  ")
+                    format!("{padding}{cell}  ")
                 } else {
-                    format!("{cell:<width$}  ")
+                    format!("{cell}{padding}  ")
                 };
             }
             writeln!(out, "{}", padded.trim_end())?;
@@ -273,7 +274,7 @@ fn readable(column: &Column, value: &Value) -> String {
     match (value, value.as_f64()) {
         (_, Some(share)) if column.name == "diskUsed" => format!("{:.0}%", share * 100.0),
         (Value::Object(fields), _) if fields.is_empty() => String::new(),
-        _ => text(value),
+        _ => one_line(&text(value)),
     }
 }
 
@@ -341,7 +342,20 @@ mod tests {
         assert_eq!(printed(&table, Format::Csv), "waiting for,n\n7,1.10\n");
         table.row([json!("x".repeat(70_000)), json!("")]);
         let head = printed(&table, Format::Table).lines().next().unwrap().len();
-        assert_eq!(head, PADDING_CHARS_MAX + "  1.10".len());
+        assert_eq!(head, PADDING_WIDTH_MAX + "  1.10".len());
+    }
+
+    #[test]
+    fn columns_are_aligned_by_their_width_on_a_terminal() {
+        let mut table = Table::new("city n");
+        for (city, count) in [("北京市", 1), ("Ko\u{308}ln", 22), ("Rome", 333)] {
+            table.row([json!(city), json!(count)]);
+        }
+        let mut out = Vec::new();
+        table.print(Format::Table, &mut out).unwrap();
+
+        let expected = "CITY      N\n北京市    1\nKo\u{308}ln     22\nRome    333\n";
+        assert_eq!(String::from_utf8(out).unwrap(), expected);
     }
 
     #[test]

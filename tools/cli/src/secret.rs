@@ -3,10 +3,12 @@
 //! The input is one line with the secret, or a pair of keys as in the broker's `first-user.txt`.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, IsTerminal as _};
+use std::io::{BufRead, IsTerminal as _, Read as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
+
+use protocol::text;
 
 use crate::failure::Failure;
 use crate::progress;
@@ -27,7 +29,10 @@ pub(crate) fn read(user: Option<&str>) -> Result<String, Failure> {
 
 /// Like [`read`], from a file.
 pub(crate) fn read_file(path: &Path, user: &str) -> Result<String, Failure> {
-    parse(BufReader::new(File::open(path)?), "the file", Some(user))
+    let mut bytes = Vec::new();
+    File::open(path)?.take(2 * INPUT_BYTES_MAX).read_to_end(&mut bytes)?;
+    let text = text::decode(&bytes).map_err(std::io::Error::from)?;
+    parse(text.as_bytes(), "the file", Some(user))
 }
 
 /// The access key, if standard input is a file with a pair of keys. It consumes nothing, because a script may be reading
@@ -38,7 +43,7 @@ pub(crate) fn offered_access_key() -> Option<String> {
 
     let mut start = [0; 4096];
     let length = file.read_at(&mut start, 0).ok()?;
-    access_key(&String::from_utf8_lossy(&start[..length])).map(str::to_owned)
+    access_key(&next_line(&mut &start[..length]).ok()?).map(str::to_owned)
 }
 
 /// The access key of a text that begins with a pair of keys.
@@ -47,7 +52,6 @@ pub(crate) fn access_key(text: &str) -> Option<&str> {
 }
 
 fn labelled<'a>(line: &'a str, labels: [&str; 2]) -> Option<&'a str> {
-    let line = line.trim_start_matches('\u{feff}');
     let value = labels.iter().find_map(|label| line.strip_prefix(label))?;
     Some(value.trim().trim_matches(['"', '\'']))
 }
@@ -56,15 +60,13 @@ fn labelled<'a>(line: &'a str, labels: [&str; 2]) -> Option<&'a str> {
 fn parse(input: impl BufRead, source: &str, user: Option<&str>) -> Result<String, Failure> {
     let wrong = |text: String| Err(Failure::Wrong(text));
     let mut input = input.take(INPUT_BYTES_MAX);
-    let mut line = String::new();
-    input.read_line(&mut line)?;
+    let mut line = next_line(&mut input)?;
 
     if let Some(owner) = access_key(&line).map(str::to_owned) {
         if let Some(user) = user.filter(|user| *user != owner) {
             return wrong(format!("{source} has the keys of the user {owner}, not of {user}"));
         }
-        line.clear();
-        input.read_line(&mut line)?;
+        line = next_line(&mut input)?;
         if labelled(&line, SECRET_KEY).is_none() {
             return wrong(format!(
                 "{source} has an access key, but no secret key on the next line"
@@ -77,13 +79,20 @@ fn parse(input: impl BufRead, source: &str, user: Option<&str>) -> Result<String
         ));
     }
 
-    let plain = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    let plain = line.trim_end_matches(['\r', '\n']);
     match labelled(&line, SECRET_KEY).unwrap_or(plain) {
         "" => wrong(format!(
             "expected a password or secret key on the first line of {source}, but the line is empty"
         )),
         secret => Ok(secret.to_owned()),
     }
+}
+
+/// Only one line is read, because a terminal or a script may supply more input later.
+fn next_line(input: &mut impl BufRead) -> std::io::Result<String> {
+    let mut line = Vec::new();
+    input.read_until(b'\n', &mut line)?;
+    Ok(text::decode(&line)?.into_owned())
 }
 
 #[cfg(test)]

@@ -145,14 +145,8 @@ fn edits(word: &str, name: &str) -> usize {
         return 0;
     }
 
-    let letters = Vec::from_iter(word.chars());
-    let is_swapped = (1..letters.len()).any(|index| {
-        let mut swapped = letters.clone();
-        swapped.swap(index - 1, index);
-        name.chars().eq(swapped)
-    });
-    let is_abbreviated = letters.len() >= 3 && name.starts_with(word);
-    if is_swapped || is_abbreviated { 1 } else { strsim::levenshtein(word, &name.to_lowercase()) }
+    let is_abbreviated = word.chars().count() >= 3 && name.starts_with(word);
+    if is_abbreviated { 1 } else { strsim::osa_distance(word, name) }
 }
 
 #[cfg(test)]

@@ -71,7 +71,9 @@ impl Call<'_> {
             writeln!(self.out, "the file path {file} does not exists")?;
             return Ok(Vec::new());
         };
-        protocol::json::read(&bytes).map_err(|error| Failure::Wrong(format!("{file}: {error}")))
+        let wrong = |error: &dyn std::fmt::Display| Failure::Wrong(format!("{file}: {error}"));
+        let text = protocol::text::decode(&bytes).map_err(|error| wrong(&error))?;
+        protocol::json::read(text.as_bytes()).map_err(|error| wrong(&error))
     }
 
     /// Prints the usage. Commands call this if they need one of two options and got neither.
