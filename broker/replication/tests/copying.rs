@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::Credentials;
+use protocol::level::Level;
 use remoting::clock;
 use remoting::process::Shutdown;
 use remoting::tls::Acceptor;
@@ -540,9 +541,16 @@ fn open_small(dir: &Path) -> Arc<Store> {
 
 #[tokio::test]
 async fn a_full_follower_learns_of_a_purge_or_a_deletion_only_if_it_cannot_be_elected() {
-    for (epoch, deletes) in [(None, false), (None, true), (Some(7), false)] {
+    let (first, newest) = (Level::FIRST, Level::NEWEST);
+    for (epoch, deletes, level) in [
+        (None, false, newest),
+        (None, true, newest),
+        (Some(7), false, newest),
+        (None, false, first),
+    ] {
         let dir = tempfile::tempdir().unwrap();
         let a = open(&dir.path().join("a"));
+        a.raise_level(level).unwrap();
         let b = open_small(&dir.path().join("b"));
         let rule = if epoch.is_some() { Rule::InSync { min: Some(2) } } else { Rule::Copies(2) };
         let master = Master::start(&a, 1, rule, epoch).await;
@@ -565,7 +573,8 @@ async fn a_full_follower_learns_of_a_purge_or_a_deletion_only_if_it_cannot_be_el
         }
 
         let queue = b.queue("t", 0).unwrap();
-        let is_told = epoch.is_none();
+        assert_eq!(b.level(), level);
+        let is_told = epoch.is_none() && level == newest;
         assert_eq!(b.purged(queue), if is_told { b.next_offset(queue) } else { 0 });
         drop(hold);
         assert_eq!(b.delete_expired(Cleaning::Scheduled, 0).unwrap().files > 0, is_told);

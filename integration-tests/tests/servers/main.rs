@@ -16,6 +16,7 @@ mod failover;
 mod faults;
 mod grpc_clients;
 mod grpc_kills;
+mod level;
 mod memory;
 mod migration;
 mod monitoring;

@@ -70,7 +70,7 @@ struct Arguments {
     /// If the disks are too small for half of the capacity, lower the rate instead of stopping
     #[arg(long, requires = "half_capacity")]
     fit_disk: bool,
-    /// Start with this binary of an earlier release, and upgrade one process at a time instead of injecting faults
+    /// Start with this binary of the previous release; instead of injecting faults, upgrade, roll back, upgrade and raise the cluster level
     #[arg(long, value_name = "FILE", conflicts_with_all = ["minutes", "fault_interval", "half_capacity"])]
     upgrade_from: Option<PathBuf>,
     /// Upgrade brokers without tiered storage, whose replicas need kept files

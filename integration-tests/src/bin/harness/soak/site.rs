@@ -33,8 +33,6 @@ const HTTP_PORT_DISTANCE: u16 = 10_000;
 /// The commands for each cluster run as the administrator.
 pub(crate) const MAIN: Shell = shell(NAMESERVERS[0], PROXIES[0]);
 pub(crate) const MIRROR: Shell = shell(MIRROR_NAMESERVER, MIRROR_PROXY);
-/// The attribute that makes the topic `ticks` expire.
-pub(crate) const TICK_RETENTION: &str = "--attribute retention.ms=3000";
 
 pub(crate) const ADMIN: (&str, &str) = ("admin", "the secret of the administrator");
 pub(crate) const APPLICATION: (&str, &str) = ("application", "the secret of the application");
@@ -124,7 +122,7 @@ pub(crate) struct Site<'a> {
     pub(crate) nodes: Vec<Node>,
     /// The network between some of the SDK's clients and each proxy.
     pub(crate) links: Vec<Link>,
-    /// The binary of an earlier release, with which all processes start and the clusters are set up.
+    /// The binary of the previous release, with which all processes start and the clusters are set up.
     pub(crate) earlier: Option<PathBuf>,
     pub(crate) has_tiered_storage: bool,
     scratch: &'a Scratch,
@@ -187,14 +185,9 @@ impl<'a> Site<'a> {
         ] {
             command(&MAIN, &format!("topic create {topic}"), "")?;
         }
-        // Release 0.4.0 has no other retention than this one.
-        let (journal, ticks) = match self.earlier {
-            Some(_) => ("--attribute retention.unlimited=true", ""),
-            None => ("--attribute retention.ms=604800000", TICK_RETENTION),
-        };
         for shell in [&MAIN, &MIRROR] {
-            command(shell, &format!("topic create journal --queues 1 {journal}"), "")?;
-            command(shell, format!("topic create ticks --queues 1 {ticks}").trim_end(), "")?;
+            command(shell, "topic create journal --queues 1 --attribute retention.ms=604800000", "")?;
+            command(shell, "topic create ticks --queues 1 --attribute retention.ms=3000", "")?;
         }
         if self.bulk.is_some() {
             command(&MAIN, &format!("topic create {BULK_TOPIC} --queues {BULK_QUEUES}"), "")?;

@@ -1,7 +1,8 @@
-//! A rolling upgrade under the load of the soak, with the steps of `docs/operate/rolling-upgrade.md`.
+//! An upgrade, a rollback, a second upgrade and the raise of the cluster level, under the load of the soak. The steps are
+//! those of `docs/operate/rolling-upgrade.md`.
 //!
-//! The earlier release sets up the clusters, and deletes log files before the first step. Between the first two machines
-//! with a replica, the master also moves to the new release and back, as two failovers would move it.
+//! The previous release sets up the clusters, and deletes log files before the first step. Between the first two machines
+//! with a replica, the master also moves to the other release and back, as two failovers would move it.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -10,9 +11,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use auth::Credentials;
-use integration_tests::cluster::{a_moment, until_ok};
+use integration_tests::cluster::{self, Process, a_moment, until_ok};
 use integration_tests::demo::{GROUP, master_address};
-use integration_tests::shell::Shell;
+use integration_tests::shell::{Shell, printed};
 use integration_tests::wire::Wire;
 use integration_tests::{retention, scrape};
 use rand::rngs::StdRng;
@@ -25,8 +26,7 @@ use crate::kafka::{Producer, Proxies, is_temporary};
 use crate::soak::disk;
 use crate::soak::librdkafka::{self, Clients};
 use crate::soak::site::{
-    ADMIN, MAIN, MIRROR, Node, PROXIES, Role, Site, TICK_RETENTION, address, command,
-    current_program,
+    ADMIN, MAIN, MIRROR, Node, PROXIES, Role, Site, address, command, current_program,
 };
 use crate::soak::watch::{RECOVERY_MAX, TICK, Watch};
 
@@ -37,8 +37,6 @@ pub(crate) const DURATION_MAX: Duration = Duration::from_secs(1200);
 /// The wait of step 2.
 const ROUTE_REFRESH: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The newest version that release 0.4.0 has.
-const CREATE_TOPICS_VERSION: i16 = 5;
 
 /// A topic with unlimited retention, whose messages have left the log before the upgrade.
 const HISTORY: &str = "history";
@@ -66,7 +64,7 @@ pub(crate) struct Upgrade {
 }
 
 impl Upgrade {
-    /// Stores the data of the earlier release, and starts librdkafka.
+    /// Stores the data of the previous release, and starts librdkafka.
     pub(crate) fn prepare(site: &Site<'_>, logs: &Path) -> Result<Self> {
         for (shell, role) in [(&MAIN, Role::Replica), (&MIRROR, Role::Standalone)] {
             let node = site.nodes.iter().find(|node| node.role == role).context("no broker")?;
@@ -78,11 +76,7 @@ impl Upgrade {
 
         let mut proxies = Proxies::new(PROXIES.map(address).to_vec(), Some(ADMIN), REQUEST_TIMEOUT);
         for topic in librdkafka::TOPICS.into_iter().chain([PENDING]) {
-            retry(|| {
-                let mut client = proxies.connect()?;
-                client.version = CREATE_TOPICS_VERSION;
-                Ok(client.create(topic, 2, &[])?)
-            })?;
+            retry(|| Ok(proxies.connect()?.create(topic, 2, &[])?))?;
         }
 
         let mut pending = Vec::new();
@@ -110,7 +104,23 @@ impl Upgrade {
         })?;
         self.recover(watch)?;
 
-        let machines = machines(watch.site, &mut StdRng::seed_from_u64(seed))?;
+        let random = &mut StdRng::seed_from_u64(seed);
+        for program in [current_program(), watch.site.first_program(), current_program()] {
+            self.roll(watch, &program, random)?;
+        }
+        self.raise_level(watch)?;
+        self.finish(watch)
+    }
+
+    /// Replaces every process by one of `program`.
+    fn roll(
+        &mut self,
+        watch: &mut Watch<'_, '_>,
+        program: &Path,
+        random: &mut StdRng,
+    ) -> Result<()> {
+        println!("{} changing to {}", clock::rfc3339(clock::now_ms()), program.display());
+        let machines = machines(watch.site, random)?;
         let replicas = machines.iter().flatten().map(|at| &watch.site.nodes[*at]);
         let replicas = replicas.filter(|node| node.role == Role::Replica).map(|node| node.address);
         let [first, second, last] = Vec::from_iter(replicas)[..] else {
@@ -124,7 +134,9 @@ impl Upgrade {
                 self.elect(watch, second)?;
             }
 
-            machine.iter().try_for_each(|at| self.check_configuration(&watch.site.nodes[*at]))?;
+            for at in machine {
+                self.check_configuration(program, &watch.site.nodes[*at])?;
+            }
             if addresses.contains(&master()?) {
                 let successor = if addresses.contains(&first) { second } else { first };
                 let elected = self.elect(watch, successor)?;
@@ -132,19 +144,49 @@ impl Upgrade {
             }
             for at in machine {
                 let name = watch.site.nodes[*at].name.clone();
-                replace(watch, *at).with_context(|| format!("the upgrade of {name}"))?;
+                check_raise_is_refused(watch.site)?;
+                replace(watch, *at, program).with_context(|| format!("the change of {name}"))?;
             }
             operate(&MAIN, "cluster broker replicas")?;
             self.recover(watch)?;
         }
 
-        // This replica has followed a newer master for the longest time.
-        self.elect(watch, last)?;
-        self.finish(watch)
+        // This replica has followed a master of another release for the longest time.
+        self.elect(watch, last).map(drop)
+    }
+
+    /// Raises both clusters. The previous release must then refuse each store, and leave it usable.
+    fn raise_level(&mut self, watch: &mut Watch<'_, '_>) -> Result<()> {
+        for shell in [&MAIN, &MIRROR] {
+            operate(shell, "cluster level raise --yes")?;
+        }
+        self.recover(watch)?;
+
+        let previous = watch.site.first_program();
+        for at in 0..watch.site.nodes.len() {
+            let node = &mut watch.site.nodes[at];
+            let has_store = matches!(node.role, Role::Replica | Role::Broker | Role::Standalone);
+            if !has_store || node.address == master()? {
+                continue;
+            }
+            node.process.terminate()?;
+            node.await_exit()?;
+
+            let mut start = cluster::program(&previous);
+            start.args(&node.arguments);
+            let mut process = Process::start(start)?;
+            process.line(|line| line.contains("ferromq/cut").then_some(()))?;
+            ensure!(!process.ended()?.success(), "the previous release has opened {}", node.name);
+            println!("  the previous release refuses the store of {}", node.name);
+
+            start_and_wait(watch, at)?;
+            self.recover(watch)?;
+        }
+        Ok(())
     }
 
     /// Step 1, with a file that has the settings of the command line.
-    fn check_configuration(&self, node: &Node) -> Result<()> {
+    fn check_configuration(&self, program: &Path, node: &Node) -> Result<()> {
         let role = match node.role {
             Role::Nameserver | Role::Controller => "nameserver",
             Role::Replica | Role::Broker | Role::Standalone => "broker",
@@ -153,7 +195,8 @@ impl Upgrade {
         let settings = node.arguments.iter().filter_map(|argument| argument.strip_prefix("--set="));
         let file = self.logs.join(format!("{}.conf", node.name));
         fs::write(&file, Vec::from_iter(settings).join("\n"))?;
-        operate(&MAIN, &format!("server config check --role {role} -f {}", file.display()))
+        let line = format!("server config check --role {role} -f {}", file.display());
+        command(program, &MAIN, &line, "")
     }
 
     /// Step 2. Returns the time that the clients have taken to recover.
@@ -189,7 +232,6 @@ impl Upgrade {
     fn finish(&mut self, watch: &mut Watch<'_, '_>) -> Result<()> {
         self.clients.stop()?;
         for shell in [&MAIN, &MIRROR] {
-            operate(shell, &format!("topic update ticks {TICK_RETENTION} --yes"))?;
             until_ok("the history", || check_history(shell))?;
         }
 
@@ -241,18 +283,45 @@ fn machines(site: &Site<'_>, random: &mut impl Rng) -> Result<Vec<Vec<usize>>> {
 }
 
 /// Steps 3 and 4 for one process.
-fn replace(watch: &mut Watch<'_, '_>, at: usize) -> Result<()> {
+fn replace(watch: &mut Watch<'_, '_>, at: usize, program: &Path) -> Result<()> {
     let node = &mut watch.site.nodes[at];
-    println!("{} upgrading {}", clock::rfc3339(clock::now_ms()), node.name);
+    println!("{} replacing {}", clock::rfc3339(clock::now_ms()), node.name);
     node.process.terminate()?;
     node.await_exit()?;
-    node.program = current_program();
+    node.program = program.to_owned();
+    start_and_wait(watch, at)
+}
+
+fn start_and_wait(watch: &mut Watch<'_, '_>, at: usize) -> Result<()> {
+    let node = &mut watch.site.nodes[at];
     node.restart()?;
 
     let http = node.http_address();
     watch.until("/readyz", RECOVERY_MAX, |_| {
         let response = scrape::get(http, "/readyz")?;
         ensure!(response.starts_with("HTTP/1.1 200"), "{response}");
+        Ok(())
+    })
+}
+
+/// While a server of the main cluster runs the previous release, the refusal names each such server.
+fn check_raise_is_refused(site: &Site<'_>) -> Result<()> {
+    let is_previous =
+        |node: &&Node| node.role != Role::Standalone && node.program != current_program();
+    let previous = Vec::from_iter(site.nodes.iter().filter(is_previous));
+    if previous.is_empty() {
+        return Ok(());
+    }
+
+    until_ok("the refusal to raise the level", || {
+        let output = MAIN.run("cluster level raise --dry-run", "");
+        let text = printed(&output);
+        ensure!(!output.status.success(), "{text}");
+        // A controller of that release answers only to the credentials of the cluster.
+        let is_named = |node: &&Node| {
+            node.role == Role::Controller || text.contains(&node.address.to_string())
+        };
+        ensure!(previous.iter().all(is_named), "{text}");
         Ok(())
     })
 }
