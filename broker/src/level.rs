@@ -14,6 +14,8 @@ use broker_state::events::Event;
 use broker_state::journal::{self, JournalError};
 use futures_util::future::join_all;
 use protocol::body::ClusterInfo;
+use protocol::body::history::BrokerHealth;
+use protocol::reply::ReplyCode;
 use protocol::level::{Level, LevelReport, RaiseLevel};
 use protocol::request::RequestCode;
 use remoting::blocking::in_place;
@@ -68,9 +70,10 @@ pub(crate) async fn choose(config: &Config, pool: &Pool, store: &Store) -> io::R
 /// The level of another master; `None` if it is RocketMQ's. One that does not answer counts as the first level, because a
 /// level can be raised later but never lowered.
 async fn level_of(pool: &Pool, master: &str) -> Option<Level> {
-    match ask::<LevelReport>(pool, master, RequestCode::GetLevel, Vec::new()).await {
-        Ok(report) => report.stored,
-        Err(error) => crate::migration::level_after(pool, master, &error).await,
+    match ask::<BrokerHealth>(pool, master, RequestCode::GetHealth, Vec::new()).await {
+        Ok(health) => Some(health.level),
+        Err(error) if error.has_code(ReplyCode::RequestCodeNotSupported) => None,
+        Err(_) => Some(Level::FIRST),
     }
 }
 

@@ -7,7 +7,6 @@ pub mod inspect;
 pub mod layout;
 pub mod log_sizes;
 mod obstacles;
-mod peer_level;
 pub mod plain_acl;
 pub mod pops;
 mod rocksdb;
@@ -22,7 +21,6 @@ use broker_state::config::Config;
 use tracing::warn;
 
 use layout::{Layout, Status};
-pub(crate) use peer_level::level_after;
 
 /// Refuses a store with data that the broker would not serve. Call it before the store is opened; it only reads.
 pub fn check(config: &Config) -> Result<()> {

@@ -67,7 +67,9 @@ pub(crate) fn read(root: &Path) -> io::Result<Level> {
 
 /// Gives a level to a store that is being restored.
 pub fn write_level(root: &Path, level: Level) -> io::Result<()> {
-    write_atomically(&root.join(LEVEL_FILE), format!("{level}\n").as_bytes())?;
+    if level > read(root)? {
+        write_atomically(&root.join(LEVEL_FILE), format!("{level}\n").as_bytes())?;
+    }
     migration::bar_first_level(root, level)
 }
 

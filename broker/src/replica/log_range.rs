@@ -99,8 +99,7 @@ pub(super) async fn ask_queue(
     (topic, queue_id): (&str, i32),
     offset: i64,
 ) -> anyhow::Result<Fetched> {
-    // A release that ignores the other fields finds no log at this position.
-    let mut request = request(i64::MAX);
+    let mut request = request(0);
     request.fields = request
         .fields
         .with(TOPIC, topic)
@@ -109,7 +108,7 @@ pub(super) async fn ask_queue(
 
     let reply = successful(pool.download(replica, request, TIMEOUT).await?)?;
     let next_offset = reply.fields.get(QUEUE_OFFSET).and_then(|offset| offset.parse().ok());
-    let next_offset = next_offset.context("its release cannot supply kept messages")?;
+    let next_offset = next_offset.context("the reply has no queue offset")?;
     Ok(Fetched { records: reply.body.into_owned().into(), next_offset })
 }
 

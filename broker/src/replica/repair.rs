@@ -10,6 +10,7 @@ use broker_core::broker::Broker;
 use protocol::frame::Command;
 use protocol::header::query::ViewMessage;
 use protocol::request::Request as _;
+use protocol::level::Feature;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::pool::successful;
@@ -154,6 +155,8 @@ async fn fetch_records(
     queue: (&str, i32),
     offset: i64,
 ) -> io::Result<Fetched> {
+    broker.store.level().require(Feature::RepairOfKeptFiles).map_err(io::Error::other)?;
+
     let mut reasons = Vec::new();
     let mut later = Vec::new();
     for other in others.values().take_while(|_| !broker.shutdown.is_cancelled()) {

@@ -1,24 +1,35 @@
-//! The cluster level, for a proxy that is about to store a definition or send a request.
+//! The cluster level, for a proxy that is about to use a feature.
 
 use futures_util::future::join_all;
+use protocol::body::history::BrokerHealth;
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::level::{Level, LevelReport};
+use protocol::level::Level;
+use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
-use crate::Backend;
+use crate::{Backend, Failed};
 
 impl Backend {
-    /// Asks each master of the proxy's cluster, and returns the lowest level. A master that reports none counts as the
-    /// first level.
-    pub async fn level(&self) -> Level {
+    /// The lowest level of the masters that answer. A cluster of RocketMQ's brokers has no level, and so allows every
+    /// feature.
+    pub async fn level(&self) -> Result<Level, Failed> {
         let ask = async |broker: &String| {
-            let request = Command::request(RequestCode::GetLevel.to_wire(), &Empty {});
-            let reply = Box::pin(self.command(broker, request)).await.ok()?;
-            protocol::json::read::<LevelReport>(&reply.body).ok()?.stored
+            let request = Command::request(RequestCode::GetHealth.to_wire(), &Empty {});
+            match Box::pin(self.command(broker, request)).await {
+                Ok(reply) => protocol::json::read::<BrokerHealth>(&reply.body)
+                    .map(|health| Some(health.level))
+                    .map_err(|error| Failed::Unreadable(error.to_string())),
+                Err(error) if error.has_code(ReplyCode::RequestCodeNotSupported) => Ok(None),
+                Err(error) => Err(error),
+            }
         };
-        let brokers = self.own_brokers().await.unwrap_or_default();
-        let levels = join_all(Vec::from_iter(brokers.iter().map(ask))).await;
-        levels.into_iter().map(Option::unwrap_or_default).min().unwrap_or_default()
+        let brokers = self.own_brokers().await?;
+        let answers = join_all(Vec::from_iter(brokers.iter().map(ask))).await;
+
+        match answers.iter().flatten().flatten().min().copied() {
+            Some(level) => Ok(level),
+            None => answers.into_iter().find_map(Result::err).map_or(Ok(Level::NEWEST), Err),
+        }
     }
 }

@@ -138,6 +138,7 @@ impl Copier<'_> {
             Ok(Group {
                 cluster: log.cluster.clone(),
                 broker: log.broker.clone(),
+                level: log.level,
                 time_ms: log.time_ms,
                 complete_ms,
                 start,

@@ -2,12 +2,16 @@
 
 use std::fmt;
 
+use protocol::level::Level;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &str = "ferromq-backup";
-const VERSION: &str = "2";
-/// Format 1 needs no conversion: it is format 2 without the optional fields of kept files.
-const READABLE_VERSIONS: [&str; 2] = ["1", VERSION];
+
+/// The format of a backup follows the cluster level of its logs, so a release refuses a log that it would misread. Format
+/// 1 needs no conversion: it is format 2 without the optional fields of kept files.
+fn format_of(level: Level) -> u32 {
+    level.0 + 1
+}
 
 /// One backup of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +29,8 @@ pub struct Manifest {
 pub struct Group {
     pub cluster: String,
     pub broker: String,
+    #[serde(default, skip_serializing_if = "Level::is_first")]
+    pub level: Level,
     /// The master's time when the backup began.
     pub time_ms: i64,
     /// The earliest time whose whole state is in this copy of the log.
@@ -156,14 +162,16 @@ impl Manifest {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let json = serde_json::to_string_pretty(self).expect("a manifest is plain data") + "\n";
-        format!("{MAGIC} {VERSION} {}\n{json}", Digest::of(json.as_bytes())).into_bytes()
+        let version = format_of(self.groups.iter().map(|it| it.level).max().unwrap_or_default());
+        format!("{MAGIC} {version} {}\n{json}", Digest::of(json.as_bytes())).into_bytes()
     }
 
     /// The error completes a sentence about the object.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, String> {
         let text = String::from_utf8_lossy(bytes);
         let (head, json) = text.split_once('\n').unwrap_or((&text, ""));
-        let is_known = |version| READABLE_VERSIONS.contains(&version);
+        let newest = format_of(Level::NEWEST);
+        let is_known = |version: &str| version.parse().is_ok_and(|it| (1..=newest).contains(&it));
         match head.split(' ').collect::<Vec<_>>()[..] {
             [MAGIC, version, digest]
                 if is_known(version) && digest == Digest::of(json.as_bytes()).to_string() =>
@@ -174,7 +182,7 @@ impl Manifest {
                 Err("does not match its checksum".to_owned())
             }
             [MAGIC, version, ..] if version.parse::<u32>().is_ok() => Err(format!(
-                "has backup format {version}, but this release reads format {VERSION}; use a newer release"
+                "has backup format {version}, but this release reads format {newest}; use a newer release"
             )),
             _ => Err("is not the manifest of a backup".to_owned()),
         }
@@ -276,7 +284,7 @@ mod tests {
         for (changed, defect) in [
             (text.replace("one", "two"), "does not match its checksum"),
             (text[..40].to_owned(), "does not match its checksum"),
-            (text.replace("backup 2", "backup 3"), "has backup format 3"),
+            (text.replace("backup 2", "backup 4"), "has backup format 4"),
             (String::new(), "is not the manifest"),
         ] {
             assert!(Manifest::decode(changed.as_bytes()).unwrap_err().starts_with(defect));

@@ -203,6 +203,8 @@ impl RestorePlan<'_> {
         let root = self.root();
         let marker = self.root().join(UNFINISHED_RESTORE);
         let _locked = self.begin(&marker)?;
+        let level = self.image.backup.group(&self.image.base.broker).map(|group| group.level);
+        store::write_level(root, level.unwrap_or_default()).map_err(Error::file(root))?;
         let meter = Meter::start(observer, "restoring the log, in MiB");
         let mut review = self.new_review();
         meter.expect(self.log_bytes + self.kept_bytes + self.archive_bytes);
@@ -246,7 +248,7 @@ impl RestorePlan<'_> {
         written.and_then(|()| file.sync_all()).map_err(Error::file(marker))?;
         sync_folder(root)?;
         let others =
-            ["ferromq", "abort", "checkpoint", KEPT_FOLDER, USERS_KEY].map(|name| root.join(name));
+            ["ferromq", "abort", "checkpoint", store::LEVEL_FILE, KEPT_FOLDER, USERS_KEY].map(|name| root.join(name));
         for path in entries(commit_log)?.iter().chain(&others).filter(|path| path.exists()) {
             let remove = if path.is_dir() { std::fs::remove_dir_all } else { std::fs::remove_file };
             remove(path).map_err(Error::file(path))?;
