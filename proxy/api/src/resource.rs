@@ -154,18 +154,13 @@ pub fn apply_route<S: Send + Sync + 'static>(
     let handler = move |_, call| apply(table.clone(), call);
     let route = routes.post("/v1/apply", summary, Permission::SuperUser, handler);
     let schema = Arc::new(move |it: &mut SchemaGenerator| manifest_schema(&lists, it));
-    route
-        .id("apply")
-        .own_query::<ForceQuery>()
-        .dry_run()
-        .bodies
-        .push(Content { media_type: JSON, schema });
+    route.id("apply").dry_run().bodies.push(Content { media_type: JSON, schema });
     route.has_text_body = true;
     Table::from(routes)
         .amend(move |it| it["components"]["schemas"]["ManifestCounts"] = counts.clone())
 }
 
-async fn apply(table: Arc<Vec<Resource>>, call: Call) -> Result<Json<AppliedManifest>> {
+async fn apply(table: Arc<Vec<Resource>>, call: Call<ForceQuery>) -> Result<Json<AppliedManifest>> {
     let manifest = Arc::new(Manifest::read(&call.request.body, &all_lists(&table))?);
     let mut counts = BTreeMap::new();
     let mut whole = Plan::default();
@@ -191,7 +186,7 @@ async fn apply(table: Arc<Vec<Resource>>, call: Call) -> Result<Json<AppliedMani
         }
     }
     if !call.dry_run {
-        guard::check(&whole.hazards, call.request.query("force") == Some("true"))?;
+        guard::check(&whole.hazards, call.query.force)?;
         planned.sort_by_key(|kind| kind.is_saved_last);
         for kind in planned {
             (kind.save)(manifest.clone()).await?;

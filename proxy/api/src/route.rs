@@ -79,7 +79,6 @@ pub struct Route {
     pub(crate) id: Option<&'static str>,
     pub(crate) status: Option<StatusCode>,
     has_dry_run: bool,
-    pub(crate) reads_own_query: bool,
     pub(crate) has_lists_of_names: bool,
     /// The table parses the body. Other bodies are messages, or definitions whose owners parse the names in them.
     pub(crate) has_typed_body: bool,
@@ -120,7 +119,6 @@ impl Route {
             id: None,
             status: None,
             has_dry_run: false,
-            reads_own_query: false,
             has_lists_of_names: false,
             has_typed_body: false,
             has_text_body: false,
@@ -188,13 +186,6 @@ impl Route {
         self
     }
 
-    /// Describes a query that the handler parses itself. Unknown parameters are then not refused.
-    pub fn own_query<Q: JsonSchema>(&mut self) -> &mut Self {
-        self.query = Some(Q::json_schema);
-        self.reads_own_query = true;
-        self
-    }
-
     /// Declares that the query parameters `topic` and `group` can have several names, separated by commas.
     pub fn lists_of_names(&mut self) -> &mut Self {
         self.has_lists_of_names = true;
@@ -230,7 +221,7 @@ impl Route {
         self
     }
 
-    /// Accepts the `Origin` header of webhook senders, which is a plain host name.
+    /// Accepts the `Origin` header of webhook senders, which is a plain host name, and any query parameter.
     pub fn for_senders(&mut self) -> &mut Self {
         self.is_for_senders = true;
         self
@@ -242,7 +233,8 @@ impl Route {
         self
     }
 
-    /// Omits the route from the OpenAPI document, because it belongs to the API of another product.
+    /// Omits the route from the OpenAPI document and accepts any query parameter, because the route belongs to the API of
+    /// another product.
     pub fn undocumented(&mut self) -> &mut Self {
         self.is_documented = false;
         self
@@ -250,8 +242,13 @@ impl Route {
 
     /// Returns all permissions that the request needs, or `None` if it requires a super user.
     pub(crate) fn needs(&self, request: &Request, cluster: &str) -> Option<Vec<Need>> {
-        // A handler that parses its own query may ignore a name in it, so that name must not narrow the permission.
-        self.permission.needs(request, cluster, !self.reads_own_query)
+        // The handler may ignore a name in a foreign query, so that name must not narrow the permission.
+        self.permission.needs(request, cluster, !self.has_foreign_query())
+    }
+
+    /// Whether the sender of a webhook or the API of another product defines the query. It is then not checked.
+    pub(crate) fn has_foreign_query(&self) -> bool {
+        self.is_for_senders || !self.is_documented
     }
 
     pub(crate) fn parameters(&self) -> &[Parameter] {

@@ -29,9 +29,6 @@ use crate::{body, openapi, origin, query, sign_in, single_sign_on};
 /// The interval at which the permission of an open stream is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The prefix that replaces `/v1/` to request a dry run.
-const DRY_RUN_PATH: &str = "/v1/dry-run/";
-
 /// The fields of a body that the audit log records. Other fields may hold secrets.
 const AUDITED_FIELDS: [&str; 6] =
     ["EventBusName", "Rule", "Name", "eventBusName", "eventRuleName", "topic"];
@@ -78,8 +75,7 @@ impl Service {
             amendments,
             text: OnceLock::new(),
         }));
-        own.get("/v1/openapi.json", "Describe the API", Permission::AnyUser, document)
-            .own_query::<()>();
+        own.get("/v1/openapi.json", "Describe the API", Permission::AnyUser, document);
         routes.extend(shared(own.into()));
         Self { gate, routes }
     }
@@ -126,29 +122,7 @@ impl Endpoint {
         let serving = self.clone();
         let handler = move |request| serving.clone().serve(request);
         let router = Router::new().route(method.clone(), path, *body_bytes_max, handler);
-        let dry_runs = self.clone().dry_run_router();
-        router
-            .guarded(move |request| (std::future::ready(None), self.audit(request)))
-            .merge(&dry_runs)
-    }
-
-    /// Serves the route's dry run under a path of its own. A proxy of an earlier release ignores `dryRun=true` and
-    /// makes the change, but it refuses this path.
-    fn dry_run_router(self: Arc<Self>) -> Router {
-        let Route { method, path, body_bytes_max, .. } = &*self.route;
-        let Some(rest) = path.strip_prefix("/v1/").filter(|_| self.route.has_dry_run()) else {
-            return Router::new();
-        };
-        let serving = self.clone();
-        let handler = move |mut request: Request| {
-            // Permissions may depend on the route's own path.
-            request.path = request.path.replacen(DRY_RUN_PATH, "/v1/", 1);
-            request.query.push((query::DRY_RUN.to_owned(), "true".to_owned()));
-            serving.clone().serve(request)
-        };
-        // A router needs static paths, and is built once for each port.
-        let path = format!("{DRY_RUN_PATH}{rest}").leak();
-        Router::new().route(method.clone(), path, *body_bytes_max, handler)
+        router.guarded(move |request| (std::future::ready(None), self.audit(request)))
     }
 
     async fn serve(self: Arc<Self>, request: Request) -> Reply {
@@ -213,7 +187,7 @@ impl Endpoint {
             let message = "this route has no dry run, so nothing was changed; omit `dryRun`";
             return Err(Error::invalid_parameter(query::DRY_RUN, message));
         }
-        let query = match route.reads_own_query {
+        let query = match route.has_foreign_query() {
             true => Value::Null,
             false => query::read(route.parameters(), &request.query)?,
         };

@@ -18,9 +18,7 @@ use crate::topics::{Access, TopicQueue};
 pub struct TopicDetail {
     #[serde(flatten)]
     pub row: TopicRow,
-    /// The shortest time for which the brokers keep messages. It is absent if it is unknown or unlimited.
-    pub retention_ms: Option<i64>,
-    /// A broker moves the earlier messages to an object store. `retentionMs` includes their time there.
+    /// A broker moves messages to an object store. `retention` includes their time there.
     pub tiered: bool,
     /// The settings on each broker group that has the topic.
     pub brokers: Vec<TopicSettings>,

@@ -57,17 +57,6 @@ struct Part {
     tiered_retention_ms: Option<i64>,
 }
 
-impl Part {
-    /// How long the broker keeps the topic's messages, unless that is unlimited or unknown.
-    fn retention_ms(&self) -> Option<i64> {
-        if let Some(retention) = merge::retention(&[(&self.source, &self.figures)]) {
-            return retention.time_ms;
-        }
-        let expires = !protocol::attributes::is_unlimited(&self.config.attributes);
-        self.tiered_retention_ms.or(self.source.retention_ms).filter(|_| expires)
-    }
-}
-
 impl Admin {
     /// The settings, queues and groups of a topic.
     pub async fn topic_detail(&self, topic: &str) -> Result<TopicDetail, Error> {
@@ -167,7 +156,6 @@ pub(super) async fn detail(
     for group in &group_list {
         group.subscriptions.iter().for_each(|it| merge::add_group(&mut row, group, it));
     }
-    let retention_ms = found.iter().filter_map(|(_, part)| part.retention_ms()).min();
     let tiered = found.iter().any(|(_, it)| it.tiered_retention_ms.is_some());
     let mut brokers = Vec::new();
     let mut queue_list = Vec::new();
@@ -207,7 +195,6 @@ pub(super) async fn detail(
     }
     Ok(TopicDetail {
         row,
-        retention_ms,
         tiered,
         brokers,
         kafka_settings,

@@ -61,14 +61,22 @@ fn dead_letter_routes(state: Arc<State>) -> Table {
     use dead_letters::{flows, groups, rules, sources};
     let mut routes = Routes::new(state);
     routes.get("/v1/dead-letters", "List the groups, rule targets and flows that have dead letters", AnyUser, sources);
+    routes.get("/v1/dead-letters/buses/{bus}", "List the pending dead letters of all rules of a bus", On(Kind::Bus, READ), rules::list)
+        .id("listBusDeadLetters");
     routes.get("/v1/dead-letters/rules/{bus}/{rule}", "List the pending dead letters of a rule", On(Kind::Bus, READ), rules::list);
     routes.get("/v1/dead-letters/flows/{flow}", "List the pending dead letters of a flow", On(Kind::Flow, SUBSCRIBE), flows::list);
     routes.get("/v1/groups/{group}/dead-letters", "List the pending dead letters of a group", On(Kind::Group, READ), groups::list);
+    routes.get("/v1/dead-letters/buses/{bus}/export", "Export the pending dead letters of all rules of a bus", On(Kind::Bus, READ), rules::export)
+        .id("exportBusDeadLetters");
     routes.get("/v1/dead-letters/rules/{bus}/{rule}/export", "Export the pending dead letters of a rule", On(Kind::Bus, READ), rules::export);
     routes.get("/v1/dead-letters/flows/{flow}/export", "Export the pending dead letters of a flow", On(Kind::Flow, SUBSCRIBE), flows::export);
     routes.get("/v1/groups/{group}/dead-letters/export", "Export the pending dead letters of a group", On(Kind::Group, READ), groups::export);
     routes.post("/v1/groups/{group}/redrive", "Deliver dead letters to their group again", On(Kind::Group, UPDATE), groups::redrive).dry_run();
     routes.post("/v1/groups/{group}/purge-dead-letters", "Discard dead letters of a group", On(Kind::Group, UPDATE), groups::purge).dry_run();
+    routes.post("/v1/dead-letters/buses/{bus}/redrive", "Deliver dead letters of all rules of a bus again", On(Kind::Bus, UPDATE), rules::redrive)
+        .id("redriveBusDeadLetters").dry_run();
+    routes.post("/v1/dead-letters/buses/{bus}/purge", "Discard dead letters of all rules of a bus", On(Kind::Bus, UPDATE), rules::purge)
+        .id("purgeBusDeadLetters").dry_run();
     routes.post("/v1/dead-letters/rules/{bus}/{rule}/redrive", "Deliver dead letters of a rule again", On(Kind::Bus, UPDATE), rules::redrive)
         .id("redriveRuleDeadLetters").dry_run();
     routes.post("/v1/dead-letters/rules/{bus}/{rule}/purge", "Discard dead letters of a rule", On(Kind::Bus, UPDATE), rules::purge)

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use api::{Effect, Error, Result};
+use api::{Call, Effect, Error, Result};
 use events::event::{Event, RESOURCES};
 use events::pattern::{Dialect, Pattern};
 use events::rule::{ACCOUNT, Bus, REGION, Rule, State, arn, rule_arn};
@@ -40,7 +40,7 @@ fn effect(request: &Request) -> Effect {
     }
 }
 
-async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
+async fn serve(bridge: Arc<Bridge>, Call { request, .. }: Call) -> Result<Reply> {
     let operation = request.header("x-amz-target").and_then(|name| name.strip_prefix(PREFIX));
     let Some(operation) = operation else {
         let message = "the path `/` serves Amazon EventBridge's JSON API and requires the header `X-Amz-Target: AWSEvents.OPERATION`";

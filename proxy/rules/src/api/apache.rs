@@ -4,7 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use api::Permission::SuperUser;
-use api::{Error, Result};
+use api::{Call, Error, Result};
 use events::rule::{Bus, Parameter, Rule, State, Target, check_name};
 use json::Exact;
 use remoting::http::{Method, Reply, Request, StatusCode};
@@ -92,7 +92,7 @@ fn answer(bridge: &Bridge, outcome: Result<Value, Failure>) -> Reply {
     }
 }
 
-async fn manage(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
+async fn manage(bridge: Arc<Bridge>, Call { request, .. }: Call) -> Result<Reply> {
     // An operation without parameters may be sent with an empty body.
     let body: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
     let outcome = match Exact::parse(body).map(|it| it.marked()) {

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize as _, Serialize};
 use serde_json::Value;
 
-use super::handler::{Answer, Named, Rows, is_dry_run, named};
+use super::handler::{Answer, Named, Rows, VisibleQuery, named};
 use crate::archives::changes::{self, Effect};
 use crate::archives::definition::Archive;
 use crate::archives::is_visible;
@@ -20,13 +20,13 @@ use crate::bus::review::Reviewer;
 pub(super) fn routes(rows: &mut Rows) {
     let one = "/v1/archives/{archive}";
     let checked = |description| Permission::computed(description, |_| Some(Vec::new()));
-    rows.add_list("/v1/archives", "List all archives", Permission::all_or_visible(Kind::Bus), list).id("listArchives");
-    rows.add_with_caller(Method::GET, one, "Show an archive", checked("Sub or Get on the bus of the archive"), show).id("getArchive");
-    rows.add_with_caller(Method::GET, "/v1/archives/{archive}/status", "Count the events of an archive, and those that it has yet to copy", checked("Sub or Get on the bus of the archive"), show_status)
+    rows.add(Method::GET, "/v1/archives", "List all archives", Permission::all_or_visible(Kind::Bus), list).id("listArchives");
+    rows.add(Method::GET, one, "Show an archive", checked("Sub or Get on the bus of the archive"), show).id("getArchive");
+    rows.add(Method::GET, "/v1/archives/{archive}/status", "Count the events of an archive, and those that it has yet to copy", checked("Sub or Get on the bus of the archive"), show_status)
         .id("getArchiveStatus");
-    rows.add_with_caller(Method::PUT, one, "Create or replace an archive; a dry run counts the events that a shorter retention drops", checked("Update and Sub on the bus of the archive"), save)
+    rows.add(Method::PUT, one, "Create or replace an archive; a dry run counts the events that a shorter retention drops", checked("Update and Sub on the bus of the archive"), save)
         .id("putArchive").accepts::<Named<Archive>>().dry_run();
-    rows.add_with_caller(Method::DELETE, one, "Delete an archive with its events; a dry run counts them", checked("Delete on the bus of the archive"), delete).id("deleteArchive");
+    rows.add(Method::DELETE, one, "Delete an archive with its events; a dry run counts them", checked("Delete on the bus of the archive"), delete).id("deleteArchive");
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -42,7 +42,7 @@ struct SavedArchive {
     effect: Effect,
 }
 
-fn list(bridge: &Bridge, call: &Call) -> Answer<ArchiveList> {
+async fn list(bridge: Arc<Bridge>, call: Call<VisibleQuery>) -> Answer<ArchiveList> {
     let mut archives = bridge.all_archives();
     archives.retain(|archive| is_visible(&call.caller, archive));
     Ok(Json(ArchiveList { archives }))
@@ -59,7 +59,7 @@ async fn show_status(bridge: Arc<Bridge>, call: Call) -> api::Result<Json<Archiv
 
 async fn save(
     bridge: Arc<Bridge>,
-    Call { request, caller, .. }: Call,
+    Call { request, caller, dry_run, .. }: Call,
 ) -> api::Result<Json<SavedArchive>> {
     let mut given: Value = named(&request, &[("name", request.param("archive"))])?;
     // A program may send back the answer to its last change.
@@ -73,7 +73,7 @@ async fn save(
     for any in [UPDATE, SUBSCRIBE] {
         caller.require(Kind::Bus, &archive.bus, any)?;
     }
-    let (archive, mut effect) = if is_dry_run(&request) {
+    let (archive, mut effect) = if dry_run {
         let (trial, effect) = changes::try_save(&bridge.buses, &archive, None).await?;
         (trial.after, effect)
     } else {
@@ -85,7 +85,7 @@ async fn save(
 
 async fn delete(bridge: Arc<Bridge>, call: Call) -> api::Result<Deleted<Effect>> {
     let archive = &bridge.permitted_archive(&call.caller, call.param("archive"), DELETE)?.archive;
-    if is_dry_run(&call.request) {
+    if call.dry_run {
         return Ok(Deleted::DryRun(changes::try_delete(&bridge.buses, archive).await?));
     }
     let effect = changes::delete(&bridge.buses, &archive.name).await?;

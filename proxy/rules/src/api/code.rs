@@ -25,9 +25,9 @@ static GENERATING: Semaphore = Semaphore::const_new(1);
 
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
-    rows.add_with_caller(Method::POST, "/v1/buses/{bus}/code", "Generate types, a producer and a consumer from the schemas of a bus", On(Kind::Bus, READ), generate)
+    rows.add(Method::POST, "/v1/buses/{bus}/code", "Generate types, a producer and a consumer from the schemas of a bus", On(Kind::Bus, READ), generate)
         .id("generateCode").reads().accepts::<CodeRequest>();
-    rows.add_with_caller(Method::POST, "/v1/topics/{topic}/code", "Generate types, a producer and a consumer from the schemas of a topic", On(Kind::Topic, &[Action::Pub, Action::Sub, Action::Get]), generate)
+    rows.add(Method::POST, "/v1/topics/{topic}/code", "Generate types, a producer and a consumer from the schemas of a topic", On(Kind::Topic, &[Action::Pub, Action::Sub, Action::Get]), generate)
         .id("generateTopicCode").reads().accepts::<CodeRequest>();
 }
 

@@ -10,7 +10,7 @@ use api::{Call, Json, Kind, LIST, ListQuery, Page};
 use connector::CompiledTarget;
 use events::rule::{Rule, State};
 use futures_util::{StreamExt as _, stream};
-use remoting::http::{Method, Request};
+use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use worker::offsets;
@@ -96,7 +96,7 @@ impl TargetCounters {
     }
 }
 
-async fn counters(bridge: Arc<Bridge>, _: Request) -> Answer<TargetCountersList> {
+async fn counters(bridge: Arc<Bridge>, _: Call) -> Answer<TargetCountersList> {
     let queues = bridge.deliveries.queues.all();
     let of =
         |queue: &Arc<DeliveryQueue>| TargetCounters::new(&queue.target_state().target, Some(queue));

@@ -13,7 +13,7 @@ use json::Exact;
 use remoting::clock;
 use remoting::http::{Method, Request};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
-use serde::Serialize;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -32,18 +32,12 @@ pub(super) const BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The default length of a queried time range.
 const DAY_MS: i64 = 86_400_000;
 
-/// Maximum number of events in one response.
-const LISTED_MAX: usize = 1000;
-
 pub(super) type Answer<T> = Result<Json<T>>;
 
 /// The fields of a JSON object.
 pub(super) type Fields = BTreeMap<String, Exact>;
 
-/// The routes of the event bridge.
-///
-/// Released clients may send query parameters that a route does not know, so these handlers parse their requests
-/// themselves, and each row describes the query and the body.
+/// The routes of the event bridge. The handlers parse their bodies themselves, which keeps numbers exact.
 pub(super) struct Rows {
     pub(super) routes: Routes<Bridge>,
     pub(super) connectors: &'static [Connector],
@@ -55,55 +49,24 @@ impl Rows {
     }
 
     /// Adds a route that reads or changes the configuration.
-    pub(super) fn add<A: api::Answer, F: Future<Output = Result<A>> + Send + 'static>(
+    pub(super) fn add<Q, A, F>(
         &mut self,
         method: Method,
         path: &'static str,
         summary: &'static str,
         permission: Permission,
-        handler: fn(Arc<Bridge>, Request) -> F,
-    ) -> &mut Route {
-        let serve = move |bridge: Arc<Bridge>, call: Call| handler(bridge, call.request);
-        self.add_with_caller(method, path, summary, permission, serve)
-    }
-
-    /// Like [`Self::add`], for a handler whose answer depends on the caller's permissions.
-    pub(super) fn add_with_caller<
+        handler: fn(Arc<Bridge>, Call<Q>) -> F,
+    ) -> &mut Route
+    where
+        Q: DeserializeOwned + JsonSchema + Send + 'static,
         A: api::Answer,
         F: Future<Output = Result<A>> + Send + 'static,
-    >(
-        &mut self,
-        method: Method,
-        path: &'static str,
-        summary: &'static str,
-        permission: Permission,
-        handler: impl Fn(Arc<Bridge>, Call) -> F + Copy + Send + Sync + 'static,
-    ) -> &mut Route {
-        let serve = move |bridge: Arc<Bridge>, mut call: Call| async move {
+    {
+        let serve = move |bridge: Arc<Bridge>, mut call: Call<Q>| async move {
             prepare(&bridge, &mut call.request).await?;
             handler(bridge, call).await
         };
-        let route = self.routes.add(Some(method), path, summary, permission, serve);
-        route.body_bytes_max(BYTES_MAX).own_query::<()>()
-    }
-
-    /// Adds a list whose handler shows only the objects that the caller may see.
-    pub(super) fn add_list<T: Serialize + JsonSchema + Send + 'static>(
-        &mut self,
-        path: &'static str,
-        summary: &'static str,
-        permission: Permission,
-        handler: fn(&Bridge, &Call) -> Answer<T>,
-    ) -> &mut Route {
-        let serve = move |bridge: Arc<Bridge>, call: Call| async move {
-            if call.request.query("visible").is_some_and(|text| text.parse::<bool>().is_err()) {
-                let message = "the query parameter `visible` must be true or false";
-                return Err(Error::invalid_parameter("visible", message));
-            }
-            bridge.configuration.catch_up().await;
-            handler(&bridge, &call)
-        };
-        self.routes.get(path, summary, permission, serve).own_query::<VisibleQuery>()
+        self.routes.add(Some(method), path, summary, permission, serve).body_bytes_max(BYTES_MAX)
     }
 
     /// Adds a route that publishes events. Its permission must not depend on the body, which may be compressed.
@@ -113,19 +76,18 @@ impl Rows {
         path: &'static str,
         summary: &'static str,
         permission: Permission,
-        handler: fn(Arc<Bridge>, Request) -> F,
+        handler: fn(Arc<Bridge>, Call) -> F,
     ) -> &mut Route
     where
         A: api::Answer,
         F: Future<Output = Result<A>> + Send + 'static,
     {
-        let serve = move |bridge: Arc<Bridge>, call: Call| async move {
-            let mut request = call.request;
-            let _reservation = encoding::decode(&mut request, Some(EVENTS_BYTES_MAX)).await?;
-            handler(bridge, request).await
+        let serve = move |bridge: Arc<Bridge>, mut call: Call| async move {
+            let _reservation = encoding::decode(&mut call.request, Some(EVENTS_BYTES_MAX)).await?;
+            handler(bridge, call).await
         };
         let route = self.routes.add(method, path, summary, permission, serve);
-        route.body_bytes_max(EVENTS_BYTES_MAX).own_query::<()>().moves_messages().for_senders()
+        route.body_bytes_max(EVENTS_BYTES_MAX).moves_messages().for_senders()
     }
 }
 
@@ -141,11 +103,6 @@ async fn prepare(bridge: &Bridge, request: &mut Request) -> Result<()> {
 
 pub(super) fn is_amazon_put(request: &Request) -> bool {
     request.header("x-amz-target") == Some("AWSEvents.PutEvents")
-}
-
-/// Whether the request is a dry run. The table has validated the parameter.
-pub(super) fn is_dry_run(request: &Request) -> bool {
-    request.query("dryRun") == Some("true")
 }
 
 /// Describes a body that [`named`] parses: a `T` that may omit the names in the path.
@@ -167,22 +124,29 @@ impl<T: JsonSchema> JsonSchema for Named<T> {
     }
 }
 
-#[derive(JsonSchema)]
-#[expect(dead_code, reason = "the type only describes a query")]
-struct VisibleQuery {
+/// The query of a list with [`Permission::all_or_visible`].
+#[derive(Deserialize, JsonSchema)]
+pub(super) struct VisibleQuery {
     /// Do not require the permission for all objects, and list those that the caller may see.
+    #[expect(dead_code, reason = "only the permission depends on it")]
     visible: Option<bool>,
 }
 
-/// Describes the parameters that [`time_range`] parses.
-#[derive(JsonSchema)]
-#[schemars(rename_all = "camelCase")]
-#[expect(dead_code, reason = "the type only describes a query")]
+#[derive(Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct RangeQuery {
     /// The start of the time range, in milliseconds since 1970. The default is one day before the end.
     from_ms: Option<i64>,
     /// The end of the time range, in milliseconds since 1970. The default is the current time.
     until_ms: Option<i64>,
+}
+
+impl RangeQuery {
+    pub(super) fn range(&self) -> TimeRange {
+        let until_ms = self.until_ms.unwrap_or_else(|| clock::now_ms() + 1000);
+        let from_ms = self.from_ms.unwrap_or_else(|| until_ms.saturating_sub(DAY_MS));
+        TimeRange { from_ms, until_ms }
+    }
 }
 
 pub(super) fn body<T: DeserializeOwned>(request: &Request) -> Result<T> {
@@ -244,33 +208,4 @@ pub(super) fn from_fields<T: DeserializeOwned + JsonSchema>(fields: &Fields) -> 
     let given = Exact::of(fields).map_err(invalid)?;
     unknown::check::<T>(&given.rounded)?;
     given.read().map_err(invalid)
-}
-
-pub(super) fn number(request: &Request, name: &str) -> Result<Option<i64>> {
-    let read = |text: &str| {
-        text.parse()
-            .map_err(|_| Error::invalid(format!("`{name}` must be an integer, not `{text}`")))
-    };
-    request.query(name).map(read).transpose()
-}
-
-/// The time range in `fromMs` and `untilMs`; by default the last 24 hours.
-pub(super) fn time_range(request: &Request) -> Result<TimeRange> {
-    let until_ms = number(request, "untilMs")?.unwrap_or_else(|| clock::now_ms() + 1000);
-    let from_ms = number(request, "fromMs")?.unwrap_or_else(|| until_ms.saturating_sub(DAY_MS));
-    Ok(TimeRange { from_ms, until_ms })
-}
-
-pub(super) fn limit(request: &Request) -> Result<usize> {
-    let limit = usize::try_from(number(request, "limit")?.unwrap_or(100)).unwrap_or(0);
-    if !(1..=LISTED_MAX).contains(&limit) {
-        return Err(Error::invalid(format!("`limit` must be from 1 to {LISTED_MAX}")));
-    }
-    Ok(limit)
-}
-
-pub(super) fn flag(request: &Request, name: &str) -> Result<bool> {
-    let invalid =
-        |text| Error::invalid(format!("`{name}` must be `true` or `false`, not `{text}`"));
-    request.query(name).map_or(Ok(false), |text| text.parse().map_err(|_| invalid(text)))
 }

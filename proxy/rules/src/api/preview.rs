@@ -14,7 +14,7 @@ use events::rule::Rule;
 use protocol::record::Record;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use remoting::http::{Method, Request};
+use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -22,8 +22,7 @@ use serde_json::value::RawValue;
 use worker::topics::Queue;
 
 use super::handler::{
-    Answer, BYTES_MAX, Fields, Named, RangeQuery, Rows, from_fields, limit, named, parse,
-    time_range,
+    Answer, BYTES_MAX, Fields, Named, RangeQuery, Rows, from_fields, named, parse,
 };
 use super::{needs, put};
 use crate::bridge::Bridge;
@@ -41,18 +40,17 @@ const EVENTS_DEFAULT: usize = 20;
 #[rustfmt::skip]
 pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::POST, "/v1/buses/{bus}/dry-run", "Count the stored events that a rule would match", On(Kind::Bus, READ), dry_run)
-        .id("dryRun").reads().accepts::<Named<Rule>>().own_query::<DryRunQuery>();
+        .id("dryRun").reads().accepts::<Named<Rule>>();
     let route = rows.add(Method::POST, "/v1/buses/{bus}/explain", "Explain which rules match an event, without publishing it", On(Kind::Bus, READ), explain);
     put::accepts_events(route).id("explain").reads();
     rows.routes.post("/v1/buses/{bus}/preview", "Show which of the newest events a rule matches, and what its targets would get", needs::preview(), preview)
         .id("previewRule").reads().body_bytes_max(BYTES_MAX);
 }
 
-#[derive(JsonSchema)]
-#[expect(dead_code, reason = "the type only describes a query")]
+#[derive(Deserialize, JsonSchema)]
 struct DryRunQuery {
-    #[schemars(flatten)]
-    range: RangeQuery,
+    #[serde(flatten)]
+    time: RangeQuery,
     /// The number of matching events to return. The answer has at most 100.
     #[schemars(range(min = 1, max = 1000))]
     limit: Option<usize>,
@@ -115,26 +113,26 @@ struct EventPreview {
     requests: Vec<RequestPreview>,
 }
 
-async fn dry_run(bridge: Arc<Bridge>, request: Request) -> Answer<RuleDryRun> {
-    let name = request.query("rule").unwrap_or("dry-run");
-    let rule: Rule = named(&request, &[("bus", request.param("bus")), ("name", name)])?;
-    let samples = limit(&request)?.min(EVENTS_MAX);
+async fn dry_run(bridge: Arc<Bridge>, call: Call<DryRunQuery>) -> Answer<RuleDryRun> {
+    let name = call.query.rule.as_deref().unwrap_or("dry-run");
+    let rule: Rule = named(&call.request, &[("bus", call.param("bus")), ("name", name)])?;
+    let samples = call.query.limit.unwrap_or(EVENTS_MAX).min(EVENTS_MAX);
     let rule =
         CompiledRule::new(bridge.configuration.connectors, bridge.configuration.interpreted(rule))?;
 
-    let mut result = bridge.buses.dry_run(&rule, time_range(&request)?, samples).await?;
+    let mut result = bridge.buses.dry_run(&rule, call.query.time.range(), samples).await?;
     let review = review::of(&rule.rule);
     result.warnings = Reviewer::new(&bridge.buses).of_review(&rule.rule.bus, review).await;
     Ok(Json(result))
 }
 
-async fn explain(bridge: Arc<Bridge>, request: Request) -> Answer<RuleExplanationList> {
-    bridge.configuration.bus(request.param("bus"))?;
-    let event = put::received(&request)?.into_iter().next();
+async fn explain(bridge: Arc<Bridge>, call: Call) -> Answer<RuleExplanationList> {
+    bridge.configuration.bus(call.param("bus"))?;
+    let event = put::received(&call.request)?.into_iter().next();
     let event = event.ok_or_else(|| Error::invalid("the request contains no event"))?;
     let event = event.map_err(|error| Error::invalid(error.to_string()))?;
-    let event = Decoder::new(&bridge.configuration, request.param("bus")).attach(event);
-    let rules = bridge.configuration.plan().rules(request.param("bus"));
+    let event = Decoder::new(&bridge.configuration, call.param("bus")).attach(event);
+    let rules = bridge.configuration.plan().rules(call.param("bus"));
     let explain = |compiled: &Arc<CompiledRule>| RuleExplanation {
         rule: compiled.rule.name.clone(),
         explanation: compiled.explain(&event),

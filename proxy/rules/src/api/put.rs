@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Error, Kind, PUBLISH, Result, Route};
+use api::{Call, Error, Kind, PUBLISH, Result, Route};
 use events::event::{Event, EventError, TRACEPARENT, TRACESTATE, http as forms};
 use events::schema::Fault;
 use events::webhook;
@@ -14,7 +14,7 @@ use serde_json::Value;
 use telemetry::trace;
 use worker::topics::{self, Placement};
 
-use super::handler::{Rows, is_dry_run};
+use super::handler::Rows;
 use crate::bridge::Bridge;
 use crate::bus::shown::CloudEvent;
 use crate::bus::{EVENTS_MAX, PublishError};
@@ -199,9 +199,9 @@ async fn try_events(
     Ok(Reply::json(StatusCode::ACCEPTED, &PutResult { failed: 0, events: accepted, error: None }))
 }
 
-async fn put_events(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
+async fn put_events(bridge: Arc<Bridge>, Call { request, dry_run, .. }: Call) -> Result<Reply> {
     let events = received(&request)?;
-    if is_dry_run(&request) {
+    if dry_run {
         return try_events(&bridge, request.param("bus"), events).await;
     }
 
@@ -259,7 +259,11 @@ pub(super) fn webhook_request(request: &Request) -> webhook::Request {
 
 /// Answers the validation request that webhook senders make first (CloudEvents HTTP Webhook
 /// specification, section 4).
-pub(super) async fn allow(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
+async fn allow(bridge: Arc<Bridge>, call: Call) -> Result<Reply> {
+    handshake_reply(&bridge, &call.request)
+}
+
+pub(super) fn handshake_reply(bridge: &Bridge, request: &Request) -> Result<Reply> {
     bridge.configuration.bus(request.param("bus"))?;
     let is_webhook = !request.path.starts_with("/v1/buses/");
     let methods = if is_webhook { "GET, POST, PUT, PATCH, DELETE" } else { "GET, POST" };
@@ -272,7 +276,7 @@ pub(super) async fn allow(bridge: Arc<Bridge>, request: Request) -> Result<Reply
     Ok(reply)
 }
 
-async fn webhook(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
+async fn webhook(bridge: Arc<Bridge>, Call { request, .. }: Call) -> Result<Reply> {
     let bus = request.param("bus");
     let id = webhook::delivery_id(&webhook_request(&request));
     let id = id.unwrap_or_else(|| bridge.buses.message_id());

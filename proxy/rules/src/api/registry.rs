@@ -41,7 +41,7 @@ pub(super) fn routes(rows: &mut Rows) {
     // The handler checks the permission, because the owner of a subject is stored with it.
     let permission = || Permission::computed("depends on the subject", |_| Some(Vec::new()));
     for path in ["/v1/schema-registry", "/v1/schema-registry/"] {
-        rows.add_with_caller(Method::GET, path, summary, permission(), serve)
+        rows.add(Method::GET, path, summary, permission(), serve)
             .undocumented()
             .amend_refusals(add_error_code);
     }
@@ -49,12 +49,12 @@ pub(super) fn routes(rows: &mut Rows) {
     let paths = ["/v1/schema-registry/{*path}", "/v1/registry/{bus}/{*path}"];
     for path in paths.into_iter().chain(ROOT_PATHS) {
         for method in [Method::GET, Method::PUT, Method::DELETE] {
-            rows.add_with_caller(method, path, summary, permission(), serve)
+            rows.add(method, path, summary, permission(), serve)
                 .accepts::<Value>()
                 .undocumented()
                 .amend_refusals(add_error_code);
         }
-        rows.add_with_caller(Method::POST, path, summary, permission(), serve)
+        rows.add(Method::POST, path, summary, permission(), serve)
             .accepts::<Value>()
             .undocumented()
             .amend_refusals(add_error_code)

@@ -6,14 +6,12 @@ use api::Permission::On;
 use api::guard::ForceQuery;
 use api::{Call, DELETE, Deleted, Error, GET, Json, Kind, LIST, ListQuery, READ, Result, UPDATE};
 use events::rule::{Progress, Replay, Rule, State, Target};
-use remoting::http::{Method, Request};
+use remoting::http::Method;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::handler::{
-    Answer, Named, Rows, flag, from_fields, is_dry_run, named, named_fields, number,
-};
+use super::handler::{Answer, Named, Rows, from_fields, named, named_fields};
 use super::needs;
 use crate::bridge::Bridge;
 use crate::bus::review::Reviewer;
@@ -25,20 +23,20 @@ pub(super) fn routes(rows: &mut Rows) {
     let one = "/v1/buses/{bus}/rules/{rule}";
     let target = "/v1/buses/{bus}/rules/{rule}/targets/{target}";
     let connectors = rows.connectors;
-    rows.add_list("/v1/buses/{bus}/rules", "List the rules of a bus; without `limit` and `after`, all of them", On(Kind::Rule, LIST), list)
-        .id("listRules").own_query::<ListQuery>();
+    rows.add(Method::GET, "/v1/buses/{bus}/rules", "List the rules of a bus; without `limit` and `after`, all of them", On(Kind::Rule, LIST), list)
+        .id("listRules");
     rows.add(Method::GET, one, "Show a rule", On(Kind::Rule, GET), show).id("getRule");
-    rows.add_with_caller(Method::PUT, one, "Create or replace a rule, which applies to all events that are published afterwards", needs::save_rule(connectors), save)
-        .id("putRule").own_query::<ForceQuery>().accepts::<Named<Rule>>().dry_run();
+    rows.add(Method::PUT, one, "Create or replace a rule, which applies to all events that are published afterwards", needs::save_rule(connectors), save)
+        .id("putRule").accepts::<Named<Rule>>().dry_run();
     rows.add(Method::DELETE, one, "Delete a rule; a dry run counts the undelivered events that it drops", On(Kind::Rule, DELETE), delete)
-        .id("deleteRule").own_query::<ForceQuery>();
+        .id("deleteRule");
     rows.add(Method::POST, "/v1/buses/{bus}/rules/{rule}/{state}", "Change the state of a rule: `enable`, `disable`, `pause` or `resume`", On(Kind::Rule, UPDATE), set_state)
-        .id("setRuleState").own_query::<StateQuery>().dry_run();
+        .id("setRuleState").dry_run();
     rows.add(Method::GET, "/v1/buses/{bus}/rules/{rule}/waiting", "Count the undelivered events for each target of a rule", On(Kind::Rule, GET), waiting).id("getRuleWaiting");
-    rows.add_with_caller(Method::PUT, target, "Create or replace a target of a rule", needs::save_target(connectors), save_target)
+    rows.add(Method::PUT, target, "Create or replace a target of a rule", needs::save_target(connectors), save_target)
         .id("putTarget").accepts::<Named<Target>>().dry_run();
     rows.add(Method::DELETE, target, "Remove a target from a rule", On(Kind::Rule, UPDATE), delete_target)
-        .id("deleteTarget").own_query::<ForceQuery>().dry_run();
+        .id("deleteTarget").dry_run();
 }
 
 #[rustfmt::skip]
@@ -87,26 +85,23 @@ struct ReplayList {
     replays: Vec<Replay>,
 }
 
-#[derive(JsonSchema)]
-#[expect(dead_code, reason = "the type only describes a query")]
+#[derive(Deserialize, JsonSchema)]
 struct StateQuery {
     /// `latest` skips the events that were published while the rule was paused.
     #[schemars(extend("enum" = ["latest"]))]
     from: Option<String>,
-    #[schemars(flatten)]
+    #[serde(flatten)]
     force: ForceQuery,
 }
 
-fn if_waiting(request: &Request) -> Result<IfWaiting> {
-    Ok(if flag(request, "force")? { IfWaiting::Drop } else { IfWaiting::Ask })
+fn if_waiting(query: &ForceQuery) -> IfWaiting {
+    if query.force { IfWaiting::Drop } else { IfWaiting::Ask }
 }
 
-fn list(bridge: &Bridge, Call { request, caller, .. }: &Call) -> Answer<RuleList> {
-    let bus = request.param("bus");
+async fn list(bridge: Arc<Bridge>, call: Call<ListQuery>) -> Answer<RuleList> {
+    let Call { query, caller, .. } = &call;
+    let bus = call.param("bus");
     bridge.configuration.bus(bus)?;
-    let text = |name: &str| request.query(name).map(str::to_owned);
-    let limit = number(request, "limit")?.map(|limit| usize::try_from(limit).unwrap_or(0));
-    let query = ListQuery { q: text("q"), sort: text("sort"), limit, after: text("after") };
     let mut rules = bridge.configuration.plan().rules(bus);
     rules.retain(|it| caller.may(Kind::Rule, &format!("{bus}/{}", it.rule.name), LIST));
     let page = query.page_or_all(
@@ -119,17 +114,17 @@ fn list(bridge: &Bridge, Call { request, caller, .. }: &Call) -> Answer<RuleList
     Ok(Json(RuleList { rules, next: page.next, total: page.total }))
 }
 
-async fn show(bridge: Arc<Bridge>, request: Request) -> Answer<Rule> {
-    let compiled = bridge.configuration.rule(request.param("bus"), request.param("rule"))?;
+async fn show(bridge: Arc<Bridge>, call: Call) -> Answer<Rule> {
+    let compiled = bridge.configuration.rule(call.param("bus"), call.param("rule"))?;
     Ok(Json(bridge.configuration.as_written(&compiled.rule)))
 }
 
-async fn waiting(bridge: Arc<Bridge>, request: Request) -> Answer<Waiting> {
-    let compiled = bridge.configuration.rule(request.param("bus"), request.param("rule"))?;
+async fn waiting(bridge: Arc<Bridge>, call: Call) -> Answer<Waiting> {
+    let compiled = bridge.configuration.rule(call.param("bus"), call.param("rule"))?;
     waiting::count(&bridge.buses, &compiled).await.map(Json)
 }
 
-async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
+async fn save(bridge: Arc<Bridge>, call: Call<ForceQuery>) -> Answer<SavedRule> {
     let request = &call.request;
     let names = [("bus", request.param("bus")), ("name", request.param("rule"))];
     let mut given = named_fields(request, &names)?;
@@ -137,9 +132,9 @@ async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
     given.remove("warnings");
     given.remove("losses");
     let rule = bridge.configuration.interpreted(from_fields(&given)?);
-    let rule = match is_dry_run(request) {
+    let rule = match call.dry_run {
         true => try_saving(&bridge, rule)?,
-        false => bridge.control.save_rule(rule, if_waiting(request)?).await?.rule.clone(),
+        false => bridge.control.save_rule(rule, if_waiting(&call.query)).await?.rule.clone(),
     };
     with_warnings(&bridge, rule, &json!(given), &call).await
 }
@@ -148,18 +143,18 @@ async fn with_warnings(
     bridge: &Arc<Bridge>,
     rule: Rule,
     given: &Value,
-    call: &Call,
+    call: &Call<ForceQuery>,
 ) -> Answer<SavedRule> {
     let checks = bridge.control.warnings(References::stored(&bridge.configuration), &[]);
     let mut warnings = checks.of_rule(&rule, given).await;
     warnings.extend(Reviewer::new(&bridge.buses).warnings("rule", &rule).await);
     warnings.extend(bridge.rule_warnings(std::slice::from_ref(&rule), &[], Some(&call.caller)));
-    Ok(Json(SavedRule { warnings, ..saved(bridge, &rule, &call.request).await? }))
+    Ok(Json(SavedRule { warnings, ..saved(bridge, &rule, call.dry_run).await? }))
 }
 
 /// The answer to a change of a rule, without warnings.
-async fn saved(bridge: &Bridge, rule: &Rule, request: &Request) -> Result<SavedRule> {
-    let losses = match is_dry_run(request) {
+async fn saved(bridge: &Bridge, rule: &Rule, dry_run: bool) -> Result<SavedRule> {
+    let losses = match dry_run {
         true => bridge.control.losses(rule).await?,
         false => Vec::new(),
     };
@@ -174,19 +169,19 @@ fn try_saving(bridge: &Bridge, rule: Rule) -> Result<Rule> {
     Ok(rule)
 }
 
-async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Dropped>> {
-    let bus = request.param("bus");
-    let name = request.param("rule");
-    if is_dry_run(&request) {
+async fn delete(bridge: Arc<Bridge>, call: Call<ForceQuery>) -> Result<Deleted<Dropped>> {
+    let bus = call.param("bus");
+    let name = call.param("rule");
+    if call.dry_run {
         let compiled = bridge.configuration.rule(bus, name)?;
         return Ok(Deleted::DryRun(waiting::dropped(&bridge.buses, &compiled, None).await));
     }
-    bridge.control.delete_rule(bus, name, if_waiting(&request)?).await?;
+    bridge.control.delete_rule(bus, name, if_waiting(&call.query)).await?;
     Ok(Deleted::Done)
 }
 
-async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<SavedRule> {
-    let state = match request.param("state") {
+async fn set_state(bridge: Arc<Bridge>, call: Call<StateQuery>) -> Answer<SavedRule> {
+    let state = match call.param("state") {
         "enable" | "resume" => State::Enabled,
         "disable" => State::Disabled,
         "pause" => State::Paused,
@@ -196,31 +191,25 @@ async fn set_state(bridge: Arc<Bridge>, request: Request) -> Answer<SavedRule> {
             return Err(Error::not_found(message));
         }
     };
-    let skip = match request.query("from") {
-        None => false,
-        Some("latest") => true,
-        Some(other) => {
-            return Err(Error::invalid(format!("`from` must be `latest`, not `{other}`")));
-        }
-    };
-    let bus = request.param("bus");
-    let rule = request.param("rule");
-    let rule = match is_dry_run(&request) {
+    let skip = call.query.from.is_some();
+    let bus = call.param("bus");
+    let rule = call.param("rule");
+    let rule = match call.dry_run {
         true => try_saving(
             &bridge,
             Rule { state, ..bridge.configuration.rule(bus, rule)?.rule.clone() },
         )?,
         false => bridge
             .control
-            .set_state(bus, rule, state, skip, if_waiting(&request)?)
+            .set_state(bus, rule, state, skip, if_waiting(&call.query.force))
             .await?
             .rule
             .clone(),
     };
-    saved(&bridge, &rule, &request).await.map(Json)
+    saved(&bridge, &rule, call.dry_run).await.map(Json)
 }
 
-async fn save_target(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
+async fn save_target(bridge: Arc<Bridge>, call: Call<ForceQuery>) -> Answer<SavedRule> {
     let request = &call.request;
     let mut target: Target = named(request, &[("name", request.param("target"))])?;
     bridge.configuration.interpret_target(request.param("bus"), request.param("rule"), &mut target);
@@ -228,55 +217,55 @@ async fn save_target(bridge: Arc<Bridge>, call: Call) -> Answer<SavedRule> {
         rule.set_target(target.clone());
         Ok(())
     };
-    let rule = change(&bridge, request, &set).await?;
+    let rule = change(&bridge, &call, &set).await?;
     with_warnings(&bridge, rule, &Value::Null, &call).await
 }
 
-async fn delete_target(bridge: Arc<Bridge>, request: Request) -> Answer<SavedRule> {
-    let name = request.param("rule");
-    let target = request.param("target");
+async fn delete_target(bridge: Arc<Bridge>, call: Call<ForceQuery>) -> Answer<SavedRule> {
+    let name = call.param("rule");
+    let target = call.param("target");
     let remove = |rule: &mut Rule| {
         let missing = || Error::not_found(format!("the rule `{name}` has no target `{target}`"));
         let at = rule.targets.iter().position(|known| known.name == target).ok_or_else(missing)?;
         rule.targets.remove(at);
         Ok(())
     };
-    let rule = change(&bridge, &request, &remove).await?;
-    saved(&bridge, &rule, &request).await.map(Json)
+    let rule = change(&bridge, &call, &remove).await?;
+    saved(&bridge, &rule, call.dry_run).await.map(Json)
 }
 
 async fn change(
     bridge: &Bridge,
-    request: &Request,
+    call: &Call<ForceQuery>,
     edit: &(dyn Fn(&mut Rule) -> Result<()> + Sync),
 ) -> Result<Rule> {
-    let bus = request.param("bus");
-    let name = request.param("rule");
-    if is_dry_run(request) {
+    let bus = call.param("bus");
+    let name = call.param("rule");
+    if call.dry_run {
         let mut rule = bridge.configuration.rule(bus, name)?.rule.clone();
         edit(&mut rule)?;
         return try_saving(bridge, rule);
     }
-    Ok(bridge.control.change_rule(bus, name, if_waiting(request)?, edit).await?.rule.clone())
+    Ok(bridge.control.change_rule(bus, name, if_waiting(&call.query), edit).await?.rule.clone())
 }
 
-async fn replays(bridge: Arc<Bridge>, request: Request) -> Answer<ReplayList> {
-    bridge.configuration.bus(request.param("bus"))?;
-    Ok(Json(ReplayList { replays: bridge.configuration.plan().replays(request.param("bus")) }))
+async fn replays(bridge: Arc<Bridge>, call: Call) -> Answer<ReplayList> {
+    bridge.configuration.bus(call.param("bus"))?;
+    Ok(Json(ReplayList { replays: bridge.configuration.plan().replays(call.param("bus")) }))
 }
 
-async fn replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {
-    bridge.configuration.replay(request.param("bus"), request.param("replay")).map(Json)
+async fn replay(bridge: Arc<Bridge>, call: Call) -> Answer<Replay> {
+    bridge.configuration.replay(call.param("bus"), call.param("replay")).map(Json)
 }
 
-async fn start_replay(bridge: Arc<Bridge>, request: Request) -> Answer<StartedReplay> {
-    let names = [("bus", request.param("bus")), ("name", request.param("replay"))];
-    let mut given = named_fields(&request, &names)?;
+async fn start_replay(bridge: Arc<Bridge>, call: Call) -> Answer<StartedReplay> {
+    let names = [("bus", call.param("bus")), ("name", call.param("replay"))];
+    let mut given = named_fields(&call.request, &names)?;
     // A program may send back the answer to its last change.
     given.remove("warnings");
 
     let replay: Replay = from_fields(&given)?;
-    let replay = match is_dry_run(&request) {
+    let replay = match call.dry_run {
         true => bridge.control.try_replay(&replay).map(|_| replay)?,
         false => bridge.control.start_replay(replay).await?,
     };
@@ -284,16 +273,16 @@ async fn start_replay(bridge: Arc<Bridge>, request: Request) -> Answer<StartedRe
     Ok(Json(StartedReplay { replay, warnings }))
 }
 
-async fn cancel_replay(bridge: Arc<Bridge>, request: Request) -> Answer<Replay> {
-    let bus = request.param("bus");
-    let replay = request.param("replay");
+async fn cancel_replay(bridge: Arc<Bridge>, call: Call) -> Answer<Replay> {
+    let bus = call.param("bus");
+    let replay = call.param("replay");
     bridge.configuration.end_replay(bus, replay, Progress::Cancelled, None).await.map(Json)
 }
 
-async fn delete_replay(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Replay>> {
-    let bus = request.param("bus");
-    let replay = request.param("replay");
-    if is_dry_run(&request) {
+async fn delete_replay(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Replay>> {
+    let bus = call.param("bus");
+    let replay = call.param("replay");
+    if call.dry_run {
         return bridge.configuration.replay(bus, replay).map(Deleted::DryRun);
     }
     bridge.control.delete_replay(bus, replay).await.map(|()| Deleted::Done)

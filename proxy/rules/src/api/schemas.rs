@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Deleted, Error, Json, Kind, READ, Result, UPDATE};
+use api::{Call, Deleted, Json, Kind, READ, Result, UPDATE};
 use events::schema::infer::EVENTS_MAX;
 use events::schema::{Compatibility, Enforce, Saving, Schema, Version};
 use json::Exact;
-use remoting::http::{Method, Request};
+use remoting::http::Method;
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-use super::handler::{Answer, Named, RangeQuery, Rows, is_dry_run, named, number, time_range};
+use super::handler::{Answer, Named, RangeQuery, Rows, named};
 use crate::bridge::Bridge;
 use crate::bus::past::InferredSchema;
 use crate::control::schemas::{BrokenRule, CompatibilityReport, no_version};
@@ -29,7 +29,7 @@ pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::POST, "/v1/buses/{bus}/schemas/{type}/check", "Check a schema against earlier versions and existing rules, without saving it", read(), check)
         .id("checkSchema").reads().accepts::<Named<Saving>>();
     rows.add(Method::POST, "/v1/buses/{bus}/schemas/{type}/infer", "Infer a schema from events that are stored on the bus", read(), infer)
-        .id("inferSchema").reads().own_query::<InferQuery>();
+        .id("inferSchema").reads();
     rows.add(Method::GET, one_version, "Show one version of a schema", read(), version).id("getSchemaVersion");
     rows.add(Method::DELETE, one_version, "Delete an old version of a schema", update(), delete).id("deleteSchemaVersion");
 }
@@ -78,11 +78,10 @@ struct SchemaList {
     schemas: Vec<Shown>,
 }
 
-#[derive(JsonSchema)]
-#[expect(dead_code, reason = "the type only describes a query")]
+#[derive(Deserialize, JsonSchema)]
 struct InferQuery {
-    #[schemars(flatten)]
-    range: RangeQuery,
+    #[serde(flatten)]
+    time: RangeQuery,
     /// The maximum number of events to examine; the default is 1000.
     #[schemars(range(min = 1, max = EVENTS_MAX))]
     limit: Option<usize>,
@@ -112,54 +111,51 @@ fn shown(schema: &Schema, with_text: bool) -> Shown {
     }
 }
 
-async fn schemas(bridge: Arc<Bridge>, request: Request) -> Answer<SchemaList> {
-    let schemas = bridge.control.schemas(request.param("bus"))?;
+async fn schemas(bridge: Arc<Bridge>, call: Call) -> Answer<SchemaList> {
+    let schemas = bridge.control.schemas(call.param("bus"))?;
     Ok(Json(SchemaList { schemas: schemas.iter().map(|schema| shown(schema, false)).collect() }))
 }
 
-async fn schema(bridge: Arc<Bridge>, request: Request) -> Answer<Shown> {
-    Ok(Json(shown(&bridge.control.schema(request.param("bus"), request.param("type"))?, true)))
+async fn schema(bridge: Arc<Bridge>, call: Call) -> Answer<Shown> {
+    Ok(Json(shown(&bridge.control.schema(call.param("bus"), call.param("type"))?, true)))
 }
 
-async fn save(bridge: Arc<Bridge>, request: Request) -> Answer<Shown> {
-    let names = [("bus", request.param("bus")), ("type", request.param("type"))];
-    let saving: Saving = named(&request, &names)?;
-    if is_dry_run(&request) {
+async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<Shown> {
+    let names = [("bus", call.param("bus")), ("type", call.param("type"))];
+    let saving: Saving = named(&call.request, &names)?;
+    if call.dry_run {
         return Ok(Json(shown(&bridge.control.try_schema(&saving, false)?.after, true)));
     }
     let (schema, rules) = bridge.control.save_schema(&saving).await?;
     Ok(Json(Shown { rules, ..shown(&schema, true) }))
 }
 
-async fn check(bridge: Arc<Bridge>, request: Request) -> Answer<CompatibilityReport> {
-    let names = [("bus", request.param("bus")), ("type", request.param("type"))];
-    let saving: Saving = named(&request, &names)?;
+async fn check(bridge: Arc<Bridge>, call: Call) -> Answer<CompatibilityReport> {
+    let names = [("bus", call.param("bus")), ("type", call.param("type"))];
+    let saving: Saving = named(&call.request, &names)?;
     bridge.control.check_schema(&saving).await.map(Json)
 }
 
-async fn infer(bridge: Arc<Bridge>, request: Request) -> Answer<InferredSchema> {
-    let events = usize::try_from(number(&request, "limit")?.unwrap_or(1000)).unwrap_or(0);
-    if !(1..=EVENTS_MAX).contains(&events) {
-        return Err(Error::invalid(format!("`limit` must be from 1 to {EVENTS_MAX}")));
-    }
-    let bus = request.param("bus");
-    let kind = request.param("type");
-    bridge.buses.infer_schema(bus, kind, time_range(&request)?, events).await.map(Json)
+async fn infer(bridge: Arc<Bridge>, call: Call<InferQuery>) -> Answer<InferredSchema> {
+    let events = call.query.limit.unwrap_or(1000);
+    let bus = call.param("bus");
+    let kind = call.param("type");
+    bridge.buses.infer_schema(bus, kind, call.query.time.range(), events).await.map(Json)
 }
 
-async fn version(bridge: Arc<Bridge>, request: Request) -> Answer<Version> {
-    let kind = request.param("type");
-    let version = request.param("version");
-    let schema = bridge.control.schema(request.param("bus"), kind)?;
+async fn version(bridge: Arc<Bridge>, call: Call) -> Answer<Version> {
+    let kind = call.param("type");
+    let version = call.param("version");
+    let schema = bridge.control.schema(call.param("bus"), kind)?;
     schema.version(version).cloned().map(Json).ok_or_else(|| no_version(kind, version))
 }
 
-async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Shown>> {
-    let version = Some(request.param("version")).filter(|it| !it.is_empty());
-    let dry_run = is_dry_run(&request);
+async fn delete(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Shown>> {
+    let version = Some(call.param("version")).filter(|it| !it.is_empty());
+    let dry_run = call.dry_run;
     let schema = bridge
         .control
-        .delete_schema(request.param("bus"), request.param("type"), version, dry_run)
+        .delete_schema(call.param("bus"), call.param("type"), version, dry_run)
         .await?;
     Ok(if dry_run { Deleted::DryRun(shown(&schema, true)) } else { Deleted::Done })
 }

@@ -23,8 +23,8 @@ pub(super) fn routes(rows: &mut Rows) {
     let of_owner = |text| Permission::computed(text, |_| Some(Vec::new()));
     let update = || of_owner("Update on the subject's topic or bus");
     rows.routes.get("/v1/subjects", "List the subjects of the schema registry", AnyUser, list).id("listSubjects");
-    rows.add_with_caller(Method::GET, one, "Show a subject with all its versions", of_owner("Pub, Sub or Get on the subject's topic or bus"), show).id("getSubject");
-    rows.add_with_caller(Method::PUT, one, "Save a schema as a new version of a subject, or change its settings", update(), save).id("putSubject").accepts::<Named<Document>>().dry_run();
+    rows.add(Method::GET, one, "Show a subject with all its versions", of_owner("Pub, Sub or Get on the subject's topic or bus"), show).id("getSubject");
+    rows.add(Method::PUT, one, "Save a schema as a new version of a subject, or change its settings", update(), save).id("putSubject").accepts::<Named<Document>>().dry_run();
     rows.routes.delete(one, "Delete a subject or one of its versions", of_owner("Update on the subject's topic or bus; with permanent=true, also Delete"), delete).id("deleteSubject");
 }
 

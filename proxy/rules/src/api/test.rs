@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use api::Permission::{AnyUser, On};
-use api::{Error, GET, Json, Kind, Result};
+use api::{Call, Error, GET, Json, Kind};
 use events::filter::{Filter, Language};
 use events::pattern::{Dialect, Explanation, Pattern};
 use events::review::Sample;
 use events::schedule::{Claim, Missed, Schedule, TIMES_MAX};
 use remoting::clock;
-use remoting::http::{Method, Request};
+use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use super::handler::{Answer, Rows, number, strict_body};
+use super::handler::{Answer, Rows, strict_body};
 use crate::bridge::Bridge;
 use crate::bus::review;
 use crate::bus::shown::sample_event;
@@ -26,9 +26,9 @@ pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::POST, "/v1/test-pattern", "Test whether a filter matches an event, and explain the result", AnyUser, test_pattern)
         .id("testPattern").reads().accepts::<Test>();
     rows.add(Method::POST, "/v1/test-schedule", "List the times at which a schedule would fire if it were created now", AnyUser, test_schedule)
-        .id("testSchedule").reads().accepts::<ScheduleTest>().own_query::<TimesQuery>();
+        .id("testSchedule").reads().accepts::<ScheduleTest>();
     rows.add(Method::GET, "/v1/buses/{bus}/rules/{rule}/times", "Show the last and the next firing times of a scheduled rule", On(Kind::Rule, GET), times)
-        .id("getRuleTimes").own_query::<TimesQuery>();
+        .id("getRuleTimes");
 }
 
 /// An event and exactly one filter.
@@ -65,8 +65,8 @@ struct FilterTestResult {
     warnings: Vec<String>,
 }
 
-async fn test_pattern(_: Arc<Bridge>, request: Request) -> Answer<FilterTestResult> {
-    let test: Test = strict_body(&request)?;
+async fn test_pattern(_: Arc<Bridge>, call: Call) -> Answer<FilterTestResult> {
+    let test: Test = strict_body(&call.request)?;
     let event: String =
         serde_json::from_str(test.event.get()).unwrap_or_else(|_| test.event.get().to_owned());
     let warnings = review::of(&test).warnings(&Sample::from_iter(sample_event(&event).iter()));
@@ -108,8 +108,7 @@ fn explain(test: Test, event: String) -> Answer<Explanation> {
     explanation.map(Json).map_err(|error| Error::invalid(format!("event: {error}")))
 }
 
-#[derive(JsonSchema)]
-#[expect(dead_code, reason = "the type only describes a query")]
+#[derive(Deserialize, JsonSchema)]
 struct TimesQuery {
     /// The number of firing times; the default is 5.
     #[schemars(range(min = 1, max = TIMES_MAX))]
@@ -133,19 +132,19 @@ struct ScheduleTest {
 }
 
 /// Lists the times at which a schedule would fire if it were created now.
-async fn test_schedule(_: Arc<Bridge>, request: Request) -> Answer<Times> {
-    let ScheduleTest { schedule, time_zone } = strict_body(&request)?;
+async fn test_schedule(_: Arc<Bridge>, call: Call<TimesQuery>) -> Answer<Times> {
+    let ScheduleTest { schedule, time_zone } = strict_body(&call.request)?;
     let schedule = Schedule::parse(&schedule, time_zone.as_deref());
     let schedule = schedule.map_err(|error| Error::invalid(format!("schedule: {error}")))?;
     let now_ms = clock::now_ms();
     let schedule = schedule.since(now_ms, Missed::Once);
-    Ok(Json(Times { last: None, next: next(&schedule, now_ms, &request)? }))
+    Ok(Json(Times { last: None, next: next(&schedule, now_ms, &call.query) }))
 }
 
 /// Returns the time at which a scheduled rule last fired, and its next times.
-async fn times(bridge: Arc<Bridge>, request: Request) -> Answer<Times> {
-    let bus = request.param("bus");
-    let rule = request.param("rule");
+async fn times(bridge: Arc<Bridge>, call: Call<TimesQuery>) -> Answer<Times> {
+    let bus = call.param("bus");
+    let rule = call.param("rule");
     let compiled = bridge.configuration.rule(bus, rule)?;
     let Some(schedule) = &compiled.schedule else {
         return Err(Error::invalid(format!("the rule `{rule}` has no schedule")));
@@ -154,14 +153,10 @@ async fn times(bridge: Arc<Bridge>, request: Request) -> Answer<Times> {
     let last = claimed.filter(|claim| claim.since_ms == compiled.rule.scheduled_ms);
     let after_ms = last.map_or(0, |claim| claim.at_ms).max(clock::now_ms());
     let last = last.map(|claim| schedule.text(claim.at_ms));
-    Ok(Json(Times { last, next: next(schedule, after_ms, &request)? }))
+    Ok(Json(Times { last, next: next(schedule, after_ms, &call.query) }))
 }
 
-fn next(schedule: &Schedule, after_ms: i64, request: &Request) -> Result<Vec<String>> {
-    let count = usize::try_from(number(request, "limit")?.unwrap_or(5)).unwrap_or(0);
-    if !(1..=TIMES_MAX).contains(&count) {
-        return Err(Error::invalid(format!("`limit` must be from 1 to {TIMES_MAX}")));
-    }
+fn next(schedule: &Schedule, after_ms: i64, query: &TimesQuery) -> Vec<String> {
     let times = std::iter::successors(schedule.next(after_ms), |at_ms| schedule.next(*at_ms));
-    Ok(times.take(count).map(|at_ms| schedule.text(at_ms)).collect())
+    times.take(query.limit.unwrap_or(5)).map(|at_ms| schedule.text(at_ms)).collect()
 }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tracing::debug;
 
 use super::handler::BYTES_MAX;
-use super::put::{allow, keep_trace, put_one, webhook_request};
+use super::put::{handshake_reply, keep_trace, put_one, webhook_request};
 use super::{apache, encoding};
 use crate::bridge::Bridge;
 use crate::webhook_counts::Outcome;
@@ -77,7 +77,7 @@ async fn serve(bridge: Arc<Bridge>, request: Request, is_peer_verified: bool) ->
     let source = find(&bridge, request.param("bus"), request.param("webhook")).await?;
     let path = source.path.clone();
     let result = match request.method {
-        Method::OPTIONS => allow(bridge.clone(), request).await.map(|it| (Outcome::Handshake, it)),
+        Method::OPTIONS => handshake_reply(&bridge, &request).map(|it| (Outcome::Handshake, it)),
         // Some senders check with HEAD that the URL exists.
         Method::HEAD => Ok((Outcome::Handshake, Reply::empty(StatusCode::OK))),
         _ => accept(&bridge, source, request, is_peer_verified).await,

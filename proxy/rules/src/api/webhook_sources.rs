@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use api::Permission::On;
-use api::{Deleted, GET, Json, Kind, LIST, Result, UPDATE};
+use api::{Call, Deleted, GET, Json, Kind, LIST, Result, UPDATE};
 use events::webhook::{Rotation, Source};
-use remoting::http::{Method, Request};
+use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::handler::{Answer, Named, Rows, is_dry_run, named, strict_body};
+use super::handler::{Answer, Named, Rows, named, strict_body};
 use super::needs::SAVE_WEBHOOK;
 use crate::bridge::Bridge;
 
@@ -29,38 +29,38 @@ struct WebhookSourceList {
     webhooks: Vec<Source>,
 }
 
-async fn list(bridge: Arc<Bridge>, request: Request) -> Answer<WebhookSourceList> {
-    Ok(Json(WebhookSourceList { webhooks: bridge.control.webhooks(request.param("bus"))? }))
+async fn list(bridge: Arc<Bridge>, call: Call) -> Answer<WebhookSourceList> {
+    Ok(Json(WebhookSourceList { webhooks: bridge.control.webhooks(call.param("bus"))? }))
 }
 
-async fn show(bridge: Arc<Bridge>, request: Request) -> Answer<Source> {
-    bridge.control.webhook(request.param("bus"), request.param("webhook")).map(Json)
+async fn show(bridge: Arc<Bridge>, call: Call) -> Answer<Source> {
+    bridge.control.webhook(call.param("bus"), call.param("webhook")).map(Json)
 }
 
-async fn save(bridge: Arc<Bridge>, request: Request) -> Answer<Source> {
-    let names = [("bus", request.param("bus")), ("name", request.param("webhook"))];
-    let source: Source = named(&request, &names)?;
-    if is_dry_run(&request) {
+async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<Source> {
+    let names = [("bus", call.param("bus")), ("name", call.param("webhook"))];
+    let source: Source = named(&call.request, &names)?;
+    if call.dry_run {
         let trial = bridge.control.try_webhook(&source)?;
         return bridge.configuration.bus(&source.bus).map(|_| Json(trial.after.shown()));
     }
     bridge.control.save_webhook(&source).await.map(Json)
 }
 
-async fn delete(bridge: Arc<Bridge>, request: Request) -> Result<Deleted<Source>> {
-    let bus = request.param("bus");
-    let name = request.param("webhook");
-    if is_dry_run(&request) {
+async fn delete(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Source>> {
+    let bus = call.param("bus");
+    let name = call.param("webhook");
+    if call.dry_run {
         return bridge.control.webhook(bus, name).map(Deleted::DryRun);
     }
     bridge.control.delete_webhook(bus, name).await.map(|()| Deleted::Done)
 }
 
-async fn rotate(bridge: Arc<Bridge>, request: Request) -> Answer<Source> {
-    let bus = request.param("bus");
-    let name = request.param("webhook");
-    if is_dry_run(&request) {
-        return bridge.control.try_rotation(bus, name, &strict_body(&request)?).map(Json);
+async fn rotate(bridge: Arc<Bridge>, call: Call) -> Answer<Source> {
+    let bus = call.param("bus");
+    let name = call.param("webhook");
+    if call.dry_run {
+        return bridge.control.try_rotation(bus, name, &strict_body(&call.request)?).map(Json);
     }
-    bridge.control.rotate_webhook(bus, name, &strict_body(&request)?).await.map(Json)
+    bridge.control.rotate_webhook(bus, name, &strict_body(&call.request)?).await.map(Json)
 }

@@ -24,7 +24,7 @@ use crate::bus::past::queues_of;
 use crate::bus::stored::read_event;
 use crate::control::dead_letters::{Settled, Settlement, redriven, settle};
 use crate::control::settled;
-use crate::delivery::stored::{StoredDelivery, WHY};
+use crate::delivery::stored::{STATUS, StoredDelivery, WHY};
 use crate::names::{GROUP, dead_letter_topic};
 
 /// Limit (Dead letters): Listed dead letters of rules in each queue of a bus.
@@ -53,9 +53,16 @@ pub struct TargetDeadLetters {
 /// One dead letter of a rule.
 #[derive(Debug, Clone)]
 pub struct RuleDeadLetter {
+    pub rule: String,
     pub target: String,
+    /// The id of the delivery.
+    pub delivery: String,
     pub attempts: u32,
     pub reason: String,
+    /// The reason why the delivery was abandoned.
+    pub cause: Option<String>,
+    /// The HTTP status of the last attempt.
+    pub status: Option<u16>,
     pub event: Event,
 }
 
@@ -137,10 +144,15 @@ impl DeadLetterIndex {
             let event = read_event(&queue.topic, &record, &records).ok()?;
             let event = Decoder::new(&self.buses.configuration, &delivery.bus).attach(event);
             let reason = reason(&delivery, &record).to_owned();
+            let text = |name| properties::get_str(record.properties, name);
             Some(RuleDeadLetter {
+                rule: delivery.rule,
                 target: delivery.target,
+                delivery: delivery.id,
                 attempts: delivery.failures,
                 reason,
+                cause: text(WHY).map(str::to_owned),
+                status: text(STATUS).and_then(|status| status.parse().ok()),
                 event,
             })
         }))

@@ -147,12 +147,16 @@ fn routes(server: &Server, owner: Owner<'_>) -> Result<Vec<Route>> {
     let mut rules = Vec::from_iter(found.items.iter().map(|source| text(&source["name"])));
     rules.sort();
     rules.dedup();
-    let route = |rule: String| Route {
-        path: format!("/v1/dead-letters/rules/{}/{}", encoded(bus), encoded(&rule)),
-        rule: Some(rule),
-        target: target.map(str::to_owned),
+    Ok(rules.iter().map(|rule| route_of(bus, Some(rule), target)).collect())
+}
+
+/// The route of one rule, or of all rules of a bus.
+fn route_of(bus: &str, rule: Option<&str>, target: Option<&str>) -> Route {
+    let path = match rule {
+        Some(rule) => format!("/v1/dead-letters/rules/{}/{}", encoded(bus), encoded(rule)),
+        None => format!("/v1/dead-letters/buses/{}", encoded(bus)),
     };
-    Ok(rules.into_iter().map(route).collect())
+    Route { path, rule: rule.map(str::to_owned), target: target.map(str::to_owned) }
 }
 
 /// Fails unless the bus, the rule and the target exist.
@@ -194,20 +198,6 @@ fn redrive(
     ids: &[String],
     to: &str,
 ) -> Result<()> {
-    // These requests reach any number of dead letters, while a selection covers only the oldest.
-    if selection.is_empty() {
-        return match owner {
-            Owner::Bus { bus, rule, target } => {
-                // The proxy accepts an unknown rule or target, and redrives nothing.
-                if rule.or(target).is_some() {
-                    routes(server, owner)?;
-                }
-                event::redrive(server, bus, rule, target, to)
-            }
-            Owner::Flow(flow) => flows::redrive(server, flow, to),
-        };
-    }
-
     let change = Change::new(server, owner, "redrive", selection, to)?;
     let planned = change.plan()?;
     warn_of_unknown_ids(owner, ids, planned.sum.redriven + planned.kept);
@@ -284,7 +274,18 @@ impl<'a> Change<'a> {
     ) -> Result<Self> {
         let path =
             |route: &Route| format!("{}/{verb}?{to}{}", route.path, route.query(&Map::new()));
-        let paths = routes(server, owner)?.iter().map(path).collect();
+        let routes = match owner {
+            Owner::Bus { bus, rule, target } if selection.is_empty() => {
+                // The proxy accepts an unknown rule or target, and changes nothing.
+                if rule.or(target).is_some() {
+                    routes(server, owner)?;
+                }
+                // This route also reaches the dead letters that are too many to be listed.
+                vec![route_of(bus, rule, target)]
+            }
+            _ => routes(server, owner)?,
+        };
+        let paths = routes.iter().map(path).collect();
         Ok(Self { server, verb, paths, body: json!(selection).to_string() })
     }
 

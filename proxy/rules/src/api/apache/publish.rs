@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::Result;
+use api::{Call, Result};
 use events::event::{Event, EventError};
 use events::rule::DEFAULT_BUS;
 use remoting::http::{Reply, Request};
@@ -21,7 +21,7 @@ pub(super) const WEBHOOK_PATH: &str = "/webhook/putEvents";
 /// The id of an event, and the reason why the event was not stored.
 type Entry = (String, Option<Failure>);
 
-pub(super) async fn put(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
+pub(super) async fn put(bridge: Arc<Bridge>, Call { request, .. }: Call) -> Result<Reply> {
     let events = match received(&request) {
         Ok(events) => events,
         Err(problem) => {
@@ -53,7 +53,7 @@ fn bus_of<'e>(bridge: &Bridge, event: &'e Event) -> Option<&'e str> {
 }
 
 /// Accepts a webhook whose parameter `token` is the name of a bus.
-pub(super) async fn webhook(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
+pub(super) async fn webhook(bridge: Arc<Bridge>, Call { request, .. }: Call) -> Result<Reply> {
     let bus = request.query("token").filter(|it| !it.is_empty()).unwrap_or(DEFAULT_BUS);
     let event = webhook_event(&request, format!("/webhooks/{bus}"), bridge.buses.message_id());
     Ok(report(&bridge, &store(&bridge, bus, vec![Ok(event)]).await))

@@ -8,7 +8,7 @@ use registry::{Definition, Reference, Registration, Registry, Subject, Version};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::api::handler::{body, number};
+use crate::api::handler::body;
 use crate::bridge::Bridge;
 use crate::control::subjects::{SubjectError, may_read_subject, require_subject};
 
@@ -146,7 +146,11 @@ impl<'a> Session<'a> {
     /// Applies `offset` and `limit`. A negative limit means none.
     pub(super) fn page<T>(self, items: impl Iterator<Item = T>) -> Result<impl Iterator<Item = T>> {
         let read = |name| {
-            number(&self.call.request, name).map(|it| it.and_then(|it| usize::try_from(it).ok()))
+            let Some(text) = self.call.request.query(name) else { return Ok(None) };
+            let number = text.parse::<i64>().map(|number| usize::try_from(number).ok());
+            number.map_err(|_| {
+                api::Error::invalid(format!("`{name}` must be an integer, not `{text}`"))
+            })
         };
         Ok(items
             .skip(read("offset")?.unwrap_or(0))

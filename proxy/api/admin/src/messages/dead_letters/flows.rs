@@ -235,6 +235,7 @@ fn of_letter(
         topic,
         reason: Some(failure.reason),
         stage: Some(stage),
+        cause: Some(failure.cause),
         origin: failure.position,
         line: failure.line,
         ..item::of_event(position(&id).to_string(), stored_ms, &event, bytes_max)

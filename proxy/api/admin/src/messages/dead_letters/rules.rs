@@ -1,5 +1,6 @@
-//! The dead letters of the targets of event rules.
+//! The dead letters of the targets of one event rule, or of all rules of a bus.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use super::selection::{EventSelection, export_limit, limited, query_of};
 use crate::messages::state::State;
 use crate::messages::types::dead_letters::{
     DeadLetterItem, DeadLetterPage, DeadLetterQuery, DeadLetterSelection, DeadLetterSource,
-    RuleRedriveQuery, SettledEvents, TargetQuery,
+    RuleDeadLetterQuery, RuleRedriveQuery, SettledEvents, TargetQuery,
 };
 use crate::messages::types::trace::{ConsumerKind, ConsumerName};
 use crate::messages::view::{self, PREVIEW_BYTES};
@@ -73,19 +74,24 @@ pub(super) async fn sources(state: Option<&State>, caller: &Caller) -> Sources {
 
 pub(crate) async fn list(
     state: Arc<State>,
-    call: Call<DeadLetterQuery>,
+    call: Call<RuleDeadLetterQuery>,
 ) -> Result<Json<DeadLetterPage>> {
-    let query = &call.query;
-    let limit = view::limit(call.query.limit)?;
+    let RuleDeadLetterQuery { selection: query, newest } = &call.query;
+    let limit = view::limit(query.limit)?;
     let (topic, mut letters, searched) = selected(&state, &call, query).await?;
     let total = letters.len() as i64;
+    if *newest {
+        letters.reverse();
+    }
+
+    let later = if *newest { Ordering::Less } else { Ordering::Greater };
     if let Some(after) = query.after.as_deref().filter(|it| !it.is_empty()) {
         let (after_ms, at) = after.split_once(',').ok_or_else(item::invalid_cursor)?;
         let after = after_ms.parse::<i64>().ok().zip(Position::parse(at));
         let (after_ms, at) = after.ok_or_else(item::invalid_cursor)?;
         let after = (after_ms, at.broker, at.queue, at.offset);
         letters.retain(|(died_ms, queue, offset)| {
-            (*died_ms, &*queue.broker, queue.id, *offset) > after
+            (*died_ms, &*queue.broker, queue.id, *offset).cmp(&after) == later
         });
     }
     let mut items = Vec::new();
@@ -107,6 +113,8 @@ pub(crate) async fn export(
     let slot = state.transfers.take().await?;
     let (topic, letters, searched) = selected(&state, &call, &call.query).await?;
     let cut = searched.filter(|_| letters.len() < limit).map(|it| Err(item::partly_searched(it)));
+    let owner = rule(&call).unwrap_or_else(|| call.param("bus"));
+    let file_name = format!("{owner}-dead-letters.jsonl");
     let shared = Arc::new((state, topic, slot));
     let items = stream::iter(letters).take(limit).map(Ok).try_filter_map(move |place: Place| {
         let shared = shared.clone();
@@ -115,8 +123,7 @@ pub(crate) async fn export(
             Ok::<_, Error>(letter.map(|it| of_letter(&shared.1, &place, it, usize::MAX)))
         }
     });
-    Ok(Lines::new(items.chain(stream::iter(cut)))
-        .saved_as(format!("{}-dead-letters.jsonl", call.param("rule"))))
+    Ok(Lines::new(items.chain(stream::iter(cut))).saved_as(file_name))
 }
 
 pub(crate) async fn redrive(
@@ -144,7 +151,7 @@ async fn settle<Q: Sync>(
 ) -> Result<Json<SettledEvents>> {
     let (_, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
     let bus = call.param("bus");
-    let rule = Some(call.param("rule"));
+    let rule = rule(call);
     let target = from.target.as_deref();
     let query = DeadLetterQuery { target: from.target.clone(), ..query_of(&call.body)? };
     let mut only = None;
@@ -188,7 +195,8 @@ async fn selected<Q: Sync, B: Sync>(
     let topic = bridge.bus_topic(bus).ok_or_else(|| Error::no_such("bus", bus))?;
     let (mut targets, is_complete) = of_bus(index, bus).await.map_err(Error::unavailable)?;
     targets.retain(|it| {
-        it.rule == call.param("rule") && query.target.as_ref().is_none_or(|name| *name == it.target)
+        rule(call).is_none_or(|name| name == it.rule)
+            && query.target.as_ref().is_none_or(|name| *name == it.target)
     });
     let mut letters: Vec<Place> = targets.into_iter().flat_map(|it| it.letters).collect();
     let searched = (!is_complete && query.id.is_empty()).then_some(letters.len());
@@ -212,6 +220,11 @@ async fn selected<Q: Sync, B: Sync>(
     Ok((topic, limited(state, true, search).await?, searched))
 }
 
+/// The rule in the path. The routes of a bus have none.
+fn rule<Q, B>(call: &Call<Q, B>) -> Option<&str> {
+    Some(call.param("rule")).filter(|name| !name.is_empty())
+}
+
 /// `None` if the dead letter has expired.
 async fn read(state: &State, (_, queue, offset): &Place) -> Result<Option<RuleDeadLetter>> {
     let (_, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
@@ -233,6 +246,10 @@ fn of_letter(
         attempts: Some(letter.attempts.into()),
         reason: Some(letter.reason),
         stage: Some(letter.target),
+        cause: letter.cause,
+        rule: Some(letter.rule),
+        delivery: Some(letter.delivery),
+        status: letter.status,
         ..item::of_event(position(place), place.0, &letter.event, bytes_max)
     }
 }

@@ -58,8 +58,7 @@ pub(crate) struct DeadLetterReason {
     pub(crate) count: i64,
 }
 
-/// The query of `GET /v1/groups/{group}/dead-letters`, `/v1/dead-letters/rules/{bus}/{rule}` and
-/// `/v1/dead-letters/flows/{flow}`, and of their exports.
+/// The query of a list or an export of dead letters.
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct DeadLetterQuery {
@@ -80,6 +79,16 @@ pub(crate) struct DeadLetterQuery {
     pub(crate) limit: Option<usize>,
     /// The `next` of the previous page. An export has no pages.
     pub(crate) after: Option<String>,
+}
+
+/// The query of a list of the dead letters of a bus or a rule.
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
+pub(crate) struct RuleDeadLetterQuery {
+    #[serde(flatten)]
+    pub(crate) selection: DeadLetterQuery,
+    /// Lists the newest dead letters first.
+    #[serde(default)]
+    pub(crate) newest: bool,
 }
 
 /// The dead letters of one consumer that have not been redriven or purged, oldest first.
@@ -111,6 +120,18 @@ pub(crate) struct DeadLetterItem {
     pub(crate) reason: Option<String>,
     /// The target of a rule, or the step of a flow, such as `2 (function)`.
     pub(crate) stage: Option<String>,
+    /// For a rule, the reason why the delivery was abandoned. For a flow, `error`, `late` or `future`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cause: Option<String>,
+    /// The rule whose target has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) rule: Option<String>,
+    /// The id of a rule's delivery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) delivery: Option<String>,
+    /// The HTTP status of the last attempt of a rule's target.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) status: Option<u16>,
     /// The tag of a message, or the type of an event.
     pub(crate) tag: Option<String>,
     pub(crate) keys: Vec<String>,
