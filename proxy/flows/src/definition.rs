@@ -27,14 +27,8 @@ pub struct Definition {
     pub added: Vec<AddedField>,
     /// The topics of buses for which Kafka names in this definition stand. It is stored beside the definition too.
     pub bus_topics: Vec<String>,
-    /// Whether the numbers in keys count as they are written, so that `2.50` and `2.5` are two keys. State of release
-    /// 0.4.0 and earlier has such keys. It cannot be converted, because the text of a key selects its partition.
+    /// Whether the numbers in keys count as they are written, so that `2.50` and `2.5` are two keys.
     pub has_literal_keys: bool,
-    /// The default of `independentTables`. It is false for a flow that an earlier release created.
-    pub has_independent_tables: bool,
-    /// The default of `mergeSchemas` in a source that reads topics. It is true for a flow that an
-    /// earlier release created.
-    pub merges_schemas: bool,
     root: Node,
 }
 
@@ -59,15 +53,7 @@ impl Definition {
                  names"
             )));
         }
-        Ok(Self {
-            name,
-            added: Vec::new(),
-            bus_topics: Vec::new(),
-            has_literal_keys: false,
-            has_independent_tables: true,
-            merges_schemas: false,
-            root,
-        })
+        Ok(Self { name, added: Vec::new(), bus_topics: Vec::new(), has_literal_keys: false, root })
     }
 
     /// Like [`Self::from_node`], and refuses unknown fields in the start of an outside source and in the transforms of

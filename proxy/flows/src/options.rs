@@ -2,7 +2,7 @@
 
 use events::standby::Copies;
 
-use crate::definition::{Definition, STATEFUL_KINDS};
+use crate::definition::STATEFUL_KINDS;
 use crate::field::{Checked, Field};
 use crate::time::EventTime;
 
@@ -50,8 +50,7 @@ pub enum OnGap {
 }
 
 impl Options {
-    /// `definition` has the defaults that depend on the release that created the flow.
-    pub(crate) fn compile(flow: &Field<'_>, definition: &Definition) -> Checked<Self> {
+    pub(crate) fn compile(flow: &Field<'_>) -> Checked<Self> {
         let time = flow.get("time");
         // Only a stateful step reads the time, so a flow without one works with any format.
         let is_stateful =
@@ -75,8 +74,8 @@ impl Options {
             on_gap: flow.optional("onGap", |it| it.choice(&on_gap))?.unwrap_or_default(),
             has_independent_tables: flow
                 .optional("independentTables", Field::boolean)?
-                .unwrap_or(definition.has_independent_tables),
-            claims_copies: claims_copies(&flow.required("source")?, definition)?,
+                .unwrap_or(true),
+            claims_copies: claims_copies(&flow.required("source")?)?,
             copies: flow.optional("copies", |it| it.choice(&copies))?.unwrap_or_default(),
             state_bytes_max: state_bytes_max.unwrap_or(256 << 20),
             backlog_bytes_max: backlog_bytes_max.unwrap_or(1 << 30),
@@ -88,12 +87,12 @@ impl Options {
 }
 
 /// The source of a database lists its tables instead, and reads `mergeSchemas` itself.
-fn claims_copies(source: &Field<'_>, definition: &Definition) -> Checked<bool> {
+fn claims_copies(source: &Field<'_>) -> Checked<bool> {
     if !matches!(source.required("type")?.text()?, "rocketmq" | "bus" | "kafka") {
         return Ok(false);
     }
 
     let setting = source.get("config").and_then(|config| config.get("mergeSchemas"));
     let merges_schemas = setting.map(|setting| setting.boolean()).transpose()?;
-    Ok(!merges_schemas.unwrap_or(definition.merges_schemas))
+    Ok(merges_schemas != Some(true))
 }

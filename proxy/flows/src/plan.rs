@@ -380,7 +380,7 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     // Only `dedupe` passes the events of the source on as they are.
     let first = steps.iter().position(|step| step.stateful().is_some() && step.kind != "dedupe");
     let sides = first.and_then(|index| steps[index].stateful()?.sides());
-    let mut options = Options::compile(&flow, definition)?;
+    let mut options = Options::compile(&flow)?;
     options.has_time_path |= sides.is_some_and(Sides::has_times);
     Ok(Compiled {
         topic_join: first.filter(|_| sides.is_some()),

@@ -102,7 +102,7 @@ impl Catalog {
         }
         // A request may be cancelled during this function, so the change is marked as seen only at the end.
         let mut seen = receiver.clone();
-        // A switch changes a flow before its source, so the flows must not be older than the sources.
+        // A switch changes a flow before its source, so the flows must be at least as new as the sources.
         let sources = seen.1.borrow_and_update().clone();
         let records = seen.0.borrow_and_update().clone();
         let before = self.entries();
@@ -136,8 +136,6 @@ impl Catalog {
                 && known.record.added_fields == record.added_fields
                 && known.record.bus_topics == record.bus_topics
                 && known.record.plain_keys == record.plain_keys
-                && known.record.independent_tables == record.independent_tables
-                && known.record.separate_schemas == record.separate_schemas
         });
         let plan = match same_definition.and_then(|known| known.compiled.as_ref().ok()) {
             Some(flow) => Ok(flow.plan.clone()),

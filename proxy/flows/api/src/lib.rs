@@ -7,6 +7,7 @@ mod control;
 mod health;
 mod host;
 mod metrics;
+mod migration;
 mod needs;
 mod problem;
 mod record;

@@ -10,6 +10,7 @@ use rules::{ATTEMPTS_MAX, Bridge, Records, Slot};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::migration::Defaults;
 use crate::problem::{invalid, no_flow};
 use crate::role::Roles;
 
@@ -17,8 +18,10 @@ use crate::role::Roles;
 pub(crate) const KIND: &str = "flow";
 
 /// One flow in the configuration. Proxies of different releases read and rewrite these records.
+///
+/// [`crate::migration`] implements `Serialize` and `Deserialize` with the derived functions.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename_all = "camelCase", remote = "Self")]
 pub(crate) struct Record {
     pub(crate) identity: Identity,
     /// Increases with every change, starting at 1.
@@ -32,16 +35,11 @@ pub(crate) struct Record {
     /// See [`Definition::bus_topics`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) bus_topics: Vec<String>,
-    /// The opposite of [`Definition::has_literal_keys`]. It is set whenever the state begins empty. It is no part of the
-    /// identity or the layout, because earlier releases drop the unknown fields of these.
+    /// The opposite of [`Definition::has_literal_keys`]. It is set whenever the state begins empty.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) plain_keys: bool,
-    /// See [`Definition::has_independent_tables`]. It is set when the flow is created.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) independent_tables: bool,
-    /// The opposite of [`Definition::merges_schemas`]. It is set when the flow is created.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) separate_schemas: bool,
+    #[serde(flatten)]
+    pub(crate) defaults: Defaults,
     pub(crate) paused: bool,
     /// The reason, if a proxy paused the flow and not a user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -92,8 +90,6 @@ impl Record {
         definition.added.clone_from(&self.added_fields);
         definition.bus_topics.clone_from(&self.bus_topics);
         definition.has_literal_keys = !self.plain_keys;
-        definition.has_independent_tables = self.independent_tables;
-        definition.merges_schemas = !self.separate_schemas;
         Ok(definition)
     }
 
@@ -146,35 +142,8 @@ mod tests {
         let stored = json!({"identity": identity, "revision": 3, "definition": "{}", "paused": false,
             "layout": {"fingerprints": [u64::MAX], "partitions": 16}, "createdMs": 1, "modifiedMs": 1,
             "owner": {"team": "shop"}});
-        let changed = json!(Record::deserialize(&stored).unwrap().next());
+        let changed = json!(serde_json::from_value::<Record>(stored.clone()).unwrap().next());
         assert_eq!((&changed["owner"], &changed["layout"]), (&stored["owner"], &stored["layout"]));
         assert_eq!(changed["revision"], 4);
-    }
-
-    #[test]
-    fn the_state_of_an_earlier_release_keeps_its_literal_keys() {
-        let identity = json!({"id": "00000000000000aa", "startedMs": 1, "homes": ["a"],
-            "positionResets": 0, "stateResets": 0, "stateHomes": ["a"]});
-        let mut stored = json!({"identity": identity, "revision": 3, "definition": r#"{"name":"f"}"#,
-            "paused": false, "layout": {"fingerprints": [1], "partitions": 16}, "createdMs": 1, "modifiedMs": 1});
-        let has_literal_keys = |stored: &Value| {
-            Record::deserialize(stored).unwrap().next().parse().unwrap().has_literal_keys
-        };
-        assert!(has_literal_keys(&stored));
-
-        stored["plainKeys"] = json!(true);
-        assert!(!has_literal_keys(&stored));
-    }
-
-    #[test]
-    fn the_tables_of_an_earlier_release_wait_together_and_share_copies() {
-        let identity = json!({"id": "00000000000000aa", "startedMs": 1, "homes": ["a"],
-            "positionResets": 0, "stateResets": 0, "stateHomes": ["a"]});
-        let stored = json!({"identity": identity, "revision": 3, "definition": r#"{"name":"f"}"#,
-            "paused": false, "layout": {"fingerprints": [], "partitions": 0}, "createdMs": 1,
-            "modifiedMs": 1});
-        let changed = Record::deserialize(&stored).unwrap().next();
-        assert!(!changed.parse().unwrap().has_independent_tables);
-        assert!(changed.parse().unwrap().merges_schemas);
     }
 }

@@ -150,7 +150,7 @@ impl Brokers {
         if !changes.is_empty() {
             let request = CreateTopic { attributes: Some(changes.join(",")), ..plain.clone() };
             match topics::create_on(&self.backend, broker, &request).await {
-                // An older broker refuses these attributes.
+                // RocketMQ refuses these attributes.
                 Err(Failed::Refused { .. }) => {}
                 outcome => return outcome,
             }

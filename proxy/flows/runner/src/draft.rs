@@ -15,7 +15,7 @@ use crate::large;
 const FAILURE: &str = "EB_FLOW_FAILURE";
 /// The property of an outbox message that holds its [`Envelope`].
 const ENVELOPE: &str = "FLOW";
-/// The same for a part of a large event. Releases that cannot join parts find no envelope, and wait.
+/// The same for a part of a large event.
 const PART_ENVELOPE: &str = "FLOW_PART";
 /// The property that holds the parts of an event that its message cannot carry, as JSON.
 const REST: &str = "EB_FLOW_REST";

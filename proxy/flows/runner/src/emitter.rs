@@ -21,7 +21,7 @@ use crate::compacted::CompactedTopics;
 use crate::draft::{self, Choice, Destination, Draft, Origin};
 use crate::host::is_inside;
 use crate::links::Reader;
-use crate::shared::{Instance, is_built_in};
+use crate::shared::Instance;
 use crate::tally::Tally;
 use crate::target_names::TargetNames;
 use crate::tombstones::Previous;
@@ -362,17 +362,13 @@ impl Emitter {
         let shared = &self.instance.shared;
         let Some(target) = &self.targets[index] else {
             let plan = &self.instance.flow.plan;
-            // Releases without connectors may read the outbox for their own types of targets.
-            let may_pack =
-                plan.source().outside.is_some() || !is_built_in(&plan.targets()[index].target);
             let limit = self.bytes_max(index);
             let entry = match event.data.as_ref().filter(|data| data.decoded().is_some()) {
-                None => parcel::encode(event, may_pack, limit),
-                // Only the packed form carries the decoded JSON.
-                Some(_) if plan.targets()[index].reads_data() => parcel::encode(event, true, limit),
+                None => parcel::encode(event, limit),
+                Some(_) if plan.targets()[index].reads_data() => parcel::encode(event, limit),
                 Some(data) => {
                     let data = Some(data.bytes().clone().into());
-                    parcel::encode(&Event { data, ..event.clone() }, may_pack, limit)
+                    parcel::encode(&Event { data, ..event.clone() }, limit)
                 }
             };
 

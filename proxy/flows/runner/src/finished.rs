@@ -26,7 +26,7 @@ use crate::{large, names};
 /// The shortest time between two rounds. An idle flow has none.
 const PERIOD: Duration = Duration::from_secs(1);
 /// The pause after a round that has failed.
-const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+pub(crate) const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// One round's search for the next message of a reader ends after this many pulls.
 const PULLS_MAX: usize = 1024;
 
@@ -74,28 +74,8 @@ pub(crate) async fn run(instance: &Arc<Instance>, mut topologies: watch::Receive
     }
 }
 
-/// Makes the brokers keep the waiting work of a paused flow, which an earlier release may have left
-/// without marks.
-pub(crate) async fn keep(instance: &Instance) {
-    let brokers = &instance.shared.brokers;
-    let attempt = async || -> Result<(), Failed> {
-        for broker in &brokers.survey().await?.capable {
-            for topic in work_topics(instance) {
-                if topics::config(&brokers.backend, broker, &topic).await?.is_some() {
-                    brokers.keep_work(broker, &topic).await?;
-                }
-            }
-        }
-        Ok(())
-    };
-
-    while Box::pin(attempt()).await.is_err() {
-        tokio::time::sleep(FAILURE_PAUSE).await;
-    }
-}
-
 /// The outbox, and then the shuffle of each stateful stage.
-fn work_topics(instance: &Instance) -> Vec<String> {
+pub(crate) fn work_topics(instance: &Instance) -> Vec<String> {
     let flow = &instance.flow;
     let shuffles = (1..flow.plan.stages()).map(|stage| names::shuffle_topic(&flow.identity, stage));
     [names::outbox_topic(&flow.identity)].into_iter().chain(shuffles).collect()

@@ -18,7 +18,7 @@ pub(crate) fn spec(flow: &Flow) -> Option<Spec> {
 /// Gives a partition without a position the names of the first partitions in its place, as a JSON array.
 pub(crate) async fn fill(task: &Task, reading: &mut Reading) -> worker::Result<()> {
     let Some(spec) = spec(&task.instance.flow) else { return Ok(()) };
-    // The flows of earlier releases have positions but no list, so every task stores it.
+    // A flow can have positions but no list, so every task stores it.
     let names = load(task, &spec).await;
     if reading.position.is_none() {
         let failed = |why| format!("cannot store the source's first partitions: {why}");

@@ -36,6 +36,7 @@ mod log;
 mod lookup;
 mod lookup_keys;
 mod meter;
+mod migration;
 mod names;
 mod namesakes;
 mod outbox;

@@ -96,7 +96,7 @@ impl Tables {
 }
 
 /// After any failure the topic is loaded again from its beginning, and lookups wait meanwhile. They never see values that
-/// are older than the failure, or a part of the topic.
+/// precede the failure, or a part of the topic.
 async fn follow(topic: String, cluster: Cluster, state: watch::Sender<State>) {
     loop {
         let Err(failed) = load_and_follow(&topic, &cluster, &state).await else { continue };

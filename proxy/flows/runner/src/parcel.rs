@@ -90,11 +90,10 @@ fn object<'j>(json: &'j str, key: &str) -> Option<&'j str> {
     member(json, key).filter(|value| value.starts_with('{'))
 }
 
-/// Encodes an event for the outbox. The binary form is faster, but releases without connectors cannot read it.
-pub(crate) fn encode(event: &Event, may_pack: bool, body_bytes_max: usize) -> Entry {
-    let packed =
-        may_pack.then(|| payload::encode_event_within(event, &Stamp::UNKNOWN, body_bytes_max));
-    match packed.filter(|body| body.len() <= body_bytes_max) {
+/// Encodes an event for the outbox. The binary form is faster, but can exceed the limit of a body.
+pub(crate) fn encode(event: &Event, body_bytes_max: usize) -> Entry {
+    let packed = payload::encode_event_within(event, &Stamp::UNKNOWN, body_bytes_max);
+    match Some(packed).filter(|body| body.len() <= body_bytes_max) {
         Some(body) => draft::entry(properties::encode([(PACKED, "1")]), body.into()),
         None => draft::message_of(event),
     }
@@ -125,7 +124,7 @@ mod tests {
         let mut event = Event::new("1", "/amqp/orders", "amqp.message");
         event.others = vec![("__RECORD".into(), "----  - - - DELAY\u{1}:3\u{2}".into())];
 
-        let decoded = payload::decode_event(&encode(&event, true, 999).body).unwrap();
+        let decoded = payload::decode_event(&encode(&event, 999).body).unwrap();
         assert_eq!((decoded.others, decoded.record), (event.others, None));
     }
 
@@ -140,9 +139,9 @@ mod tests {
         for event in [event, unusual] {
             for data in [None, Some(&b""[..]), Some(b"\0"), Some(b"\xff\x01")] {
                 let event = Event { data: data.map(Into::into), ..event.clone() };
-                for may_pack in [false, true] {
+                for body_bytes_max in [0, 999] {
                     let outer =
-                        draft::wrap("t", &Envelope::default(), encode(&event, may_pack, 999));
+                        draft::wrap("t", &Envelope::default(), encode(&event, body_bytes_max));
                     let (envelope, inner) = draft::unwrap(&outer.properties, &outer.body).unwrap();
                     assert_eq!(Parcel::new(envelope, &inner, None).event, event);
                 }

@@ -19,7 +19,7 @@ pub(crate) async fn send_all(
 ) -> Vec<(usize, String)> {
     let mut pending: Vec<usize> = (0..messages.len()).collect();
     let mut invalid = Vec::new();
-    // A broker refuses a whole batch for one message, and earlier releases refuse all batches for a compacted topic.
+    // A broker refuses a whole batch for one message.
     let mut batch_max = messages.len();
     while !pending.is_empty() {
         let sizes = pending.iter().take(batch_max).map(|index| {

@@ -212,7 +212,7 @@ impl Instance {
     }
 }
 
-/// Whether a target has one of the types that all releases know.
+/// Whether a target has one of the built-in types.
 pub(crate) fn is_built_in(target: &Target) -> bool {
     connector::CONNECTORS.iter().any(|connector| connector.name == target.kind)
 }

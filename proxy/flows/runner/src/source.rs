@@ -163,7 +163,7 @@ impl Cluster {
             set_zero_if_not_found: Some(false),
         };
         match offsets::ask(&*self.backend()?, queue, &request).await {
-            // Older brokers also answer 0 if the group has no offset.
+            // RocketMQ before 5.1.3 also answers 0 if the group has no offset.
             Ok((reply, command)) if reply.offset == 0 && command.version < version::V5_1_3 => {
                 Ok(None)
             }
@@ -344,7 +344,7 @@ impl Source {
             Start::Timestamp(at_ms) => at_ms,
         };
         let mut offset = offsets::at_time(&backend, queue, at_ms).await?.min(max).max(min);
-        // Older brokers return the offset nearest to the time, which can be one too low.
+        // Some versions of RocketMQ return the offset nearest to the time, which can be one too low.
         if let Some((found, stored_ms)) = cluster.peek(queue, offset, None).await?
             && stored_ms < at_ms
         {

@@ -25,7 +25,7 @@ pub(crate) struct StreamReader {
     claims: Claims,
     limits: rule::Batch,
     stores_ranges: bool,
-    /// The number of the last event of the committed range. It is the task's state, which older releases leave as it is.
+    /// The number of the last event of the committed range. It is the task's state.
     range_end: Option<i64>,
     /// The events that are read and not finished, and the position before the first of them.
     held: Vec<Parcel>,

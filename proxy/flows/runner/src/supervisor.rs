@@ -27,7 +27,10 @@ const PROBLEM_PERIOD: Duration = Duration::from_secs(1);
 /// Runs until `stop` is cancelled and the flow's tasks have ended.
 pub(crate) async fn run(instance: Arc<Instance>, members: Arc<Members>, stop: Shutdown) {
     if instance.flow.paused {
-        let keeping = join(Box::pin(finished::keep(&instance)), Box::pin(keep_source(&instance)));
+        let keeping = join(
+            Box::pin(crate::migration::mark_waiting_work(&instance)),
+            Box::pin(keep_source(&instance)),
+        );
         stop.run_until_cancelled(keeping).await;
         return stop.cancelled().await;
     }

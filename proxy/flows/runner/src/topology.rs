@@ -444,7 +444,7 @@ pub(crate) fn refusal_of_stock(plan: &flow::Plan, broker: &str) -> Option<String
     match &plan.source().outside {
         Some(outside) => Some(format!(
             "a source of type `{}` needs the conditional group append, which the broker `{broker}` \
-             lacks; run a current release of FerroMQ on it",
+             lacks; run FerroMQ on it",
             outside.kind
         )),
         None => (plan.stages() > 1).then(|| needs_append(broker)),
@@ -454,6 +454,6 @@ pub(crate) fn refusal_of_stock(plan: &flow::Plan, broker: &str) -> Option<String
 pub(crate) fn needs_append(broker: &str) -> String {
     format!(
         "`dedupe`, `window`, `join` and `state` need the conditional group append, which the \
-         broker `{broker}` lacks; run a current release of FerroMQ on it"
+         broker `{broker}` lacks; run FerroMQ on it"
     )
 }

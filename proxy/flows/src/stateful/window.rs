@@ -92,12 +92,7 @@ impl Window {
         };
         let length = |key| field.optional(key, Length::compile).map(|it| it.map_or(0, Length::ms));
         Ok(Self {
-            rule: flow_state::Window {
-                shape,
-                emit_ms,
-                content,
-                has_added_fields: !added.is_empty(),
-            },
+            rule: flow_state::Window { shape, emit_ms, content },
             inputs,
             until: field.optional("until", Condition::compile)?,
             query,

@@ -16,7 +16,7 @@ use crate::error::Error;
 use crate::layout::{self, Due};
 use crate::stamp::Stamp;
 use crate::store::Store;
-use crate::{payload, time};
+use crate::{migration, payload, time};
 
 /// The state that one id needs at most, in a full block.
 pub const ID_BYTES_MAX: u64 = 75;
@@ -71,7 +71,7 @@ impl Dedupe {
         };
         let mut blocks = index.places.range((hash, 0)..=(hash, u32::MAX));
         if blocks.any(|(_, number)| ids(block(context.store, *number)).any(is_copy))
-            || self.has_head(context, time_ms)
+            || migration::has_head(context, time_ms, self.ttl_ms)
         {
             return Ok(());
         }
@@ -96,13 +96,6 @@ impl Dedupe {
         Ok(())
     }
 
-    /// Whether state of format 1, which has a head for each id, contains a copy of the event.
-    fn has_head(&self, context: &Context<'_>, time_ms: i64) -> bool {
-        let [from, to] =
-            [1 - self.ttl_ms, self.ttl_ms].map(|it| layout::head(context.key, time_ms + it));
-        context.store.scan(&from).next().is_some_and(|(head, _)| *head < *to)
-    }
-
     pub(crate) fn expire(
         &self,
         seen: &mut Seen,
@@ -111,7 +104,7 @@ impl Dedupe {
     ) -> Result<(), Error> {
         let slot = Reader(name).sortable()?;
         if context.key != BLOCKS {
-            context.store.remove(&layout::head(context.key, slot));
+            migration::expire_head(context, slot);
             return Ok(());
         }
         let number = slot as u32;
@@ -128,12 +121,6 @@ impl Dedupe {
         }
         context.work += bytes.len();
         Ok(())
-    }
-
-    /// Describes a key in state of format 1.
-    pub(crate) fn describe(store: &Store, key: &str) -> Result<String, Error> {
-        let (slot, _) = store.under(layout::heads(key)).last().ok_or(Error::Damaged)?;
-        Ok(format!(r#""seen":"{}""#, time::format(layout::slot(slot)?)))
     }
 
     /// Describes the first `count` keys in blocks that begin with one of the prefixes and have not expired. Of a long

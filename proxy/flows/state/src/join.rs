@@ -15,7 +15,7 @@ use crate::{payload, time};
 const FIRST_BYTES_MAX: usize = 16 << 10;
 const FURTHER_BYTES_MAX: usize = 256 << 10;
 const RESULT_OVERHEAD_BYTES: usize = 512;
-/// How long a table remembers a deletion, so that an older row which arrives late does not restore its key.
+/// How long a table remembers a deletion, so that an earlier row which arrives late does not restore its key.
 const DELETION_MS: i64 = 86_400_000;
 /// The value of the timer of a left event that has had a partner.
 const PAIRED: &[u8] = &[1];

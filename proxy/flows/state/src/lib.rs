@@ -6,6 +6,7 @@ mod dedupe;
 mod error;
 mod join;
 mod layout;
+mod migration;
 mod number;
 pub mod payload;
 mod stamp;

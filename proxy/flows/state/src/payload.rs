@@ -16,8 +16,7 @@ const SUBTRACTS: u8 = 4;
 const IS_QUIET: u8 = 8;
 /// The size up to which a payload includes the decoded JSON. It then fits a message of the default size.
 const DECODED_BYTES_MAX: usize = 4_000_000;
-/// The name of a last pair among the other properties of an event, which holds its source record. Earlier releases can
-/// read such a payload.
+/// The name of a last pair among the other properties of an event, which holds its source record.
 const RECORD: &str = "__RECORD";
 
 /// The part of an event that a window uses.
@@ -73,7 +72,7 @@ pub fn encode_event(event: &Event, stamp: &Stamp) -> Vec<u8> {
     encode_event_within(event, stamp, DECODED_BYTES_MAX)
 }
 
-/// Decoded JSON follows the event, where earlier releases ignore it. If it would make the payload larger than
+/// Decoded JSON follows the event. If it would make the payload larger than
 /// `bytes_max`, an error takes its place, so that the event can still be forwarded.
 pub fn encode_event_within(event: &Event, stamp: &Stamp, bytes_max: usize) -> Vec<u8> {
     let mut payload = header(stamp, 256 + event.data.as_ref().map_or(0, |data| data.len()));

@@ -10,10 +10,9 @@ use crate::stamp::Stamp;
 use crate::state::{Handler, State};
 use crate::store::Store;
 use crate::window::{Select, Window};
-use crate::{payload, time};
+use crate::{migration, payload, time};
 
-/// The formats of changes and snapshots. A step writes the second one if older releases would misread its entries.
-const FIRST_VERSION: u8 = 1;
+/// The format of changes and snapshots.
 const VERSION: u8 = 2;
 /// An upper limit for the header of a record.
 const HEADER_BYTES: usize = 21;
@@ -140,7 +139,7 @@ impl Task {
         }
         let mut reader = Reader(record);
         let version = reader.byte()?;
-        if !(FIRST_VERSION..=VERSION).contains(&version) {
+        if !(migration::FIRST_VERSION..=VERSION).contains(&version) {
             return Err(Error::Version(version));
         }
         if let Step::Dedupe(_, seen) = &mut self.step {
@@ -181,7 +180,7 @@ impl Task {
     fn describe(&self, key: &str) -> String {
         let members = match &self.step {
             Step::Window(window, _) => window.describe(&self.store, key),
-            Step::Dedupe(..) => Dedupe::describe(&self.store, key),
+            Step::Dedupe(..) => migration::describe_heads(&self.store, key),
             Step::Join(join) => join.describe(&self.store, key),
             Step::State(..) => State::describe(&self.store, key),
         };
@@ -190,11 +189,7 @@ impl Task {
     }
 
     fn write_header(&self, record: &mut Vec<u8>) {
-        record.push(match &self.step {
-            Step::Window(window, _) if !window.has_added_fields => FIRST_VERSION,
-            Step::State(..) => FIRST_VERSION,
-            _ => VERSION,
-        });
+        record.push(VERSION);
         record.signed(self.watermark_ms);
         record.unsigned(self.sequence);
     }

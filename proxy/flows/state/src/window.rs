@@ -36,8 +36,6 @@ pub struct Window {
     /// The interval of early results, in event time.
     pub emit_ms: Option<i64>,
     pub content: Content,
-    /// Whether aggregates were added while the window had state.
-    pub has_added_fields: bool,
 }
 
 #[derive(Debug, Clone)]

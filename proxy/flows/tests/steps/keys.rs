@@ -1,4 +1,4 @@
-//! Numbers in the keys of stateful steps count by their values, except in the state of earlier releases.
+//! Numbers in the keys of stateful steps count by their values, unless the state has literal keys.
 
 use flow::{Plan, read_file};
 

@@ -86,10 +86,10 @@ fn taught_examples() -> Vec<String> {
 }
 
 #[test]
-fn the_examples_have_no_warnings_and_no_older_notations() {
+fn the_examples_have_no_warnings_and_only_the_recommended_notations() {
     for example in taught_examples() {
-        for older in ["${$", "form:", "pattern:", "cesql:"] {
-            assert!(!example.contains(older), "{older} in {example}");
+        for notation in ["${$", "form:", "pattern:", "cesql:"] {
+            assert!(!example.contains(notation), "{notation} in {example}");
         }
 
         let is_whole = example.lines().any(|line| line == "flows:");

@@ -14,6 +14,7 @@ use serde::Serialize;
 use worker::topics;
 
 use super::{Control, groups, loops, sources, undelivered, unprocessed};
+use crate::migration::{self, Defaults};
 use crate::needs;
 use crate::problem::{invalid_field, refusal};
 use crate::record::{Record, StateLayout};
@@ -203,6 +204,7 @@ impl Control {
         outcome.warnings.extend_from_slice(draft.plan.warnings());
         outcome.warnings.extend(self.runner.source_warnings(&draft.plan, before.is_none()).await);
         let Some(before) = before else { return Ok(outcome) };
+        migration::check_successor(name, &before, &draft.json)?;
         let restarts = self.restarts(&before, &draft.plan, options)?;
         outcome.discards_positions = restarts;
         outcome.discards_state = match restarts {
@@ -322,8 +324,7 @@ impl Control {
             added_fields: draft.added_fields.clone(),
             bus_topics: draft.bus_topics.clone(),
             plain_keys: draft.plan.stages() > 1,
-            independent_tables: true,
-            separate_schemas: true,
+            defaults: Defaults::CURRENT,
             paused: options.paused.unwrap_or(false),
             pause_reason: None,
             roles: crate::role::Roles::new(),
@@ -354,6 +355,7 @@ impl Control {
         let layout = StateLayout::of(&draft.plan);
         let added_fields = draft.added_fields.clone();
         let mut after = Record { definition, layout, added_fields, paused, ..before.next() };
+        after.defaults = Defaults::CURRENT;
         after.bus_topics.clone_from(&draft.bus_topics);
         after.pause_reason.take_if(|_| !paused);
         if restarts {

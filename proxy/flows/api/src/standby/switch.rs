@@ -44,8 +44,7 @@ async fn blocker(sites: &Sites<'_>, pair: &Pair, force: bool) -> Result<Option<S
     }
     let target = sites.flows.runner.in_cluster(sites.standby.target()?);
     if let Some(broker) = target.stock_broker().await? {
-        let obstacle =
-            format!("the broker `{broker}` of the target runs RocketMQ or an older FerroMQ");
+        let obstacle = format!("the broker `{broker}` of the target runs RocketMQ");
         return Ok(Some(cannot_continue(name, &obstacle)));
     }
     let mut session = Session::new(sites, pair, source)?;

@@ -259,8 +259,7 @@ async fn is_busy(task: &Task) -> worker::Result<bool> {
         && in_flight::unread(task, &work, &mut room).await?.iter().any(|it| !it.is_empty()))
 }
 
-/// Marks the checkpoint of a task as handed over. The write fences the owner. Releases that do not know the mark refuse
-/// the revision.
+/// Marks the checkpoint of a task as handed over. The write fences the owner.
 async fn stop(task: &Task, site: &str) -> worker::Result<()> {
     let flow = &task.instance.flow;
     let log = BrokerLog::new(&task.instance, &task.spec, None);

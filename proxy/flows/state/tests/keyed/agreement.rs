@@ -104,7 +104,7 @@ struct Log {
 }
 
 impl Log {
-    /// Saves the changes and sometimes a part of a snapshot. A finished snapshot replaces the older records.
+    /// Saves the changes and sometimes a part of a snapshot. A finished snapshot replaces the earlier records.
     fn commit(&mut self, task: &mut Task, random: &mut StdRng) {
         let estimate = task.changes_bytes();
         let changes = task.take_changes();

@@ -37,7 +37,7 @@ pub(crate) fn window(shape: Shape, functions: &[Function]) -> Task {
 }
 
 pub(crate) fn rule(shape: Shape, emit_ms: Option<i64>, content: Content) -> Window {
-    Window { shape, emit_ms, content, has_added_fields: false }
+    Window { shape, emit_ms, content }
 }
 
 /// Adds a value to the window of a key.

@@ -24,6 +24,12 @@ fn check(name: &str, record: &[u8]) {
     assert!(record == golden(name), "the format has changed: {name} {hex}");
 }
 
+/// Format 2 has kept the entries of these steps, so a record differs from one of format 1 only in its first byte.
+fn check_state(name: &str, mut record: Vec<u8>) {
+    assert_eq!(std::mem::replace(&mut record[0], golden(name)[0]), 2, "{name}");
+    check(name, &record);
+}
+
 fn start(name: &str) -> Task {
     let functions = [Count, Sum, Min, Last, Collect, Distinct];
     let state = State { ttl_ms: Some(5000), ordered: false };
@@ -81,12 +87,12 @@ fn changes_and_snapshots_keep_their_format() {
         let mut task = start(name);
         feed(&mut task, r#""a""#, 100, "1.5");
         advance(&mut task, 200);
-        check(&format!("{name}-first"), &task.take_changes());
+        check_state(&format!("{name}-first"), task.take_changes());
         feed(&mut task, r#""a""#, 1100, "-2");
         feed(&mut task, r#""a""#, 1300, "7");
         advance(&mut task, 1200);
-        check(&format!("{name}-second"), &task.take_changes());
-        check(&format!("{name}-snapshot"), &task.snapshot_part(&mut Vec::new(), 1 << 20).0);
+        check_state(&format!("{name}-second"), task.take_changes());
+        check_state(&format!("{name}-snapshot"), task.snapshot_part(&mut Vec::new(), 1 << 20).0);
         let expected = (task.keys("", 9), advance(&mut task, END));
         for records in [&["first", "second"][..], &["snapshot"]] {
             let mut restored = start(name);
