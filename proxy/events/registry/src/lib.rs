@@ -6,6 +6,7 @@ mod document;
 mod enforcement;
 mod error;
 mod key;
+mod migration;
 pub mod name;
 mod operation;
 mod reading;

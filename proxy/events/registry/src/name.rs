@@ -12,7 +12,7 @@ pub const GLOBAL: &str = "__GLOBAL";
 /// an event type applies.
 const NAME_BYTES_MAX: usize = 1024;
 
-/// The prefixes of the keys of all records of the registry. Older releases read the first two.
+/// The prefixes of the keys of all records of the registry.
 pub const KEY_PREFIXES: [&str; 4] = [TYPE_KEY, TAG_KEY, OTHER_KEY, ID_KEY];
 const TYPE_KEY: &str = "schema/";
 const TAG_KEY: &str = "catalog/schema/";

@@ -9,6 +9,7 @@ use formats::{Codec, FormatKind};
 use json::Exact;
 
 use crate::error::Error;
+use crate::migration;
 use crate::name::{self, GLOBAL, ID_KEY, KEY_PREFIXES, Owner};
 use crate::schema::{Definition, ID_MAX, Schema};
 use crate::subject::{Mode, Subject, Version};
@@ -61,7 +62,7 @@ impl Registry {
         } else if let Some(name) = name::from_key(key) {
             self.set_subject(&name, None);
             record.map(|it| {
-                Subject::read(name.clone(), it).map(|it| self.set_subject(&name, Some(it)))
+                migration::from_record(name.clone(), it).map(|it| self.set_subject(&name, Some(it)))
             })
         } else {
             None
@@ -308,13 +309,9 @@ impl Registry {
             newest_first.find(|it| self.schema_of(it).is_ok_and(|stored| is_wanted(stored)))
         };
 
-        // Older releases rounded a JSON Schema before they computed its hash.
-        let rounded = sent.definition.plain_json().map(|it| events::schema::id(&it));
+        let lookup = |id| self.schema(id).cloned();
         Ok(find(&|stored| self.is_same(stored, &sent)).or_else(|| {
-            find(&|stored| {
-                rounded.as_ref() == Some(&stored.hash)
-                    || stored.was_stored_for(&sent, is_descriptor, &|id| self.schema(id).cloned())
-            })
+            find(&|stored| migration::was_stored_for(stored, &sent, is_descriptor, &lookup))
         }))
     }
 

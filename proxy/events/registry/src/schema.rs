@@ -55,9 +55,9 @@ pub struct Schema {
     pub id: u32,
     /// Definitions that differ only in their layout or their details have the same hash.
     pub hash: String,
-    /// The hash of [`Codec::details`], or empty if there are none. The records of earlier releases lack it.
+    /// The hash of [`Codec::details`], or empty if there are none. `None` if it is not computed yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    details: Option<String>,
+    pub(crate) details: Option<String>,
     #[serde(flatten)]
     pub definition: Definition,
     #[serde(skip)]
@@ -74,7 +74,7 @@ impl Definition {
         self.format == FormatKind::Protobuf && !self.text.contains([';', '{'])
     }
 
-    /// The JSON Schema, if that is all that the definition has. Older releases know only such schemas.
+    /// The JSON Schema, if that is all that the definition has.
     pub(crate) fn plain_json(&self) -> Option<Exact> {
         let is_plain = self.format == FormatKind::Json
             && self.references.is_empty()
@@ -176,21 +176,7 @@ impl Schema {
                 || self.details(lookup) == other.details(lookup))
     }
 
-    /// Whether an earlier release has stored this schema for the one that a client sends. It kept no custom options of
-    /// a descriptor, and served the clients that send a schema without its details.
-    pub(crate) fn was_stored_for(
-        &self,
-        sent: &Self,
-        is_descriptor: bool,
-        lookup: Lookup<'_>,
-    ) -> bool {
-        let is_plain = |schema: &Self| schema.details(lookup).is_some_and(|it| it.is_empty());
-        self.details.is_none()
-            && self.hash == sent.hash
-            && (is_plain(sent) || is_descriptor && is_plain(self))
-    }
-
-    fn details(&self, lookup: Lookup<'_>) -> Option<String> {
+    pub(crate) fn details(&self, lookup: Lookup<'_>) -> Option<String> {
         match self.definition.format {
             FormatKind::Json => Some(String::new()),
             _ => self.details.clone().or_else(|| Some(details_hash(self.codec(lookup).ok()?))),

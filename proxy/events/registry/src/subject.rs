@@ -1,15 +1,13 @@
-//! A subject with its versions, and its stored form.
+//! A subject with its versions.
 
 use std::sync::Arc;
 
 use events::schema::{Compatibility, Enforce};
-use formats::FormatKind;
-use json::Exact;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::name::{self, Owner, Place};
-use crate::schema::{Definition, Schema};
+use crate::schema::Schema;
 
 /// The changes that a subject accepts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -61,7 +59,7 @@ pub struct Version {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     pub created_ms: i64,
-    /// The schema, if it is stored in the subject's record, where older releases read it.
+    /// The schema, while it has no record of its own.
     #[serde(skip)]
     pub(crate) inline: Option<Arc<Schema>>,
 }
@@ -70,17 +68,6 @@ impl PartialEq for Version {
     fn eq(&self, other: &Self) -> bool {
         (self.version, self.id, self.deleted) == (other.version, other.id, other.deleted)
     }
-}
-
-/// The record of a subject. It is also a valid `events::schema::Schema`, which older releases store.
-#[derive(Serialize, Deserialize)]
-struct Record {
-    bus: String,
-    #[serde(rename = "type")]
-    kind: String,
-    versions: Vec<events::schema::Version>,
-    #[serde(flatten)]
-    rest: Subject,
 }
 
 impl Subject {
@@ -125,43 +112,5 @@ impl Subject {
             }
             Place::Format(_) | Place::Global => (String::new(), self.name.clone()),
         }
-    }
-
-    pub(crate) fn read(name: String, record: &Exact) -> serde_json::Result<Self> {
-        let Record { versions, mut rest, .. } = record.read()?;
-        rest.versions.extend(versions.into_iter().map(|it| {
-            let schema =
-                Schema::new(it.id, Definition::new(FormatKind::Json, it.schema.to_string()));
-            let version = it.version;
-            let id = schema.id;
-            let created_ms = it.created_ms;
-            Version { version, id, deleted: false, created_ms, inline: Some(Arc::new(schema)) }
-        }));
-        rest.versions.sort_by_key(|it| it.version);
-        Ok(Self { named_topic: name::topic_in(&name), name, ..rest })
-    }
-
-    /// The record to store, or `None` if the subject has neither versions nor settings.
-    pub fn record(&self) -> Option<impl Serialize + use<>> {
-        let inline = |&Version { version, created_ms, ref inline, .. }: &Version| {
-            let Schema { hash, definition, .. } = inline.as_deref()?;
-            Some(events::schema::Version {
-                version,
-                id: hash.clone(),
-                schema: definition.plain_json()?,
-                created_ms,
-            })
-        };
-        let (bus, kind) = self.channel_and_type();
-        let mut rest = self.clone();
-        rest.versions.retain(|it| it.inline.is_none());
-        let is_empty =
-            self.versions.is_empty() && self.compatibility.is_none() && self.mode.is_none();
-        (!is_empty).then(|| Record {
-            bus,
-            kind,
-            versions: self.versions.iter().filter_map(inline).collect(),
-            rest,
-        })
     }
 }

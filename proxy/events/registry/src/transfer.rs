@@ -41,7 +41,7 @@ pub struct Sites {
     pub has_same_names: bool,
     /// Whether the target gets back its own subjects that it lacks. It may have been rebuilt.
     pub returns_subjects: bool,
-    /// The keys of the records that the mirror has created as definitions. Older releases copied subjects in this way.
+    /// The keys of the records that the mirror has created as definitions. It may replace such subjects.
     pub created_keys: BTreeSet<String>,
 }
 

@@ -81,7 +81,7 @@ fn prefixed(id: u32, value: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn the_record_of_an_older_release_keeps_its_ids_and_stays_readable_there() {
+fn a_change_moves_the_schemas_out_of_a_record_and_keeps_their_ids_and_hashes() {
     let mut site = Site::default();
     let first = json!({});
     let record = json!({"bus": "shop", "type": "a/b", "enforce": "reject", "compatibility": "none",
@@ -91,18 +91,24 @@ fn the_record_of_an_older_release_keeps_its_ids_and_stays_readable_there() {
     assert!(site.0.enforces(Owner::Bus("shop")) && !site.0.enforces(Owner::Cluster));
     let long = r#"{"const":123456789012345678901234}"#;
     let update = site.save(json!({"name": "bus:shop:a/b", "schema": long})).unwrap();
-    let old: events::schema::Schema = Exact::of(&update.after.record()).unwrap().read().unwrap();
+    let stored = json!(update.after.record());
     assert_eq!(
-        (json!(old.versions[0]), json!(old.enforce)),
+        (&stored["bus"], &stored["type"], &stored["versions"]),
+        (&record["bus"], &record["type"], &json!([]))
+    );
+    assert_eq!(stored["registered"][0], json!({"version": 3, "id": 0x4413_6fa3, "createdMs": 5}));
+
+    let view = site.0.view(site.0.subject("bus:shop:a/b").unwrap());
+    assert_eq!(
+        (json!(view.versions[0]), json!(view.enforce)),
         (record["versions"][0].clone(), json!("reject"))
     );
-    assert_eq!((old.versions[1].version, &*old.versions[1].schema.to_string()), (4, long));
-    assert_eq!(old, site.0.view(site.0.subject("bus:shop:a/b").unwrap()));
+    assert_eq!((view.versions[1].version, &*view.versions[1].schema.to_string()), (4, long));
     assert_eq!(name::key("topic:orders:paid"), "catalog/schema/topic%3Aorders%2Fpaid");
 }
 
 #[test]
-fn saving_an_older_schema_makes_a_version_and_registering_it_does_not() {
+fn saving_an_earlier_schema_makes_a_version_and_registering_it_does_not() {
     let mut site = Site::default();
     let first = json!({"required": ["a"]});
     let second = json!({});
@@ -421,8 +427,8 @@ impl Site {
         self.0.find_version(&versions, sent, false).unwrap().map(|it| it.id)
     }
 
-    /// Has the subject `s` as an earlier release stored it: without details, and with the id of the hash.
-    fn of_earlier_release(text: &str) -> (Self, u32) {
+    /// Has the subject `s` with a record that lacks `details`, and with the id of the hash.
+    fn without_details(text: &str) -> (Self, u32) {
         let mut site = Self::default();
         let (_, id) = site.save_text("s", "protobuf", &user(""));
         let mut record = json!(**site.0.schema(id).unwrap());
@@ -472,8 +478,8 @@ fn every_difference_makes_a_version_with_the_same_id_in_all_clusters() {
 }
 
 #[test]
-fn a_schema_with_options_keeps_the_id_that_an_earlier_release_gave_it() {
-    let (mut site, id) = Site::of_earlier_release(&user(PII));
+fn a_schema_with_options_keeps_the_id_of_a_record_without_details() {
+    let (mut site, id) = Site::without_details(&user(PII));
     let respelled = user("[(confluent.field_meta) = { tags: ['PII'] }]");
     assert_eq!(site.save_text("s", "protobuf", &respelled), (1, id));
     assert_eq!(site.look_up(&user("")), Some(id));
@@ -486,10 +492,10 @@ fn a_schema_with_options_keeps_the_id_that_an_earlier_release_gave_it() {
 }
 
 #[test]
-fn a_descriptor_finds_the_version_for_which_an_earlier_release_dropped_its_options() {
+fn a_descriptor_finds_the_version_that_was_stored_without_its_options() {
     let codec = formats::Codec::new(FormatKind::Protobuf, &user(PII), &BTreeMap::new()).unwrap();
     let descriptor = codec.serialized().unwrap();
-    let (site, id) = Site::of_earlier_release(&user(""));
+    let (site, id) = Site::without_details(&user(""));
     assert_eq!([&descriptor, &user(PII)].map(|it| site.look_up(it)), [Some(id), None]);
 
     let mut site = Site::default();

@@ -11,6 +11,7 @@ use super::{Deletion, Merge, Operation, Registration, Update};
 use crate::compatibility::{Incompatibility, check_next};
 use crate::document::VersionDocument;
 use crate::error::Error;
+use crate::migration;
 use crate::name::GLOBAL;
 use crate::registry::Registry;
 use crate::schema::{Definition, ID_MAX, Reference, Schema};
@@ -20,14 +21,10 @@ use crate::subject::{Mode, Subject, Version};
 const SUBJECTS_MAX: usize = 100_000;
 /// Limit (Registry): Versions of a subject. Deleted versions count too.
 const VERSIONS_MAX: usize = 10_000;
-/// Limit (Registry): All schemas, except the live JSON Schemas of event types and tags. Every proxy
-/// holds them in memory.
+/// Limit (Registry): All schemas. Every proxy holds them in memory.
 const REGISTRY_BYTES_MAX: usize = 256 << 20;
 /// Limit (Registry): Description of a subject.
-///
-/// This also limits the texts in the record of one subject. Further schemas get records of their
-/// own.
-const INLINE_BYTES_MAX: usize = 1 << 20;
+const DESCRIPTION_BYTES_MAX: usize = 1 << 20;
 
 /// An update that is being computed. Until it is finished, each new version holds its schema.
 pub(super) struct Draft<'a> {
@@ -56,7 +53,7 @@ impl Draft<'_> {
         self.update.schemas.get(&id).or_else(|| self.registry.schema(id)).cloned()
     }
 
-    /// Makes a schema the newest version, even if an older version has it.
+    /// Makes a schema the newest version, even if an earlier version has it.
     pub(super) fn save(&mut self, definition: Definition) -> Result<(), Error> {
         let schema = self.registry.compile(definition)?;
         if let Some(newest) = self.update.after.newest() {
@@ -97,15 +94,9 @@ impl Draft<'_> {
         match self.find(id) {
             _ if id > ID_MAX => Err(Invalid::new("id", format!("must be at most {ID_MAX}")).into()),
             Some(known) if self.registry.is_same(&known, schema) => Ok(known),
-            // Older releases could give two JSON Schemas one id. It decodes the bodies of both alike.
-            Some(known)
-                if schema.id != id
-                    || [&*known, schema].iter().any(|it| it.definition.plain_json().is_none()) =>
-            {
-                self.refuse(&format!(
-                    "cannot have the id {id}, which belongs to a different schema in this registry"
-                ))
-            }
+            Some(known) if !migration::may_share_id(&known, schema) => self.refuse(&format!(
+                "cannot have the id {id}, which belongs to a different schema in this registry"
+            )),
             _ => Ok(schema.with_id(id)),
         }
     }
@@ -221,7 +212,7 @@ impl Draft<'_> {
             Some(known) if known.definition == *definition => Ok(known),
             _ => {
                 let given = Schema::compile(definition.clone(), &|id| self.find(id))?;
-                // Earlier releases gave one id to schemas with different details. They decode bodies alike.
+                // Schemas that differ only in their details decode bodies alike.
                 if let Some(known) = self.find(id).filter(|it| it.hash == given.hash) {
                     if !known.is_same(&given, &|id| self.find(id)) {
                         self.update.warnings.push(format!(
@@ -289,25 +280,21 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Decides where each schema is stored, and checks the limits.
+    /// Gives each new schema a record, and checks the limits.
     pub(super) fn finish(self) -> Result<Update, Error> {
         let Self { registry, now_ms, mut update } = self;
         let subject = &mut update.after;
         subject.versions.sort_by_key(|it| (it.version, it.id));
         subject.versions.dedup();
-        let mut bytes = if subject.of_topic { INLINE_BYTES_MAX } else { 0 };
         for version in subject.versions.iter_mut().rev() {
             let Some(schema) = version.inline.take() else { continue };
-            bytes += schema.definition.text.len();
-            if !version.deleted
-                && bytes <= INLINE_BYTES_MAX
-                && schema.has_derived_id()
-                && schema.definition.plain_json().is_some()
-            {
-                version.inline = Some(schema);
-                continue;
-            }
-            if registry.schema(schema.id).is_some_and(|it| it.hash != schema.hash) {
+            let known = update.schemas.get(&schema.id).or_else(|| registry.schema(schema.id));
+            if let Some(other) = known.filter(|it| it.hash != schema.hash) {
+                let is_shared = schema.has_derived_id() && migration::may_share_id(other, &schema);
+                if is_shared && !version.deleted && !subject.of_topic {
+                    version.inline = Some(schema);
+                    continue;
+                }
                 version.id = registry.id_for(&schema);
             }
             update.schemas.insert(version.id, schema.with_id(version.id));
@@ -330,10 +317,10 @@ fn check_limits(
     {
         return Err(Invalid::new("schema", "required, because this subject has no version yet"));
     }
-    if after.description.len() > INLINE_BYTES_MAX {
+    if after.description.len() > DESCRIPTION_BYTES_MAX {
         return Err(Invalid::new(
             "description",
-            format!("must have at most {INLINE_BYTES_MAX} bytes"),
+            format!("must have at most {DESCRIPTION_BYTES_MAX} bytes"),
         ));
     }
     if after.name == GLOBAL && !after.versions.is_empty() {
