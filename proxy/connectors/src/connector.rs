@@ -133,7 +133,7 @@ impl Connector {
 }
 
 /// Checks the constant parameters of a target that differ from its stored version. Unchanged values are not checked, so
-/// that users can still pause or edit a rule that an earlier release accepted.
+/// that users can still pause or edit a stored rule that fails a check.
 pub fn check_changes(
     table: &[Connector],
     target: &Target,

@@ -1,31 +1,23 @@
 //! Converts between a rule's target as users write it and as it is stored.
 //!
-//! In a stored target, a string is always a constant, as in earlier releases. Paths and expressions are therefore
-//! recognized only when a user saves a target, and never in a setting, which cannot depend on the event.
+//! In a stored target, a string is always a constant. Paths and expressions are recognized when a user saves a target,
+//! and never in a setting, which cannot depend on the event.
 
 use auth::Kind;
-use events::rule::{Parameter, Target};
+use events::rule::Target;
 use serde_json::{Value, json};
 
 use crate::connector::{Connector, Need, PUBLISH, REGISTRY_CONNECTION};
 
-/// Marks the paths and expressions of a target as computed. A value that `stored` already has keeps its meaning, so a
-/// file of an earlier release can be applied again.
-pub fn interpret(table: &[Connector], target: &mut Target, stored: Option<&Target>) {
-    for (key, given) in &mut target.config {
-        if !may_be_computed(table, &target.kind, key) {
-            continue;
+/// Marks the paths and expressions of a target as computed.
+pub fn interpret(table: &[Connector], target: &mut Target) {
+    for (key, value) in &mut target.config {
+        if may_be_computed(table, &target.kind, key) {
+            *value = value.interpreted();
         }
-        let known = stored.and_then(|stored| stored.config.get(key));
-        let known = known.filter(|known| is_same(known, given));
-        *given = known.map_or_else(|| given.interpreted(), Parameter::clone);
     }
-
-    let stored_edits = stored.map_or(&[][..], |stored| &stored.edits);
-    for given in &mut target.edits {
-        let known =
-            stored_edits.iter().find(|known| **known == *given || known.as_written() == *given);
-        *given = known.map_or_else(|| given.interpreted(), Clone::clone);
+    for edit in &mut target.edits {
+        *edit = edit.interpreted();
     }
 }
 
@@ -59,19 +51,12 @@ pub fn permissions(table: &[Connector], target: &Value) -> Option<Vec<Need>> {
     let config = target["config"].as_object().cloned().unwrap_or_default();
     let target = json!({"name": "", "type": connector.name, "config": config});
     let mut target: Target = serde_json::from_value(target).ok()?;
-    interpret(table, &mut target, None);
+    interpret(table, &mut target);
     if let Some(name) = target.config.get(REGISTRY_CONNECTION) {
         needs.push((Kind::Connection, name.constant()?.into(), PUBLISH));
     }
     needs.extend((connector.permissions)(&target)?);
     Some(needs)
-}
-
-fn is_same(stored: &Parameter, given: &Parameter) -> bool {
-    // A structure with a long number is stored as a string.
-    let is_same_structure = matches!(given, Parameter::Made(made)
-        if made.written.is_some() && made.written.as_deref() == stored.constant().as_deref());
-    stored == given || stored.as_written() == *given || is_same_structure
 }
 
 #[cfg(test)]
@@ -88,8 +73,8 @@ mod tests {
         serde_json::from_value(target).unwrap()
     }
 
-    fn saved(mut target: Target, stored: Option<&Target>) -> Target {
-        interpret(CONNECTORS, &mut target, stored);
+    fn saved(mut target: Target) -> Target {
+        interpret(CONNECTORS, &mut target);
         serde_json::from_value(json!(target)).unwrap()
     }
 
@@ -110,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_value_is_computed_and_a_stored_constant_keeps_its_meaning() {
+    fn a_written_value_is_computed_and_a_stored_string_is_a_constant() {
         for (value, computed) in [
             (json!("$.data.n"), json!(7)),
             (json!("${{ $.data.n * 2 }}"), json!(14)),
@@ -123,29 +108,12 @@ mod tests {
                 (result.as_str().map_or_else(|| result.to_string(), str::to_owned), result.clone())
             };
             let given = target(&value, &value);
-            let new = saved(given.clone(), None);
+            let new = saved(given.clone());
             assert_eq!(results(&new), expected(&computed), "{value}");
             assert_eq!(shown(new), given);
 
-            // `given` is also what an earlier release has stored.
             assert_eq!(results(&given), expected(&value), "{value}");
-            assert_eq!(saved(given.clone(), Some(&given)), given);
-            assert_eq!(saved(shown(given.clone()), Some(&given)), given);
-            assert_eq!(results(&saved(shown(given), None)), expected(&value), "{value}");
-        }
-    }
-
-    #[test]
-    fn an_earlier_release_runs_a_path_and_refuses_an_expression() {
-        for (value, is_accepted) in [("$.data.n", true), ("${{ 1 }}", false), ("a${$.id}", false)] {
-            let stored = json!(saved(target(&json!(value), &json!(value)), None));
-            assert_eq!(stored["edits"][0]["computed"], true);
-
-            let mut body = stored["config"]["body"].clone();
-            body.as_object_mut().unwrap().remove("written");
-            let earlier = Parameter::from(body);
-            assert!(earlier.constant().is_none(), "{value}");
-            assert_eq!(earlier.transform(Default::default()).is_ok(), is_accepted, "{value}");
+            assert_eq!(results(&saved(shown(given))), expected(&value), "{value}");
         }
     }
 

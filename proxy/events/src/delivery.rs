@@ -23,8 +23,7 @@ pub struct Retry {
     pub attempts: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub age_seconds: Option<u64>,
-    /// HTTP statuses that are retried in addition to 408, 425, 429 and 5xx. An empty list is not
-    /// stored, because older proxies ignore a rule that has this field.
+    /// HTTP statuses that are retried in addition to 408, 425, 429 and 5xx.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub statuses: BTreeSet<u16>,
 }

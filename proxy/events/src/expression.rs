@@ -255,8 +255,8 @@ impl Expression {
     }
 }
 
-/// Whether a text is a path, or contains a path or an expression. In a rule, any other text is a constant, because
-/// earlier releases accepted texts such as `${HOME}` and `$.50` there.
+/// Whether a text is a path, or contains a path or an expression. In a rule, any other text is a constant, such as
+/// `${HOME}` and `$.50`.
 pub fn is_computed_text(text: &str) -> bool {
     let begins_key = |first: char| first.is_alphabetic() || "_.*".contains(first);
     text.strip_prefix("$.").is_some_and(|rest| rest.starts_with(begins_key))

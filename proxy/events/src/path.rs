@@ -81,7 +81,7 @@ impl<'e> View<'e> {
         text.map(Found::Text).or_else(|| self.timestamp(name))
     }
 
-    /// The timestamp of the event's record. Flows of earlier releases rely on messages of RocketMQ having no `time`.
+    /// The timestamp of the event's record. Messages of RocketMQ have no `time`.
     fn timestamp(&self, name: &str) -> Option<Found<'e>> {
         let born_ms = self.event.born_ms()?;
         let json = match name {

@@ -1,6 +1,6 @@
 //! Finds the conditions and values that are valid, but cannot mean what their author intended.
 //!
-//! Earlier releases accepted these definitions, so the results are warnings and never refusals.
+//! These definitions can run, so the results are warnings and never refusals.
 
 mod comparisons;
 mod filters;

@@ -15,6 +15,7 @@ mod dispatch;
 mod enforcement;
 mod health;
 mod metrics;
+mod migration;
 mod names;
 mod plan;
 mod records;

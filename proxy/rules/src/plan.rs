@@ -193,7 +193,8 @@ impl Plan {
     fn change_archive(&mut self, name: &str, value: Option<Exact>) -> Result<(), String> {
         self.archives.remove(name);
         let Some(value) = value else { return Ok(()) };
-        let archive = Archive::from_record(value.rounded).map_err(|error| error.to_string())?;
+        let archive =
+            crate::migration::archive(value.rounded).map_err(|error| error.to_string())?;
         let compiled = CompiledArchive::new(archive).map_err(|invalid| invalid.to_string())?;
         self.archives.insert(name.to_owned(), Arc::new(compiled));
         Ok(())

@@ -17,7 +17,7 @@ use crate::plan::keys::key;
 /// The maximum number of attempts to change a record that other requests change at the same time.
 pub const ATTEMPTS_MAX: usize = 32;
 
-/// The records with the keys `KIND/NAME`. Releases that do not know a kind ignore its records.
+/// The records with the keys `KIND/NAME`.
 #[derive(Debug, Clone)]
 pub struct Records {
     configuration: Arc<Configuration>,

@@ -103,7 +103,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// The limits in rules, and in flows for most types of targets. Earlier releases accepted any number of bytes.
+    /// The limits in rules, and in flows for most types of targets.
     pub const MAX: Self = Self { count: 10_000, bytes: usize::MAX, window_ms: 300_000 };
     /// The limits in flows for the types of targets that need large batches.
     pub const LARGE_MAX: Self = Self { count: 1_000_000, bytes: 64 << 20, window_ms: 3_600_000 };
@@ -152,7 +152,7 @@ pub enum Parameter {
 
 impl From<Exact> for Parameter {
     /// A constant with a long number becomes a string that contains its JSON. Targets receive the text of a constant,
-    /// so the string has the same meaning, also for older releases.
+    /// so the string has the same meaning.
     fn from(given: Exact) -> Self {
         match given.long_text().filter(|_| Self::made(&given).is_none()) {
             // In a string, the paths of a structure would not be recognized.

@@ -273,7 +273,7 @@ impl Compiled {
 }
 
 impl Edit {
-    /// The edit to store for one that a user has written. Earlier releases refuse a rule with the field `computed`.
+    /// The edit to store for one that a user has written.
     pub fn interpreted(&self) -> Self {
         let mut edit = self.clone();
         if let Self::Insert { value, computed, .. } | Self::Update { value, computed, .. } =

@@ -13,8 +13,7 @@ use crate::sql::Sql;
 
 /// The stored form of a computed value, which is given as JSON.
 ///
-/// Earlier releases ignore the field `written`, and would take an unknown form for a constant. The parameter therefore has
-/// a known form. They can run a path; for any other value, they miss a required field and refuse the rule.
+/// It also has the form that targets and Amazon's API need; see [`form_of`].
 pub fn parameter(json: String) -> Parameter {
     let (form, value) =
         Expression::from_json(&json).map_or((Form::Template, None), |it| form_of(&it));

@@ -45,9 +45,6 @@ pub struct Source {
     /// The id of the events, such as `$.data.Body.id`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event_id: Option<String>,
-    /// Whether the type or the id has paths or expressions. The proxy sets this field.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub computed: bool,
     /// The HTTP status that confirms a stored event.
     #[serde(default = "default_status")]
     pub status: u16,
@@ -155,22 +152,13 @@ impl Source {
         shown
     }
 
-    /// Prepares a source that a user has written for storing. A text that `stored` already has keeps its meaning.
-    /// Earlier releases would use the default in the place of an expression, so `computed` makes them refuse the source.
-    pub fn interpret(&mut self, stored: Option<&Self>) {
-        let stored_type = stored.and_then(|stored| stored.event_type.as_ref());
-        for (text, stored) in [(&mut self.event_type, stored_type), (&mut self.event_id, None)] {
-            if let Some(path) = text
-                && path.starts_with("$.")
-                && !path.contains("${")
-                && is_computed_text(path)
-                && stored != Some(&*path)
-            {
+    /// Prepares a source that a user has written for storing: a plain path becomes a template.
+    pub fn interpret(&mut self) {
+        for path in self.event_type.iter_mut().chain(&mut self.event_id) {
+            if path.starts_with("$.") && !path.contains("${") && is_computed_text(path) {
                 *path = format!("${{{path}}}");
             }
         }
-        self.computed =
-            self.event_type.iter().chain(&self.event_id).any(|text| template::is_expression(text));
     }
 
     pub fn check(&self) -> Result<(), Invalid> {

@@ -509,10 +509,10 @@ fn an_invalid_source_is_refused_with_the_name_of_the_field() {
 #[test]
 fn masked_secrets_are_kept_unless_the_type_changes() {
     let mut stored = source(feishu_verify());
-    stored.verify.previous_secret = Some("older".to_owned());
+    stored.verify.previous_secret = Some("outgoing".to_owned());
     let mut shown = stored.shown();
     let text = format!("{} {stored:?}", json!(shown));
-    assert!(["v-token", "test key", "older"].iter().all(|it| !text.contains(it)), "{text}");
+    assert!(["v-token", "test key", "outgoing"].iter().all(|it| !text.contains(it)), "{text}");
     shown.verify.keep_secrets(Some(&stored.verify));
     assert_eq!(shown, stored);
     let mut other = stored.shown();
@@ -526,9 +526,8 @@ fn the_type_and_the_id_can_be_computed() {
     let fields = json!({"verify": {"type": "token", "secret": "s", "header": "x-key"},
         "eventType": "crm.${{ $.data.Body.n * 2 }}", "eventId": "$.data.Headers['x-id']"});
     let mut source = parsed(fields);
-    source.interpret(None);
+    source.interpret();
     source.check().unwrap();
-    assert!(source.computed);
 
     let received = |body: &'static str| {
         let headers =

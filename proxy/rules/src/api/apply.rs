@@ -245,7 +245,7 @@ async fn save_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> 
 
 fn interpreted_rules(bridge: &Bridge, manifest: &Manifest) -> Result<Vec<Rule>> {
     let rules = entries::<Rule>(manifest, RULES)?;
-    Ok(rules.into_iter().map(|rule| bridge.configuration.interpreted(rule)).collect())
+    rules.into_iter().map(|rule| bridge.configuration.interpreted(rule)).collect()
 }
 
 async fn plan_webhooks(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan> {

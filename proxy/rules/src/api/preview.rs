@@ -117,8 +117,10 @@ async fn dry_run(bridge: Arc<Bridge>, call: Call<DryRunQuery>) -> Answer<RuleDry
     let name = call.query.rule.as_deref().unwrap_or("dry-run");
     let rule: Rule = named(&call.request, &[("bus", call.param("bus")), ("name", name)])?;
     let samples = call.query.limit.unwrap_or(EVENTS_MAX).min(EVENTS_MAX);
-    let rule =
-        CompiledRule::new(bridge.configuration.connectors, bridge.configuration.interpreted(rule))?;
+    let rule = CompiledRule::new(
+        bridge.configuration.connectors,
+        bridge.configuration.interpreted(rule)?,
+    )?;
 
     let mut result = bridge.buses.dry_run(&rule, call.query.time.range(), samples).await?;
     let review = review::of(&rule.rule);
@@ -176,7 +178,7 @@ fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule>
     if fields.get("name").is_none_or(|name| **name == "") {
         fields.insert("name".to_owned(), Value::from("preview").into());
     }
-    let rule = bridge.configuration.interpreted(from_fields(&fields)?);
+    let rule = bridge.configuration.interpreted(from_fields(&fields)?)?;
     let mut rule = CompiledRule::new(bridge.configuration.connectors, rule)?;
     let stored = bridge.configuration.plan().rule(bus, &rule.rule.name);
     for (at, target) in rule.rule.targets.iter().enumerate() {

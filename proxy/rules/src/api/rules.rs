@@ -131,7 +131,7 @@ async fn save(bridge: Arc<Bridge>, call: Call<ForceQuery>) -> Answer<SavedRule> 
     // A program may send back the answer to its last change.
     given.remove("warnings");
     given.remove("losses");
-    let rule = bridge.configuration.interpreted(from_fields(&given)?);
+    let rule = bridge.configuration.interpreted(from_fields(&given)?)?;
     let rule = match call.dry_run {
         true => try_saving(&bridge, rule)?,
         false => bridge.control.save_rule(rule, if_waiting(&call.query)).await?.rule.clone(),
@@ -212,7 +212,11 @@ async fn set_state(bridge: Arc<Bridge>, call: Call<StateQuery>) -> Answer<SavedR
 async fn save_target(bridge: Arc<Bridge>, call: Call<ForceQuery>) -> Answer<SavedRule> {
     let request = &call.request;
     let mut target: Target = named(request, &[("name", request.param("target"))])?;
-    bridge.configuration.interpret_target(request.param("bus"), request.param("rule"), &mut target);
+    bridge.configuration.interpret_target(
+        request.param("bus"),
+        request.param("rule"),
+        &mut target,
+    )?;
     let set = |rule: &mut Rule| {
         rule.set_target(target.clone());
         Ok(())

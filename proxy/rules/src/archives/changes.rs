@@ -52,7 +52,7 @@ fn stored(buses: &Buses, name: &str) -> Result<(Option<Archive>, Option<i64>)> {
     let (record, revision) = buses.configuration.get::<Value>(&key(ARCHIVE, &[name]))?;
     let malformed =
         |error| Error::conflict(format!("the stored archive `{name}` is malformed: {error}"));
-    Ok((record.map(Archive::from_record).transpose().map_err(malformed)?, revision))
+    Ok((record.map(crate::migration::archive).transpose().map_err(malformed)?, revision))
 }
 
 /// Checks that an archive could be saved now. `new_bus` is its bus, if the same request saves that.
@@ -70,13 +70,14 @@ pub(crate) async fn try_save(
     if let Some(before) = &before {
         let from_ms = before.oldest_ms(now_ms);
         let mut until_ms = after.oldest_ms(now_ms);
-        let older = format!("that are older than {}", counted(after.retention_days, "day"));
-        let mut which = format!(" {older}");
+        let by_age = format!("that are older than {}", counted(after.retention_days, "day"));
+        let mut which = format!(" {by_age}");
         let mut is_exact = status::is_exact(before);
         // Only reading all events would show how many of them the new pattern leaves out.
         if before.copy_topic.is_none() && after.has_filter() && !has_same_filter(before, &after) {
-            let or_older = if from_ms < until_ms { format!(" or {older}") } else { String::new() };
-            which = format!(" that the new pattern does not match{or_older}");
+            let or_by_age =
+                if from_ms < until_ms { format!(" or {by_age}") } else { String::new() };
+            which = format!(" that the new pattern does not match{or_by_age}");
             (until_ms, is_exact) = (i64::MAX, false);
         }
         effect
@@ -84,8 +85,8 @@ pub(crate) async fn try_save(
             .extend(loss(buses, before, &bus, (from_ms, until_ms), is_exact, &which).await?);
         effect.warnings.extend(pattern_warning(before, &after));
         let which = " become visible again; a folder with an earlier export does not get them, so export to a new one";
-        let older = (after.oldest_ms(now_ms), from_ms);
-        effect.warnings.extend(loss(buses, before, &bus, older, is_exact, which).await?);
+        let period = (after.oldest_ms(now_ms), from_ms);
+        effect.warnings.extend(loss(buses, before, &bus, period, is_exact, which).await?);
     }
     Ok((Trial { before, after }, effect))
 }

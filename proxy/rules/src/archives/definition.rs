@@ -66,14 +66,6 @@ pub enum Storage {
 }
 
 impl Archive {
-    /// Parses a configuration record. Earlier releases stored only patterns of Amazon's API, and no dialect.
-    pub fn from_record(mut record: Value) -> Result<Self, serde_json::Error> {
-        if let Some(fields) = record.as_object_mut() {
-            fields.entry("dialect").or_insert_with(|| "aws".into());
-        }
-        serde_json::from_value(record)
-    }
-
     pub fn storage(&self) -> Storage {
         match (self.retention_days, &self.copy_topic) {
             (0, _) => Storage::None,

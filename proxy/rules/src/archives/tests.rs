@@ -51,13 +51,13 @@ fn record<'r>(topic: &'r str, properties: &'r [u8], stored_ms: i64, offset: i64)
 }
 
 #[test]
-fn a_record_of_an_earlier_release_stays_a_pattern_until_it_gets_a_retention() {
+fn a_record_without_a_retention_stays_a_pattern_until_it_gets_a_retention() {
     for (pattern, storage) in
         [(json!(r#"{"detail-type": ["a"]}"#), Storage::Copies), (Value::Null, Storage::Bus)]
     {
         let stored =
             json!({"name": "a", "bus": "b", "description": "", "pattern": pattern, "createdMs": 5});
-        let old = Archive::from_record(stored).unwrap();
+        let old = crate::migration::archive(stored).unwrap();
         assert_eq!(
             (old.storage(), old.dialect, old.oldest_ms(DAY_MS)),
             (Storage::None, Dialect::Aws, 0)

@@ -12,11 +12,9 @@ use protocol::kafka::records::Body;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
-use crate::plan::validator::CHECKED;
+use crate::migration;
 
-/// The values of the message property [`CHECKED`]. Earlier releases wrote `1`, and only test for
-/// its presence.
-const IDS_BY_OFFSET: &[u8] = b"1";
+/// The value of the message property [`CHECKED`](crate::plan::validator::CHECKED).
 pub(crate) const IDS_BY_FINGERPRINT: &[u8] = b"2";
 /// The extension attribute that names the compression of data that is delivered without being
 /// decompressed.
@@ -66,12 +64,9 @@ pub(crate) fn read_event(
     Ok(event)
 }
 
-/// The event fingerprint that goes into delivery ids. `None` if an earlier release published the
-/// event: a receiver may already have seen the delivery id that is derived from the offset alone.
+/// The event fingerprint that goes into delivery ids, unless they are derived from the offset alone.
 pub(crate) fn fingerprint(record: &Record<'_>, stored_ms: i64) -> Option<Fingerprint> {
-    // The offsets of moved events also occur in the other topics of their archive.
-    let is_moved = protocol::archives::is_moved(record.topic);
-    if properties::get(record.properties, CHECKED) == Some(IDS_BY_OFFSET) && !is_moved {
+    if migration::has_ids_by_offset(record) {
         return None;
     }
     let message_id = properties::get_str(record.properties, name::UNIQ_KEY).unwrap_or_default();

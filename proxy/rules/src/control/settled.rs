@@ -31,7 +31,7 @@ pub(super) async fn add(
         Ok(_) => Ok(()),
         Err(failed) if failed.has_code(ReplyCode::RequestCodeNotSupported) => {
             Err(Error::unsupported(format!(
-                "a selection of dead letters needs a current FerroMQ broker, which {} is not; select all dead letters",
+                "a selection of dead letters needs a FerroMQ broker, which {} is not; select all dead letters",
                 queue.broker
             )))
         }

@@ -109,7 +109,7 @@ pub(crate) async fn event(
             Some(refused) => (false, format!("All rules skip this event: {refused}.")),
             None => (why.matched, why.reason),
         };
-        // An entry of an earlier release names no source, so it may be about another event.
+        // An entry without a source may be about another event.
         if !matches && sources.len() > 1 {
             attempts.retain(|entry| entry.rule != rule || entry.source.is_some());
         }

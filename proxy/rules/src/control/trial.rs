@@ -12,16 +12,8 @@ use serde_json::Value;
 use super::Control;
 
 /// The fields that the proxy maintains. They do not count as a difference.
-const MAINTAINED: [&str; 8] = [
-    "computed",
-    "copyTopic",
-    "createdMs",
-    "modifiedMs",
-    "moved",
-    "scheduledMs",
-    "ownPosition",
-    "path",
-];
+const MAINTAINED: [&str; 7] =
+    ["copyTopic", "createdMs", "modifiedMs", "moved", "scheduledMs", "ownPosition", "path"];
 
 /// A valid change of one resource. Both values may contain secrets.
 #[derive(Debug)]

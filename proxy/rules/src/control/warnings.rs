@@ -100,17 +100,14 @@ impl<'a> Warnings<'a> {
     }
 }
 
-/// Finds a constant that looks like a path or an expression, in a target as it is stored.
+/// Finds a setting that looks like a path or an expression.
 fn literal_path(table: &[Connector], target: &Target) -> Option<String> {
-    let (key, _) = target.config.iter().find(|(_, value)| value.looks_computed())?;
-    let reason = match written::may_be_computed(table, &target.kind, key) {
-        true => {
-            "an earlier release has saved it so; to compute it, write it in another way, such as \
-             `${{ $.data.id }}`; to keep it, write `{form: CONSTANT, value: …}`"
-        }
-        false => "this parameter cannot depend on the event",
-    };
-    Some(format!("sends the parameter `{key}` as it is written, because {reason}"))
+    let mut settings =
+        target.config.iter().filter(|(key, _)| !written::may_be_computed(table, &target.kind, key));
+    let (key, _) = settings.find(|(_, value)| value.looks_computed())?;
+    Some(format!(
+        "sends the parameter `{key}` as it is written, because this parameter cannot depend on the event"
+    ))
 }
 
 /// The key of a filter that was written without content, if the rule therefore matches every event.

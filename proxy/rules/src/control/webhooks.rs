@@ -1,4 +1,4 @@
-//! Reads and changes webhook sources. Each is one record `webhook/BUS/NAME`, a kind of key that older proxies ignore.
+//! Reads and changes webhook sources. Each is one record `webhook/BUS/NAME`.
 
 use api::{Error, Result};
 use events::webhook::{Rotation, Source};
@@ -8,6 +8,7 @@ use tracing::warn;
 
 use super::Control;
 use super::trial::Trial;
+use crate::migration;
 use crate::plan::keys::key;
 use crate::plan::vault::Vault;
 
@@ -40,7 +41,7 @@ impl Control {
     /// Checks that a source could be saved now. The bus need not exist yet.
     pub(crate) fn try_webhook(&self, source: &Source) -> Result<Trial<Source>> {
         let before = self.webhook_with_secrets(&source.bus, &source.name).ok();
-        let after = completed(source, before.as_ref());
+        let after = completed(source, before.as_ref())?;
         after.check()?;
         Ok(Trial { before, after })
     }
@@ -59,7 +60,7 @@ impl Control {
 
     /// Creates or replaces a source. A stored source that cannot be decrypted is replaced completely.
     pub(crate) async fn save_webhook(&self, source: &Source) -> Result<Source> {
-        let change = |before: Result<Source>| Ok(completed(source, before.ok().as_ref()));
+        let change = |before: Result<Source>| completed(source, before.ok().as_ref());
         self.change_webhook(&source.bus, &source.name, change).await
     }
 
@@ -126,15 +127,19 @@ fn rotated(before: Result<Source>, rotation: &Rotation) -> Result<Source> {
 }
 
 /// Adds the fields that the proxy sets, and the stored secrets that the user left masked.
-fn completed(source: &Source, before: Option<&Source>) -> Source {
+fn completed(source: &Source, before: Option<&Source>) -> Result<Source> {
+    if let Some(before) = before {
+        migration::check_webhook_source(before, source)?;
+    }
+
     let mut after = Source {
         path: format!("/v1/hooks/{}/{}", source.bus, source.name),
         created_ms: before.map_or_else(clock::now_ms, |before| before.created_ms),
         ..source.clone()
     };
-    after.interpret(before);
+    after.interpret();
     after.verify.keep_secrets(before.map(|before| &before.verify));
-    after
+    Ok(after)
 }
 
 fn missing(bus: &str, name: &str) -> Error {

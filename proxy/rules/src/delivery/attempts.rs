@@ -215,7 +215,7 @@ impl DeliveryQueue {
             // be waiting.
             let result = Box::pin(attempt(&deliveries, &state, &jobs)).await;
             let now_ms = clock::now_ms();
-            // The permit is released afterwards, so that the next delivery already sees a requested
+            // The permit is returned afterwards, so that the next delivery already sees a requested
             // pause.
             state.record(jobs[0].failures > 0, failure_of_all(&result, jobs.len()), now_ms);
             drop(permit);

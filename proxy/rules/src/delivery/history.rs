@@ -57,7 +57,7 @@ pub(crate) enum Outcome {
 #[schemars(rename = "Attempt")]
 pub(crate) struct HistoryEntry {
     pub(crate) event: String,
-    /// The source of the event. The entries of earlier releases lack it.
+    /// The source of the event. A stored entry may lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) source: Option<String>,
     pub(crate) bus: String,

@@ -25,7 +25,7 @@ pub(crate) struct StoredDelivery {
     pub(crate) queue: String,
     pub(crate) failures: u32,
     pub(crate) first_ms: i64,
-    /// See [`Job::added_ms`]. Release 0.5.0 does not store it.
+    /// See [`Job::added_ms`].
     pub(crate) added_ms: Option<i64>,
     pub(crate) replay: Option<String>,
     pub(crate) version: Option<i64>,
@@ -96,7 +96,7 @@ impl StoredDelivery {
             // The times of another cluster's rule say nothing about the rule that follows it here.
             _ if Mark::of(record).is_some() => false,
             Some(own_ms) => own_ms != added_ms,
-            None => (1..added_ms).contains(&record.born_timestamp),
+            None => crate::migration::precedes_target(record, added_ms),
         }
     }
 

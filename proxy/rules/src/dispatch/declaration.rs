@@ -20,7 +20,7 @@ use crate::bus::Buses;
 use crate::names::Reader;
 use crate::plan::Plan;
 
-/// The field that turns request 300 into a declaration. RocketMQ and earlier releases ignore it.
+/// The field that turns request 300 into a declaration. RocketMQ ignores it.
 const FIELD: &str = "readersOfRules";
 const PERIOD: Duration = Duration::from_secs(1);
 /// An unchanged list is repeated, because a broker may be new, or another proxy may have sent an outdated one.

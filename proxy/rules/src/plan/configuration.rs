@@ -24,6 +24,7 @@ use tracing::{debug, warn};
 use worker::{ConfigStore, PutError};
 
 use crate::archives::definition::CompiledArchive;
+use crate::migration;
 use crate::names::CONFIG;
 use crate::plan::Plan;
 use crate::plan::compiled::CompiledRule;
@@ -183,18 +184,28 @@ impl Configuration {
 
     /// Prepares a rule that a user has written for compiling and storing. See
     /// [`written::interpret`].
-    pub(crate) fn interpreted(&self, mut rule: Rule) -> Rule {
+    pub(crate) fn interpreted(&self, mut rule: Rule) -> Result<Rule> {
         for target in &mut rule.targets {
-            self.interpret_target(&rule.bus, &rule.name, target);
+            self.interpret_target(&rule.bus, &rule.name, target)?;
         }
-        rule
+        Ok(rule)
     }
 
-    pub(crate) fn interpret_target(&self, bus: &str, rule: &str, target: &mut Target) {
+    pub(crate) fn interpret_target(
+        &self,
+        bus: &str,
+        rule: &str,
+        target: &mut Target,
+    ) -> Result<()> {
         let stored = self.plan().rule(bus, rule);
         let mut known = stored.iter().flat_map(|compiled| &compiled.rule.targets);
-        let known = known.find(|known| known.name == target.name);
-        written::interpret(self.connectors, target, known);
+        if let Some(known) = known.find(|known| known.name == target.name) {
+            migration::check_target(self.connectors, known, target)
+                .map_err(|error| error.of("rule", rule))?;
+        }
+
+        written::interpret(self.connectors, target);
+        Ok(())
     }
 
     /// A stored rule as users write it.
@@ -467,8 +478,8 @@ impl Configuration {
             return;
         }
 
-        // Lock before taking the changes, or a concurrent call could apply an older change after a
-        // newer one.
+        // Lock before taking the changes, or a concurrent call could apply an earlier change after a
+        // later one.
         let mut plan = self.plan.write();
         let generation = plan.generation;
         let mut has_new_sources = false;

@@ -7,8 +7,8 @@ use json::Exact;
 /// The key prefix of the records that hold the time at which a schedule last fired.
 pub(crate) const CLAIM: &str = "claim";
 
-/// The key prefix of the records that hold the [`AddedTargets`] of a rule. Older proxies reject
-/// unknown fields in the rule's own record.
+/// The key prefix of the records that hold the [`AddedTargets`] of a rule. The rule's own record
+/// has only the fields that users write.
 pub(crate) const ADDED_TARGETS: &str = "added-targets";
 
 /// The times at which targets were added to an existing rule, by their names.
@@ -27,8 +27,7 @@ pub(crate) fn decode_part(part: &str) -> String {
     percent_encoding::percent_decode_str(part).decode_utf8_lossy().into_owned()
 }
 
-/// The key of the record with the fields of a replay that only Amazon's API has. Older proxies
-/// reject unknown fields in the replay's own record.
+/// The key of the record with the fields of a replay that only Amazon's API has.
 pub(crate) fn replay_details(bus: &str, replay: &str) -> String {
     key("replay-details", &[bus, replay])
 }

@@ -16,8 +16,7 @@ use serde_json::Value;
 const KEYS_MAX: usize = 16;
 /// The field of a stored connection that replaces `auth` and holds the encrypted credentials.
 const ENCRYPTED: &str = "sealed";
-/// The fields of a connection that are stored inside `auth`, so that they are encrypted and old
-/// releases ignore them.
+/// The fields of a connection that are stored inside `auth`, so that they are encrypted.
 const INSIDE_AUTH: [&str; 2] = ["invocation", "tls"];
 
 /// The encryption keys. The first key encrypts and every key can decrypt, which allows key
@@ -127,13 +126,13 @@ impl Vault {
             )?;
             value["verify"] = serde_json::from_str(opened.reveal())?;
         }
-        Ok(serde_json::from_value(value)?)
+        Ok(crate::migration::webhook_source(value)?)
     }
 
     /// Deserializes a stored webhook source with its secrets masked, which needs no key.
     pub(crate) fn masked_source(mut value: Value) -> Result<Source> {
         remove(&mut value, ENCRYPTED);
-        Ok(serde_json::from_value::<Source>(value)?.shown())
+        Ok(crate::migration::webhook_source(value)?.shown())
     }
 
     /// Whether there is no key, so that credentials are stored in plain text.
@@ -221,7 +220,7 @@ mod tests {
         for vault in [Vault::default(), Vault::read(&BASE64.encode([1; 32])).unwrap()] {
             let kept = vault.encrypt(&connection).unwrap();
             let is_hidden = INSIDE_AUTH.iter().all(|field| kept.get(field).is_none());
-            assert!(is_hidden, "earlier releases refuse unknown fields here");
+            assert!(is_hidden, "{kept}");
             assert_eq!(kept.to_string().contains("key-text"), vault.is_disabled());
             assert_eq!(kept.to_string().contains("open-sesame"), vault.is_disabled());
             assert_eq!(vault.decrypt("crm", kept).unwrap(), connection);

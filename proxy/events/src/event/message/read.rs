@@ -275,7 +275,7 @@ impl<'a> Message<'a> {
             return Key::Attribute;
         }
 
-        // An earlier release has left the old key in the attribute when a target replaced it.
+        // The attribute can name another key than the message has. The message's key counts.
         if let Some((_, shown)) = event.extensions.iter_mut().find(|(name, _)| name == KEYS) {
             *shown = key_attribute(&key).into_owned();
             return Key::Shown(key);
