@@ -37,7 +37,7 @@ pub struct QueueMap {
     /// The source queues that are not read, because their broker has left the cluster or their topic has shrunk.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removed: Vec<Place>,
-    /// The source broker groups that the mirror has released for their retirement. Their queues are in `removed` too.
+    /// The source broker groups that the mirror has given up for their retirement. Their queues are in `removed` too.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub retired: BTreeMap<String, Retired>,
     /// The topic is static at the source.

@@ -119,7 +119,7 @@ impl<'a> Place<'a> {
     }
 }
 
-/// The store time of a copy's message at the site where it was born. Copies of earlier releases and scheduled messages
+/// The store time of a copy's message at the site where it was born. Not every copy has it; scheduled messages
 /// have none. The result means nothing unless the record has a [`Mark`].
 pub fn stored_ms(record: &Record<'_>) -> Option<i64> {
     properties::get_number(record.properties, STORED)

@@ -236,7 +236,7 @@ impl Provider {
         Person::of(&claims, &self.settings)
     }
 
-    /// Returns the claims of a valid token. If no key fits, keys that are older than `age` are fetched again.
+    /// Returns the claims of a valid token. If no key fits, the keys are fetched again once they have reached `age`.
     async fn verify(&self, token: &str, audience: &str, age: Duration) -> Result<Value> {
         let token = Token::parse(token)?;
         token.check(&self.settings.issuer, audience, clock::now_ms())?;

@@ -51,9 +51,7 @@ async fn of_master(
         let reply = match cluster.plain(&master.address, RequestCode::ReadObservations, body).await
         {
             Err(error) if error.is(ReplyCode::RequestCodeNotSupported) => {
-                return Ok(Err(
-                    "it is a broker of RocketMQ or of an earlier release, which has no discovery",
-                ));
+                return Ok(Err("it is a broker of RocketMQ, which has no discovery"));
             }
             reply => reply?,
         };

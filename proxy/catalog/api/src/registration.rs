@@ -34,7 +34,7 @@ struct Registered {
     versions: Vec<(String, u32, u32)>,
 }
 
-/// Registers the formats that older releases have stored, and repeats failed registrations, until the proxy shuts down.
+/// Registers the stored formats that have no subject yet, and repeats failed registrations, until the proxy shuts down.
 pub fn register_formats(catalogs: Arc<Catalogs>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let Some(store) = &catalogs.store else { return };

@@ -72,7 +72,7 @@ fn check<D: Declaration>(store: &Store, given: &[D]) -> Result<()> {
 }
 
 /// Refuses the topic of a bus, because one channel would otherwise have two declarations with different permissions.
-/// A declaration that is older than the bus can still be saved.
+/// A declaration that precedes the bus can still be saved.
 fn check_channels<D: Declaration>(
     store: &Store,
     given: &[D],

@@ -19,7 +19,7 @@ use crate::store::Store;
 const FRESH: Duration = Duration::from_secs(1);
 /// A view that took longer to assemble is renewed in the background, while requests use the old one.
 const SLOW_ASSEMBLY: Duration = Duration::from_millis(100);
-/// The observations in an answer are never older than this.
+/// The greatest age of the observations in an answer.
 const AGE_MAX: Duration = Duration::from_secs(20);
 /// The samples that are read at the same time.
 const READERS_MAX: usize = 2;

@@ -88,7 +88,7 @@ pub(crate) struct CatalogTypeDetail {
     /// The fields of the newest version.
     fields: Vec<SchemaField>,
     shape: Option<Shape>,
-    /// The reason why a new sample failed. The shape is then an older one.
+    /// The reason why a new sample failed. The shape is then an earlier one.
     sample_error: Option<String>,
     /// The differences between the shape and the newest version.
     differences: Vec<Difference>,

@@ -116,7 +116,7 @@ impl Description {
             let is_older = self.changed_ms < last.changed_ms;
             let is_repeated = last.hashes.last() == Some(&own);
             if is_older || is_repeated {
-                // The rows that follow an unknown older definition need its columns.
+                // The rows that follow an unknown earlier definition need its columns.
                 let is_replaced = last.hashes.contains(&own) && !is_repeated;
                 alterations.retain(|it| !it.is_destructive() && !is_replaced);
 
@@ -460,7 +460,7 @@ mod tests {
             (&[(1, "a int; b int"), (2, "c<b int")], "a int; b int", Err("run: Rename(b, c); Drop(a); With")),
             (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a varchar(9)", Err("retype a varchar(5)")),
             (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a text", Ok("")),
-            // Repeated and older events, and a copy that is ahead.
+            // Repeated and earlier events, and a copy that is ahead.
             (&[(1, "a int"), (2, "a bigint; b int"), (1, "a int")], "a bigint; b int", Ok("")),
             (&[(1, "a int; b int"), (2, "a int"), (1, "a int; b int")], "a int", Ok("")),
             (&[(2, "a int; b int"), (1, "a int; c int")], "a int; b int", Ok("add c integer")),

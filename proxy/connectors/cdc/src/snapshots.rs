@@ -24,16 +24,16 @@
 //!
 //! # Invariant
 //!
-//! A released event never follows a newer change of its row. A change that the stream passes on
+//! An emitted event never follows a newer change of its row. A change that the stream passes on
 //! before the mark replaces the held event of that row, so such a change must have all columns. The
-//! released events are therefore the rows as they are at the mark.
+//! emitted events are therefore the rows as they are at the mark.
 //!
 //! Where [`Snapshots::observe`] could miss a change, as with MySQL's cascades and collations, the
-//! source releases the events before it reads the stream any further.
+//! source emits the events before it reads the stream any further.
 //!
 //! # After a crash
 //!
-//! [`Progress`] is part of the source's position, and is committed in one chunk with the released
+//! [`Progress`] is part of the source's position, and is committed in one chunk with the emitted
 //! events. Held events exist only in memory. The source therefore resumes the stream at the
 //! committed position, and reads the unfinished step again from the last committed key.
 
@@ -190,7 +190,7 @@ impl Snapshots {
     }
 
     /// The source stores this in the position of every chunk. It includes a step once its events
-    /// are released.
+    /// are emitted.
     pub fn progress(&self) -> &Progress {
         &self.progress
     }

@@ -7,7 +7,7 @@ use parquet_writer::{COLUMNS_MAX, Column, Kind, PRECISION_MAX};
 use serde_json::Value;
 use validator::References;
 
-/// A column for each field of any version, so that older events fit too. The fields of later versions come last.
+/// A column for each field of any version, so that earlier events fit too. The fields of later versions come last.
 pub(crate) fn columns(
     versions: impl Iterator<Item = Result<json::Exact, String>>,
 ) -> Result<Vec<Column>, String> {

@@ -266,7 +266,7 @@ impl ClickHouse {
                 .map_or_else(|why| Some(Finding::error(why)), |it| it.warning()),
             false => deduplication(&table, engine, definition, default),
         });
-        // Older servers do not have this statement.
+        // Not every version of ClickHouse has this statement.
         let grant = self.select(&format!("CHECK GRANT INSERT ON {table}")).await;
         if let Err(why) = &grant {
             let problem = format!("the right to insert into {table} was not checked: {why}");

@@ -16,7 +16,7 @@ pub struct Mirrors {
     pub(crate) store: Store,
     pub(crate) runner: Arc<Runner>,
     pub(crate) runs_tasks: bool,
-    /// Makes reading the records and passing them to the runner one step, so that older records never come last.
+    /// Makes reading the records and passing them to the runner one step, so that outdated records never come last.
     passing: parking_lot::Mutex<()>,
     shutdown: Shutdown,
 }

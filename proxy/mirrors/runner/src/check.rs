@@ -146,7 +146,7 @@ impl Sites {
             }
         }
         Err(Error::Invalid(
-            "a mirror stores its state on a FerroMQ broker of this release, and neither this cluster nor the two sides \
+            "a mirror stores its state on a FerroMQ broker, and neither this cluster nor the two sides \
              have one"
                 .to_owned(),
         ))
@@ -192,9 +192,7 @@ async fn test_target(target: &Site) -> worker::Result<String> {
     let promise = match kinds.iter().filter(|kind| kind.stores_copies).count() {
         _ if kinds.is_empty() => "it lists no brokers, so the topics must exist there already",
         count if count == kinds.len() => "each message is copied exactly once",
-        _ => {
-            "it has brokers that are not FerroMQ of this release, to which each message is copied at least once"
-        }
+        _ => "it has brokers that are not FerroMQ, to which each message is copied at least once",
     };
     Ok(format!("the site `{}` answers; {promise}", target.name()))
 }

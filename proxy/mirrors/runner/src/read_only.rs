@@ -133,7 +133,7 @@ pub(crate) async fn check_target(target: &Site) -> worker::Result<()> {
     for broker in target.brokers().await.unwrap_or_default() {
         if matches!(is_supported(target, &broker).await, Ok(false)) {
             return Err(Error::Invalid(format!(
-                "readOnly: the broker `{broker}` of the site `{}` runs RocketMQ or an older FerroMQ, which cannot refuse \
+                "readOnly: the broker `{broker}` of the site `{}` runs RocketMQ, which cannot refuse \
                  applications while it accepts copies; upgrade it, or remove `readOnly`",
                 target.name()
             )));

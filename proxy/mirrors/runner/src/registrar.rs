@@ -116,9 +116,9 @@ async fn update(
     };
     let known = registration.filter(|it| it.reader.as_ref().is_some_and(|it| !it.has_ended))?;
     let is_due = settled_ms != 0 && known.released_ms != Some(settled_ms);
-    let released = if is_due { Box::pin(release(context, &broker)).await } else { Ok(()) };
+    let outcome = if is_due { Box::pin(release(context, &broker)).await } else { Ok(()) };
     let key = format!("{key}/release");
-    match released {
+    match outcome {
         Ok(()) => context.problems.clear(&key),
         Err(reason) => {
             let message = format!("the retirement of the source broker `{broker}` waits: {reason}");
@@ -135,7 +135,7 @@ async fn release(context: &Arc<Context>, broker: &str) -> worker::Result<()> {
     let topics = context.topics();
     let mut goals = Vec::new();
     for topic in topics.values() {
-        // Any queue of a static topic may have older messages on the group.
+        // Any queue of a static topic may have earlier messages on the group.
         for link in topic.links.iter().filter(|it| topic.is_static || it.source.broker == broker) {
             match gauge::end(source, &link.source).await {
                 Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => {}

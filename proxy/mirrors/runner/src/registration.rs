@@ -61,7 +61,7 @@ pub(crate) fn unchanged(context: &Context) -> Registration {
     Registration { id: context.id().to_owned(), ..Registration::default() }
 }
 
-/// Sends a change to one broker. Returns `None` for RocketMQ and for older releases.
+/// Sends a change to one broker. Returns `None` for RocketMQ.
 pub(crate) async fn send(
     site: &Site,
     broker: &str,
@@ -81,12 +81,7 @@ pub(crate) async fn send(
         let command = Command::request(RequestCode::RegisterMirror.to_wire(), &header);
         let command = command.with_body(json::write(&change, Dialect::Standard));
         let answer: Registered =
-            match site.call(broker, command, TIMEOUT).await.and_then(successful) {
-                Err(failed) if failed.has_code(ReplyCode::RequestCodeNotSupported) => {
-                    return Ok(None);
-                }
-                reply => site::read(&reply?)?,
-            };
+            site::read(&site.call(broker, command, TIMEOUT).await.and_then(successful)?)?;
         for (group, topics) in answer.offsets {
             offsets.entry(group).or_default().extend(topics);
         }
@@ -143,8 +138,7 @@ pub(crate) async fn test(source: &Site, broker: &str) -> worker::Result<String> 
     let change = Registration { id: "0".repeat(16), ..Registration::default() };
     Ok(match send(source, broker, change, false).await {
         Ok(Some(_)) => "the mirror may register at the source".to_owned(),
-        Ok(None) => "the source is not FerroMQ of this release, so its plans do not see the mirror"
-            .to_owned(),
+        Ok(None) => "the source is not FerroMQ, so its plans do not see the mirror".to_owned(),
         Err(failed) => return Err(refusal(source, &failed).into()),
     })
 }

@@ -25,7 +25,7 @@ impl<T: Send + Sync + 'static> Cached<T> {
     }
 
     /// Returns a fresh value. If the refresh takes longer than `wait_max`, it continues, and this returns the previous
-    /// value, unless that is much older.
+    /// value, unless that expired long ago.
     pub(crate) async fn get(
         &self,
         wait_max: Duration,

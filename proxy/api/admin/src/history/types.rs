@@ -76,7 +76,7 @@ pub(crate) struct History {
     pub changes: Vec<Change>,
     /// The broker groups that did not answer.
     pub missing: Vec<Missing>,
-    /// The broker groups that record no history: stock brokers, older releases, and those with `enableHistory=false`.
+    /// The broker groups that record no history: stock brokers, and those with `enableHistory=false`.
     pub not_recording: Vec<String>,
 }
 

@@ -34,7 +34,7 @@ impl Database for Capture {
     }
 
     fn is_excluded(&self, subject: &str) -> bool {
-        // Earlier releases captured work tables, and their events can still be waiting.
+        // The events of work tables can be waiting in an outbox too.
         self.patterns.excludes(subject)
             || subject
                 .split_once('.')

@@ -138,7 +138,7 @@ impl<'a> Output<'a> {
     }
 
     /// Notes the columns of rows from the binlog, unless the last definition has them. The first snapshot is ahead of
-    /// the stream, and older rows must not look as if a column had been dropped.
+    /// the stream, and earlier rows must not look as if a column had been dropped.
     pub(super) fn describe_rows(&mut self, name: &TableName, shape: &Shape) {
         let base =
             |it: &connector::ColumnShape| it.type_name.split(['(', ' ']).next().map(str::to_owned);

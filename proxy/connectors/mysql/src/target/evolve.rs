@@ -131,7 +131,7 @@ impl<'a> Statements<'a> {
     }
 
     fn column(&self, column: &NewColumn) -> String {
-        // Without `NULL` or a default, older servers set a timestamp at every update.
+        // Without `NULL` or a default, some versions of MySQL and MariaDB set a timestamp at every update.
         let attributes = match (&column.sql_type, column.is_indexed) {
             (SqlType::Text { .. }, true) => {
                 format!(" CHARACTER SET utf8mb4 COLLATE {}", self.collation)

@@ -425,7 +425,7 @@ impl<'a> Incremental<'a> {
         output: &mut Output,
     ) -> Result<(Scan, Visibility, Lsn)> {
         visibility::wait(session, &mut self.unseen, VISIBILITY_ATTEMPTS).await?;
-        // The lock comes first, because a table that is rewritten appears empty to an older snapshot.
+        // The lock comes first, because a table that is rewritten appears empty to an earlier snapshot.
         let begin = format!(
             "BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ; LOCK TABLE {} IN ACCESS SHARE MODE NOWAIT;
              SELECT txid_current_snapshot(), pg_current_wal_insert_lsn(), {}::regclass = {}",

@@ -54,7 +54,7 @@ pub(super) async fn prepare(
         return Err(Error::new(check::unusable_slot(config)));
     }
     if !is_usable && state.slot != Slot::Missing {
-        // A slot cannot decode changes that are older than its publication.
+        // A slot cannot decode changes that precede its publication.
         slot::drop_slot(session, config).await?;
     }
     if !state.has_publication {

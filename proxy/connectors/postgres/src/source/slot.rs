@@ -252,7 +252,7 @@ pub(super) async fn publish(
     Ok(failures)
 }
 
-/// Makes the stream look up again which tables are published. Older minor releases can go on omitting a table
+/// Makes the stream look up again which tables are published. Some minor releases of PostgreSQL can go on omitting a table
 /// that a transaction was changing while it was published.
 pub(super) async fn refresh_publication(session: &mut Session, config: &Config) -> Result<()> {
     let name = identifier(&config.publication);

@@ -28,7 +28,7 @@ const SESSION: &str = "session";
 /// The position after the server has lost the session, until the user accepts the loss.
 const LOST: &str = "lost";
 
-/// The filters of the session, which follow [`SESSION`] as a JSON array. Earlier releases did not store them.
+/// The filters of the session, which follow [`SESSION`] as a JSON array. The array is optional.
 fn filters_of(position: &str) -> Vec<String> {
     let list = position.strip_prefix(SESSION).unwrap_or_default();
     serde_json::from_str(list).unwrap_or_default()

@@ -322,7 +322,7 @@ fn read_stored(line: &[u8], keys: &[&str]) -> Option<Version> {
     })
 }
 
-/// Deletes the rows that are older than the truncation, so that a repetition keeps the later ones.
+/// Deletes the rows that precede the truncation, so that a repetition keeps the later ones.
 async fn truncate(sink: &ClickHouse, table: &Table, number: i64) -> Result<(), SinkError> {
     let name = &table.name;
     let key = table.key_list();

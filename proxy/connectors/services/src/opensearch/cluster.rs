@@ -288,7 +288,7 @@ fn resolve<'o>(it: &'o Operation, documents: &mut Documents<'o>) -> Result<(i64,
         Some((version, newer)) if *version > it.version && it.action != Action::Index => {
             (*version, merge(&it.document, newer)?)
         }
-        Some((_, older)) => (it.version, merge(older, &it.document)?),
+        Some((_, earlier)) => (it.version, merge(earlier, &it.document)?),
     };
     let key = it.key();
     if documents.get(&key).is_none_or(|(version, _)| *version <= written.0) {
@@ -379,9 +379,9 @@ mod tests {
             base: Some("1".to_owned()),
         };
         let newer = upsert(9, r#"{"a":9}"#);
-        let older = upsert(5, r#"{"a":5,"b":5}"#);
+        let earlier = upsert(5, r#"{"a":5,"b":5}"#);
         let mut documents = Documents::new();
         resolve(&newer, &mut documents).unwrap();
-        assert_eq!(resolve(&older, &mut documents), Ok((9, r#"{"b":5,"a":9}"#.to_owned())));
+        assert_eq!(resolve(&earlier, &mut documents), Ok((9, r#"{"b":5,"a":9}"#.to_owned())));
     }
 }

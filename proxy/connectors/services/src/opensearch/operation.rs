@@ -22,7 +22,7 @@ pub(super) enum Action {
     /// Sets fields. If the server has a newer version, only the fields that it lacks are added.
     Upsert,
     Delete,
-    /// Deletes all older documents of the index.
+    /// Deletes all earlier documents of the index.
     Truncate,
 }
 
@@ -158,9 +158,9 @@ impl Operation {
     }
 }
 
-/// The fields of `newer`, and the fields of `older` that it lacks. All numbers keep their digits.
-pub(super) fn merge(older: &str, newer: &str) -> Result<String, String> {
-    let mut row = parse_row(older.as_bytes())?;
+/// The fields of `newer`, and the fields of `earlier` that it lacks. All numbers keep their digits.
+pub(super) fn merge(earlier: &str, newer: &str) -> Result<String, String> {
+    let mut row = parse_row(earlier.as_bytes())?;
     let newer = parse_row(newer.as_bytes())?;
     let names: std::collections::HashSet<&str> = newer.iter().map(|it| &*it.name).collect();
     row.retain(|it| !names.contains(&*it.name));

@@ -31,7 +31,7 @@ pub(super) struct Budget {
     state: Mutex<State>,
     /// Serves the waiting queues in their order.
     turn: tokio::sync::Mutex<()>,
-    released: Notify,
+    freed: Notify,
 }
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(super) struct Lease<'b> {
 impl Budget {
     pub(super) fn new(context: Arc<Context>) -> Self {
         let state = Mutex::new(State { used: 0, limit: LIMIT_FIRST });
-        Self { context, state, turn: tokio::sync::Mutex::default(), released: Notify::new() }
+        Self { context, state, turn: tokio::sync::Mutex::default(), freed: Notify::new() }
     }
 
     pub(super) fn bandwidth(&self) -> &Share {
@@ -79,7 +79,7 @@ impl Budget {
                     return Lease { budget: self, bytes };
                 }
             }
-            self.released.notified().await;
+            self.freed.notified().await;
         }
     }
 
@@ -126,7 +126,7 @@ impl Lease<'_> {
         state.used = others + bytes;
         drop(state);
         if bytes < self.bytes {
-            self.budget.released.notify_one();
+            self.budget.freed.notify_one();
         }
         self.bytes = bytes;
         true

@@ -70,7 +70,7 @@ pub(super) struct Fetcher<'t> {
     is_polling: bool,
     epoch: u32,
     answered: Instant,
-    /// The times of the last two responses with new messages from the end of the queue, the older
+    /// The times of the last two responses with new messages from the end of the queue, the earlier
     /// one first.
     arrivals: [Option<Instant>; 2],
     /// The time of the last pull at the end of the queue.

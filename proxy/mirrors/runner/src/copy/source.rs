@@ -217,7 +217,7 @@ impl<'t> Source<'t> {
             topic: self.queue.topic.clone(),
             lite_topic: None,
             queue_id: self.queue.id,
-            // Old brokers return any of the offsets that are nearest to the time, on either side.
+            // Some versions of RocketMQ return any of the nearest offsets, on either side.
             timestamp: since_ms - 1,
             boundary_type: None,
         };

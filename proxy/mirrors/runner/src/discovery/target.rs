@@ -208,12 +208,12 @@ async fn create(
             // A broker can be configured to refuse this type.
             changes.remove(&format!("+{MESSAGE_TYPE}"));
         } else if remark.contains("unsupported key: kafka.") {
-            // RocketMQ and earlier releases do not know these attributes. The others change the contents of the topic.
+            // RocketMQ does not know these attributes. The others change the contents of the topic.
             changes.retain(|name, _| !name.starts_with("+kafka."));
         } else if let Some(fallback) = Fallback::after(remark, &changes) {
             if !fallback.unobserved.is_empty() {
                 let limits = fallback.unobserved.join(", ");
-                warn!(site = site.name(), broker, topic = %request.topic, %limits, "the target runs RocketMQ or an older FerroMQ, which does not observe these limits of the source's topic");
+                warn!(site = site.name(), broker, topic = %request.topic, %limits, "the target runs RocketMQ, which does not observe these limits of the source's topic");
             }
             changes = fallback.changes;
         }

@@ -177,7 +177,7 @@ impl Catalog {
         let config = self.source.get(group).cloned().unwrap_or_default();
         let plain = unchanged(&config);
         match store(site, broker, group, signed(config, None)).await {
-            // An older broker refuses attributes that it does not know.
+            // RocketMQ refuses attributes that it does not know.
             Err(Failed::Refused { .. }) => store(site, broker, group, plain).await,
             outcome => outcome,
         }
@@ -294,7 +294,7 @@ async fn store_named(
 
     config.attributes.insert(format!("+{KAFKA_NAME}"), name.to_owned());
     match store(site, broker, group, config).await {
-        // RocketMQ and earlier releases do not know the attribute.
+        // RocketMQ does not know the attribute.
         Err(Failed::Refused { .. }) => Ok(false),
         outcome => outcome.map(|()| true),
     }

@@ -141,7 +141,7 @@ impl Survey {
         }
         if let Err(error) = copied {
             leftovers.failures.push(format!(
-                "Cannot check whether the target has the older retries and dead letters of added topics: {error}."
+                "Cannot check whether the target has the earlier retries and dead letters of added topics: {error}."
             ));
         }
         let is_due = self.count_ms <= clock::now_ms();
@@ -198,7 +198,7 @@ impl Survey {
         }
         for (group, count) in by_group {
             leftovers.warnings.extend(count.text().map(|it| {
-                format!("The target has refused older retries or dead letters of the group `{group}`: {it}.")
+                format!("The target has refused earlier retries or dead letters of the group `{group}`: {it}.")
             }));
         }
         Ok(())

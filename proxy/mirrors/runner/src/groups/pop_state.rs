@@ -212,8 +212,8 @@ pub(super) async fn read(
     }
 }
 
-/// Counts the messages that an earlier release of FerroMQ has delivered after the committed offsets. RocketMQ commits
-/// the offset of a pop at once.
+/// Counts the messages that FerroMQ has delivered after the committed offsets, for a mirror that may not read the
+/// ledgers. RocketMQ commits the offset of a pop at once.
 async fn delivered(site: &Site, group: &str, topic: &str, broker: &str) -> Result<i64, Failed> {
     if !site.kind(broker).await?.stores_copies {
         return Ok(0);
