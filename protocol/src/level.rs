@@ -29,18 +29,23 @@ pub struct Level(pub u32);
 pub enum Feature {
     /// A slave whose disk is full asks its master for the purges that it cannot store.
     PurgesAtFullSlave,
+    /// A rule delivers a redriven event that its filter does not match.
+    UnmatchedRedrives,
 }
 
 impl Feature {
     fn level(self) -> Level {
         match self {
-            Self::PurgesAtFullSlave => Level(2),
+            Self::PurgesAtFullSlave | Self::UnmatchedRedrives => Level(2),
         }
     }
 
     fn description(self) -> &'static str {
         match self {
             Self::PurgesAtFullSlave => "applying the master's purges on a full disk",
+            Self::UnmatchedRedrives => {
+                "the redrive of an event that the rule's filter does not match"
+            }
         }
     }
 }

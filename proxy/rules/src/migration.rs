@@ -1,14 +1,17 @@
-//! Reads the records and messages that earlier releases have stored.
+//! Reads the records and messages that earlier releases have stored, and keeps to what release 0.5.0 reads.
 
 use api::{Error, Result};
 use connector::{Connector, written};
+use events::event::Event;
 use events::rule::{Parameter, Target};
 use events::webhook::Source;
+use protocol::level::{Feature, Level, LevelTooLow};
 use protocol::properties;
 use protocol::record::Record;
 use serde_json::Value;
 
 use crate::archives::definition::Archive;
+use crate::plan::compiled::CompiledRule;
 use crate::plan::validator::CHECKED;
 
 /// Parses the record of an archive. Earlier releases stored only patterns of Amazon's API, and no dialect.
@@ -38,6 +41,18 @@ pub(crate) fn has_ids_by_offset(record: &Record<'_>) -> bool {
 /// Whether a retry of release 0.5.0 or earlier was stored before its target was added. It does not name that time.
 pub(crate) fn precedes_target(retry: &Record<'_>, added_ms: i64) -> bool {
     (1..added_ms).contains(&retry.born_timestamp)
+}
+
+/// Refuses a redrive that a proxy of release 0.5.0 would drop, because it applies the rule's filter to each retry.
+pub(crate) fn check_redrive(
+    level: Level,
+    rule: &CompiledRule,
+    event: impl FnOnce() -> Event,
+) -> Result<(), LevelTooLow> {
+    level.require(Feature::UnmatchedRedrives).or_else(|refusal| {
+        let event = event();
+        if rule.matches(&event) || rule.has_fired(&event) { Ok(()) } else { Err(refusal) }
+    })
 }
 
 /// Refuses a written target that would turn a stored constant of the same text into a path or an expression. Before
@@ -146,6 +161,19 @@ mod tests {
                 (&body, &json!(true))
             );
             check_target(CONNECTORS, &stored, &given).unwrap();
+        }
+    }
+
+    #[test]
+    fn a_redrive_past_the_filter_needs_level_2() {
+        let rule =
+            serde_json::from_value(json!({"name": "r", "pattern": {"type": ["wanted"]}})).unwrap();
+        let rule = CompiledRule::new(CONNECTORS, rule).unwrap();
+        for (level, kind, is_allowed) in
+            [(1, "wanted", true), (1, "other", false), (2, "other", true)]
+        {
+            let outcome = check_redrive(Level(level), &rule, || Event::new("1", "/s", kind));
+            assert_eq!(outcome.is_ok(), is_allowed, "{kind} at level {level}");
         }
     }
 

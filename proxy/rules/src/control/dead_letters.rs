@@ -9,6 +9,7 @@ use bytes::Bytes;
 use events::event::Event;
 use events::rule::State;
 use protocol::header::pull::PullMessage;
+use protocol::level::Level;
 use protocol::offsets::Offsets;
 use protocol::properties::{self, name};
 use protocol::record::Record;
@@ -24,6 +25,7 @@ use crate::bus::decoder::Decoder;
 use crate::bus::past::queues_of;
 use crate::bus::stored::read_event;
 use crate::delivery::stored::StoredDelivery;
+use crate::migration;
 use crate::names::{GROUP, QUEUES, RETRY_TOPIC, dead_letter_topic};
 use crate::plan::replayed;
 use backend::{Entry, PullResult};
@@ -75,11 +77,16 @@ pub struct Settled {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Obstacle {
     NoRule(String),
-    NoTarget { rule: String, target: String },
+    NoTarget {
+        rule: String,
+        target: String,
+    },
     Disabled(String),
     FilterFails,
     Unmatched,
     Unreadable,
+    /// The text explains the cluster level that the redrive needs.
+    Level(String),
 }
 
 impl Settled {
@@ -105,6 +112,7 @@ impl Settled {
                         .to_owned()
                 }
                 Obstacle::Unreadable => "the event cannot be read".to_owned(),
+                Obstacle::Level(reason) => reason.clone(),
             };
             format!("kept {} of {path}, because {reason}", counted(count, "dead letter"))
         };
@@ -128,6 +136,7 @@ pub(crate) async fn settle(buses: &Buses, bus: &str, request: &Settlement<'_>) -
             }
         }
     }
+    let level = buses.backend.level().await;
     let _turn = if request.dry_run { None } else { buses.redrives.acquire().await.ok() };
     let mut result = Settled::default();
     for (queue, selected) in queues {
@@ -138,7 +147,8 @@ pub(crate) async fn settle(buses: &Buses, bus: &str, request: &Settlement<'_>) -
         let before = settled::read(&buses.backend, &queue).await?;
         let selected = selected.ranges().flat_map(|it| before.gaps(it)).collect();
         let done = BTreeMap::new();
-        let redrive = Redrive { buses, request, queue, selected, done, held: BTreeSet::new() };
+        let redrive =
+            Redrive { buses, request, level, queue, selected, done, held: BTreeSet::new() };
         redrive.run(&mut result).await?;
     }
     Ok(result)
@@ -162,6 +172,7 @@ fn check_redirection(buses: &Buses, bus: &str, request: &Settlement<'_>) -> Resu
 struct Redrive<'a> {
     buses: &'a Buses,
     request: &'a Settlement<'a>,
+    level: Level,
     queue: Queue,
     selected: Offsets,
     /// The offset that earlier redrives reached, by the consumer group of each target.
@@ -285,12 +296,16 @@ impl Redrive<'_> {
             return Err(Obstacle::Disabled(rule));
         }
 
+        let decoded = || {
+            let decoded = Decoder::new(configuration, &letter.bus).attach(event.clone());
+            match &letter.replay {
+                Some(replay) => replayed(&decoded, replay),
+                None => decoded,
+            }
+        };
         // The reader of the retries applies no filter, and this event has not passed one.
         if letter.is_undecided() && to_rule.is_none() && to_target.is_none() {
-            let mut seen = Decoder::new(configuration, &letter.bus).attach(event.clone());
-            if let Some(replay) = &letter.replay {
-                seen = replayed(&seen, replay);
-            }
+            let seen = decoded();
             if compiled.filter.failure(&seen).is_some() {
                 return Err(Obstacle::FilterFails);
             }
@@ -298,6 +313,8 @@ impl Redrive<'_> {
                 return Err(Obstacle::Unmatched);
             }
         }
+        migration::check_redrive(self.level, &compiled, decoded)
+            .map_err(|refusal| Obstacle::Level(refusal.to_string()))?;
 
         let first_ms = clock::now_ms();
         let plan = configuration.plan();
