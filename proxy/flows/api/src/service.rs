@@ -66,7 +66,7 @@ impl Flows {
     }
 
     /// Loads every change that any proxy has acknowledged, because the last change may have gone to another proxy.
-    pub(crate) async fn catch_up(&self) {
+    pub async fn catch_up(&self) {
         self.bridge.catch_up().await;
         self.catalog.refresh().await;
     }

@@ -148,6 +148,7 @@ async fn settle<Q: Sync>(
     request: Settlement,
 ) -> Result<Json<SettledEvents>> {
     let flows = state.flows.as_deref().ok_or_else(item::bridge_is_off)?;
+    flows.catch_up().await;
     let name = call.param("flow");
     let query = query_of(&call.body)?;
 
@@ -188,6 +189,7 @@ async fn selected(
     count: usize,
 ) -> Result<Selection> {
     let flows = state.flows.as_deref().ok_or_else(item::bridge_is_off)?;
+    flows.catch_up().await;
     let selection = EventSelection::new(query)?;
     if selection.is_all() {
         let (letters, total) = oldest(flows, name, count).await?;

@@ -190,6 +190,7 @@ async fn selected<Q: Sync, B: Sync>(
     query: &DeadLetterQuery,
 ) -> Result<(String, Vec<Place>, Option<usize>)> {
     let (bridge, index) = state.bridge.as_ref().ok_or_else(item::bridge_is_off)?;
+    bridge.catch_up().await;
     let bus = call.param("bus");
     let selection = EventSelection::new(query)?;
     let topic = bridge.bus_topic(bus).ok_or_else(|| Error::no_such("bus", bus))?;
