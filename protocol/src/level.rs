@@ -31,18 +31,21 @@ pub enum Feature {
     PurgesAtFullSlave,
     /// A rule delivers a redriven event that its filter does not match.
     UnmatchedRedrives,
+    /// A broker reads the messages of a damaged kept file at another replica.
+    RepairOfKeptFiles,
 }
 
 impl Feature {
     fn level(self) -> Level {
         match self {
-            Self::PurgesAtFullSlave | Self::UnmatchedRedrives => Level(2),
+            Self::PurgesAtFullSlave | Self::UnmatchedRedrives | Self::RepairOfKeptFiles => Level(2),
         }
     }
 
     fn description(self) -> &'static str {
         match self {
             Self::PurgesAtFullSlave => "applying the master's purges on a full disk",
+            Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::UnmatchedRedrives => {
                 "the redrive of an event that the rule's filter does not match"
             }

@@ -247,8 +247,8 @@ impl RestorePlan<'_> {
         let written = file.write_all_at(&text, 0).and_then(|()| file.set_len(text.len() as u64));
         written.and_then(|()| file.sync_all()).map_err(Error::file(marker))?;
         sync_folder(root)?;
-        let others =
-            ["ferromq", "abort", "checkpoint", store::LEVEL_FILE, KEPT_FOLDER, USERS_KEY].map(|name| root.join(name));
+        let others = ["ferromq", "abort", "checkpoint", store::LEVEL_FILE, KEPT_FOLDER, USERS_KEY]
+            .map(|name| root.join(name));
         for path in entries(commit_log)?.iter().chain(&others).filter(|path| path.exists()) {
             let remove = if path.is_dir() { std::fs::remove_dir_all } else { std::fs::remove_file };
             remove(path).map_err(Error::file(path))?;

@@ -136,7 +136,7 @@ pub(crate) async fn settle(buses: &Buses, bus: &str, request: &Settlement<'_>) -
             }
         }
     }
-    let level = buses.backend.level().await;
+    let level = buses.backend.level().await?;
     let _turn = if request.dry_run { None } else { buses.redrives.acquire().await.ok() };
     let mut result = Settled::default();
     for (queue, selected) in queues {

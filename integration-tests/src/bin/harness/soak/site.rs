@@ -186,7 +186,11 @@ impl<'a> Site<'a> {
             command(&MAIN, &format!("topic create {topic}"), "")?;
         }
         for shell in [&MAIN, &MIRROR] {
-            command(shell, "topic create journal --queues 1 --attribute retention.ms=604800000", "")?;
+            command(
+                shell,
+                "topic create journal --queues 1 --attribute retention.ms=604800000",
+                "",
+            )?;
             command(shell, "topic create ticks --queues 1 --attribute retention.ms=3000", "")?;
         }
         if self.bulk.is_some() {
