@@ -78,7 +78,7 @@ pub fn exercise(
         &format!("{topics} topics, {groups} groups"),
         1,
     )?;
-    timed("deletion of all", "apply -f nothing.json --prune --yes", "many-", topics + groups)?;
+    timed("deletion of all", "apply -f nothing.json --prune --yes", "` deleted", topics + groups)?;
     check("export", "many-", 0)?;
     times.push(of_doctor);
     Ok(times)

@@ -46,7 +46,7 @@ fn the_dead_letters_of_a_group_need_no_proxy() {
     assert_eq!(shell.json("dead list -g g --limit 1").as_array().unwrap().len(), 1);
     for verb in ["redrive", "purge"] {
         let plan = shell.ok(&format!("dead {verb} -g g --dry-run"), "");
-        assert!(plan.contains(&format!("would {verb} 3")), "{plan}");
+        assert!(plan.contains(&format!("{verb} 3 of the 3")), "{plan}");
     }
 
     shell.fails("dead purge", "", &["--group, --bus or --flow"]);
