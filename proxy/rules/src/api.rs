@@ -16,6 +16,7 @@ mod buses;
 mod code;
 mod connections;
 mod counters;
+mod dead_letters;
 mod encoding;
 mod handler;
 mod needs;
@@ -35,6 +36,7 @@ pub fn routes(bridge: &Arc<Bridge>) -> Table {
     for add in [
         put::routes,
         buses::routes,
+        dead_letters::routes,
         rules::routes,
         rules::replay_routes,
         archives::routes,

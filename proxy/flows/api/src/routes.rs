@@ -46,11 +46,14 @@ pub fn routes(flows: &Arc<Flows>) -> Table {
     rows.post("/v1/flows/{flow}/pause", "Pause a flow", on(UPDATE), changes::pause).id("pauseFlow").dry_run();
     rows.post("/v1/flows/{flow}/resume", "Resume a paused flow", on(UPDATE), changes::resume).id("resumeFlow").dry_run();
     rows.post("/v1/flows/{flow}/reset", "Discard the state of a flow and move its positions", on(UPDATE), changes::reset).id("resetFlow").dry_run();
+    rows.post("/v1/flows/{flow}/redrive", "Process all dead letters again, each from the step or target that failed", on(UPDATE), changes::redrive)
+        .id("redriveFlow").dry_run();
     rows.post("/v1/flows/{flow}/skip", "Turn events that wait for a target into dead letters", on(UPDATE), copies::skip).id("skipFlowEvents").dry_run();
     rows.get("/v1/flows/{flow}/tables", "List the tables of a database that a flow reads", on(GET), copies::tables).id("listFlowTables");
     rows.post("/v1/flows/{flow}/snapshot", "Read tables of a database again, beside the stream of their changes", on(UPDATE), copies::snapshot)
         .id("snapshotFlowTables").dry_run();
     rows.post("/v1/flows/{flow}/verify", "Compare the next part of a table with its copy at a SQL target", on(SUBSCRIBE), copies::verify).id("verifyFlowTable").reads();
+    rows.get("/v1/flows/{flow}/dead-letters", "List the oldest dead letters that have not been redriven", on(SUBSCRIBE), reports::dead_letters).id("listFlowDeadLetters");
     rows.get("/v1/flows/{flow}/state", "List the keys of the stateful steps", on(SUBSCRIBE), reports::state).id("listFlowState");
     rows.post("/v1/flows/{flow}/preview", "Run the draft in the body, or else the saved flow, on the newest source messages, and write nothing", of_draft(table, SUBSCRIBE), drafts::preview)
         .id("previewFlow").accepts::<FlowDraft>().reads();

@@ -42,7 +42,7 @@ struct EventList {
 }
 
 #[derive(Deserialize, JsonSchema)]
-struct EventQuery {
+pub(super) struct SelectionQuery {
     #[serde(flatten)]
     time: RangeQuery,
     /// The maximum number of events; the default is 100.
@@ -50,6 +50,22 @@ struct EventQuery {
     limit: Option<usize>,
     /// List the newest events first, instead of the oldest.
     newest: Option<bool>,
+}
+
+impl SelectionQuery {
+    pub(super) fn selection(&self) -> Selection {
+        Selection {
+            range: self.time.range(),
+            limit: self.limit.unwrap_or(EVENTS_DEFAULT),
+            newest_first: self.newest == Some(true),
+        }
+    }
+}
+
+#[derive(Deserialize, JsonSchema)]
+struct EventQuery {
+    #[serde(flatten)]
+    events: SelectionQuery,
     /// Only events of this type.
     r#type: Option<String>,
     /// Only events of this source.
@@ -89,13 +105,8 @@ async fn delete(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Bus>> {
 }
 
 async fn events(bridge: Arc<Bridge>, call: Call<EventQuery>) -> Answer<EventList> {
-    let EventQuery { time, limit, newest, r#type: kind, source } = &call.query;
-    let selection = Selection {
-        range: time.range(),
-        limit: limit.unwrap_or(EVENTS_DEFAULT),
-        newest_first: *newest == Some(true),
-    };
-
+    let EventQuery { events, r#type: kind, source } = &call.query;
+    let selection = events.selection();
     let listing =
         bridge.buses.events(call.param("bus"), selection, kind.as_deref(), source.as_deref());
     Ok(Json(EventList { events: listing.await? }))

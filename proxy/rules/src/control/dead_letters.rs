@@ -1,4 +1,4 @@
-//! Purges and redrives dead letters. A redrive means that their delivery is tried again.
+//! Lists, purges and redrives dead letters. A redrive means that their delivery is tried again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,16 +15,17 @@ use protocol::properties::{self, name};
 use protocol::record::Record;
 use remoting::clock;
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use worker::offsets;
 use worker::topics::{self, Queue};
 
 use super::settled;
 use crate::bus::Buses;
 use crate::bus::decoder::Decoder;
-use crate::bus::past::queues_of;
+use crate::bus::past::{Selection, queues_of};
+use crate::bus::shown::CloudEvent;
 use crate::bus::stored::read_event;
-use crate::delivery::stored::StoredDelivery;
+use crate::delivery::stored::{STATUS, StoredDelivery, WHY};
 use crate::migration;
 use crate::names::{GROUP, QUEUES, RETRY_TOPIC, dead_letter_topic};
 use crate::plan::replayed;
@@ -32,6 +33,56 @@ use backend::{Entry, PullResult};
 
 /// The number of dead letters that one step of a redrive reads.
 const BATCH: i32 = 32;
+
+/// An event that could not be delivered to a target.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct EventDeadLetter {
+    rule: String,
+    target: String,
+    /// The id of the delivery.
+    delivery: String,
+    attempts: u32,
+    /// The error of the last attempt.
+    error: Option<String>,
+    /// The reason why the delivery was abandoned.
+    why: Option<String>,
+    /// The HTTP status of the last attempt.
+    status: Option<u16>,
+    died_ms: i64,
+    event: CloudEvent,
+    /// The same event with JSON in place of its data, if a schema has decoded it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    decoded: Option<CloudEvent>,
+}
+
+/// The dead letters of a bus, each with the reason why its delivery failed.
+pub(crate) async fn list(
+    buses: &Buses,
+    bus: &str,
+    selection: Selection,
+) -> Result<Vec<EventDeadLetter>> {
+    buses.configuration.bus(bus)?;
+    let decoder = Decoder::new(&buses.configuration, bus);
+    let pick = |_: &Queue, record: &Record<'_>, records: &Bytes| {
+        let delivery = StoredDelivery::read(record.properties)?;
+        let text = |name| properties::get_str(record.properties, name);
+        let event = decoder.read(record, records).ok()?;
+        Some(EventDeadLetter {
+            rule: delivery.rule,
+            target: delivery.target,
+            delivery: delivery.id,
+            attempts: delivery.failures,
+            error: delivery.error,
+            why: text(WHY).map(str::to_owned),
+            status: text(STATUS).and_then(|status| status.parse().ok()),
+            died_ms: record.store_timestamp,
+            event: (&event).into(),
+            decoded: CloudEvent::decoded(&event),
+        })
+    };
+    buses.select(&queues_of(&buses.backend, &dead_letter_topic(bus)).await?, selection, pick).await
+}
 
 /// A redrive or a purge of the pending dead letters of a bus.
 #[derive(Debug, Default)]

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use api::{Call, Deleted, Error, Json, Result};
 use events::rule::Start;
-use flow::api::{FlowLosses, FlowSummary};
+use flow::api::{FlowLosses, FlowRedrive, FlowSummary, RedriveQuery};
+use flow_runner::Settlement;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -127,4 +128,10 @@ pub(super) async fn reset(flows: Arc<Flows>, call: Call<ResetQuery>) -> Answer<F
     }
     flows.control.reset(name, to).await?;
     Ok(Json(FlowReset::Done(summary(name, &flows.catalog.entry(name)?.record))))
+}
+
+pub(super) async fn redrive(flows: Arc<Flows>, call: Call<RedriveQuery>) -> Answer<FlowRedrive> {
+    let to_target = call.query.to_target.clone();
+    let request = Settlement { to_target, dry_run: call.dry_run, ..Settlement::default() };
+    flows.settle(call.param("flow"), request).await.map(Json)
 }

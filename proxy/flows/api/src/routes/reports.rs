@@ -3,8 +3,12 @@
 use std::sync::Arc;
 
 use api::{Call, Caller, Json, Kind, LIST, Raw, Result};
-use flow::api::{Figures, Flow, FlowKey, FlowKeyList, FlowList, FlowStatus, FlowSummary, State};
+use flow::api::{
+    DeadLetter, Figures, Flow, FlowDeadLetter, FlowDeadLetterList, FlowKey, FlowKeyList, FlowList,
+    FlowStatus, FlowSummary, State,
+};
 use futures_util::{StreamExt as _, stream};
+use rules::CloudEvent;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -129,6 +133,22 @@ pub(super) async fn show(flows: Arc<Flows>, call: Call) -> Answer<Flow<Raw>> {
         &entry,
         Some(status(&flows, &entry, true).await),
     )))
+}
+
+pub(super) async fn dead_letters(
+    flows: Arc<Flows>,
+    call: Call<LimitQuery>,
+) -> Answer<FlowDeadLetterList<CloudEvent>> {
+    let entry = flows.catalog.entry(call.param("flow"))?;
+    let limit = call.query.limit.unwrap_or(LIMIT_DEFAULT);
+    let (letters, total) =
+        flows.runner.dead_letters(entry.flow()?, limit).await.map_err(refusal)?;
+    let one = |letter: DeadLetter| FlowDeadLetter {
+        event: (&letter.event).into(),
+        decoded: CloudEvent::decoded(&letter.event),
+        letter,
+    };
+    Ok(Json(FlowDeadLetterList { total, dead_letters: letters.into_iter().map(one).collect() }))
 }
 
 pub(super) async fn state(flows: Arc<Flows>, call: Call<StateQuery>) -> Answer<FlowKeyList<Raw>> {
