@@ -36,8 +36,6 @@ pub struct ImportOptions {
     pub prune: bool,
     /// Create topics and groups on the masters that lack them. Compacted topics stay on their broker.
     pub every_broker: bool,
-    /// Whether the setup is the export of a cluster, and not a file that a person has written.
-    pub is_export: bool,
 }
 
 /// One difference between a setup and a cluster.
@@ -96,7 +94,7 @@ impl Admin {
         let desired = desired.with_stored_names(&current)?;
         let mut desired = desired.without_event_runtime().completed_by(&current);
         let masters = cluster.masters().await?;
-        let retention = RetentionEdits::plan(&cluster, &masters, &mut desired, &current, options);
+        let retention = RetentionEdits::plan(&cluster, &masters, &mut desired, &current);
         let retention = Box::pin(retention).await?;
         let mut plan = ImportPlan {
             changes: changes(&desired, &current, options.prune),

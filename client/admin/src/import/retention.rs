@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::attributes::{Changes, RESERVE_TIME, RETENTION_MS, reserved_ms};
 use protocol::retention::{self, Retention, Time};
 
-use super::ImportOptions;
 use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::retention::{Attributes, KEYS, RetentionTime, after};
@@ -31,7 +30,6 @@ impl RetentionEdits {
         masters: &[Master],
         desired: &mut Setup,
         current: &Setup,
-        options: ImportOptions,
     ) -> Result<Self, Error> {
         let mut plan = Self::default();
         let is_concerned = |(name, entry): &(&String, &mut Topic)| {
@@ -51,7 +49,7 @@ impl RetentionEdits {
         }
 
         for (name, entry) in entries {
-            let result = plan.add(name, entry, &brokers, options.is_export).map_err(|reason| {
+            let result = plan.add(name, entry, &brokers).map_err(|reason| {
                 validate::refusal(format!("topic `{name}`: {reason}; nothing was changed"))
             })?;
             *entry = entry.clone().with_attributes(result);
@@ -70,8 +68,9 @@ impl RetentionEdits {
         name: &str,
         entry: &mut Topic,
         brokers: &[Broker<'_>],
-        is_export: bool,
     ) -> Result<Attributes, String> {
+        let is_export = entry.attributes.contains_key(RESERVE_TIME)
+            && entry.retention.take_if(|time| *time == RetentionTime::Default).is_some();
         let first = brokers.iter().find_map(|broker| broker.topics.get(name));
         let mut old = entry.other_attributes();
         old.extend(first.map(limits).unwrap_or_default());
@@ -119,7 +118,8 @@ fn choose_spelling(entry: &mut Topic, stored: &Attributes) -> Result<(), String>
     entry.retention_change().check_alone(others)
 }
 
-/// Whether an entry has a `reserve.time` that stands alone, in the cluster or in the one that was exported.
+/// Whether an entry has a `reserve.time` that stands alone, in the cluster or in the one that was exported. An export says
+/// so with `retention: default`.
 fn is_copy(entry: &Topic, stored: &Attributes, is_export: bool) -> bool {
     let has_limit = entry.retention.is_some()
         || entry.attributes.contains_key(RETENTION_MS)

@@ -13,7 +13,6 @@ use admin::import::{Action, ImportOptions};
 use admin::text::counted;
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use events::rule::DEFAULT_BUS;
 use serde_json::{Value, json};
 
 use super::flows::apply::PendingFlows;
@@ -101,9 +100,7 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
     let pruning = Pruning::plan(server, &wanted, &stored)?;
     let mut brokers = None;
     if let Some(admin) = &admin {
-        let is_export = files.are_exports();
-        let options =
-            ImportOptions { prune: args.prune, every_broker: args.every_broker, is_export };
+        let options = ImportOptions { prune: args.prune, every_broker: args.every_broker };
         let own = common.target.user()?;
         let kept = (&pruning, own.as_deref());
         brokers = Some(BrokerChanges::plan(admin, (&files, setup), options, kept).await?);
@@ -221,7 +218,6 @@ impl Pending {
             args.reset_positions,
         )?;
         let paused = new_and_paused(server, files, wanted)?;
-        skip_unused_default_bus(server, files, wanted)?;
 
         let body = files.need_route().then(|| files.body()).transpose()?;
         let is_too_large = body.as_ref().is_some_and(|body| body.len() > BODY_BYTES_MAX);
@@ -283,22 +279,6 @@ impl Pending {
         }
         Ok(answer)
     }
-}
-
-/// Every export has the default bus. Saving that bus would create its topic, which the exported cluster may lack.
-fn skip_unused_default_bus(server: &Server, files: &mut Files, wanted: &Lists) -> Result<()> {
-    let has_topic = files.entries("topics").any(|topic| topic["name"] == DEFAULT_BUS);
-    let bus = wanted.get("buses", DEFAULT_BUS).filter(|_| files.are_exports() && !has_topic);
-    let Some((kind, bus)) = Kind::of_list("buses").zip(bus) else { return Ok(()) };
-
-    let mut stored = server.existing(&kind.path(&bus.fields))?.unwrap_or_default();
-    if let Some(fields) = stored.as_object_mut() {
-        fields.retain(|field, _| !kind.maintained.contains(&field.as_str()));
-    }
-    if stored == bus.fields {
-        files.remove(kind, DEFAULT_BUS);
-    }
-    Ok(())
 }
 
 /// The flows and mirrors in the list `createPaused` that do not exist yet. A switched mirror is removed from the files

@@ -196,29 +196,6 @@ fn replay_archive(server: &Server, bus: &str, archive: &str, replay: &mut Value)
     Ok(format!("/v1/buses/{}", encoded(&bus)))
 }
 
-/// `to` has the query parameters that choose another target.
-pub(super) fn redrive(
-    server: &Server,
-    bus: &str,
-    rule: Option<&str>,
-    target: Option<&str>,
-    to: &str,
-) -> Result<()> {
-    let mut path = format!("/v1/buses/{}/redrive?{to}", encoded(bus));
-    for (name, value) in [("rule", rule), ("target", target)] {
-        if let Some(value) = value {
-            let _ = write!(path, "{name}={}&", encoded(value));
-        }
-    }
-    if server.is_dry_run() {
-        let count = change::dry_run(server, "POST", &path, JSON, "")?["redriven"].as_u64();
-        let count = count.map_or_else(|| "the".to_owned(), |count| count.to_string());
-        return Err(DryRun::new(format!("redrive {}", counted(count, "dead letter"))).into());
-    }
-    let answer = server.ask("POST", &path, JSON, "")?;
-    tell_redrive(server, &answer)
-}
-
 pub(super) fn tell_redrive(server: &Server, answer: &Value) -> Result<()> {
     let events = counted(&answer["redriven"], "event");
     server.out.tell(answer, || {

@@ -121,14 +121,6 @@ pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
     }
 }
 
-/// `to` has the query parameter that chooses another target.
-pub(super) fn redrive(server: &Server, name: &str, to: &str) -> Result<()> {
-    let path = format!("{}/redrive?{to}", flow_path(name));
-    let planned: FlowRedrive = read(&change::dry_run(server, "POST", &path, JSON, "")?)?;
-    confirm_redrive(server, &planned)?;
-    tell_redrive(server, name, &server.ask("POST", &path, JSON, "")?)
-}
-
 /// Asks before a redrive that loses data, and ends a dry run.
 pub(super) fn confirm_redrive(server: &Server, planned: &FlowRedrive) -> Result<()> {
     for loss in &planned.losses {

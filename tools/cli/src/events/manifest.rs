@@ -26,9 +26,7 @@ pub(super) struct File {
     pub(super) lists: Value,
     /// Whether `lists` differs from `json`, for example by the contents of the PEM files of connections.
     pub(super) is_edited: bool,
-    /// Whether the file was converted from an export in TOML or JSON.
-    pub(super) is_export: bool,
-    /// The mirrors that were promoted or failed over before that export.
+    /// The mirrors that were promoted or failed over before an export in TOML or JSON.
     pub(super) switched: Vec<String>,
 }
 
@@ -43,7 +41,7 @@ impl File {
 
         let mut file = Self::from_lists(path, manifest, true)?;
         file.retain_lists(&|_| true);
-        Ok(Self { is_export: true, switched, ..file })
+        Ok(Self { switched, ..file })
     }
 
     /// Removes the other lists. A file that has none left is valid, and needs no server.
@@ -72,16 +70,7 @@ impl File {
         if format_files::include(&mut lists, folder).with_context(unreadable)? {
             json = format_files::spliced(&json, &lists)?;
         }
-        Ok(Self {
-            path,
-            text,
-            is_yaml,
-            json,
-            lists,
-            is_edited,
-            is_export: false,
-            switched: Vec::new(),
-        })
+        Ok(Self { path, text, is_yaml, json, lists, is_edited, switched: Vec::new() })
     }
 }
 

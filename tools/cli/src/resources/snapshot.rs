@@ -1,9 +1,12 @@
 //! The configuration of a whole cluster as a manifest for `apply`.
 
+use admin::retention::RetentionTime;
 use admin::setup::Setup;
 use anyhow::{Context as _, Result};
+use events::rule::DEFAULT_BUS;
 use json::node::{self, Node};
 use json::scan;
+use protocol::attributes::RESERVE_TIME;
 use serde::Deserialize as _;
 use serde_json::json;
 
@@ -25,6 +28,13 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// The lists of a manifest. There are no empty lists, with which `--prune` would delete a kind that could not be read.
     pub(crate) fn manifest(mut self) -> Result<Node> {
+        // Without a `retention`, another cluster would take a `reserve.time` that has no effect here for a limit.
+        for topic in self.setup.topics.values_mut() {
+            if topic.attributes.contains_key(RESERVE_TIME) {
+                topic.retention.get_or_insert(RetentionTime::Default);
+            }
+        }
+        let has_default_topic = self.setup.topics.contains_key(DEFAULT_BUS);
         let setup = serde_json::to_string(&self.setup)?;
         let mut lists = Vec::new();
         let mut paused = Vec::new();
@@ -38,6 +48,11 @@ impl Snapshot {
         for kind in &KINDS {
             let mut entries = Vec::new();
             for (name, entry) in self.events.of(kind.list) {
+                // Saving the default bus would create its topic.
+                let is_unused = !has_default_topic && entry.fields == json!({"name": DEFAULT_BUS});
+                if kind.name == "bus" && is_unused {
+                    continue;
+                }
                 // If both lists had the schema of a declared type, an edit of one would be undone by the other.
                 let schema = entry.declared_schema().filter(|_| kind.name == "type");
                 let is_repeated =

@@ -82,11 +82,6 @@ impl Files {
         }
     }
 
-    /// Whether all files are exports in TOML or JSON.
-    pub(super) fn are_exports(&self) -> bool {
-        self.0.iter().all(|file| file.is_export)
-    }
-
     /// Whether an export says that this mirror was promoted or failed over.
     pub(super) fn is_switched(&self, mirror: &str) -> bool {
         self.0.iter().any(|file| file.switched.iter().any(|name| name == mirror))
