@@ -29,7 +29,7 @@ fn open() -> Site {
         ("maxMessageSize", "262144"),
         ("auth.enabled", "true"),
         ("innerClientAuthenticationCredentials", members),
-        // The recorded messages get older.
+        // The recorded messages must never expire.
         ("fileReservedTime", "1000000"),
     ];
     let server = Standalone::start(data.path(), &settings).unwrap();

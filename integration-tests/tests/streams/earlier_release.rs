@@ -18,7 +18,7 @@ fn flows_keep_their_state_and_schemas_keep_their_ids() {
         ("httpPort", "0"),
         ("mappedFileSizeCommitLog", "1048576"),
         ("maxMessageSize", "262144"),
-        // The recorded messages get older.
+        // The recorded messages must never expire.
         ("fileReservedTime", "1000000"),
     ];
     let server = Standalone::start(data.path(), &settings).unwrap();

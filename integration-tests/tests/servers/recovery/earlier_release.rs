@@ -19,7 +19,7 @@ fn a_store_of_format_4_opens_whole() {
     unpack(&site, "format-4");
     let mut sent: Vec<String> = (0..60).map(|it| format!("{it} {}", "x".repeat(6000))).collect();
     for _ in 0..2 {
-        // The recorded messages get older.
+        // The recorded messages must never expire.
         let broker = site.start("format-4", &[("fileReservedTime", "1000000")]);
         let mut wire = connect(&broker);
         assert_holds(&mut wire, &sent);

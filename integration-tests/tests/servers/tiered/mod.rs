@@ -416,7 +416,7 @@ fn recorded(format: u32) -> tempfile::TempDir {
 #[test]
 fn a_store_and_objects_of_format_1_open_whole() {
     let data = recorded(1);
-    // The recorded messages get older.
+    // The recorded messages must never expire.
     let server = start_with(data.path(), &[("tieredStoreDeleteFileEnable", "false")]);
     let mut wire = Wire::connect(server.broker).unwrap();
     send(&mut wire, MESSAGES..2 * MESSAGES);

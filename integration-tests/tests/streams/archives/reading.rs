@@ -221,7 +221,7 @@ fn old_events_expire_and_each_day_is_exported_to_its_folder() {
     site.shell.fails(
         "event archive update late --days 15",
         "",
-        &["drop 900 events", "older than 15 days", "--yes"],
+        &["drop 900 events", "more than 15 days old", "--yes"],
     );
     site.shell.fails("event archive delete whole", "", &["drop 2000 events", "72 hours"]);
     site.shell.ok("event archive update late --days 15 --yes", "");

@@ -322,7 +322,7 @@ const zh: Patterns = [
     "目标集群不向此用户或不通过此 Proxy 列出消费者组，因此不会复制消费者组的设置；请在那里授予消费者组的 List 权限，或自行设置",
   ],
   [
-    /^the mirror has just copied older messages of (.*), and waits until none follows for (\d+) s$/,
+    /^the mirror has just copied earlier messages of (.*), and waits until none follows for (\d+) s$/,
     "镜像刚复制了 @1 的较早消息，正在等待连续 $2 秒没有后续消息",
   ],
   [/^delayed messages still arrive at the source; .*$/, "源集群仍有定时消息到达；请停止那里的生产者"],

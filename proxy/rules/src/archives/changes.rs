@@ -70,7 +70,7 @@ pub(crate) async fn try_save(
     if let Some(before) = &before {
         let from_ms = before.oldest_ms(now_ms);
         let mut until_ms = after.oldest_ms(now_ms);
-        let by_age = format!("that are older than {}", counted(after.retention_days, "day"));
+        let by_age = format!("that are more than {} old", counted(after.retention_days, "day"));
         let mut which = format!(" {by_age}");
         let mut is_exact = status::is_exact(before);
         // Only reading all events would show how many of them the new pattern leaves out.
@@ -313,7 +313,7 @@ pub(crate) async fn try_delete(buses: &Buses, archive: &Archive) -> Result<Effec
             _ => retention::describe(kept_ms),
         };
         which = format!(
-            " that are older than the {time} for which the bus `{}` then keeps events",
+            " whose age exceeds the {time} for which the bus `{}` then keeps events",
             bus.name
         );
         effect.warnings.extend((!holders.is_empty()).then(|| format!(

@@ -113,7 +113,7 @@ impl Source for Postgres {
 fn check_settings(settings: &Settings) -> Result<(), Invalid> {
     if settings.text(SLOT.name).is_some() && settings.text(PUBLICATION.name).is_none() {
         let reason = "`slot` needs the publication that was used with it, because a slot cannot decode changes that \
-                      are older than its publication";
+                      precede its publication";
         return Err(Invalid::new("config.publication", reason));
     }
     Format::of(settings)?;

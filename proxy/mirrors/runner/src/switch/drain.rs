@@ -301,7 +301,7 @@ impl<'a> Drain<'a> {
             let names = list(&backlogs);
             let seconds = QUIET_MS / 1000;
             return Some(format!(
-                "the mirror has just copied older messages of {names}, and waits until none \
+                "the mirror has just copied earlier messages of {names}, and waits until none \
                  follows for {seconds} s"
             ));
         }
