@@ -163,8 +163,8 @@ mod tests {
     #[test]
     fn a_run_fails_only_if_every_request_failed() {
         let failed = Figures { errors: [("17".to_owned(), 3)].into(), ..Figures::default() };
-        assert!(failed.print(false).is_err());
-        assert!(Figures { messages: 1, ..failed }.print(false).is_ok());
-        assert!(Figures::default().print(false).is_ok());
+        assert!(failed.print(Output::Table).is_err());
+        assert!(Figures { messages: 1, ..failed }.print(Output::Table).is_ok());
+        assert!(Figures::default().print(Output::Table).is_ok());
     }
 }

@@ -133,9 +133,6 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
         let skipped = if kind.list == "users" { skipped_users } else { 0 };
         applied[kind.list] = files.entries(kind.list).count().saturating_sub(skipped).into();
     }
-    if files.are_exports() && wanted.has("buses") {
-        applied["buses"] = wanted.of("buses").count().into();
-    }
     let is_summarized = pending.body.is_some() || admin.is_some() || wanted.has(subjects::LIST);
     if is_summarized && server.out.format() != Format::Csv || args.prune {
         let saved = list(&described["changes"]).chain(list(&answer["changes"])).cloned();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::change;
 use super::flags::{OnBus, Since, json_of, read_text, with_json, with_pattern};
 use super::print::{list, say, text, time};
-use super::server::{DryRun, JSON, Server, encoded};
+use super::server::{DryRun, Server, encoded};
 use crate::terminal::notice;
 use crate::time::Moment;
 

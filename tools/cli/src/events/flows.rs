@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::change;
 use super::print::say;
-use super::server::{DryRun, JSON, Server, read};
+use super::server::{DryRun, Server, read};
 use crate::time::Moment;
 pub(crate) use exact::flow_path;
 
