@@ -43,6 +43,7 @@ pub fn unmarked(text: &str) -> &str {
 }
 
 /// Decodes a file of Java properties like [`decode`], but also accepts Latin-1, which is the encoding of that format.
+/// RocketMQ's files of accounts are read in the same way, because their comments often have a local encoding.
 pub fn decode_properties(bytes: &[u8]) -> Result<Cow<'_, str>, NotText> {
     match decode(bytes) {
         Err(_) if Encoding::for_bom(bytes).is_none() && !bytes.contains(&0) => {

@@ -14,7 +14,6 @@ use tracing::info;
 
 use crate::error::OpenError;
 use crate::migration;
-use crate::shared::Store;
 
 /// A store without this file has the first level.
 pub const LEVEL_FILE: &str = "level";
@@ -37,20 +36,12 @@ impl StoredLevel {
     pub(crate) fn get(&self) -> Level {
         Level(self.number.load(Ordering::Acquire))
     }
-}
 
-impl Store {
-    pub fn level(&self) -> Level {
-        self.core.level.get()
-    }
-
-    /// Raises the level durably. A store that has this level or a higher one is left as it is.
-    pub fn raise_level(&self, level: Level) -> io::Result<()> {
-        let stored = &self.core.level;
-        let _raising = stored.raising.lock();
-        if level > stored.get() {
-            write_level(self.root(), level)?;
-            stored.number.store(level.0, Ordering::Release);
+    pub(crate) fn raise(&self, root: &Path, level: Level) -> io::Result<()> {
+        let _raising = self.raising.lock();
+        if level > self.get() {
+            write_level(root, level)?;
+            self.number.store(level.0, Ordering::Release);
             info!(%level, "the store has a new cluster level");
         }
         Ok(())
@@ -76,7 +67,7 @@ pub fn write_level(root: &Path, level: Level) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Clock, Config};
+    use crate::{Clock, Config, Store};
 
     fn open(root: &Path) -> Result<std::sync::Arc<Store>, OpenError> {
         Store::open(Config { maintenance: false, ..Config::new(root, Clock::new(|| 0, || 0)) })

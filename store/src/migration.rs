@@ -9,8 +9,7 @@ use std::path::Path;
 use machine::atomic_file::write_atomically;
 use protocol::level::Level;
 
-use crate::log::truncation::FILE;
-
+const FILE: &str = "ferromq/cut";
 const BAR: &str = "The cluster level of this store was raised, so it needs FerroMQ 0.6.0 or later. Do not delete this file.\n";
 
 /// The text that the truncation file has after its position, or alone.

@@ -89,6 +89,16 @@ pub(crate) struct Core {
 }
 
 impl Store {
+    /// The cluster level of this store.
+    pub fn level(&self) -> protocol::level::Level {
+        self.core.level.get()
+    }
+
+    /// Raises the cluster level durably. A store that has this level or a higher one is left as it is.
+    pub fn raise_level(&self, level: protocol::level::Level) -> std::io::Result<()> {
+        self.core.level.raise(&self.core.config.root, level)
+    }
+
     /// Whether this is the first opening of a store that was restored from a backup.
     pub fn was_restored(&self) -> bool {
         self.core.was_restored

@@ -55,7 +55,15 @@ fn is_json(file: &Path, text: &str) -> bool {
 }
 
 fn text_of(path: &Path) -> Result<String> {
-    file::text_of(path).with_context(|| format!("cannot read {}", path.display()))
+    let read = || {
+        let text = file::text_of(path)?;
+        // Only Java properties may be Latin-1.
+        if has_sections(path, &text) || is_json(path, &text) {
+            protocol::text::decode(&std::fs::read(path)?)?;
+        }
+        std::io::Result::Ok(text)
+    };
+    read().with_context(|| format!("cannot read {}", path.display()))
 }
 
 impl Given {

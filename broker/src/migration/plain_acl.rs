@@ -49,7 +49,8 @@ fn read(path: &Path) -> io::Result<Imported> {
     if std::fs::metadata(path)?.len() > FILE_BYTES_MAX as u64 {
         return Err(io::Error::other(plain_acl::Unreadable::TooLong));
     }
-    plain_acl::read(&protocol::text::decode(&std::fs::read(path)?)?).map_err(io::Error::other)
+    plain_acl::read(&protocol::text::decode_properties(&std::fs::read(path)?)?)
+        .map_err(io::Error::other)
 }
 
 fn make(broker: &Broker, imported: Imported) -> Result<usize, JournalError> {

@@ -155,7 +155,7 @@ fn signed(mut request: Command<'static>, user: &str, secret: &str) -> Command<'s
 /// What is looked at when it is known which message is meant, or when it is used, and what every user may read.
 fn is_checked_later(code: Code) -> bool {
     matches!(code, Code::CheckClientConfig | Code::ViewMessageById | Code::EndTransaction)
-        || code == Code::GetKnownGroups
+        || matches!(code, Code::GetKnownGroups | Code::GetLevel)
 }
 
 /// What a request needs, in the words of policies.

@@ -27,7 +27,7 @@ use crate::shared::{Core, Store};
 use crate::{level, migration};
 
 /// The file that stores the position of a requested log truncation until the truncation is complete.
-pub(crate) const FILE: &str = "ferromq/cut";
+const FILE: &str = "ferromq/cut";
 
 impl Store {
     /// Makes the next open truncate the log at `position`, which must be the start of a record. The store must be closed.

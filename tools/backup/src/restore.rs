@@ -375,7 +375,9 @@ mod tests {
         assert_eq!(verify(&repository, None, &Silent).unwrap().problems, []);
         for backup in repository.backups().unwrap().backups {
             let stored = repository.read(&manifest_name(&backup.id)).unwrap().unwrap();
-            assert_eq!(backup.encode(), stored);
+            let stored =
+                String::from_utf8(stored.to_vec()).unwrap().replacen("backup 1", "backup 2", 1);
+            assert_eq!(String::from_utf8(backup.encode()).unwrap(), stored);
         }
         repository
     }

@@ -79,7 +79,7 @@ impl Context {
 pub(crate) fn of_stock_tools() -> Option<Credentials> {
     let home = std::env::var_os("ROCKETMQ_HOME")?;
     let bytes = std::fs::read(Path::new(&home).join("conf/tools.yml")).ok()?;
-    let text = protocol::text::decode(&bytes).ok()?;
+    let text = protocol::text::decode_properties(&bytes).ok()?;
     let value = |name: &str| {
         let mut lines = text.lines().filter_map(|line| line.split_once(':'));
         let (_, value) = lines.find(|(key, _)| key.trim() == name)?;
@@ -101,7 +101,9 @@ impl Contexts {
     /// Loads the current user's contexts. The result is empty if the contexts file does not exist.
     pub fn load() -> Result<Self, Failure> {
         let Some(path) = path() else { return Ok(Self::default()) };
-        match std::fs::read_to_string(&path) {
+        let read =
+            || std::io::Result::Ok(protocol::text::decode(&std::fs::read(&path)?)?.into_owned());
+        match read() {
             Ok(text) => Self::read(&text)
                 .map_err(|error| Failure::Wrong(format!("{}: {error}", path.display()))),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),

@@ -1,7 +1,7 @@
 //! `ferromq pub`: publishes a message given as an argument or a file, or one message for each line of the input.
 
 mod input;
-mod lines;
+pub(crate) mod lines;
 mod producer;
 mod record;
 

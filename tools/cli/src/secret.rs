@@ -3,7 +3,7 @@
 //! The input is one line with the secret, or a pair of keys as in the broker's `first-user.txt`.
 
 use std::fs::File;
-use std::io::{BufRead, IsTerminal as _, Read as _};
+use std::io::{BufRead, BufReader, IsTerminal as _, Read as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
@@ -12,6 +12,7 @@ use protocol::text;
 
 use crate::failure::Failure;
 use crate::progress;
+use crate::publish::lines::as_utf8;
 use crate::terminal::notice;
 
 const INPUT_BYTES_MAX: u64 = 64 * 1024;
@@ -29,10 +30,7 @@ pub(crate) fn read(user: Option<&str>) -> Result<String, Failure> {
 
 /// Like [`read`], from a file.
 pub(crate) fn read_file(path: &Path, user: &str) -> Result<String, Failure> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(2 * INPUT_BYTES_MAX).read_to_end(&mut bytes)?;
-    let text = text::decode(&bytes).map_err(std::io::Error::from)?;
-    parse(text.as_bytes(), "the file", Some(user))
+    parse(BufReader::new(File::open(path)?), "the file", Some(user))
 }
 
 /// The access key, if standard input is a file with a pair of keys. It consumes nothing, because a script may be reading
@@ -43,7 +41,7 @@ pub(crate) fn offered_access_key() -> Option<String> {
 
     let mut start = [0; 4096];
     let length = file.read_at(&mut start, 0).ok()?;
-    access_key(&next_line(&mut &start[..length]).ok()?).map(str::to_owned)
+    access_key(&next_line(&mut as_utf8(&start[..length]).ok()?).ok()?).map(str::to_owned)
 }
 
 /// The access key of a text that begins with a pair of keys.
@@ -59,7 +57,7 @@ fn labelled<'a>(line: &'a str, labels: [&str; 2]) -> Option<&'a str> {
 /// `source` names the input in errors.
 fn parse(input: impl BufRead, source: &str, user: Option<&str>) -> Result<String, Failure> {
     let wrong = |text: String| Err(Failure::Wrong(text));
-    let mut input = input.take(INPUT_BYTES_MAX);
+    let mut input = as_utf8(input)?.take(INPUT_BYTES_MAX);
     let mut line = next_line(&mut input)?;
 
     if let Some(owner) = access_key(&line).map(str::to_owned) {
@@ -98,6 +96,12 @@ fn next_line(input: &mut impl BufRead) -> std::io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_line_in_utf_16_is_read_whole() {
+        let saved = Vec::from_iter("\u{feff}s3\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(parse(&saved[..], "the input", None).unwrap(), "s3");
+    }
 
     #[test]
     fn the_secret_is_a_line_or_part_of_a_pair_of_keys() {

@@ -24,6 +24,9 @@ pub struct Export {
     /// File to write: YAML, or JSON if its name ends in .json or with `-o json` [default: standard output]
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
+    /// Write YAML, whatever the name of the file is
+    #[arg(long)]
+    manifest: bool,
     /// Leave out event buses, destinations, rules, archives, flows, mirrors, webhook sources and declarations
     #[arg(long)]
     no_events: bool,
@@ -32,9 +35,10 @@ pub struct Export {
 }
 
 impl Export {
+    /// Whether the name of the file asks for this format.
     fn has_ending(&self, ending: &str) -> bool {
         let own = self.out.as_ref().and_then(|file| file.extension());
-        own.is_some_and(|own| own.eq_ignore_ascii_case(ending))
+        !self.manifest && own.is_some_and(|own| own.eq_ignore_ascii_case(ending))
     }
 }
 

@@ -19,7 +19,7 @@ const METHODS: [&str; 6] = ["get", "put", "post", "patch", "delete", "options"];
 /// a table with `<!-- routes: NAME -->`.
 const TABLES: [(&str, &str); 17] = [
     ("cluster", "overview findings history changes graph search console-links apply"),
-    ("servers", "brokers nameservers controllers proxies clients"),
+    ("servers", "brokers nameservers controllers proxies clients level"),
     ("topics", "topics kafka-names"),
     ("groups", "groups"),
     ("dead letters", "dead-letters"),

@@ -81,8 +81,9 @@ impl Serializers {
     /// Encodes the key and the value of a record. Null stays null.
     pub fn apply(&self, record: &mut Record) -> Result<(), String> {
         if let (Some(encoder), Some(value)) = (&self.value, &record.value) {
-            let json = str::from_utf8(value).map_err(|_| "a body for a subject must be JSON")?;
-            record.value = Some(encoder.encode("body", json, self.message.as_deref())?.into());
+            let json =
+                protocol::text::decode(value).map_err(|_| "a body for a subject must be JSON")?;
+            record.value = Some(encoder.encode("body", &json, self.message.as_deref())?.into());
         }
 
         if self.key.is_none() && self.key_format == KeyFormat::Auto {

@@ -9,6 +9,17 @@ use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 const UTF8_MARK: &[u8] = b"\xEF\xBB\xBF";
 const GZIP_MAGIC: &[u8] = b"\x1F\x8B\x08";
 
+/// Converts a stream that begins with a mark of UTF-16. Any other stream is unchanged.
+pub(crate) fn as_utf8<'a>(mut input: impl BufRead + 'a) -> io::Result<Box<dyn BufRead + 'a>> {
+    Ok(match Encoding::for_bom(input.fill_buf()?) {
+        Some((encoding, _)) if encoding != UTF_8 => {
+            let decoder = encoding.new_decoder_without_bom_handling();
+            Box::new(BufReader::new(Utf16 { input, decoder, state: State::Open }))
+        }
+        _ => Box::new(input),
+    })
+}
+
 /// The lines of an input, without their line ends. Bytes that are not UTF-8 are kept as they are.
 pub(super) struct Lines<'a> {
     input: Box<dyn BufRead + 'a>,
@@ -25,14 +36,7 @@ impl<'a> Lines<'a> {
             !start.starts_with(GZIP_MAGIC),
             "the input is compressed; pipe it through `gunzip`, or add `--input raw` to send it as one message"
         );
-        let input: Box<dyn BufRead> = match Encoding::for_bom(start) {
-            Some((encoding, _)) if encoding != UTF_8 => {
-                let decoder = encoding.new_decoder_without_bom_handling();
-                Box::new(BufReader::new(Utf16 { input, decoder, state: State::Open }))
-            }
-            _ => Box::new(input),
-        };
-        Ok(Self { input, bytes_max, is_first: true, ready: VecDeque::new() })
+        Ok(Self { input: as_utf8(input)?, bytes_max, is_first: true, ready: VecDeque::new() })
     }
 
     pub(super) fn read(&mut self) -> Result<Option<Vec<u8>>> {
