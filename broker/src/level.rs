@@ -28,13 +28,18 @@ use crate::known_groups::{ask, registered};
 /// A proxy repeats its report every 10 seconds, and needs some more to find a new master.
 const PROXIES_KNOWN_AFTER: Duration = Duration::from_secs(13);
 
+/// The level of a broker's store. A slave has none until it has copied the state of a master of FerroMQ.
+pub(crate) fn stored(broker: &Broker) -> Option<Level> {
+    (!broker.follows || broker.state.journal_end() > 0).then(|| broker.store.level())
+}
+
 /// Code 300190.
 pub(crate) fn get(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let wait = PROXIES_KNOWN_AFTER.saturating_sub(broker.running());
     body(&LevelReport {
         supported: Level::NEWEST,
-        stored: Some(broker.store.level()),
+        stored: stored(broker),
         proxies_known_in_ms: wait.as_millis() as u64,
     })
 }
@@ -60,14 +65,15 @@ pub(crate) async fn choose(config: &Config, pool: &Pool, store: &Store) -> io::R
     let others = broker_addr_table
         .values()
         .filter(|group| group.cluster == config.cluster && group.broker_name != config.name);
-    let masters = others.filter_map(|group| group.broker_addrs.get(&0));
+    // The master has the lowest id, and a slave answers for a group that has none.
+    let masters = others.filter_map(|group| group.broker_addrs.values().next());
 
     let levels = join_all(Vec::from_iter(masters.map(|master| level_of(pool, master)))).await;
     let level = levels.into_iter().flatten().min().unwrap_or(Level::NEWEST);
     in_place(|| store.raise_level(level))
 }
 
-/// The level of another master; `None` if it is RocketMQ's. One that does not answer counts as the first level, because a
+/// The level of another group; `None` if it is RocketMQ's. One that does not answer counts as the first level, because a
 /// level can be raised later but never lowered.
 async fn level_of(pool: &Pool, master: &str) -> Option<Level> {
     match ask::<BrokerHealth>(pool, master, RequestCode::GetHealth, Vec::new()).await {

@@ -10,6 +10,7 @@ mod obstacles;
 pub mod plain_acl;
 pub mod pops;
 mod rocksdb;
+pub(crate) mod settings;
 pub(crate) mod tables;
 pub(crate) mod takeover;
 #[cfg(test)]

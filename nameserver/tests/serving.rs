@@ -519,6 +519,7 @@ async fn a_bad_request_ends_alone_whatever_its_code_and_body() {
                     if known != Some(protocol::request::Server::NameServer)
                         && code != 901
                         && code != 904
+                        && code != RequestCode::GetLevel.to_wire()
                     {
                         assert_eq!(reply.code, 3, "{code}");
                         let remark = format!(" request type {code} not supported");

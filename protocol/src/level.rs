@@ -19,6 +19,9 @@ use crate::json::{self, Dialect};
 /// The command that raises the level.
 pub const RAISE_COMMAND: &str = "ferromq cluster level raise";
 
+/// The header in which the HTTP API names the highest level that its proxy supports.
+pub const SUPPORTED_HEADER: &str = "ferromq-level";
+
 /// The level of a cluster or a store, or the highest one that a program supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -33,12 +36,20 @@ pub enum Feature {
     UnmatchedRedrives,
     /// A broker reads the messages of a damaged kept file at another replica.
     RepairOfKeptFiles,
+    /// A broker saves a setting of release 0.6.0 that was changed at run time.
+    NewSavedSettings,
+    /// The proxy counts the waiting events that a change of a rule would drop, and asks for a confirmation.
+    CountedWaitingEvents,
 }
 
 impl Feature {
     fn level(self) -> Level {
         match self {
-            Self::PurgesAtFullSlave | Self::UnmatchedRedrives | Self::RepairOfKeptFiles => Level(2),
+            Self::PurgesAtFullSlave
+            | Self::UnmatchedRedrives
+            | Self::RepairOfKeptFiles
+            | Self::NewSavedSettings
+            | Self::CountedWaitingEvents => Level(2),
         }
     }
 
@@ -46,6 +57,8 @@ impl Feature {
         match self {
             Self::PurgesAtFullSlave => "applying the master's purges on a full disk",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
+            Self::NewSavedSettings => "changing this setting at run time",
+            Self::CountedWaitingEvents => "counting the events that a change of a rule drops",
             Self::UnmatchedRedrives => {
                 "the redrive of an event that the rule's filter does not match"
             }

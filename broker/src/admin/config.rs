@@ -15,6 +15,7 @@ use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use tracing::info;
 
+use crate::migration::settings;
 use crate::restore;
 
 /// Code 26. Settings in the body are validated as code 25 would, but not changed. RocketMQ ignores the body.
@@ -23,6 +24,7 @@ pub fn get(context: &Context<'_>) -> Outcome {
     if !context.request.body.is_empty() {
         let mut changes = java_properties::read(&String::from_utf8_lossy(&context.request.body));
         restore::take_setting(&mut changes)?;
+        settings::check(context.broker.store.level(), &changes)?;
         config.updated(changes).map_err(refusal)?;
     }
     let version = json::write(&config.version, Dialect::Standard);
@@ -66,6 +68,7 @@ fn change(context: &Context<'_>, changes: BTreeMap<String, String>) -> Result<()
         takes_super(context, "auth.mode can only be changed by a super user")?;
     }
     let broker = context.broker;
+    settings::check(broker.store.level(), &changes)?;
     let _configuring = broker.configuring.lock();
     let before = broker.config.load_full();
     let config = before.updated(changes).map_err(refusal)?;

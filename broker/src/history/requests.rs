@@ -94,7 +94,7 @@ pub fn health(context: &Context<'_>) -> Outcome {
     let failing = reports.iter().flat_map(|(report, _)| &report.failing_targets);
     let rates = broker.history.recorder.lock().rates.clone();
     reply(&BrokerHealth {
-        level: broker.store.level(),
+        level: crate::level::stored(broker).unwrap_or(protocol::level::Level::NEWEST),
         rates,
         dead_letters: bus_dead_letters(broker),
         failing_targets: redacted(context, failing.take(FINDINGS_MAX).cloned().collect()),

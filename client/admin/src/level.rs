@@ -1,5 +1,6 @@
 //! Reads the cluster level with the levels that the servers support, and raises it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -13,7 +14,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::masters::MissingBroker;
-use crate::migration;
+use crate::{migration, settings};
 
 /// How long the slaves may take to store a new level.
 const SLAVES_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -147,10 +148,18 @@ impl Admin {
             Box::pin(self.controllers()),
             Box::pin(self.proxies())
         );
-        let (cluster, _) = &self.for_query().await?;
+        let (cluster, info) = &self.for_query().await?;
+
+        // The brokers may register with more nameservers than the caller knows.
+        let (brokers, _) = settings::read(cluster, info.broker_addr_table.values().collect()).await;
+        let lists = brokers.iter().filter_map(|broker| broker.values.get("namesrvAddr"));
+        let listed = lists.flat_map(|list| list.split([';', ','])).map(str::trim);
+        let listed = listed.filter(|address| !matches!(*address, "" | "null"));
+        let mut nameservers = BTreeSet::from_iter(listed.map(str::to_owned));
+        nameservers.extend(cluster.all_nameservers().await);
 
         let mut servers = Vec::new();
-        for address in cluster.all_nameservers().await {
+        for address in nameservers {
             servers.push(ServerLevel::new(ServerKind::Nameserver, "", &address));
         }
         for controller in controllers?.0 {
@@ -177,7 +186,8 @@ impl Admin {
             let address = report.urls.iter().chain(&report.addresses).next();
             let address = address.map_or("", |it| it.rsplit('/').next().unwrap_or_default());
             let proxy = ServerLevel::new(ServerKind::Proxy, &report.name, address);
-            servers.push(ServerLevel { supported: Some(report.level), ..proxy });
+            servers
+                .push(ServerLevel { supported: Some(migration::level_of_proxy(&report)), ..proxy });
         }
 
         let level = servers.iter().filter_map(|server| server.level).min();

@@ -2,6 +2,7 @@
 
 pub mod kafka_limits;
 
+use protocol::body::history::ProxyReport;
 use protocol::level::{Level, LevelReport};
 use protocol::request::RequestCode;
 use serde::de::IgnoredAny;
@@ -9,6 +10,11 @@ use serde::de::IgnoredAny;
 use crate::cluster::Cluster;
 use crate::error::Error;
 use crate::level::ServerKind;
+
+/// A master of 0.5.0 passes on the version of a proxy, but not its level.
+pub(crate) fn level_of_proxy(report: &ProxyReport) -> Level {
+    if report.version == env!("CARGO_PKG_VERSION") { Level::NEWEST } else { report.level }
+}
 
 /// The levels of a server that does not know `GetLevel`; `None` if it is RocketMQ's.
 pub(crate) async fn level_report(

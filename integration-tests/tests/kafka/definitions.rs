@@ -204,7 +204,7 @@ fn cloud_events_of_kafka_producers_match_rules_and_reach_kafka_consumers() {
         retry(|| client.create(topic, 1, &[]));
     }
     shell.ok("event bus create shop --topic shop.events", "");
-    for (flags, topic) in [(" -o table", "shop.events"), ("", "shop%events")] {
+    for (flags, topic) in [("", "shop.events"), (" -o json", "shop%events")] {
         let shown = shell.ok(&format!("event bus show shop{flags}"), "");
         assert!(shown.contains(topic), "{shown}");
     }

@@ -65,6 +65,9 @@ fn an_upgraded_cluster_keeps_its_level_until_all_its_servers_can_be_raised() {
     let report = printed(&doctor.output().unwrap());
     assert!(report.contains("ferromq cluster level raise"), "{report}");
 
+    let setting = "cluster broker config broker-a readerIdleTimeoutMs 0";
+    shell.fails(setting, "", &["readerIdleTimeoutMs", "ferromq cluster level raise"]);
+
     wait_until("the list of broker groups", || master.said().contains("broker-b"));
     second.kill();
     wait_until("the refusal", || {
@@ -85,6 +88,8 @@ fn an_upgraded_cluster_keeps_its_level_until_all_its_servers_can_be_raised() {
     }
     let report = printed(&doctor.output().unwrap());
     assert!(!report.contains("cluster level"), "{report}");
+
+    shell.ok(setting, "");
 
     // The log has the level too.
     master.kill();

@@ -59,6 +59,11 @@ fn events(numbers: std::ops::Range<u32>) -> impl Iterator<Item = Value> {
     numbers.map(|number| json!({"n": number, "padding": "x".repeat(1000)}))
 }
 
+/// The number of messages in a topic whose bodies are not text.
+fn count(shell: Shell, topic: &str) -> usize {
+    shell.ok(&format!("sub {topic} --no-follow -o json"), "").lines().count()
+}
+
 #[test]
 fn an_outbox_keeps_its_events_until_they_are_delivered_and_no_longer() {
     let ((server, data), shell) = start(&EXPIRING);
@@ -67,7 +72,7 @@ fn an_outbox_keeps_its_events_until_they_are_delivered_and_no_longer() {
     shell.apply(&flow_to(&target, "steps: [{dedupe: {key: $.data.n, ttl: 1h}}]"));
     let status = shell.wait_for_status("f", |status| status["read"] == 20);
     let outbox = input_of(&status, "target/");
-    shell.wait_for(&outbox, 20);
+    wait_until("the outbox", || count(shell, &outbox) == 20);
     let shuffle = input_of(&status, "state/");
     wait_until("the purge of the shuffle", || {
         shell.ok(&format!("sub {shuffle} --since start --no-follow -o json"), "").is_empty()
@@ -78,13 +83,13 @@ fn an_outbox_keeps_its_events_until_they_are_delivered_and_no_longer() {
     drop(server);
     let server = Standalone::start(data.path(), &EXPIRING).unwrap();
     let shell = Shell { nameserver: server.nameserver, proxy: server.proxy, user: None };
-    shell.wait_for(&outbox, 20);
+    wait_until("the outbox", || count(shell, &outbox) == 20);
 
     target.set(TAKES);
     shell.ok("flow resume f", "");
     shell.wait_for_status("f", |status| status["written"] == 20);
     assert_eq!(numbers(&target), Vec::from_iter(0..20));
-    wait_until("the purge of the outbox", || shell.read(&outbox).is_empty());
+    wait_until("the purge of the outbox", || count(shell, &outbox) == 0);
 }
 
 #[test]
@@ -101,7 +106,7 @@ fn a_target_that_returns_to_a_flow_finds_no_gap_in_the_outbox() {
     shell.publish("in", events(1..2));
     target.wait_for(2);
     let outbox = input_of(&status, "target/");
-    wait_until("the purge of the outbox", || shell.read(&outbox).is_empty());
+    wait_until("the purge of the outbox", || count(shell, &outbox) == 0);
 
     shell.ok("apply -f - --yes", &file);
     shell.wait_for_status("f", |status| status["state"] == "running");

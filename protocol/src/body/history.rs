@@ -215,7 +215,7 @@ pub struct FailingTarget {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BrokerHealth {
-    /// The cluster level of its store.
+    /// The cluster level of its store. An empty slave allows the newest level.
     pub level: Level,
     /// The counts per second over the last 10 to 20 seconds, for the totals and the busiest series.
     pub rates: Vec<(SeriesKey, [f64; 3])>,

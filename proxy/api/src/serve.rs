@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use auth::Asks;
 use bytes::Bytes;
+use protocol::level::{self, Level};
 use remoting::audit;
 use remoting::blocking::spawn_blocking;
 use remoting::http::header::{
@@ -146,6 +147,7 @@ impl Endpoint {
             ] {
                 reply.headers.entry(name).or_insert(HeaderValue::from_static(value));
             }
+            reply.headers.insert(level::SUPPORTED_HEADER, Level::NEWEST.0.into());
         }
         reply
     }

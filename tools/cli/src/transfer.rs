@@ -57,11 +57,6 @@ pub async fn export(args: Export, out: &mut dyn Write) -> anyhow::Result<()> {
     if !args.no_events {
         snapshot.events = load_events(&admin, &args.common).await?;
     }
-    for (name, _) in snapshot.events.of("mirrors").filter(|(_, mirror)| mirror.switched) {
-        notice(&format!(
-            "warning: the mirror `{name}` was promoted or failed over; where the file creates it again, do not resume it"
-        ));
-    }
 
     let manifest = snapshot.manifest()?;
     let text = match args.common.output == Format::Json || args.has_ending("json") {

@@ -17,7 +17,7 @@ pub(super) fn findings(health: &[(String, BrokerHealth)]) -> Vec<Finding> {
     if level < Level::NEWEST {
         let newest = Level::NEWEST;
         let message = format!(
-            "the cluster has level {level}, so it can be rolled back, but does not use the features of level {newest}"
+            "the cluster has level {level}, and so does not use the features of level {newest}"
         );
         let advice = format!(
             "when all servers are upgraded and you no longer need a rollback, run `{RAISE_COMMAND}`"

@@ -76,9 +76,11 @@ fn events_keep_their_numbers_and_dry_runs_change_nothing() {
     exact(&api.get("/v1/buses/default/events"));
     exact(&api.get("/v1/buses/default/events/first"));
     exact(&api.send("POST", "/v1/buses/default/dry-run", &json!({})));
-    let dead = || api.get("/v1/dead-letters/buses/default?newest=true");
-    wait_until("the dead letter", || dead().ok()["items"] != json!([]));
+    let dead = || api.get("/v1/buses/default/dead-letters?newest=true");
+    wait_until("the dead letter", || dead().ok()["deadLetters"] != json!([]));
     exact(&dead());
+    let redrive = api.send("POST", "/v1/buses/default/redrive?rule=r&dryRun=true", &Value::Null);
+    assert_eq!(redrive.ok()["redriven"], 1);
     let row = &api.get("/v1/rules").ok()["items"][0];
     assert_eq!((&row["name"], &row["counters"][0]["matched"]), (&json!("r"), &json!(1)));
 

@@ -149,12 +149,13 @@ fn no_route_changes_or_shows_more_than_the_policies_allow() {
 }
 
 /// The removals that count as changes, which the page on roles allows to an operator.
-const OPERATOR_REMOVES: [&str; 12] = [
+const OPERATOR_REMOVES: [&str; 13] = [
     "/v1/buses/payroll/replays/payroll",
     "/v1/buses/payroll/rules/payroll/targets/payroll",
     "/v1/buses/payroll/schemas/payroll",
     "/v1/buses/payroll/schemas/payroll/versions/payroll",
     "/v1/buses/payroll/webhooks/payroll",
+    "/v1/dead-letters/buses/payroll/purge",
     "/v1/dead-letters/flows/payroll/purge",
     "/v1/dead-letters/rules/payroll/payroll/purge",
     "/v1/groups/payroll/purge-dead-letters",

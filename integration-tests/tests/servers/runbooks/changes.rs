@@ -137,7 +137,7 @@ fn export_and_apply_find_a_proxy_and_an_invalid_file_changes_nothing() {
     for (invalid, name) in [
         ("[topics.last]\nperm = 9", "`last`"),
         ("[groups.last.attributes]\nunknown = '1'", "`last`"),
-        ("[rules]\n'shop/last' = '{\"pattern\": {\"type\": 1}}'", "`shop/last`"),
+        ("[rules]\n'shop/last' = '{\"pattern\": {\"type\": 1}}'", "rule `last`"),
     ] {
         server.write("setup.toml", &format!("{valid}{invalid}"));
         for line in ["apply -f setup.toml --dry-run", "apply -f setup.toml"] {

@@ -16,7 +16,8 @@ use super::support::{PAID, Site, boundary, paid, send_orders, start};
 
 fn reserve_time(site: &Site, topic: &str) -> Value {
     let export = site.shell.json("export");
-    export["topics"][topic]["attributes"]["reserve.time"].clone()
+    let entry = export["topics"].as_array().unwrap().iter().find(|it| it["name"] == topic);
+    entry.unwrap()["attributes"]["reserve.time"].clone()
 }
 
 #[test]

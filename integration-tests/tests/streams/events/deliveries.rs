@@ -47,7 +47,7 @@ fn fields_are_changed_before_parameters_are_made() {
     let mut text = event(2, 0);
     (text["datacontenttype"], text["data"]) = ("text/plain".into(), "n=1234".into());
     ask(proxy, "POST", EVENTS, &text);
-    assert!(dead_letters(proxy, 1)[0]["error"].as_str().unwrap().contains("not JSON"));
+    assert!(dead_letters(proxy, 1)[0]["reason"].as_str().unwrap().contains("not JSON"));
 }
 
 #[test]

@@ -276,9 +276,8 @@ fn a_mistake_in_any_list_changes_nothing() {
     assert!(plan.contains("topic `new` would be created") && plan.contains("create 2,"), "{plan}");
     assert!(!has(&shell, "topics", "new") && !has(&shell, "buses", "shop"));
 
-    let tagged = shell.run("apply -f -", "buses:\n- name: shop\n  description: !env TEXT");
-    assert!(printed(&tagged).contains("line 3: YAML tags are ignored"), "{}", printed(&tagged));
-    assert_eq!(shell.json("event bus show shop")["description"], "TEXT");
+    let tagged = "buses:\n- name: shop\n  description: !env TEXT";
+    shell.fails("apply -f -", tagged, &["line 3: YAML tags are not supported"]);
 }
 
 #[test]
@@ -322,15 +321,4 @@ flows:
     assert!(has(&shell, "groups", "mine") && !has(&shell, "topics", "unused"));
     let typo = "groups: [{name: g, retryPolicy: {exponentialRetryPolicy: {inital: 5}}}]";
     shell.fails("apply -f -", typo, &["groups[0] `g`", "inital"]);
-}
-
-#[test]
-fn a_saved_toml_export_prunes_schemas_only_if_it_has_their_section() {
-    let (_server, shell) = start(&[]);
-    shell.apply("schemas: [{type: paid, schema: {type: object}}]");
-    let saved = "[buses]\ndefault = '{}'\n";
-    shell.ok("apply -f - --prune --yes", saved);
-    assert!(has(&shell, "schemas", "default/paid"));
-    shell.ok("apply -f - --prune --yes", &format!("{saved}[schemas]"));
-    assert!(!has(&shell, "schemas", "default/paid"));
 }

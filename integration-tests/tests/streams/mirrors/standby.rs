@@ -32,7 +32,7 @@ fn topics_are_read_only_until_a_switch_and_again_after_a_restart() {
         b.ok(&format!("mirror {switch} m --yes"), "");
         (0..2).for_each(|queue| b.send("orders", queue, "local"));
         b.ok("pub orders x", "");
-        assert_eq!(b.json("export")["topics"]["old"]["perm"], 4);
+        assert_eq!(b.json("topic show old")[0]["access"], "read");
         b.ok("mirror restart m --yes", "");
         wait_until_read_only(&b, "orders");
         b.ok("topic update old --access read-write", "");

@@ -292,7 +292,8 @@ fn new_and_paused(
             bail!("each entry of `{CREATE_PAUSED}` must be `flow: NAME` or `mirror: NAME`");
         };
         let noun = kind.name;
-        let count = item.as_object().map_or(0, |it| it.len());
+        let is_switched = noun == "mirror" && item["switched"] == true;
+        let count = item.as_object().map_or(0, |it| it.len()) - usize::from(is_switched);
         ensure!(
             count == 1,
             "the entry of `{CREATE_PAUSED}` for the {noun} `{name}` must have only one field"
@@ -305,7 +306,7 @@ fn new_and_paused(
             continue;
         }
 
-        if noun == "mirror" && files.is_switched(name) {
+        if is_switched {
             notice(&format!(
                 "the mirror `{name}` is not created, because it was promoted or failed over before the export"
             ));

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use serde_json::Value;
 
+use super::archive;
 use super::diff;
 use super::print::{list, text};
 use super::server::{DryRun, JSON, Server};
@@ -95,11 +96,17 @@ impl<'a> Resource<'a> {
         let Self { server, path, noun } = self;
         let action = format!("delete {noun}");
         // The user is not asked about a deletion that would fail.
-        if server.needs_confirmation() {
-            server.validate("DELETE", path, JSON, "")?;
+        let losses = match server.needs_confirmation() {
+            true => archive::losses(&server.validate("DELETE", path, JSON, "")?),
+            false => Vec::new(),
+        };
+        if losses.is_empty() {
+            server.confirm_deletion(&action)?;
+            send(server, "DELETE", path, "", &action)?;
+        } else {
+            server.confirm_deletion(&format!("{action}, and drop {}", losses.join(", ")))?;
+            send(server, "DELETE", &format!("{path}?force=true"), "", &action)?;
         }
-        server.confirm_deletion(&action)?;
-        send(server, "DELETE", path, "", &action)?;
         server.out.deleted(&format!("deleted {noun}"))
     }
 }

@@ -53,7 +53,7 @@ impl Endpoint<'_> {
     }
 
     /// Passes the response to `read` before its body has arrived. The timeout applies to each read.
-    pub(super) fn stream<T: Send>(
+    pub(crate) fn stream<T: Send>(
         &self,
         method: &str,
         path: &str,

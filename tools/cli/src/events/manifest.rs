@@ -12,7 +12,7 @@ use super::connection::include_files;
 use super::flags::json_of;
 use super::format_files;
 use super::print::list;
-use crate::migration::{self, ConvertedExport};
+use crate::migration;
 use crate::resources::snapshot::CREATE_PAUSED;
 
 #[derive(Debug)]
@@ -26,22 +26,20 @@ pub(super) struct File {
     pub(super) lists: Value,
     /// Whether `lists` differs from `json`, for example by the contents of the PEM files of connections.
     pub(super) is_edited: bool,
-    /// The mirrors that were promoted or failed over before an export in TOML or JSON.
-    pub(super) switched: Vec<String>,
 }
 
 impl File {
     pub(super) fn parse(path: PathBuf, text: String) -> Result<Self> {
         let export = migration::convert_export(&path, &text);
         let export = export.with_context(|| format!("cannot read {}", path.display()))?;
-        let Some(ConvertedExport { manifest, switched }) = export else {
+        let Some(manifest) = export else {
             let is_yaml = is_yaml(&path, &text);
             return Self::from_lists(path, text, is_yaml);
         };
 
         let mut file = Self::from_lists(path, manifest, true)?;
         file.retain_lists(&|_| true);
-        Ok(Self { switched, ..file })
+        Ok(file)
     }
 
     /// Removes the other lists. A file that has none left is valid, and needs no server.
@@ -70,7 +68,7 @@ impl File {
         if format_files::include(&mut lists, folder).with_context(unreadable)? {
             json = format_files::spliced(&json, &lists)?;
         }
-        Ok(Self { path, text, is_yaml, json, lists, is_edited, switched: Vec::new() })
+        Ok(Self { path, text, is_yaml, json, lists, is_edited })
     }
 }
 

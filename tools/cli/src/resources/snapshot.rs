@@ -64,7 +64,9 @@ impl Snapshot {
                     node.with_context(|| format!("cannot write the {} `{name}`", kind.name))?,
                 );
                 // A file has no positions, so a new mirror would copy from its `start` again.
-                if entry.paused || kind.name == "mirror" {
+                if entry.switched {
+                    paused.push(Node::deserialize(json!({kind.name: name, "switched": true}))?);
+                } else if entry.paused || kind.name == "mirror" {
                     paused.push(Node::deserialize(json!({kind.name: name}))?);
                 }
             }

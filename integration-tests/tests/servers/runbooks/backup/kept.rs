@@ -44,15 +44,15 @@ fn from_start(numbers: std::ops::Range<u32>) -> Vec<(i64, u32)> {
 fn kept_messages_are_copied_once_verified_and_restored_without_tiered_storage() {
     let mut machine = Machine::new();
     let old = machine.serve("old", &[SMALL_FILES, NO_DEFAULT_TIME]);
-    let begin_as_earlier_release = || {
+    let begin_without_level = || {
         let mut wire = Wire::connect(old.broker).unwrap();
         wire.ask_plain(RequestCode::BeginBackup, br#"{"usersKey":true}"#.to_vec())
     };
     machine.run(&format!("topic create ledger --queues 1 {UNLIMITED}"));
     machine.publish("ledger", 0..70);
     machine.keep("old", old.broker);
-    let refusal = format!("{:#}", begin_as_earlier_release().unwrap_err());
-    assert!(refusal.contains("kept files"), "{refusal}");
+    let refusal = format!("{:#}", begin_without_level().unwrap_err());
+    assert!(refusal.contains("has cluster level 2"), "{refusal}");
 
     machine.run("backup create backups");
     machine.publish("ledger", 70..72);

@@ -27,7 +27,6 @@ fn only_decimal_numbers_and_the_core_words_are_not_strings() {
         ("[0x1F, -0o17, 0b11, 1_000]", r#"["0x1F","-0o17","0b11","1_000"]"#),
         ("[1., 1.e3, 01.5, -.inf]", r#"["1.","1.e3","01.5","-.inf"]"#),
         ("{True: a, +5: b}", r#"{"true":"a","5":"b"}"#),
-        ("!!binary aGk=", r#""hi""#),
     ] {
         assert_eq!(json(text), expected, "{text}");
     }

@@ -82,11 +82,6 @@ impl Files {
         }
     }
 
-    /// Whether an export says that this mirror was promoted or failed over.
-    pub(super) fn is_switched(&self, mirror: &str) -> bool {
-        self.0.iter().any(|file| file.switched.iter().any(|name| name == mirror))
-    }
-
     /// Whether each list for `/v1/apply` has a kind whose resources can also be compared and saved one by one.
     pub(super) fn are_divisible(&self) -> bool {
         let is_divisible = |(key, entries): (&String, &Value)| {
