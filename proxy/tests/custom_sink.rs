@@ -168,7 +168,7 @@ async fn only_the_bad_events_of_a_default_batch_become_dead_letters() {
     }
     let finished = async {
         loop {
-            let (_, dead) = call(&api, "GET", "/v1/dead-letters/buses/default", Value::Null).await;
+            let (_, dead) = call(&api, "GET", "/v1/buses/default/dead-letters", Value::Null).await;
             let dead = dead.to_string();
             if dead.contains("poisoned") && BATCHES.lock().len() == 8 {
                 return dead;

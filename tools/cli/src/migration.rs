@@ -1,9 +1,9 @@
-//! Converts the exports that releases up to 0.5.0 wrote, as tables in TOML or JSON, to manifests for `apply`, and
-//! guards the changes of rules through a proxy of 0.5.0.
+//! Converts the exports that releases up to 0.5.0 wrote, as tables in TOML or JSON, to manifests for `apply`.
+
+pub(crate) mod proxies;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 
 use admin::roles::RoleSpec;
 use admin::setup::{Account, Group, Setup, Topic};
@@ -11,49 +11,16 @@ use anyhow::{Context as _, Result, bail, ensure};
 use events::unknown;
 use json::node::Node;
 use json::{scan, yaml};
-use protocol::level::{Feature, Level, SUPPORTED_HEADER};
 use protocol::spelling::suggestion;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::events::server::Server;
 use crate::resources::entry::{Entry, Lists};
 use crate::resources::kind::{Form, KINDS, Kind};
 use crate::resources::snapshot::{Snapshot, exported};
 use crate::resources::words;
-use crate::terminal;
-
-/// Asks before a request changes stored rules through a proxy that would drop their waiting events without a question.
-pub(crate) fn confirm_uncounted_losses(server: &Server, path: &str) -> Result<()> {
-    let stored = match Vec::from_iter(path.split(['/', '?']).skip(2))[..] {
-        ["apply", ..] => "/v1/rules?limit=1".to_owned(),
-        ["buses", bus, "rules", rule, ..] => format!("/v1/buses/{bus}/rules/{rule}"),
-        _ => return Ok(()),
-    };
-    if server.has_checked_level.load(Ordering::Relaxed) {
-        return Ok(());
-    }
-
-    let (supported, has_rule) = server.with_endpoint(|endpoint| {
-        endpoint.stream("GET", &stored, "application/json", "", |response| {
-            let header = response.headers().get(SUPPORTED_HEADER);
-            let supported = header.and_then(|value| value.to_str().ok()?.parse::<Level>().ok());
-            let is_found = response.status().is_success();
-            let body: Value = serde_json::from_reader(response).unwrap_or_default();
-            Ok((supported.unwrap_or_default(), is_found && body["items"] != json!([])))
-        })
-    })?;
-    let counts = supported.allows(Feature::CountedWaitingEvents);
-    if !counts && has_rule {
-        terminal::require_confirmation(
-            "change rules through a proxy of the previous release, which drops their waiting events without a question",
-        )?;
-    }
-    server.has_checked_level.store(counts || has_rule, Ordering::Relaxed);
-    Ok(())
-}
 
 /// The resources as YAML. Returns `None` if the file is not such an export.
 pub(crate) fn convert_export(path: &Path, text: &str) -> Result<Option<String>> {

@@ -19,7 +19,7 @@ use crate::context::{Context, Contexts};
 use crate::discovery;
 use crate::failure::Failure;
 use crate::manage::common::Common;
-use crate::migration;
+use crate::migration::proxies::{confirm_uncounted_losses, rules_behind};
 use crate::output::{Format, Table};
 use crate::printable::Printable;
 use crate::progress::Stdout;
@@ -42,7 +42,7 @@ pub(crate) struct Server {
     /// True once a request other than GET was sent, so that `--watch` does not repeat a change. Clones share this flag.
     has_sent: Arc<AtomicBool>,
     /// Set once the proxy is known to count the events that a change drops, or the user has accepted that it does not.
-    pub(crate) has_checked_level: Arc<AtomicBool>,
+    has_checked_level: Arc<AtomicBool>,
     is_exact: bool,
     /// Whether the user has confirmed a plan that drops data.
     accepts_losses: bool,
@@ -460,8 +460,13 @@ impl Server {
         if self.common.dry_run && method != "GET" {
             return Err(DryRun::new(format!("send {method} {path}")).into());
         }
-        if method != "GET" && self.needs_confirmation() && !self.accepts_losses {
-            migration::confirm_uncounted_losses(self, path)?;
+        if let Some(rules) = rules_behind(path).filter(|_| method != "GET")
+            && self.needs_confirmation()
+            && !self.accepts_losses
+            && !self.has_checked_level.load(Ordering::Relaxed)
+        {
+            let is_checked = self.with_endpoint(|it| confirm_uncounted_losses(it, &rules))?;
+            self.has_checked_level.store(is_checked, Ordering::Relaxed);
         }
         self.exchange(method, path, kind, body).or_else(|error| {
             let Unconfirmed { effect } = error.downcast()?;
@@ -484,7 +489,7 @@ impl Server {
         self.with_endpoint(|endpoint| endpoint.send(method, path, kind, body))
     }
 
-    pub(crate) fn with_endpoint<T>(
+    pub(super) fn with_endpoint<T>(
         &self,
         call: impl FnOnce(&Endpoint<'_>) -> Result<T>,
     ) -> Result<T> {

@@ -62,7 +62,7 @@ fn kept_messages_are_copied_once_verified_and_restored_without_tiered_storage() 
     let kept_bytes: u64 = kept.iter().map(|file| file.metadata().unwrap().len()).sum();
     assert_eq!(machine.json("backup show backups")[0]["keptBytes"], kept_bytes);
     let manifest = std::fs::read(&files(&machine.path("backups/backups"))[1]).unwrap();
-    assert!(manifest.starts_with(b"ferromq-backup 2 "));
+    assert!(manifest.starts_with(b"ferromq-backup 3 "));
 
     // A restore that has failed after its first kept file can be repeated.
     machine.run("backup delete backups --keep 1 --yes");
