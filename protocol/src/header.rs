@@ -12,6 +12,7 @@ pub mod offset;
 pub mod pop;
 pub mod pull;
 pub mod query;
+pub mod relay;
 pub mod replication;
 pub mod route;
 pub mod scaling;

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use crate::fields::Header;
 use crate::header::{
     Empty, auth::*, client::*, controller::*, dead_letter::*, group::*, lite::*, offset::*, pop::*,
-    pull::*, query::*, replication::*, route::*, scaling::*, send::*, stats::*, timer::*, topic::*,
-    transaction::*,
+    pull::*, query::*, relay::*, replication::*, route::*, scaling::*, send::*, stats::*, timer::*,
+    topic::*, transaction::*,
 };
 use crate::reply::small_letters;
 
@@ -22,6 +22,7 @@ pub enum Server {
     NameServer,
     Controller,
     Broker,
+    Proxy,
     Client,
 }
 
@@ -303,6 +304,8 @@ requests! {
     300180  CancelPop:                         CancelPop                        => Empty,                     Broker;
     300190  GetLevel:                          Empty                            => Empty,                     Broker;
     300191  RaiseLevel:                        Empty                            => Empty,                     Broker;
+    300250  OpenRelay:                         OpenRelay                        => Empty,                     Proxy;
+    300251  DescribeRelay:                     Empty                            => DescribeRelayReply,        Proxy;
 }
 
 impl RequestCode {

@@ -1,9 +1,12 @@
-//! The permissions that nameserver requests need: checked by nameservers, and by proxies that forward them.
+//! The permissions that the requests to nameservers and controllers need: checked by these, and by proxies that
+//! forward them.
 
 use std::net::IpAddr;
 
 use protocol::frame::Command;
+use protocol::header::controller::LEAVES;
 use protocol::request::RequestCode::{self, self as Code};
+use protocol::request::Server;
 use protocol::{java_properties, name};
 
 use crate::access::Access;
@@ -16,7 +19,8 @@ const fn cluster(any: &'static [Action]) -> Need {
     Need { kind: Kind::Cluster, any }
 }
 
-/// What whoever sends this has to be allowed to; `None` for what no nameserver serves.
+/// What whoever sends this has to be allowed to; `None` for what no nameserver serves, and no
+/// controller serves to users.
 pub const fn need(code: RequestCode) -> Option<Need> {
     const USED: &[Action] = &[Action::Pub, Action::Sub, Action::Get];
     Some(match code {
@@ -27,7 +31,11 @@ pub const fn need(code: RequestCode) -> Option<Need> {
         | Code::QueryDataVersion
         | Code::GetKvConfig
         | Code::GetKvListByNamespace
-        | Code::GetNamesrvConfig => cluster(&[Action::Get]),
+        | Code::GetNamesrvConfig
+        | Code::ControllerGetMetadataInfo
+        | Code::ControllerGetReplicaInfo
+        | Code::ControllerGetSyncStateData
+        | Code::GetControllerConfig => cluster(&[Action::Get]),
 
         Code::GetAllTopicList
         | Code::GetTopicsByCluster
@@ -45,10 +53,21 @@ pub const fn need(code: RequestCode) -> Option<Need> {
         | Code::DeleteTopicInNamesrv
         | Code::PutKvConfig
         | Code::DeleteKvConfig
-        | Code::UpdateNamesrvConfig => cluster(&[Action::Update]),
+        | Code::UpdateNamesrvConfig
+        | Code::ControllerElectMaster
+        | Code::CleanBrokerData
+        | Code::UpdateControllerConfig => cluster(&[Action::Update]),
 
         _ => return None,
     })
+}
+
+/// Whether a user may send this request to a controller. Raft and the requests of brokers need the cluster credentials.
+pub fn is_for_users_of_controller(request: &Command<'_>) -> bool {
+    let is_of_operator = |code: Code| code.server() == Server::Controller && need(code).is_some();
+    // A broker that shuts down asks for an election with this field.
+    Code::from_wire(request.code).is_some_and(is_of_operator)
+        && request.fields.bytes(LEAVES).is_none()
 }
 
 /// Whether a request is an operator's change. Registrations come again and again, and are logged by themselves.
@@ -110,9 +129,21 @@ fn is_template(topic: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use protocol::request::Server;
+    use protocol::header::Empty;
 
     use super::*;
+
+    #[test]
+    fn users_send_a_controller_only_the_requests_of_operators() {
+        let request = |code: Code| Command::request(code.to_wire(), &Empty {});
+        let allowed = Code::ALL.iter().filter(|code| is_for_users_of_controller(&request(**code)));
+        let allowed = Vec::from_iter(allowed.map(|code| code.to_wire()));
+        assert_eq!(allowed, [1002, 1004, 1005, 1006, 1009, 1010, 1011]);
+
+        let mut leaving = request(Code::ControllerElectMaster);
+        leaving.fields = leaving.fields.with(LEAVES, "true");
+        assert!(!is_for_users_of_controller(&leaving));
+    }
 
     #[test]
     fn every_request_to_a_nameserver_needs_something() {

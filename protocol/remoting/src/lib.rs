@@ -22,6 +22,7 @@ pub mod pool;
 pub mod process;
 mod rare_event;
 pub mod reject;
+pub mod relay;
 pub mod server;
 pub mod settings;
 pub mod thread_key;

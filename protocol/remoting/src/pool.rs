@@ -19,6 +19,7 @@ use crate::names::Names;
 use crate::outbox::{Outbox, ReplyTo};
 use crate::peer::{CallError, Peer};
 use crate::process::Shutdown;
+use crate::relay::Relay;
 pub use crate::server::host_of;
 use crate::tls::Connector;
 use crate::{server, socket};
@@ -44,6 +45,7 @@ pub struct Pool {
     tls: Option<Connector>,
     own: Option<Credentials>,
     finds: Option<Arc<Finds>>,
+    relay: Option<Arc<Relay>>,
     shutdown: Shutdown,
 }
 
@@ -91,6 +93,7 @@ impl Pool {
             tls: None,
             own: None,
             finds: None,
+            relay: None,
             shutdown,
         }
     }
@@ -109,6 +112,11 @@ impl Pool {
     /// Use this when addresses come from outside the cluster.
     pub fn with_finds(self, finds: Option<Arc<Finds>>) -> Self {
         Self { finds, ..self }
+    }
+
+    /// Opens all connections through a proxy, if a relay is given.
+    pub fn with_relay(self, relay: Option<Arc<Relay>>) -> Self {
+        Self { relay, ..self }
     }
 
     /// Signs `request`, sends it to `address` (`host:port`) and waits for the response.
@@ -208,9 +216,13 @@ impl Pool {
         let shutdown = self.shutdown.clone();
         let mut to = address.clone();
         let finds = self.finds.clone();
+        let relay = self.relay.clone();
         // The TLS handshake uses the requested host name, not the address that `finds` returns.
         let name = self.names.name_of(&address).unwrap_or_else(|| address.clone());
         let connecting = tokio::spawn(async move {
+            if let Some(relay) = relay {
+                return Box::pin(relay.connect(&to, tls.as_ref(), session, shutdown)).await;
+            }
             let connect = async {
                 if let Some(finds) = finds {
                     to = finds(to).await?.to_string();
@@ -260,6 +272,7 @@ pub fn read_reply<R: Request>(
     Ok((header, reply))
 }
 
+#[derive(Clone)]
 struct Answering(Arc<Incoming>);
 
 impl Session for Answering {
