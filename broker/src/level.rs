@@ -26,7 +26,7 @@ use tracing::warn;
 use crate::known_groups::{ask, registered};
 
 /// A proxy repeats its report every 10 seconds, and needs some more to find a new master.
-const PROXIES_KNOWN_AFTER: Duration = Duration::from_secs(13);
+pub(crate) const PROXIES_KNOWN_AFTER: Duration = Duration::from_secs(13);
 
 /// The level of a broker's store. A slave has none until it has copied the state of a master of FerroMQ.
 pub(crate) fn stored(broker: &Broker) -> Option<Level> {

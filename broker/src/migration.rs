@@ -9,6 +9,7 @@ pub mod log_sizes;
 mod obstacles;
 pub mod plain_acl;
 pub mod pops;
+pub(crate) mod proxies;
 mod rocksdb;
 pub(crate) mod settings;
 pub(crate) mod tables;

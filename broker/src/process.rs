@@ -2,6 +2,7 @@
 
 pub mod current;
 pub mod load;
+mod own_proxies;
 pub mod registration;
 
 use std::net::SocketAddr;
@@ -151,7 +152,9 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
     if let Some(doubt) = doubt_of_address(&config) {
         warn!(advertised = config.address(), bound = %config.bind_ip, "{doubt}; set brokerIP1");
     }
-    let current = Arc::default();
+    let current = Arc::<CurrentBroker>::default();
+    let own_proxies = own_proxies::OwnProxies::new(&config, current.clone());
+    tls.admission.trust_own_proxies(Box::new(own_proxies));
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
     Ok((
         config,

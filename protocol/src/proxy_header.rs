@@ -55,6 +55,11 @@ pub fn read(bytes: &[u8]) -> Result<Start, Malformed> {
 
 /// A header of the second version that says whose a connection is, and which address was asked for.
 pub fn write(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
+    write_with(from, to, &[])
+}
+
+/// Like [`write()`], with short [notes](Origin::notes).
+pub fn write_with(from: SocketAddr, to: SocketAddr, notes: &[(u8, String)]) -> Vec<u8> {
     let mapped = |address: SocketAddr| -> Ipv6Addr {
         match address.ip() {
             IpAddr::V4(ip) => ip.to_ipv6_mapped(),
@@ -67,7 +72,10 @@ pub fn write(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
     };
     let command = v2::Version::Two | v2::Command::Proxy;
     let header = v2::Builder::with_addresses(command, v2::Protocol::Stream, addresses);
-    header.build().expect("two addresses fit into a header")
+    let header = notes
+        .iter()
+        .try_fold(header, |header, (kind, text)| header.write_tlv(*kind, text.as_bytes()));
+    header.and_then(v2::Builder::build).expect("two addresses and short notes fit into a header")
 }
 
 fn line(bytes: &[u8]) -> Result<Start, Malformed> {

@@ -41,8 +41,6 @@ pub(crate) struct Cluster {
 #[derive(Debug, Clone)]
 pub(crate) struct ClientRoutes {
     port: Arc<ClientPort>,
-    /// Whether a PROXY protocol header names the client.
-    pub(crate) is_forwarded: bool,
     pub(crate) is_encrypted: bool,
 }
 
@@ -51,7 +49,7 @@ struct ClientPort {
     routes: Routes,
     listener: IpAddr,
     /// The router for each kind of connection is built on first use, because most ports see only one kind.
-    routers: [[OnceLock<Arc<Router>>; 2]; 2],
+    routers: [OnceLock<Arc<Router>>; 2],
 }
 
 /// All routes of the API.
@@ -119,7 +117,7 @@ impl Routes {
             listener: listener.ip(),
             routers: Default::default(),
         };
-        ClientRoutes { port: Arc::new(port), is_forwarded: false, is_encrypted: false }
+        ClientRoutes { port: Arc::new(port), is_encrypted: false }
     }
 
     /// The routes of the port for probes and metrics, which listens on `listener`.
@@ -130,17 +128,17 @@ impl Routes {
                 "{API_KEY}=true has no effect with tls.server.mode=enforcing, because the metrics port is not encrypted"
             );
         }
-        self.checked(self.api(Port::Metrics, true), move |proxy, request| {
+        self.checked(self.api(Port::Metrics), move |proxy, request| {
             check_metrics_port(&proxy.config, request.local.ip())?;
             check_host(proxy, listener.ip(), &request.headers, None)
         })
     }
 
-    fn api(&self, port: Port, is_peer_verified: bool) -> Router {
+    fn api(&self, port: Port) -> Router {
         let api = self.api.router(port);
         // Webhook sources verify their senders, so they are served outside the table of the API.
         match &self.proxy.bridge {
-            Some(bridge) => rules::with_webhooks(api, bridge, is_peer_verified),
+            Some(bridge) => rules::with_webhooks(api, bridge),
             None => api,
         }
     }
@@ -161,15 +159,12 @@ impl Routes {
 impl ClientRoutes {
     pub(crate) fn router(&self) -> &Arc<Router> {
         let ClientPort { routes, listener, routers } = &*self.port;
-        routers[usize::from(self.is_forwarded)][usize::from(self.is_encrypted)].get_or_init(|| {
+        routers[usize::from(self.is_encrypted)].get_or_init(|| {
             let config = &routes.proxy.config;
             let listener = *listener;
-            // Unless the load balancers are listed, any client can send a PROXY protocol header.
-            let is_peer_verified =
-                !self.is_forwarded || config.tls.admission.trusted_proxies.is_some();
             let port = if self.is_encrypted { Port::Encrypted } else { Port::Plain };
             let console = if config.console { console::routes() } else { console::disabled() };
-            let all = routes.api(port, is_peer_verified).merge(&console);
+            let all = routes.api(port).merge(&console);
             Arc::new(routes.checked(all, move |proxy, request| {
                 check_host(proxy, listener, &request.headers, None)
             }))

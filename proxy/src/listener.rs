@@ -171,7 +171,6 @@ async fn serve_one(
     // Behind a load balancer the client is whom that one names.
     if let Some((client, asked)) = opened.origin.as_ref().and_then(|origin| origin.addresses) {
         connection = Connection::new(client, asked, connection.advertise);
-        port.routes.is_forwarded = true;
     }
     port.routes.is_encrypted = matches!(opened.stream, detect::Stream::Tls(_));
     if opened.protocol == Protocol::Remoting {

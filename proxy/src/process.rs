@@ -167,6 +167,7 @@ fn serve(
     let kafka = kafka_of(&proxy, &cluster.context, &mut serving);
     let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
     let catalogs = Arc::new(Catalogs::new(&cluster.context, events.as_ref().map(|it| &it.bridge)));
+    let members = cluster.members.clone();
     let routes = Routes::new(&proxy, cluster, events.as_ref(), &catalogs)?;
     let mut addresses = Vec::new();
     let mut urls = Vec::new();
@@ -176,6 +177,7 @@ fn serve(
             gateway: gateway.clone(),
             advertise: listener.advertise.clone(),
             tls: brokers.clone(),
+            members: members.clone(),
             calls: calls.clone(),
         };
         let remoting_service = Arc::new(remoting_service);

@@ -150,7 +150,7 @@ fn the_doctor_reports_a_group_with_consumers_of_both_protocols() {
 
 #[test]
 fn a_proxy_header_gives_the_address_for_permissions() {
-    let site = secured(&[]);
+    let site = secured(&[("listener.trustedProxies", "127.0.0.1")]);
     retry(|| signed_in(&site, "root").create("t", 1, &[]));
     site.shell.ok("user create near", "secret");
     site.shell.ok("user allow near Topic:t --actions Pub --source-ip 192.0.2.7", "");

@@ -9,6 +9,7 @@ mod migration;
 pub mod nameserver;
 mod need;
 pub mod network;
+pub mod origin;
 mod permissions;
 pub mod person;
 pub mod plain_acl;

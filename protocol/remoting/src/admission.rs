@@ -1,10 +1,16 @@
 //! Admission of connections by their address, before authentication.
 
 use std::collections::HashMap;
+use std::fmt::Debug;
 use std::net::IpAddr;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use auth::network::{self, IpNet};
+use auth::origin::Invalid;
 use parking_lot::Mutex;
+use protocol::proxy_header::Origin;
+use tracing::warn;
 
 pub const CONNECTIONS_PER_ADDRESS: &str = "listener.connectionsPerAddress";
 pub const TRUSTED_PROXIES: &str = "listener.trustedProxies";
@@ -14,17 +20,26 @@ pub const TRUSTED_PROXIES: &str = "listener.trustedProxies";
 pub struct Rules {
     /// 0 means no limit.
     pub connections_per_address: usize,
-    /// The networks whose PROXY protocol headers are trusted. `None` trusts every sender.
+    /// The networks whose PROXY protocol headers are trusted. `None` if the key is not set.
     pub trusted_proxies: Option<Vec<IpNet>>,
     /// The limit of the whole process on [unread responses](crate::unread). `None` keeps the default.
     pub unread_bytes_max: Option<usize>,
 }
 
-/// Counts the open connections of each client address.
+/// Recognizes the PROXY protocol headers of the cluster's own proxies, whose addresses need not be listed.
+pub trait OwnProxies: Debug + Send + Sync {
+    /// Whether such a proxy has sent `origin` from the address `from`. It must not block. An error closes the
+    /// connection, because its client would otherwise get the permissions of the proxy's address.
+    fn has_sent(&self, origin: &Origin, from: IpAddr) -> Result<bool, Invalid>;
+}
+
+/// Counts the open connections of each client address, and decides which peers may name a client.
 #[derive(Debug, Default)]
 pub struct Admission {
     rules: Rules,
     open: Mutex<HashMap<IpAddr, usize>>,
+    own_proxies: OnceLock<Box<dyn OwnProxies>>,
+    has_warned: AtomicBool,
 }
 
 /// A guard that counts one connection until it is dropped.
@@ -40,7 +55,12 @@ pub struct TooMany(usize);
 
 impl Admission {
     pub fn new(rules: Rules) -> Self {
-        Self { rules, open: Mutex::default() }
+        Self { rules, ..Self::default() }
+    }
+
+    /// Also trusts the headers of these proxies. Only the first call has an effect.
+    pub fn trust_own_proxies(&self, proxies: Box<dyn OwnProxies>) {
+        self.own_proxies.get_or_init(|| proxies);
     }
 
     /// Counts a connection, or returns `Ok(None)` if its address has no limit.
@@ -59,9 +79,25 @@ impl Admission {
         Ok(Some(Counted(self, from)))
     }
 
-    /// Whether a PROXY protocol header from this address is trusted.
-    pub fn trusts(&self, from: IpAddr) -> bool {
-        self.rules.trusted_proxies.is_none() || self.is_listed(from)
+    /// Returns the content of a PROXY protocol header from the peer `from`, or an empty one if that peer is not trusted.
+    pub fn verify(&self, origin: Origin, from: IpAddr) -> Result<Origin, Invalid> {
+        if origin.addresses.is_none() || self.is_listed(from) {
+            return Ok(origin);
+        }
+        if let Some(proxies) = self.own_proxies.get()
+            && proxies.has_sent(&origin, from)?
+        {
+            return Ok(origin);
+        }
+
+        if !self.has_warned.swap(true, Ordering::Relaxed) {
+            warn!(
+                peer = %from,
+                "ignoring the PROXY protocol header of an unlisted peer, and further ones without a warning; add a \
+                 load balancer to {TRUSTED_PROXIES}, and give a FerroMQ proxy the cluster credentials"
+            );
+        }
+        Ok(Origin::default())
     }
 
     fn is_listed(&self, from: IpAddr) -> bool {

@@ -41,7 +41,7 @@ pub struct Opened {
     /// Decrypted bytes that were read during detection and still have to be processed.
     pub head: Vec<u8>,
     pub protocol: Protocol,
-    /// The addresses from the PROXY protocol header, if there was one.
+    /// The content of the PROXY protocol header, if there was one. It is empty unless the peer is trusted.
     pub origin: Option<Origin>,
     /// The user named in the client's verified certificate.
     pub certified: Option<Arc<str>>,
@@ -63,6 +63,8 @@ pub enum Refused {
     Silent,
     #[error(transparent)]
     Header(#[from] proxy_header::Malformed),
+    #[error(transparent)]
+    Signature(#[from] auth::origin::Invalid),
     #[error("the connection uses TLS, which is disabled on this port")]
     Encrypted,
     #[error("the connection does not use TLS, which this port requires")]
@@ -92,8 +94,7 @@ async fn recognize(mut stream: TcpStream, acceptor: &Acceptor) -> Result<Opened,
     let mut origin = None;
     if let Some((len, said)) = quickly(introduction(&mut stream, &mut head)).await? {
         head.drain(..len);
-        let is_trusted = acceptor.admission.trusts(stream.peer_addr()?.ip());
-        origin = Some(if is_trusted { said } else { Origin::default() });
+        origin = Some(acceptor.admission.verify(said, stream.peer_addr()?.ip())?);
         if head.is_empty() {
             first(&mut stream, &mut head).await?;
         }

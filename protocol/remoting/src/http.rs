@@ -53,7 +53,7 @@ pub struct Request {
     /// The decoded names and values of the query string.
     pub query: Vec<(String, String)>,
     pub headers: HeaderMap,
-    /// The client's address. Behind a load balancer, it comes from the PROXY protocol header, if there is one.
+    /// The client's address. Behind a load balancer, it comes from the PROXY protocol header, if that is trusted.
     pub peer: SocketAddr,
     /// The address that the client connected to.
     pub local: SocketAddr,

@@ -340,16 +340,20 @@ pub fn host_of(address: &str) -> &str {
     host.trim_matches(['[', ']'])
 }
 
-/// Like [`connect`], but first sends a PROXY protocol header with the address of `client`.
+/// Like [`connect`], but first sends a PROXY protocol header with the address of `client`, signed with the cluster
+/// credentials `members`.
 pub async fn connect_for(
     client: SocketAddr,
+    members: Option<&auth::Credentials>,
     address: &str,
     tls: Option<&Connector>,
     session: impl Session,
     shutdown: Shutdown,
 ) -> std::io::Result<Arc<Peer>> {
     let (mut stream, found) = socket::dial(address).await?;
-    stream.write_all(&proxy_header::write(client, found)).await?;
+    let secret = members.map(|members| &members.secret);
+    let note = auth::origin::note(secret, client, crate::clock::now_ms());
+    stream.write_all(&proxy_header::write_with(client, found, &[note])).await?;
     speak(host_of(address), stream, found, tls, session, shutdown).await
 }
 

@@ -88,20 +88,30 @@ async fn who_is_not_wanted_is_closed() {
 }
 
 #[tokio::test]
-async fn a_load_balancers_client_is_the_one_that_counts() {
-    let (address, service, _shutdown) = serve(Acceptor::new(Settings::default(), &[]).unwrap());
-    let mut stream = TcpStream::connect(address).await.unwrap();
-    // Send one byte at a time, so that the server reads incomplete headers.
-    for byte in b"PROXY TCP4 203.0.113.7 10.0.0.1 5000 10911\r\n" {
-        stream.write_all(&[*byte]).await.unwrap();
-        tokio::task::yield_now().await;
+async fn only_a_listed_load_balancer_names_the_client() {
+    for (listed, is_trusted) in
+        [(None, false), (Some("127.0.0.2"), false), (Some("127.0.0.1"), true)]
+    {
+        let mut settings = Settings::default();
+        settings.admission.trusted_proxies =
+            listed.map(|address| vec![auth::network::parse(address).unwrap()]);
+        let (address, service, _shutdown) = serve(Acceptor::new(settings, &[]).unwrap());
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        // Send one byte at a time, so that the server reads incomplete headers.
+        for byte in b"PROXY TCP4 203.0.113.7 10.0.0.1 5000 10911\r\n" {
+            stream.write_all(&[*byte]).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+        let mut request = Vec::new();
+        Command::request(1, &Empty {}).encode(&mut request);
+        stream.write_all(&request).await.unwrap();
+        let mut word = [0; 4];
+        stream.read_exact(&mut word).await.unwrap();
+
+        let named = "203.0.113.7:5000".parse().unwrap();
+        let expected = if is_trusted { named } else { stream.local_addr().unwrap() };
+        assert_eq!(*service.0.lock(), [expected], "{listed:?}");
     }
-    let mut request = Vec::new();
-    Command::request(1, &Empty {}).encode(&mut request);
-    stream.write_all(&request).await.unwrap();
-    let mut word = [0; 4];
-    stream.read_exact(&mut word).await.unwrap();
-    assert_eq!(*service.0.lock(), ["203.0.113.7:5000".parse().unwrap()]);
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! The latest report of each proxy. Reports are not stored in the log, because proxies repeat them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -87,6 +88,16 @@ impl Proxies {
         let mut table = self.0.lock();
         table.expire(now);
         table.entries.values().map(|entry| (entry.report.clone(), entry.bytes)).collect()
+    }
+
+    /// The reports that came from this address.
+    pub fn reported_from(&self, address: IpAddr, now: Instant) -> Vec<Arc<ProxyReport>> {
+        let mut table = self.0.lock();
+        table.expire(now);
+
+        let is_from =
+            |entry: &&Entry| entry.peer.upgrade().is_some_and(|peer| peer.remote.ip() == address);
+        table.entries.values().filter(is_from).map(|entry| entry.report.clone()).collect()
     }
 
     /// The proxies that [`Self::all`] has dropped because they stopped reporting.

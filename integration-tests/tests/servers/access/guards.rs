@@ -191,9 +191,11 @@ fn a_nameserver_tells_strangers_routes_if_asked_to_and_nothing_else() {
 #[test]
 fn only_trusted_proxies_say_where_a_client_is() {
     let denied = ReplyCode::NoPermission.to_wire();
-    for (trusted, expected) in [("127.0.0.0/30", 0), ("127.0.0.2", denied)] {
-        let roles =
-            Roles::start(&More { all: &[("listener.trustedProxies", trusted)], ..More::default() });
+    for (trusted, expected) in
+        [(Some("127.0.0.0/30"), 0), (Some("127.0.0.2"), denied), (None, denied)]
+    {
+        let all = Vec::from_iter(trusted.map(|trusted| ("listener.trustedProxies", trusted)));
+        let roles = Roles::start(&More { all: &all, ..More::default() });
         roles.run("user create shop", "sesame");
         roles.run("user allow shop Topic:orders --source-ip 127.0.0.9", "");
         // An address restricts a user; it never admits anybody by itself.
@@ -207,10 +209,27 @@ fn only_trusted_proxies_say_where_a_client_is() {
             assert_eq!(
                 wire.call(ask::plain_send("orders", 0, b"x")).unwrap().code,
                 expected,
-                "{trusted}"
+                "{trusted:?}"
             );
         }
     }
+}
+
+#[test]
+fn a_proxy_names_its_clients_to_a_broker_that_lists_no_peer() {
+    // This test is the load balancer of the proxy.
+    let proxy = &[("listener.trustedProxies", "127.0.0.1")];
+    let roles = Roles::start(&More { proxy, ..More::default() });
+    roles.run("user create shop", "sesame");
+    roles.run("user allow shop Topic:orders --source-ip 192.0.2.7", "");
+    let send_from = |client: [u8; 4]| {
+        let mut wire = wire(roles.proxy, Some(&Credentials::new("shop", "sesame")));
+        wire.stream.write_all(&proxy_header::write((client, 1).into(), roles.proxy)).unwrap();
+        wire.call(ask::plain_send("orders", 0, b"x")).unwrap().code
+    };
+
+    wait_until("a send from the permitted address", || send_from([192, 0, 2, 7]) == 0);
+    assert_eq!(send_from([192, 0, 2, 8]), ReplyCode::NoPermission.to_wire());
 }
 
 #[test]

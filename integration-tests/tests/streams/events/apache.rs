@@ -158,8 +158,9 @@ fn the_token_of_an_http_source_is_enough_but_a_claimed_address_is_not() {
     let headers = format!("origin: https://shop.test\r\nx-original-uri: {}\r\n", path(token));
     assert_eq!(post(proxy, "", &path(token), &headers, "{}"), 200);
     assert!(!target.wait_for(1)[0].body.contains(token));
-    let claim = "PROXY TCP4 127.0.0.1 127.0.0.1 4711 8081\r\n";
-    assert_eq!(post(proxy, claim, &path(token), "", "{}"), 409);
+    // The header of an unlisted peer is ignored.
+    let claim = "PROXY TCP4 192.0.2.7 127.0.0.1 4711 8081\r\n";
+    assert_eq!(post(proxy, claim, &path(token), "", "{}"), 200);
     assert_eq!(post(proxy, "", &path(&"0".repeat(token.len())), "", "{}"), 409);
     assert_eq!(post(proxy, "", &path("default"), "", "{}"), 401);
     assert_eq!(post(proxy, "", &format!("/putEvents?token={token}"), "", "{}"), 401);

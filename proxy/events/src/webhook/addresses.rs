@@ -21,7 +21,7 @@ pub(super) fn check(source: &Source, request: &Request) -> Result<(), Rejection>
 /// Each load balancer appends the address of its client, and the sender controls all earlier entries. The sender is
 /// therefore the last address that is not a trusted load balancer.
 fn sender(request: &Request, trusted: &[IpNet]) -> Result<IpAddr, Rejection> {
-    let mut sender = request.peer.ok_or(Rejection::UnverifiedAddress)?.to_canonical();
+    let mut sender = request.peer.to_canonical();
     let lines = request.headers.iter().filter(|(name, _)| name == "x-forwarded-for");
     for entry in lines.flat_map(|(_, line)| line.split(',')).rev() {
         if !contains(trusted, sender) {

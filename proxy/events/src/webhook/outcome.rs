@@ -62,18 +62,13 @@ pub enum Rejection {
     Address(std::net::IpAddr),
     #[error("the header `X-Forwarded-For` must be a list of IP addresses")]
     Forwarded,
-    #[error(
-        "the sender's address comes from a PROXY protocol header, which any client can send; list the load \
-         balancers in the proxy's setting `listener.trustedProxies`"
-    )]
-    UnverifiedAddress,
 }
 
 impl Rejection {
     /// The HTTP status of the response.
     pub fn status(&self) -> u16 {
         match self {
-            Self::Address(_) | Self::Forwarded | Self::UnverifiedAddress => 403,
+            Self::Address(_) | Self::Forwarded => 403,
             _ => 401,
         }
     }

@@ -33,7 +33,7 @@ const SECRET_PHRASES: [&str; 6] =
     ["api-key", "access-key", "auth-key", "functions-key", "sas-key", "subscription-key"];
 
 /// An HTTP request. Its `Debug` output is empty, because its headers can contain credentials.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Request {
     pub method: String,
     pub path: String,
@@ -45,8 +45,8 @@ pub struct Request {
     pub body: Bytes,
     /// The body as it was sent, if it was compressed or encrypted.
     pub original: Option<Bytes>,
-    /// The address of the client; `None` if the client could have forged it.
-    pub peer: Option<IpAddr>,
+    /// The address of the client.
+    pub peer: IpAddr,
 }
 
 impl std::fmt::Debug for Request {

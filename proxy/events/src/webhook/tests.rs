@@ -47,7 +47,15 @@ fn pairs(all: &[(&str, &str)]) -> Vec<(String, String)> {
 fn request(headers: &[(&str, &str)], body: &str) -> Request {
     let headers = pairs(headers);
     let body = body.to_owned().into();
-    Request { method: "POST".to_owned(), headers, body, ..Request::default() }
+    Request {
+        method: "POST".to_owned(),
+        path: String::new(),
+        query: Vec::new(),
+        headers,
+        body,
+        original: None,
+        peer: [127, 0, 0, 1].into(),
+    }
 }
 
 fn parsed(mut fields: Value) -> Source {
@@ -372,10 +380,9 @@ fn the_sender_is_the_last_address_that_is_not_a_trusted_proxy() {
         ("10.0.0.1", &["192.0.2.7, 198.51.100.1"], false),
         ("10.0.0.1", &["192.0.2.7", "198.51.100.1"], false),
         ("10.0.0.1", &["192.0.2.7, unknown"], false),
-        ("not verified", &["192.0.2.7"], false),
     ] {
         let headers: Vec<_> = forwarded.iter().map(|line| ("x-forwarded-for", *line)).collect();
-        let request = Request { peer: peer.parse().ok(), ..request(&headers, "") };
+        let request = Request { peer: peer.parse().unwrap(), ..request(&headers, "") };
         let status =
             at(NOW, &source, &request).map_or_else(|it| it.status(), |it| it.answer.status);
         assert_eq!(status, if expected { 200 } else { 403 }, "{peer} {forwarded:?}");
@@ -532,10 +539,7 @@ fn the_type_and_the_id_can_be_computed() {
     let received = |body: &'static str| {
         let headers =
             [("x-key", "s"), ("x-id", "7")].map(|(name, value)| (name.into(), value.into()));
-        event(
-            &source,
-            &Request { headers: headers.into(), body: body.into(), ..Request::default() },
-        )
+        event(&source, &Request { headers: headers.into(), body: body.into(), ..request(&[], "") })
     };
     for (body, kind, has_failed) in [
         (r#"{"n":2}"#, "crm.4", false),

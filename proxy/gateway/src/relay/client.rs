@@ -446,7 +446,8 @@ impl Client {
             let ended = self.ended.clone();
             let link = if self.remoting_service.gateway.backend.reads_proxy_headers(&address).await
             {
-                server::connect_for(self.peer.remote, &address, tls, session, ended).await
+                let members = self.remoting_service.members.as_ref();
+                server::connect_for(self.peer.remote, members, &address, tls, session, ended).await
             } else {
                 server::connect(&address, tls, session, ended).await
             };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use auth::Credentials;
 use protocol::frame::Command;
 use protocol::reply::Refusal;
 use remoting::process::Shutdown;
@@ -18,6 +19,8 @@ pub struct RemotingService {
     pub advertise: Option<String>,
     /// The TLS connector for connections to brokers, or `None` for plain TCP.
     pub tls: Option<Connector>,
+    /// The cluster credentials, which sign the address of each client for the brokers.
+    pub members: Option<Credentials>,
     /// Closes the connections to brokers. It is cancelled after all their users have stopped.
     pub calls: Shutdown,
 }

@@ -253,7 +253,7 @@ pub(super) fn webhook_request(request: &Request) -> webhook::Request {
         headers: headers.collect(),
         body: request.body.clone(),
         original: None,
-        peer: Some(request.peer.ip()),
+        peer: request.peer.ip(),
     }
 }
 

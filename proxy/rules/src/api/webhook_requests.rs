@@ -21,16 +21,14 @@ use crate::webhook_counts::Outcome;
 /// A larger body is verified on the blocking pool, so that it does not delay the other connections of the thread.
 const INLINE_BYTES_MAX: usize = 64 * 1024;
 
-/// Adds the URLs of webhook sources and `HttpEvent` sources to `api`, whose routes require a user. If
-/// `is_peer_verified` is false, a client can forge its address, so the sources that restrict addresses reject every request.
-pub fn with_webhooks(api: Router, bridge: &Arc<Bridge>, is_peer_verified: bool) -> Router {
-    let api = api.merge(&routes(bridge, is_peer_verified));
+/// Adds the URLs of webhook sources and `HttpEvent` sources to `api`, whose routes require a user.
+pub fn with_webhooks(api: Router, bridge: &Arc<Bridge>) -> Router {
+    let api = api.merge(&routes(bridge));
     let bridge = bridge.clone();
     // `HttpEvent` sources share their path with a route that requires a user, so their requests are answered before it.
     api.guarded(move |request| {
-        let serving = apache::is_for_source(request).then(|| {
-            Box::pin(apache::serve_source(bridge.clone(), request.clone(), is_peer_verified))
-        });
+        let serving = apache::is_for_source(request)
+            .then(|| Box::pin(apache::serve_source(bridge.clone(), request.clone())));
         (OptionFuture::from(serving), None)
     })
 }
@@ -55,10 +53,10 @@ pub(super) fn describe(document: &mut Value) {
     });
 }
 
-fn routes(bridge: &Arc<Bridge>, is_peer_verified: bool) -> Router {
+fn routes(bridge: &Arc<Bridge>) -> Router {
     let bridge = bridge.clone();
     let handler = move |request| {
-        let serving = Box::pin(serve(bridge.clone(), request, is_peer_verified));
+        let serving = Box::pin(serve(bridge.clone(), request));
         async move {
             serving
                 .await
@@ -73,14 +71,14 @@ fn routes(bridge: &Arc<Bridge>, is_peer_verified: bool) -> Router {
     )
 }
 
-async fn serve(bridge: Arc<Bridge>, request: Request, is_peer_verified: bool) -> Result<Reply> {
+async fn serve(bridge: Arc<Bridge>, request: Request) -> Result<Reply> {
     let source = find(&bridge, request.param("bus"), request.param("webhook")).await?;
     let path = source.path.clone();
     let result = match request.method {
         Method::OPTIONS => handshake_reply(&bridge, &request).map(|it| (Outcome::Handshake, it)),
         // Some senders check with HEAD that the URL exists.
         Method::HEAD => Ok((Outcome::Handshake, Reply::empty(StatusCode::OK))),
-        _ => accept(&bridge, source, request, is_peer_verified).await,
+        _ => accept(&bridge, source, request).await,
     };
     let outcome = match &result {
         Ok((outcome, _)) => *outcome,
@@ -100,19 +98,13 @@ async fn find(bridge: &Bridge, bus: &str, name: &str) -> Result<Source> {
     bridge.configuration.find_current(|| look_up().ok()).await?.map_or_else(look_up, Ok)
 }
 
-async fn accept(
-    bridge: &Bridge,
-    source: Source,
-    mut request: Request,
-    is_peer_verified: bool,
-) -> Result<(Outcome, Reply)> {
+async fn accept(bridge: &Bridge, source: Source, mut request: Request) -> Result<(Outcome, Reply)> {
     // A web page does not know a secret, but it can use the address of its visitor.
     let origin = request.header("origin").filter(|origin| !is_webhook_origin(origin));
     if source.verify.scheme == Scheme::Address && is_cross_origin(origin, request.header("host")) {
         return Err(Error::new(StatusCode::FORBIDDEN, "cross-origin requests are not allowed"));
     }
     let mut received = webhook_request(&request);
-    received.peer = received.peer.filter(|_| is_peer_verified);
     let _reservation = encoding::decode(&mut request, Some(BYTES_MAX)).await?;
     if request.body != received.body {
         received.original = Some(std::mem::replace(&mut received.body, request.body.clone()));

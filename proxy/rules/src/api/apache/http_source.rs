@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use events::address::IpNet;
 use events::event::Event;
 use events::rule::{ACCOUNT, REGION};
-use events::webhook::Rejection;
 use remoting::clock;
 use remoting::http::Request;
 use serde_json::{Map, Value, json};
@@ -109,11 +108,7 @@ pub(super) fn complete(
 }
 
 /// Checks a request against the settings of its source.
-pub(super) fn check_sender(
-    source: &Source,
-    request: &Request,
-    is_peer_verified: bool,
-) -> Result<(), Failure> {
+pub(super) fn check_sender(source: &Source, request: &Request) -> Result<(), Failure> {
     let refuse = |what: String| {
         Err(Failure::new(CHECK_FAILED, format!("the event source does not allow {what}")))
     };
@@ -124,9 +119,6 @@ pub(super) fn check_sender(
     // Apache trusts the header `X-Real-IP`. It is ignored here, because any sender can set it.
     let networks = values(config, "Ip");
     let address = request.peer.ip().to_canonical();
-    if !networks.is_empty() && !is_peer_verified {
-        return Err(Failure::new(CHECK_FAILED, Rejection::UnverifiedAddress.to_string()));
-    }
     let contains = |text: &&str| network(text).is_some_and(|network| network.contains(&address));
     if !networks.is_empty() && !networks.iter().any(contains) {
         return refuse(format!("the address {address}"));

@@ -66,15 +66,11 @@ pub(in crate::api) fn is_for_source(request: &Request) -> bool {
 }
 
 /// Accepts a webhook for an `HttpEvent` source. The token is the only credential that the sender needs.
-pub(in crate::api) async fn serve_source(
-    bridge: Arc<Bridge>,
-    mut request: Request,
-    is_peer_verified: bool,
-) -> Reply {
+pub(in crate::api) async fn serve_source(bridge: Arc<Bridge>, mut request: Request) -> Reply {
     let accepting = async {
         let token = request.query("token").unwrap_or_default().to_owned();
         let source = sources::with_token(&bridge, &token).await?;
-        http_source::check_sender(&source, &request, is_peer_verified)?;
+        http_source::check_sender(&source, &request)?;
         let _reservation = encoding::decode(&mut request, Some(EVENTS_BYTES_MAX)).await?;
         let event = http_source::event(&source, &token, request, bridge.buses.message_id())?;
         Ok::<_, Failure>(store(&bridge, &source.bus, vec![Ok(event)]).await)
