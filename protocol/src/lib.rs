@@ -23,6 +23,7 @@ pub mod light;
 pub mod message;
 mod migration;
 pub mod mirrors;
+pub mod namespace;
 pub mod naming;
 pub mod offsets;
 pub mod paging;

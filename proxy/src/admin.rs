@@ -11,6 +11,7 @@ use std::sync::Arc;
 use protocol::grpc::*;
 use proxy_gateway::Gateway;
 use proxy_gateway::grpc::context::Context;
+use proxy_gateway::grpc::namespaces::{self, Resources};
 use proxy_gateway::grpc::status::Failure;
 use tonic::{Request, Response, Status as Refused};
 
@@ -22,6 +23,15 @@ use crate::service::admin_server;
 pub(crate) struct Admin {
     pub gateway: Arc<Gateway>,
     pub change_log_level: Option<ChangeLogLevel>,
+}
+
+impl Admin {
+    /// The request with stored names.
+    fn stored<T: Resources>(&self, request: Request<T>) -> T {
+        let mut request = request.into_inner();
+        namespaces::to_stored(&mut request, "", &self.gateway.config.ignored_namespaces);
+        request
+    }
 }
 
 type Answer<T> = Result<Response<T>, Refused>;
@@ -60,7 +70,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<DescribeTopicStatusRequest>,
     ) -> Answer<DescribeTopicStatusResponse> {
-        let outcome = topics::describe(&self.gateway, request.into_inner()).await;
+        let outcome = topics::describe(&self.gateway, self.stored(request)).await;
         answered!(DescribeTopicStatusResponse, outcome)
     }
 
@@ -68,21 +78,21 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<ListSubscriptionRequest>,
     ) -> Answer<ListSubscriptionResponse> {
-        Ok(Response::new(clients::subscriptions(&self.gateway, &request.into_inner())))
+        Ok(Response::new(clients::subscriptions(&self.gateway, &self.stored(request))))
     }
 
     async fn describe_subscription(
         &self,
         request: Request<DescribeSubscriptionRequest>,
     ) -> Answer<DescribeSubscriptionResponse> {
-        Ok(Response::new(clients::describe_subscription(&self.gateway, &request.into_inner())))
+        Ok(Response::new(clients::describe_subscription(&self.gateway, &self.stored(request))))
     }
 
     async fn delete_subscription(
         &self,
         request: Request<DeleteSubscriptionRequest>,
     ) -> Answer<DeleteSubscriptionResponse> {
-        let outcome = groups::delete_subscription(&self.gateway, request.into_inner()).await;
+        let outcome = groups::delete_subscription(&self.gateway, self.stored(request)).await;
         answered!(DeleteSubscriptionResponse, outcome)
     }
 
@@ -90,7 +100,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<DescribeGroupAccumulationRequest>,
     ) -> Answer<DescribeGroupAccumulationResponse> {
-        let outcome = groups::accumulation(&self.gateway, request.into_inner()).await;
+        let outcome = groups::accumulation(&self.gateway, self.stored(request)).await;
         answered!(DescribeGroupAccumulationResponse, outcome)
     }
 
@@ -98,7 +108,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<ListConsumerConnectionRequest>,
     ) -> Answer<ListConsumerConnectionResponse> {
-        let outcome = clients::connections(&self.gateway, request.into_inner()).await;
+        let outcome = clients::connections(&self.gateway, self.stored(request)).await;
         answered!(ListConsumerConnectionResponse, outcome)
     }
 
@@ -106,7 +116,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<ResetGroupOffsetRequest>,
     ) -> Answer<ResetGroupOffsetResponse> {
-        let outcome = groups::reset(&self.gateway, request.into_inner()).await;
+        let outcome = groups::reset(&self.gateway, self.stored(request)).await;
         answered!(ResetGroupOffsetResponse, outcome)
     }
 
@@ -114,7 +124,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<ListMessageRequest>,
     ) -> Answer<ListMessageResponse> {
-        let outcome = topics::messages(&self.gateway, request.into_inner()).await;
+        let outcome = topics::messages(&self.gateway, self.stored(request)).await;
         answered!(ListMessageResponse, outcome)
     }
 
@@ -122,7 +132,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<PrintThreadStackTraceRequest>,
     ) -> Answer<PrintThreadStackTraceResponse> {
-        let outcome = clients::stack_trace(&self.gateway, request.into_inner()).await;
+        let outcome = clients::stack_trace(&self.gateway, self.stored(request)).await;
         answered!(PrintThreadStackTraceResponse, outcome)
     }
 
@@ -130,7 +140,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<VerifyMessageRequest>,
     ) -> Answer<VerifyMessageResponse> {
-        let outcome = clients::verify(&self.gateway, request.into_inner()).await;
+        let outcome = clients::verify(&self.gateway, self.stored(request)).await;
         answered!(VerifyMessageResponse, outcome)
     }
 
@@ -138,10 +148,9 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<AdminSendMessageRequest>,
     ) -> Answer<AdminSendMessageResponse> {
-        let (metadata, extensions, request) = request.into_parts();
-        let connection = extensions.get().expect("each request has its connection");
-        let context = Context::read_any(metadata.as_ref(), connection);
-        let outcome = topics::send(&self.gateway, &context, request).await;
+        let connection = request.extensions().get().expect("each request has its connection");
+        let context = Context::read_any(request.metadata().as_ref(), connection);
+        let outcome = topics::send(&self.gateway, &context, self.stored(request)).await;
         answered!(AdminSendMessageResponse, outcome)
     }
 
@@ -149,7 +158,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<GetConsumerRunningInfoRequest>,
     ) -> Answer<GetConsumerRunningInfoResponse> {
-        let outcome = clients::running_info(&self.gateway, request.into_inner()).await;
+        let outcome = clients::running_info(&self.gateway, self.stored(request)).await;
         answered!(GetConsumerRunningInfoResponse, outcome)
     }
 
@@ -157,7 +166,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<GetTopicRouteRequest>,
     ) -> Answer<GetTopicRouteResponse> {
-        let outcome = topics::route(&self.gateway, request.into_inner()).await;
+        let outcome = topics::route(&self.gateway, self.stored(request)).await;
         answered!(GetTopicRouteResponse, outcome)
     }
 
@@ -165,7 +174,7 @@ impl admin_server::Admin for Admin {
         &self,
         request: Request<QueryTimeSpanRequest>,
     ) -> Answer<QueryTimeSpanResponse> {
-        let outcome = groups::time_span(&self.gateway, request.into_inner()).await;
+        let outcome = groups::time_span(&self.gateway, self.stored(request)).await;
         answered!(QueryTimeSpanResponse, outcome)
     }
 

@@ -13,6 +13,7 @@ use std::time::Duration;
 use admin::topics::QUEUES;
 use auth::quota::{Quotas, WrongQuota};
 use events::address::{IpNet, parse_network};
+use proxy_gateway::grpc::namespaces::Ignored;
 use remoting::http;
 use remoting::settings::closest;
 use remoting::tls;
@@ -335,6 +336,7 @@ impl Values {
             transaction_recovery_seconds_max: self
                 .get("maxTransactionRecoverySecond", d.transaction_recovery_seconds_max)?,
             check_message_type: self.get("enableTopicMessageTypeCheck", d.check_message_type)?,
+            ignored_namespaces: Ignored::parse(self.text("ignoredNamespaces").unwrap_or_default()),
             invisible_default_ms: self.get("defaultInvisibleTimeMills", d.invisible_default_ms)?,
             invisible_on_receive_min_ms: self
                 .get("minInvisibleTimeMillsForRecv", d.invisible_on_receive_min_ms)?,

@@ -14,7 +14,7 @@ use remoting::process::Shutdown;
 
 use crate::common::*;
 
-const SECRET: &str = "sesame";
+pub(crate) const SECRET: &str = "sesame";
 
 async fn stage(way: Way) -> Stage {
     Stage::guarded(way, &Credentials::new("admin", SECRET)).await
@@ -26,11 +26,10 @@ both_ways! {
     the_dead_letters_of_a_denied_topic_are_refused
     remoting_clients_ask_for_routes_in_their_own_name
     whoever_sends_too_fast_has_to_wait
-    only_who_may_send_to_a_topic_is_asked_about_its_transactions
 }
 
 /// Makes a user who may do this with the resources.
-async fn user(stage: &Stage, name: &str, resources: &str, actions: &str) {
+pub(crate) async fn user(stage: &Stage, name: &str, resources: &str, actions: &str) {
     let username = Some(name.to_owned());
     let subject = Some(format!("User:{name}"));
     let body = format!(r#"{{"password":"{SECRET}"}}"#);
@@ -248,41 +247,5 @@ async fn whoever_sends_too_fast_has_to_wait(stage: Stage) {
     let took = started.elapsed();
     // Two may pass at once, if the quota has recovered meanwhile.
     assert!(took.as_millis() >= 590, "5 messages took {took:?}");
-    stage.end().await;
-}
-
-async fn only_who_may_send_to_a_topic_is_asked_about_its_transactions(stage: Stage) {
-    stage.topic("t", "TRANSACTION", 1).await;
-    let often = "transactionTimeOut=1\ntransactionCheckInterval=20\ntransactionCheckMax=1000";
-    stage.admin(Command::request(25, &Empty {}).with_body(often)).await;
-    let producer = async |name, resources| {
-        user(&stage, name, resources, "Pub").await;
-        let mut caller = stage.caller(name).await;
-        caller.user = Some(Credentials::new(name, SECRET));
-        let topics = named("t").into_iter().collect();
-        let publishing = Publishing { topics, ..Publishing::default() };
-        let settings = Settings {
-            client_type: Some(ClientType::Producer.into()),
-            pub_sub: Some(settings::PubSub::Publishing(publishing)),
-            ..Settings::default()
-        };
-        (caller.telemetry(settings).await, caller)
-    };
-    let (mut others, _tenant) = producer("tenant", "Topic:other").await;
-    let (mut own, ann) = producer("ann", "Topic:t").await;
-    let mut half = message("t", "x");
-    half.system_properties.as_mut().unwrap().message_type = MessageType::Transaction.into();
-    assert_eq!(codes([ann.send(vec![half]).await.status]), [OK]);
-    // Producers are asked in turn.
-    for _ in 0..3 {
-        tokio::select! {
-            biased;
-            told = others.answers.message() => panic!("another tenant was told {told:?}"),
-            told = tokio::time::timeout(WAIT, own.answers.message()) => {
-                told.unwrap().unwrap().unwrap();
-            }
-        }
-    }
-    drop((others, own));
     stage.end().await;
 }

@@ -14,5 +14,7 @@ mod custom_sink;
 mod framing;
 mod health;
 mod lite;
+mod namespaces;
 mod receipts;
 mod rpcs;
+mod transactions;

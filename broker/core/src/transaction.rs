@@ -7,6 +7,7 @@
 pub mod check;
 pub mod ledger;
 pub mod pending;
+pub mod recipients;
 
 use broker_state::config::Config;
 use broker_state::error::{invalid, not_pushed, unreadable};
@@ -14,7 +15,10 @@ use broker_state::metrics::traffic::MessageType;
 use bytes::Bytes;
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::transaction::{CHECK_NUMBER_FIELD, EndTransaction, ResumeCheckHalfMessage};
+use protocol::header::transaction::{
+    CHECK_NUMBER_FIELD, CHECK_STEP_FIELD, EndTransaction, ResumeCheckHalfMessage, SENDER_ID,
+    SENDER_USER,
+};
 use protocol::id;
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -78,11 +82,18 @@ pub fn end(context: &Context<'_>) -> Outcome {
 
 /// The producer does not know the outcome yet, or a proxy has found no producer for a check. Both lead to another check.
 fn without_outcome(context: &Context<'_>, request: &EndTransaction) -> Outcome {
-    let number = context.request.fields.get(CHECK_NUMBER_FIELD);
-    if let Some(number) = number.and_then(|number| number.parse().ok()) {
+    let fields = &context.request.fields;
+    let number = fields.get(CHECK_NUMBER_FIELD).and_then(|number| number.parse().ok());
+    let step = fields.get(CHECK_STEP_FIELD).and_then(|step| step.parse::<u16>().ok());
+    if number.is_some() || step.is_some() {
         takes_super(context, "only a proxy with the cluster's credentials may return a check")?;
-        let mut ledger = context.broker.transactions.ledger.lock();
-        ledger.undelivered(request.tran_state_table_offset, number);
+        let position = request.commit_log_offset.cast_unsigned();
+        let bytes = context.broker.store.appended_message_at(position).map_err(unreadable)?;
+        if let Some((half, _)) = bytes.as_ref().and_then(|bytes| Record::decode(bytes).ok())
+            && half.topic == name::TRANSACTION_HALF_TOPIC
+        {
+            check::pass_on(context.broker, &half, number, step.map(|step| usize::from(step) + 1));
+        }
     }
     Ok(Command::reply(&Empty {}))
 }
@@ -169,6 +180,8 @@ fn push_committed(broker: &Broker, batch: &mut Batch, half: &Record<'_>) -> Resu
         property::REAL_QUEUE_ID,
         property::TRANSACTION_PREPARED_QUEUE_OFFSET,
         FIRST_STORE_TIME,
+        SENDER_ID,
+        SENDER_USER,
     ] {
         properties::remove(&mut properties, own);
     }

@@ -2,8 +2,9 @@
 
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
-use broker_core::transaction::check::{ask, producers};
+use broker_core::transaction::check::ask;
 use broker_core::transaction::ledger::Half;
+use broker_core::transaction::recipients::producers;
 use broker_state::error::unreadable;
 use protocol::body::{OpenTransaction, TransactionCheck, TransactionList, TransactionQuery};
 use protocol::frame::Command;
@@ -61,7 +62,7 @@ pub fn check_now(context: &Context<'_>) -> Outcome {
     let checked = with_half(broker, request.offset, |half, record| {
         let transaction = describe(broker, half, record);
         (transaction.topic == request.topic).then(|| {
-            ask(broker, half, record, None);
+            ask(broker, half, record, None, 0);
             transaction
         })
     });

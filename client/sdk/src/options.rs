@@ -125,7 +125,7 @@ impl Options {
         self
     }
 
-    /// Sets the namespace of all topics and groups, in a cluster that tenants share.
+    /// Sets the namespace of all topics and groups. In the namespace `prod`, the name `orders` stands for `prod%orders`.
     pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
         self.namespace = namespace.into();
         self

@@ -5,6 +5,16 @@ use crate::header;
 /// FerroMQ's field of a [`CheckTransactionState`] that counts: the number of the check. A proxy that cannot deliver the
 /// check returns this field in an [`EndTransaction`] without an outcome.
 pub const CHECK_NUMBER_FIELD: &str = "ferromqCheckNumber";
+/// FerroMQ's field of a [`CheckTransactionState`] that numbers the attempts to deliver it. A proxy returns it too, and
+/// the broker then asks the next member of the producer group.
+pub const CHECK_STEP_FIELD: &str = "ferromqCheckStep";
+/// FerroMQ's field of a [`CheckTransactionState`] that a proxy may deliver only to the sender of the half message.
+pub const ONLY_SENDER_FIELD: &str = "ferromqOnlySender";
+
+/// The property of a half message with the id of the gRPC client that sent it.
+pub const SENDER_ID: &str = "__SENDER_ID";
+/// The property of a half message with the user that sent it.
+pub const SENDER_USER: &str = "__SENDER_USER";
 
 header! {
     pub struct CheckTransactionState {

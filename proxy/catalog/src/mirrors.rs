@@ -1,8 +1,9 @@
 //! The mirrors of this cluster, and the channels that they read or write.
 
 use mirror::definition::{Definition, Side};
+use mirror::pattern;
 use mirror::report::Phase;
-use mirror::{namespace, pattern};
+use protocol::namespace;
 use serde::Deserialize as _;
 use serde_json::Value;
 

@@ -7,17 +7,21 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use auth::Asks;
 use backend::Failed;
 use bytes::Bytes;
 use protocol::body::{HeartbeatData, ProducerData};
 use protocol::frame::Command;
 use protocol::grpc::telemetry_command::Command as Told;
 use protocol::grpc::{
-    NotifyUnsubscribeLiteCommand, RecoverOrphanedTransactionCommand, Resource, TelemetryCommand,
+    NotifyUnsubscribeLiteCommand, RecoverOrphanedTransactionCommand, TelemetryCommand,
 };
 use protocol::header::client::UnregisterClient;
 use protocol::header::lite::NotifyUnsubscribeLite;
-use protocol::header::transaction::{CHECK_NUMBER_FIELD, CheckTransactionState, EndTransaction};
+use protocol::header::transaction::{
+    CHECK_NUMBER_FIELD, CHECK_STEP_FIELD, CheckTransactionState, EndTransaction, ONLY_SENDER_FIELD,
+    SENDER_ID, SENDER_USER,
+};
 use protocol::json::{self, Dialect};
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
@@ -26,9 +30,11 @@ use remoting::process::Shutdown;
 use tokio::sync::mpsc;
 use tracing::{debug, warn};
 
+use crate::clients::Publisher;
 use crate::gateway::Gateway;
 use crate::grpc::access::may_publish;
 use crate::grpc::end_transaction::TransactionId;
+use crate::grpc::namespaces;
 use crate::grpc::notify_client_termination::terminate;
 use crate::message::{Delivery, from_record};
 
@@ -67,8 +73,10 @@ pub struct Question {
     pub header: CheckTransactionState,
     /// The half message, as a record.
     pub record: Bytes,
-    /// The number of the check, if the broker takes back a check that cannot be delivered.
-    number: Option<String>,
+    /// The fields with which the broker takes back a check that cannot be delivered.
+    returned_fields: Vec<(&'static str, String)>,
+    /// Whether the broker will ask again for another producer than the sender.
+    only_sender: bool,
 }
 
 impl Question {
@@ -77,13 +85,22 @@ impl Question {
         let header = request.fields.read().ok()?;
         let broker = request.fields.get("bname").filter(|name| !name.is_empty());
         let record = Bytes::copy_from_slice(&request.body);
-        let number = request.fields.get(CHECK_NUMBER_FIELD).map(str::to_owned);
-        Some(Self { broker: broker.map(str::to_owned), header, record, number })
+        let field = |name: &'static str| Some((name, request.fields.get(name)?.to_owned()));
+        let returned_fields =
+            [CHECK_NUMBER_FIELD, CHECK_STEP_FIELD].into_iter().filter_map(field).collect();
+        let only_sender = request.fields.get(ONLY_SENDER_FIELD).is_some();
+        Some(Self {
+            broker: broker.map(str::to_owned),
+            header,
+            record,
+            returned_fields,
+            only_sender,
+        })
     }
 
-    /// Tells the broker that no producer has received this check, so that it does not count.
+    /// Tells the broker that no producer has received this check, so that it asks elsewhere or does not count it.
     pub(crate) fn return_to_broker(self, gateway: &Arc<Gateway>) {
-        let (Some(broker), Some(number)) = (self.broker, self.number) else { return };
+        let Some(broker) = self.broker.filter(|_| !self.returned_fields.is_empty()) else { return };
         let header = EndTransaction {
             topic: None,
             producer_group: gateway.own_id.clone(),
@@ -95,7 +112,9 @@ impl Question {
             transaction_id: None,
         };
         let mut command = Command::request(RequestCode::EndTransaction.to_wire(), &header);
-        command.fields = command.fields.with(CHECK_NUMBER_FIELD, number);
+        for (name, value) in self.returned_fields {
+            command.fields = command.fields.with(name, value);
+        }
 
         let backend = gateway.backend.clone();
         tokio::spawn(async move {
@@ -153,36 +172,57 @@ async fn ask(gateway: &Gateway, question: &Question) -> Result<(), String> {
         position: question.header.commit_log_offset,
         queue_offset: question.header.tran_state_table_offset,
     };
-    let topic = record.topic;
-    let resource = Resource { resource_namespace: String::new(), name: topic.to_owned() };
-    let delivery = Delivery { topic: resource, attempt: 1, ..Delivery::default() };
-    let command = RecoverOrphanedTransactionCommand {
-        transaction_id: transaction_id.to_string(),
-        message: Some(from_record(&record, &question.record, delivery)),
-    };
-    let command = Told::RecoverOrphanedTransactionCommand(command);
-    let command = TelemetryCommand { status: None, command: Some(command) };
-    let mut publishers = gateway.clients.publishers(|published| published == topic);
-    // Another one is asked each time.
-    let first = gateway.turn.fetch_add(1, Ordering::Relaxed).checked_rem(publishers.len());
-    publishers.rotate_left(first.unwrap_or(0));
-    for publisher in &publishers {
+
+    for publisher in recipients(gateway, &record, question.only_sender) {
         // The question carries the message.
-        if may_publish(gateway, publisher).await
-            && publisher.stream.try_send(Ok(Box::new(command.clone()))).is_ok()
+        if !may_publish(gateway, &publisher).await {
+            continue;
+        }
+
+        let delivery = Delivery { topic: publisher.topic, attempt: 1, ..Delivery::default() };
+        let mut message = from_record(&record, &question.record, delivery);
+        namespaces::message_to_client(&mut message);
+        let command = RecoverOrphanedTransactionCommand {
+            transaction_id: transaction_id.to_string(),
+            message: Some(message),
+        };
+        let command = Some(Told::RecoverOrphanedTransactionCommand(command));
+        if publisher
+            .stream
+            .try_send(Ok(Box::new(TelemetryCommand { status: None, command })))
+            .is_ok()
         {
             return Ok(());
         }
     }
-    Err(format!("no producer of `{topic}` is connected to this proxy"))
+    Err(format!("no suitable producer of `{}` is connected to this proxy", record.topic))
+}
+
+/// The sender of a half message, and then the other producers of its user, beginning with another one each time.
+fn recipients(gateway: &Gateway, half: &Record<'_>, only_sender: bool) -> Vec<Publisher> {
+    let sender_id = properties::get_str(half.properties, SENDER_ID);
+    let is_sender = |publisher: &Publisher| sender_id == Some(publisher.client_id.as_str());
+    let user = properties::get_str(half.properties, SENDER_USER);
+    let user = user.filter(|_| gateway.backend.asks() != Asks::Nothing);
+
+    let mut publishers = gateway.clients.publishers(|published| published == half.topic);
+    publishers.retain(|publisher| {
+        let own = publisher.user.as_ref().map(|(principal, _)| principal.name());
+        (user.is_none() || own == user) && (!only_sender || is_sender(publisher))
+    });
+
+    let first = gateway.turn.fetch_add(1, Ordering::Relaxed).checked_rem(publishers.len());
+    publishers.rotate_left(first.unwrap_or(0));
+    publishers.sort_by_key(|publisher| !is_sender(publisher));
+    publishers
 }
 
 /// The topics that have a producer here who can receive checks and may send to them.
 async fn topics_published(gateway: &Gateway) -> BTreeSet<String> {
     let mut topics = BTreeSet::new();
     for publisher in gateway.clients.publishers(|_| true) {
-        if !topics.contains(&publisher.topic) && may_publish(gateway, &publisher).await {
-            topics.insert(publisher.topic);
+        if !topics.contains(&publisher.topic.name) && may_publish(gateway, &publisher).await {
+            topics.insert(publisher.topic.name);
         }
     }
     topics

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use auth::Principal;
 use parking_lot::Mutex;
-use protocol::grpc::{ClientType, Settings, TelemetryCommand};
+use protocol::grpc::{ClientType, Resource, Settings, TelemetryCommand};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tonic::Status;
 
@@ -74,7 +74,8 @@ impl Client {
 /// A client that says it publishes to a topic, and can receive transaction checks.
 #[derive(Debug)]
 pub struct Publisher {
-    pub topic: String,
+    pub client_id: String,
+    pub topic: Resource,
     pub user: Option<(Principal, IpAddr)>,
     /// The stream that this user opened.
     pub stream: Commands,
@@ -315,11 +316,12 @@ impl Clients {
     /// The clients with an open stream that publish to topics that are `wanted`.
     pub fn publishers(&self, wanted: impl Fn(&str) -> bool) -> Vec<Publisher> {
         let mut found = Vec::new();
-        for client in self.table.lock().clients.values() {
+        for (id, client) in &self.table.lock().clients {
             let Some((_, stream)) = &client.stream else { continue };
             let topics = client.settings.as_deref().into_iter().flat_map(published);
-            found.extend(topics.filter(|topic| wanted(topic)).map(|topic| Publisher {
-                topic: topic.to_owned(),
+            found.extend(topics.filter(|topic| wanted(&topic.name)).map(|topic| Publisher {
+                client_id: id.clone(),
+                topic: topic.clone(),
                 user: client.user.clone(),
                 stream: stream.clone(),
             }));
@@ -361,13 +363,13 @@ fn group_of(settings: &Settings) -> Option<&str> {
     }
 }
 
-pub fn published(settings: &Settings) -> impl Iterator<Item = &str> {
+fn published(settings: &Settings) -> impl Iterator<Item = &Resource> {
     use protocol::grpc::settings::PubSub;
     let topics = match &settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => publishing.topics.as_slice(),
         _ => &[],
     };
-    topics.iter().map(|topic| topic.name.as_str())
+    topics.iter()
 }
 
 #[cfg(test)]

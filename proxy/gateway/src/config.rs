@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use auth::quota::Quotas;
 
+use crate::grpc::namespaces::Ignored;
+
 /// The limits and times that apply to clients.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -23,6 +25,7 @@ pub struct Config {
     pub delay_max_ms: i64,
     pub transaction_recovery_seconds_max: i64,
     pub check_message_type: bool,
+    pub ignored_namespaces: Ignored,
     /// How long messages are hidden whose receipts we renew.
     pub invisible_default_ms: i64,
     pub invisible_on_receive_min_ms: i64,
@@ -81,6 +84,7 @@ impl Default for Config {
             delay_max_ms: 366 * 86_400_000,
             transaction_recovery_seconds_max: 3600,
             check_message_type: true,
+            ignored_namespaces: Ignored::default(),
             invisible_default_ms: 60_000,
             invisible_on_receive_min_ms: 10_000,
             invisible_max_ms: 43_200_000,

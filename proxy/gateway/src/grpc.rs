@@ -6,6 +6,7 @@ pub mod check;
 pub mod context;
 pub mod direct;
 mod framing;
+pub mod namespaces;
 pub mod status;
 pub mod time;
 

@@ -9,6 +9,7 @@ use md5::{Digest as _, Md5};
 use protocol::grpc::{
     DeadLetterQueue, Digest, DigestType, Encoding, Message, MessageType, Resource, SystemProperties,
 };
+use protocol::header::transaction::{SENDER_ID, SENDER_USER};
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
@@ -19,7 +20,9 @@ use crate::grpc::{check, time};
 pub const STORED_PROPERTIES: &str = "\u{1}";
 
 /// Properties that only servers use. Consumers do not get them as user properties.
-const INTERNAL: [&str; 9] = [
+const INTERNAL: [&str; 11] = [
+    SENDER_ID,
+    SENDER_USER,
     name::SHARDING_KEY,
     name::TRACE_CONTEXT,
     name::TRANSACTION_ID,

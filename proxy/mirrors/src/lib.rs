@@ -16,7 +16,6 @@ pub mod api;
 pub mod definition;
 pub mod lag;
 pub mod names;
-pub mod namespace;
 pub mod pattern;
 mod phase;
 pub mod report;

@@ -12,7 +12,7 @@ use protocol::name::{DEAD_LETTER_PREFIX, retry_group};
 use serde::{Deserialize, Serialize};
 
 use crate::definition::Definition;
-use crate::namespace::{self, POP_SEPARATORS};
+use protocol::namespace::{self, POP_SEPARATORS};
 
 /// The key of a map is this prefix and the name of its topic without a namespace.
 pub const KEY_PREFIX: &str = "map/";

@@ -281,7 +281,8 @@ pub(super) async fn verify(
         search_key: Some(list_message_request::SearchKey::MessageId(request.message_id)),
         ..ListMessageRequest::default()
     };
-    let message = super::topics::messages(gateway, query).await?.messages.pop();
+    let mut message = super::topics::messages(gateway, query).await?.messages.pop();
+    message.iter_mut().for_each(proxy_gateway::grpc::namespaces::message_to_client);
     let command = |nonce| {
         let command = Some(Command::VerifyMessageCommand(VerifyMessageCommand { nonce, message }));
         TelemetryCommand { status: Some(ok()), command }

@@ -63,6 +63,8 @@ static KEYS: &[Setting] = &[
         .help("The port for probes and metrics, or `off`; the default is 5558"),
     Setting::new(http::API_KEY, Flag, "")
         .help("Whether the metrics port also serves the HTTP API; by default it does so only on addresses that accept clients"),
+    Setting::new("ignoredNamespaces", Text, "")
+        .help("The namespaces of gRPC clients that add no prefix to names, separated by commas; `*` is all of them"),
     Setting::new("kafka.advertise", Text, "")
         .help("The `host:port` to which Kafka clients connect after their first request; with kafka.port, it applies only to that port"),
     Setting::new("kafka.partitions", Int, "1")

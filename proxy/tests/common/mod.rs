@@ -74,6 +74,8 @@ pub struct Caller {
     pub id: String,
     /// Who signs what it asks.
     pub user: Option<Credentials>,
+    /// The value of the header `x-mq-namespace`.
+    pub namespace: &'static str,
     channel: Channel,
 }
 
@@ -284,14 +286,14 @@ impl Caller {
     pub async fn new(proxy: SocketAddr, id: &str) -> Self {
         let uri = format!("http://{proxy}");
         let channel = Channel::from_shared(uri).unwrap().connect().await.unwrap();
-        Self { id: id.to_owned(), user: None, channel }
+        Self { id: id.to_owned(), user: None, namespace: "", channel }
     }
 
     /// The same, for a client that takes only so many bytes before it has read them.
     pub async fn narrow(proxy: SocketAddr, id: &str, bytes: u32) -> Self {
         let endpoint = Channel::from_shared(format!("http://{proxy}")).unwrap();
         let channel = endpoint.initial_stream_window_size(bytes).connect().await.unwrap();
-        Self { id: id.to_owned(), user: None, channel }
+        Self { id: id.to_owned(), user: None, namespace: "", channel }
     }
 
     /// Says what it is, and waits until that is known.
@@ -311,6 +313,7 @@ impl Caller {
     pub fn request<T>(&self, message: T, timeout: Option<Duration>) -> tonic::Request<T> {
         let mut request = tonic::Request::new(message);
         request.metadata_mut().insert("x-mq-client-id", self.id.parse().unwrap());
+        request.metadata_mut().insert("x-mq-namespace", self.namespace.parse().unwrap());
         if let Some(user) = &self.user {
             let time = date_time(remoting::clock::now_ms());
             let metadata = request.metadata_mut();
@@ -468,6 +471,22 @@ pub fn consumer(group: &str, kind: ClientType) -> Settings {
         pub_sub: Some(settings::PubSub::Subscription(subscription)),
         ..Settings::default()
     }
+}
+
+pub fn producer_of(topic: &str) -> Settings {
+    let publishing =
+        Publishing { topics: named(topic).into_iter().collect(), ..Publishing::default() };
+    Settings {
+        client_type: Some(ClientType::Producer.into()),
+        pub_sub: Some(settings::PubSub::Publishing(publishing)),
+        ..Settings::default()
+    }
+}
+
+pub fn half_message(topic: &str) -> Message {
+    let mut half = message(topic, "x");
+    half.system_properties.as_mut().unwrap().message_type = MessageType::Transaction.into();
+    half
 }
 
 pub fn named(name: &str) -> Option<Resource> {

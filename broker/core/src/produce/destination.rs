@@ -130,7 +130,8 @@ pub(super) fn choose<'a>(
 
     if is_half {
         let real_topic = other.as_deref().unwrap_or(sent_to);
-        let half = transaction::half(&properties, unique_key, &real_topic.name, queue_id);
+        let mut half = transaction::half(&properties, unique_key, &real_topic.name, queue_id);
+        transaction::recipients::name_user(config, request, &mut half);
         properties = Cow::Owned(half);
         other = Some(broker.topic(name::TRANSACTION_HALF_TOPIC)?);
         queue_id = 0;

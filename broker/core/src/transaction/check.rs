@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use auth::{Action, Kind, Named};
-use broker_state::clients::Member;
 use broker_state::config::Config;
 use broker_state::error::{failed, not_pushed, unreadable};
 use bytes::Bytes;
 use protocol::fields::Sink;
 use protocol::frame::Command;
-use protocol::header::transaction::{CHECK_NUMBER_FIELD, CheckTransactionState};
+use protocol::header::transaction::{
+    CHECK_NUMBER_FIELD, CHECK_STEP_FIELD, CheckTransactionState, ONLY_SENDER_FIELD,
+};
 use protocol::id;
 use protocol::name;
 use protocol::properties::{self, name as property};
@@ -25,6 +25,7 @@ use tracing::{debug, error, warn};
 
 use super::ledger::{Due, End, Half, Ledger, Rules, State};
 use super::pending::Transactions;
+use super::recipients::{Step, producers, steps};
 use super::{GROUP, QUEUE, copy, first_offset, own_immunity_ms, push_end, since_ms};
 use crate::broker::Broker;
 
@@ -281,7 +282,7 @@ fn check_half(broker: &Broker, half: &Half, what: Due, rules: &Rules) -> Result<
             let half = Half { checks, ..*half };
             let message = Record { properties: &properties, ..message };
             if let Some(half) = write_again(broker, &half, &message, Broker::append, renewed)?
-                && !ask(broker, &half, &message, Some(checks))
+                && !ask(broker, &half, &message, Some(checks), 0)
             {
                 broker.transactions.ledger.lock().undelivered(half.offset, checks);
             }
@@ -384,9 +385,36 @@ fn give_up(broker: &Broker, half: &Half, mut batch: Batch) -> Result<bool, Refus
     Ok(is_open)
 }
 
-/// Sends the question to one of the producers of the group, another one each time. A check that counts has a `number`.
-/// Returns whether it was sent.
-pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>, number: Option<u32>) -> bool {
+/// Continues a check that a proxy has returned, from the step `next`. If no producer gets it, it does not count, unless
+/// the transaction has waited too long for one.
+pub(super) fn pass_on(
+    broker: &Broker,
+    message: &Record<'_>,
+    number: Option<u32>,
+    next: Option<usize>,
+) {
+    let half = broker.transactions.ledger.lock().get(first_offset(message));
+    let Some(half) = half.filter(|half| half.offset == message.queue_offset) else { return };
+    if next.is_some_and(|next| ask(broker, &half, message, number, next)) {
+        return;
+    }
+
+    let age_max_ms = rules(&broker.config.load()).age_max_ms;
+    let may_wait = clock::now_ms().saturating_sub(half.since_ms) <= age_max_ms;
+    if let Some(number) = number.filter(|_| may_wait) {
+        broker.transactions.ledger.lock().undelivered(half.offset, number);
+    }
+}
+
+/// Sends a check to the first recipient that takes it, from the step `first_step` on. A check that counts has a
+/// `number`. Returns whether it was sent.
+pub fn ask(
+    broker: &Broker,
+    half: &Half,
+    message: &Record<'_>,
+    number: Option<u32>,
+    first_step: usize,
+) -> bool {
     let text = |name| properties::get_str(message.properties, name).unwrap_or_default();
     let group = text(property::PRODUCER_GROUP);
     let topic = text(property::REAL_TOPIC);
@@ -422,10 +450,15 @@ pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>, number: Option<u3
     if let Some(number) = number {
         question.fields.put(CHECK_NUMBER_FIELD, number.to_string().as_bytes());
     }
-    let members = producers(broker, message.properties);
-    let start = half.offset.unsigned_abs() as usize;
-    for at in 0..members.len() {
-        match members[(start + at) % members.len()].peer.push(question.clone()) {
+
+    let steps = steps(broker, message, half.offset.unsigned_abs() as usize);
+    for (step, Step { member, only_sender }) in steps.into_iter().enumerate().skip(first_step) {
+        let mut question = question.clone();
+        question.fields.put(CHECK_STEP_FIELD, step.to_string().as_bytes());
+        if only_sender {
+            question.fields.put(ONLY_SENDER_FIELD, b"true");
+        }
+        match member.peer.push(question) {
             Ok(()) => return true,
             Err(error) => debug!(group, %error, "cannot send a transaction check to a producer"),
         }
@@ -435,22 +468,6 @@ pub fn ask(broker: &Broker, half: &Half, message: &Record<'_>, number: Option<u3
         topic, "cannot check a transaction, because no producer of its group is connected"
     );
     false
-}
-
-/// Who can be asked about a half message. Anybody may join a producer group, and the question carries the message, so
-/// only those count who may send to its topic.
-pub fn producers(broker: &Broker, half: &[u8]) -> Vec<Member> {
-    let text = |name| properties::get_str(half, name).unwrap_or_default();
-    let mut members = broker.clients.producer_group(text(property::PRODUCER_GROUP));
-    if broker.config.load().authorizes {
-        let topic = Named { kind: Kind::Topic, name: text(property::REAL_TOPIC) };
-        let access = broker.state.users.access();
-        members.retain(|Member { principal, peer, .. }| {
-            let may_send = |who| access.still_allows(who, topic, &[Action::Pub], peer.remote.ip());
-            principal.as_ref().is_none_or(may_send)
-        });
-    }
-    members
 }
 
 fn end_of(broker: &Broker, topic: &str) -> i64 {

@@ -163,7 +163,7 @@ pub async fn authenticate(
 pub(crate) async fn may_publish(gateway: &Gateway, publisher: &Publisher) -> bool {
     let user = publisher.user.as_ref().filter(|_| gateway.backend.asks() == Asks::Whether);
     let Some((principal, source)) = user else { return true };
-    let topic = Named { kind: Kind::Topic, name: &publisher.topic };
+    let topic = Named { kind: Kind::Topic, name: &publisher.topic.name };
     let may = |access: &Access| access.still_allows(principal, topic, PUB, *source);
     principal.is_member() || gateway.backend.user(principal.name(), may).await.unwrap_or(false)
 }

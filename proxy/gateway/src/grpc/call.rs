@@ -14,6 +14,7 @@ use super::access;
 use super::context::{Connection, Context};
 use super::encoding::Formats;
 use super::framing::{self, Unsent, Writer};
+use super::namespaces::{self, Resources};
 use super::status::Failure;
 use crate::codec;
 use crate::gateway::Gateway;
@@ -50,9 +51,12 @@ pub(crate) struct Call {
 }
 
 /// The request message of a call.
-pub(super) trait Request: access::Asked + codec::Asked + prost::Message + Default {}
+pub(super) trait Request:
+    access::Asked + codec::Asked + Resources + prost::Message + Default
+{
+}
 
-impl<T: access::Asked + codec::Asked + prost::Message + Default> Request for T {}
+impl<T: access::Asked + codec::Asked + Resources + prost::Message + Default> Request for T {}
 
 impl Call {
     /// Serves a call with one response message, whose status reports any failure. `metadata` goes
@@ -62,9 +66,9 @@ impl Call {
         metadata: HeaderMap,
         handle: impl AsyncFnOnce(&Arc<Gateway>, &Context, Q) -> Result<A, Failure>,
     ) -> Result<(), Gone> {
-        let Some(request) = self.request::<Q>().await? else { return Ok(()) };
+        let Some(mut request) = self.request::<Q>().await? else { return Ok(()) };
         let begun = clock::instant();
-        let context = self.admit(&request).await?;
+        let context = self.admit(&mut request).await?;
 
         let gateway = &self.channel.gateway;
         let outcome = match context {
@@ -79,8 +83,10 @@ impl Call {
         let code = outcome.as_ref().err().map_or(Code::Ok, |failure| failure.code);
         gateway.stats.request_times.answered(A::NAME, code, begun.elapsed());
 
+        let mut reply = outcome.unwrap_or_else(|failure| A::failed(failure.status()));
+        namespaces::to_client(&mut reply);
         let mut writer = Writer::begin(&mut self.responder, metadata)?;
-        writer.push(&outcome.unwrap_or_else(|failure| A::failed(failure.status())));
+        writer.push(&reply);
         writer.end().map_err(|_| Gone)
     }
 
@@ -90,9 +96,9 @@ impl Call {
         handle: impl AsyncFnOnce(&Arc<Gateway>, &Context, Q) -> A,
         failed: fn(Failure) -> A,
     ) -> Result<(), Gone> {
-        let Some(request) = self.request::<Q>().await? else { return Ok(()) };
+        let Some(mut request) = self.request::<Q>().await? else { return Ok(()) };
         let begun = clock::instant();
-        let mut context = self.admit(&request).await?;
+        let mut context = self.admit(&mut request).await?;
         // Thousands of these calls may wait for messages.
         self.headers = HeaderMap::new();
         self.body.release();
@@ -139,6 +145,9 @@ impl Call {
             {
                 Formats::of(context).adapt(message).await;
             }
+            if let Some(message) = part.message() {
+                namespaces::message_to_client(message);
+            }
             writer.push(&part);
             drop(part);
             writer.make_room(deadline).await.map_err(|unsent| parts.take_back(unsent))?;
@@ -158,15 +167,19 @@ impl Call {
         }
     }
 
-    /// Identifies the caller and checks its permissions, which may need a request to a broker.
-    async fn admit(&mut self, request: &impl Request) -> Result<Result<Context, Failure>, Gone> {
+    /// Identifies the caller, resolves its namespace and checks its permissions, which may need a request to a broker.
+    async fn admit(
+        &mut self,
+        request: &mut impl Request,
+    ) -> Result<Result<Context, Failure>, Gone> {
         let Channel { gateway, connection, certified } = &*self.channel;
         let admitting = pin!(async {
             if let Some(user) = certified {
                 Box::pin(access::sign_for(gateway, user, &mut self.headers)).await;
             }
             let mut context = Context::read(&self.headers, connection)?;
-            access::admit(gateway, &self.headers, &mut context, request).await?;
+            namespaces::to_stored(request, &context.namespace, &gateway.config.ignored_namespaces);
+            access::admit(gateway, &self.headers, &mut context, &*request).await?;
             Ok(context)
         });
         self.responder.await_work(admitting).await
@@ -181,7 +194,7 @@ fn too_much_unread() -> Failure {
 }
 
 /// A response message that has a status.
-pub(super) trait Reply: prost::Message + Default {
+pub(super) trait Reply: Resources + prost::Message + Default {
     /// The name of the type, which labels the metrics.
     const NAME: &str;
 

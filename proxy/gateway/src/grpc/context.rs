@@ -32,6 +32,8 @@ pub struct Context {
     pub client_id: String,
     pub language: String,
     pub version: String,
+    /// The namespace of the resources that name none.
+    pub namespace: String,
     /// The authenticated user of a send.
     pub user: Option<String>,
     /// The check for the messages that the call returns.
@@ -57,6 +59,7 @@ impl Context {
             client_id: String::new(),
             language: String::new(),
             version: String::new(),
+            namespace: String::new(),
             user: None,
             timeout: None,
             copies: auth::CopyCheck::default(),
@@ -79,13 +82,15 @@ impl Context {
 
     /// Like [`Self::read`], but also for an operator's request, which needs no client id.
     pub fn read_any(metadata: &HeaderMap, connection: &Arc<Connection>) -> Self {
-        let [mut id, mut language, mut version, mut time, mut receive_id] = [None::<&str>; 5];
+        let [mut id, mut language, mut version, mut namespace, mut time, mut receive_id] =
+            [None::<&str>; 6];
         // One pass is cheaper than hashing each name.
         for (name, value) in metadata {
             let slot = match name.as_str() {
                 "x-mq-client-id" => &mut id,
                 "x-mq-language" => &mut language,
                 "x-mq-client-version" => &mut version,
+                "x-mq-namespace" => &mut namespace,
                 "grpc-timeout" => &mut time,
                 RECEIVE_ID_HEADER => &mut receive_id,
                 _ => continue,
@@ -97,6 +102,7 @@ impl Context {
             client_id: id.unwrap_or_default().to_owned(),
             language: language.unwrap_or_default().to_owned(),
             version: version.unwrap_or_default().to_owned(),
+            namespace: namespace.unwrap_or_default().to_owned(),
             timeout: time.and_then(timeout),
             receive_id: receive_id.map(str::to_owned),
             ..Self::anonymous(connection.clone())

@@ -19,7 +19,10 @@ pub(super) async fn query_route(
 ) -> Result<QueryRouteResponse, Failure> {
     let topic = check::topic(request.topic.as_ref())?;
     let endpoints = endpoints(context, request.endpoints.as_ref())?;
-    let route = gateway.route(topic).await?;
+    let route = match gateway.route(topic).await {
+        Ok(route) => route,
+        Err(failure) => return Err(with_namespace_advice(failure, request.topic.as_ref())),
+    };
     let accepted = accepted(gateway, topic).await;
     let mut queues = Vec::new();
     for holder in &route.brokers {
@@ -36,6 +39,19 @@ pub(super) async fn query_route(
         }
     }
     Ok(QueryRouteResponse { status: Some(ok()), message_queues: queues })
+}
+
+/// RocketMQ's proxy ignores namespaces, so a client that comes from there may mean the topic without the prefix.
+fn with_namespace_advice(failure: Failure, topic: Option<&Resource>) -> Failure {
+    let namespace = topic.map_or("", |topic| topic.resource_namespace.as_str());
+    if failure.code != Code::TopicNotFound || namespace.is_empty() {
+        return failure;
+    }
+    let message = format!(
+        "{}; create it, or add `{namespace}` to the proxy's `ignoredNamespaces` if this client uses topics without the prefix",
+        failure.message
+    );
+    Failure::new(failure.code, message)
 }
 
 /// The kinds of messages a route names. If nobody can say what the topic takes its broker decides: clients would

@@ -11,10 +11,11 @@ use backend::{Entry, Failed, SendRequest, SendResult};
 use protocol::grpc::{
     Code, Message, MessageType, SendMessageRequest, SendMessageResponse, SendResultEntry,
 };
+use protocol::header::transaction::{SENDER_ID, SENDER_USER};
 use protocol::message::BATCH_ENTRY_OVERHEAD;
-use protocol::name;
 use protocol::properties::name::EXPECTED_KEY_OFFSET;
 use protocol::reply::ReplyCode;
+use protocol::{name, properties};
 use remoting::clock;
 
 use super::context::Context;
@@ -104,7 +105,7 @@ pub(crate) async fn send_message(
     // Later messages of a key must not overtake those that the client sends again.
     let mut failed_keys: BTreeMap<&str, Code> = BTreeMap::new();
 
-    let mut parts = split_into_parts(&request.messages, topic, remote, &delays);
+    let mut parts = split_into_parts(&request.messages, topic, context, &delays);
     if context.places_key && count == 1 {
         Box::pin(place_key(gateway, topic, &mut route, &mut parts[0])).await?;
     }
@@ -202,7 +203,7 @@ async fn check_kinds(gateway: &Gateway, topic: &str, messages: &[Message]) -> Re
 fn split_into_parts<'m>(
     messages: &'m [Message],
     topic: &str,
-    remote: &str,
+    context: &Context,
     delays: &Delays<'_>,
 ) -> Vec<Part<'m>> {
     let mut parts: Vec<Part<'_>> = Vec::new();
@@ -222,7 +223,10 @@ fn split_into_parts<'m>(
             || name::retry_group(topic).is_some();
 
         let born_ms = born_ms(message, delays.now_ms);
-        let entry = message::to_entry(message, topic, remote, delays);
+        let mut entry = message::to_entry(message, topic, &context.connection.host, delays);
+        if kind == MessageType::Transaction {
+            name_sender(context, &mut entry.properties);
+        }
         let bytes = entry.body.len() + entry.properties.len() + BATCH_ENTRY_OVERHEAD;
 
         // Only the last part of a key may grow.
@@ -258,6 +262,17 @@ fn split_into_parts<'m>(
     }
 
     parts
+}
+
+/// Names the client and the user that are to get the checks of a half message.
+fn name_sender(context: &Context, half: &mut Vec<u8>) {
+    let user = context.user.as_deref().unwrap_or_default();
+    for (name, value) in [(SENDER_ID, context.client_id.as_str()), (SENDER_USER, user)] {
+        properties::remove(half, name);
+        if !value.is_empty() {
+            properties::set(half, name, value.as_bytes());
+        }
+    }
 }
 
 /// The time that brokers may take, so that the client gets our error before its own `timeout` ends.

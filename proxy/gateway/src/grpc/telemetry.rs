@@ -24,7 +24,7 @@ use tracing::debug;
 use super::context::{Connection, Context};
 use super::settings::{merged, metric};
 use super::status::{Failure, ok};
-use super::{access, check};
+use super::{access, check, namespaces};
 use crate::clients::{CLIENTS_MAX, COMMANDS_MAX, Commands, Told};
 use crate::codec::Lean;
 use crate::gateway::Gateway;
@@ -135,18 +135,25 @@ async fn described(
             Status::internal(text)
         }
     };
-    checked(&settings).map_err(refused)?;
-    let group = match &settings.pub_sub {
+    let stored = |mut settings: Settings| {
+        let ignored = &gateway.config.ignored_namespaces;
+        namespaces::to_stored(&mut settings, &context.namespace, ignored);
+        settings
+    };
+
+    let wanted = stored(settings.clone());
+    checked(&wanted).map_err(refused)?;
+    let group = match &wanted.pub_sub {
         Some(PubSub::Subscription(subscription)) => match &subscription.group {
             Some(group) => rules(gateway, &group.name).await.map_err(refused)?,
             None => None,
         },
         _ => None,
     };
-    reads_what_it_may(&settings, group.as_deref()).map_err(refused)?;
+    reads_what_it_may(&wanted, group.as_deref()).map_err(refused)?;
     let metric = Some(metric(&gateway.config, context, &settings));
     let merged = Settings { metric, ..merged(&gateway.config, settings, group.as_deref()) };
-    if !gateway.clients.describe(context, Arc::new(merged.clone()), clock::instant()) {
+    if !gateway.clients.describe(context, Arc::new(stored(merged.clone())), clock::instant()) {
         return Err(refused(too_many_clients()));
     }
     Ok(TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(merged)) })

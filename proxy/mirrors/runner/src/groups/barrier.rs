@@ -10,10 +10,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use backend::Failed;
-use mirror::namespace::{self, POP_SEPARATORS};
 use protocol::header::offset::{GetMaxOffset, GetMinOffset};
 use protocol::header::pull::PullMessage;
 use protocol::name::{DEAD_LETTER_PREFIX, dead_letter_topic, retry_topic};
+use protocol::namespace::{self, POP_SEPARATORS};
 use protocol::reply::ReplyCode;
 use remoting::pool::successful;
 use worker::Queue;

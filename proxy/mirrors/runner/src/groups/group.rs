@@ -3,9 +3,9 @@
 use std::collections::{BTreeSet, HashMap};
 
 use mirror::definition::Start;
-use mirror::namespace::{POP_SEPARATORS, pop_retry_topic};
 use mirror::report::{GroupState, GroupStatus};
 use protocol::name::{RETRY_PREFIX, retry_topic};
+use protocol::namespace::{POP_SEPARATORS, pop_retry_topic};
 use worker::Queue;
 
 use super::barrier::Barrier;

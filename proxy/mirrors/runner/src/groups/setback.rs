@@ -8,12 +8,12 @@ use std::collections::{BTreeSet, HashMap};
 
 use admin::text::counted;
 use backend::Failed;
-use mirror::namespace::{self, POP_SEPARATORS};
 use mirror::translate::History;
 use protocol::body::{GroupRetryPolicy, GroupRetryPolicyType};
 use protocol::header::stats::ViewBrokerStatsData;
 use protocol::language::version;
 use protocol::name::{RETRY_PREFIX, retry_topic};
+use protocol::namespace::{self, POP_SEPARATORS};
 use protocol::reply::ReplyCode;
 use worker::Queue;
 

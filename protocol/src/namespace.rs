@@ -1,6 +1,6 @@
 //! Adds a namespace to the names of topics and groups, and removes it, as RocketMQ's clients do.
 
-use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
+use crate::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 
 /// The characters between the group and the topic in the two spellings of a pop retry topic.
 pub const POP_SEPARATORS: [char; 2] = ['_', '+'];
