@@ -40,6 +40,10 @@ pub enum Feature {
     NewSavedSettings,
     /// The proxy counts the waiting events that a change of a rule would drop, and asks for a confirmation.
     CountedWaitingEvents,
+    /// Users, roles and quotas have versions, and the masters of a cluster reconcile them.
+    ClusterRecords,
+    /// A user has two valid secrets.
+    SecondSecret,
 }
 
 impl Feature {
@@ -47,6 +51,8 @@ impl Feature {
         match self {
             Self::PurgesAtFullSlave
             | Self::UnmatchedRedrives
+            | Self::ClusterRecords
+            | Self::SecondSecret
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
             | Self::CountedWaitingEvents => Level(2),
@@ -56,6 +62,8 @@ impl Feature {
     fn description(self) -> &'static str {
         match self {
             Self::PurgesAtFullSlave => "applying the master's purges on a full disk",
+            Self::ClusterRecords => "storing a record for the whole cluster",
+            Self::SecondSecret => "keeping the old password of a user",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::NewSavedSettings => "changing this setting at run time",
             Self::CountedWaitingEvents => "counting the events that a change of a rule drops",
@@ -140,6 +148,8 @@ pub struct LevelReport {
     pub stored: Option<Level>,
     /// The time until a master that has just started has heard from every running proxy.
     pub proxies_known_in_ms: u64,
+    /// Whether a broker passes changes of users, roles and quotas on to the other broker groups.
+    pub shares_records: bool,
 }
 
 impl LevelReport {

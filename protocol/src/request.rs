@@ -304,6 +304,7 @@ requests! {
     300180  CancelPop:                         CancelPop                        => Empty,                     Broker;
     300190  GetLevel:                          Empty                            => Empty,                     Broker;
     300191  RaiseLevel:                        Empty                            => Empty,                     Broker;
+    300200  ExchangeRecords:                   Empty                            => Empty,                     Broker;
     300250  OpenRelay:                         OpenRelay                        => Empty,                     Proxy;
     300251  DescribeRelay:                     Empty                            => DescribeRelayReply,        Proxy;
 }

@@ -121,7 +121,7 @@ pub fn create_user(context: &Context<'_>) -> Outcome {
     }
     let secret = secret(context, &name, info.password.as_deref().unwrap_or_default())?;
     let status = status(&info)?.unwrap_or_default();
-    let user = User { name: name.clone(), secret, kind, status };
+    let user = User { name: name.clone(), secret, old_secret: None, kind, status };
     let _deciding = context.broker.deciding.lock();
     once(context, &name, || {
         let access = context.broker.state.users.access();
@@ -188,6 +188,7 @@ fn shown(context: &Context<'_>, access: &Access, user: &User) -> UserInfo {
         user_type: Some(user.kind.name().to_owned()),
         user_status: Some(user.status.name().to_owned()),
         roles: access.roles_of_user(&user.name),
+        ..UserInfo::default()
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use auth::{Access, Secret, User, UserStatus, UserType};
+use auth::{Access, Secret, User, UserType};
 use broker_core::broker::Broker;
 use broker_core::transaction;
 use broker_state::config::Config;
@@ -123,7 +123,7 @@ fn first_user(broker: &Broker, root: &Path) -> Result<(), JournalError> {
             (FIRST.to_owned(), secret)
         }
     };
-    let user = User { name, secret, kind: UserType::Super, status: UserStatus::Enable };
+    let user = User::new(name, secret, UserType::Super);
     let stored = users.stored(&user).map_err(std::io::Error::other)?;
     broker.state.record(&[Event::User(stored)])?;
     Ok(())

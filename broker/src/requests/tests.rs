@@ -1,7 +1,7 @@
 //! Tests every request of the table with every kind of caller: access must be as the table says.
 
 use auth::{Acl, Action, Credentials, Decision, Entry, Policy, PolicyType, Secret};
-use auth::{Kind, User, UserStatus, UserType};
+use auth::{Kind, User, UserType};
 use broker_core::access::Guard;
 use broker_core::request::Request;
 use broker_state::users::Users;
@@ -43,9 +43,7 @@ impl Stage {
 
     /// A user who may do this with these resources.
     fn user(&self, name: &str, kind: UserType, resources: &[&str], actions: &[Action]) {
-        let secret = Secret::new(SECRET);
-        let status = UserStatus::Enable;
-        let user = User { name: name.to_owned(), secret, kind, status };
+        let user = User::new(name, Secret::new(SECRET), kind);
         self.users.put(&self.users.stored(&user).unwrap());
         let entry = |resource: &&str| Entry {
             resource: (*resource).to_owned(),

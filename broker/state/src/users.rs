@@ -21,6 +21,9 @@ use super::events::Event;
 pub struct StoredUser {
     pub username: String,
     pub sealed: String,
+    /// The old secret during a rotation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_sealed: Option<String>,
     pub user_type: String,
     pub user_status: String,
 }
@@ -140,9 +143,12 @@ impl Users {
     }
 
     pub fn stored(&self, user: &User) -> Result<StoredUser, auth::SealError> {
+        let seal = self.key.read().seal();
+        let close = |secret: &Secret| seal.close(&user.name, secret);
         Ok(StoredUser {
             username: user.name.clone(),
-            sealed: self.key.read().seal().close(&user.name, &user.secret)?,
+            sealed: close(&user.secret)?,
+            old_sealed: user.old_secret.as_ref().map(close).transpose()?,
             user_type: user.kind.name().to_owned(),
             user_status: user.status.name().to_owned(),
         })
@@ -151,8 +157,8 @@ impl Users {
     pub fn put(&self, stored: &StoredUser) {
         let name = stored.username.clone();
         self.deleted.lock().remove(&name);
-        let opened = self.key.read().seal().open(&name, &stored.sealed);
-        let Ok(secret) = opened else {
+        let seal = self.key.read().seal();
+        let Ok(secret) = seal.open(&name, &stored.sealed) else {
             // A slave may read its master's key later in the log.
             self.access.write().lock_out(&name);
             self.sealed.lock().insert(name, stored.clone());
@@ -160,6 +166,7 @@ impl Users {
         };
         self.sealed.lock().remove(&name);
         self.access.write().put_user(User {
+            old_secret: stored.old_sealed.as_ref().and_then(|old| seal.open(&name, old).ok()),
             name,
             secret,
             kind: UserType::named(&stored.user_type).unwrap_or_default(),
@@ -260,9 +267,7 @@ mod tests {
     use super::*;
 
     fn user(name: &str) -> User {
-        let kind = UserType::Super;
-        let status = UserStatus::Enable;
-        User { name: name.to_owned(), secret: Secret::new("hunter2"), kind, status }
+        User::new(name, Secret::new("hunter2"), UserType::Super)
     }
 
     #[test]

@@ -94,7 +94,7 @@ impl ServerLevel {
         };
         match report {
             Ok(None) => self,
-            Ok(Some(LevelReport { supported, stored, proxies_known_in_ms })) => Self {
+            Ok(Some(LevelReport { supported, stored, proxies_known_in_ms, .. })) => Self {
                 supported: Some(supported),
                 level: stored,
                 proxies_known_in: Duration::from_millis(proxies_known_in_ms),

@@ -134,7 +134,7 @@ impl Access {
         let (name, user) = self.users.get_key_value(name)?;
         let is_super = user.kind == UserType::Super || self.has_admin_role(name);
         let rank = if is_super { Rank::Super } else { Rank::Normal };
-        (user.status == UserStatus::Enable && fits(&user.secret))
+        (user.status == UserStatus::Enable && user.secrets().any(fits))
             .then(|| Principal::new(name.clone(), rank))
     }
 
@@ -198,6 +198,28 @@ impl Access {
         self.role(role::ADMIN).is_some_and(|it| it.users.contains(user))
     }
 
+    /// The number of enabled super users, and of the persons and groups in the role `admin`, if that role were
+    /// `admin_role`.
+    pub fn administrators(&self, admin_role: Option<&Role>) -> usize {
+        let is_member = |name: &str| admin_role.is_some_and(|role| role.users.contains(name));
+        let users = self.users().filter(|user| {
+            user.status == UserStatus::Enable
+                && (user.kind == UserType::Super || is_member(&user.name))
+        });
+        let is_blocked =
+            |name: &str| self.roles.of(name, None).any(|it| it.role.name == role::BLOCKED);
+        let persons = admin_role.iter().flat_map(|role| &role.users);
+        let persons =
+            persons.filter(|name| name.starts_with(temporary::PERSON_PREFIX) && !is_blocked(name));
+        users.count() + persons.count() + admin_role.map_or(0, |role| role.groups.len())
+    }
+
+    /// Whether this user is an administrator, and nobody else is.
+    pub fn is_last_administrator(&self, name: &str) -> bool {
+        self.enabled(name, |_| true).is_some_and(|user| user.is_super())
+            && self.administrators(self.role(role::ADMIN)) == 1
+    }
+
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.by_name.get(name).map(|it| &it.role)
     }
@@ -227,6 +249,13 @@ impl Access {
         }
         let user = self.user(name)?;
         Some(Credentials { access_key: user.name.clone(), secret: user.secret.clone() })
+    }
+
+    /// The secrets that a proof for this name may be made with, for checks that need the secret itself. The caller must
+    /// still authenticate with the one that fits.
+    pub fn secrets_of(&self, name: &str) -> Vec<Secret> {
+        let old = self.user(name).and_then(|user| user.old_secret.clone());
+        self.credentials_of(name).map(|it| it.secret).into_iter().chain(old).collect()
     }
 
     pub fn users(&self) -> impl ExactSizeIterator<Item = &User> {

@@ -40,5 +40,5 @@ pub use secret::{Seal, SealError, Secret};
 pub use settings::{Asks, MODE, Mode, ONE_SWITCH, Refused, Settings};
 pub use signature::{Claim, Wrong};
 pub use spelling::stored_name;
-pub use user::{NAME_BYTES_MAX, SECRET_BYTES, User, UserInfo, UserStatus, UserType};
+pub use user::{FIRST_USER, NAME_BYTES_MAX, SECRET_BYTES, User, UserInfo, UserStatus, UserType};
 pub use whitelist::Whitelist;

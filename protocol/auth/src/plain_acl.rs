@@ -7,7 +7,7 @@ use serde::Deserialize;
 use crate::need::Action;
 use crate::policy::{Acl, Decision, Entry, Policy, PolicyType, same_resource};
 use crate::secret::Secret;
-use crate::user::{User, UserStatus, UserType};
+use crate::user::{User, UserType};
 
 /// Bytes of such a file.
 pub const FILE_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -92,8 +92,7 @@ pub fn read(text: &str) -> Result<Imported, Unreadable> {
             UserType::Normal
         };
         let secret = Secret::new(secret);
-        let status = UserStatus::Enable;
-        imported.users.push((User { name, secret, kind, status }, acl));
+        imported.users.push((User::new(name, secret, kind), acl));
     }
     Ok(imported)
 }

@@ -5,6 +5,8 @@ use serde::{Deserialize, Serialize};
 use crate::role::Role;
 use crate::secret::Secret;
 
+/// The name of the first user, unless the configuration has another one.
+pub const FIRST_USER: &str = "admin";
 /// Bytes of a name.
 pub const NAME_BYTES_MAX: usize = 255;
 /// Bytes of a password.
@@ -15,8 +17,22 @@ pub const SECRET_BYTES: std::ops::RangeInclusive<usize> = 3..=1024;
 pub struct User {
     pub name: String,
     pub secret: Secret,
+    /// The secret before a rotation. It stays valid until the rotation is ended.
+    pub old_secret: Option<Secret>,
     pub kind: UserType,
     pub status: UserStatus,
+}
+
+impl User {
+    /// An enabled user with one secret.
+    pub fn new(name: impl Into<String>, secret: Secret, kind: UserType) -> Self {
+        Self { name: name.into(), secret, old_secret: None, kind, status: UserStatus::Enable }
+    }
+
+    /// The valid secrets, the newest first.
+    pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
+        std::iter::once(&self.secret).chain(&self.old_secret)
+    }
 }
 
 /// A user as tools and other processes send and show them.
@@ -27,6 +43,17 @@ pub struct UserInfo {
     /// Comes in clear and leaves sealed, if at all.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// The second valid password during a rotation. It leaves like `password`, and is ignored in requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_password: Option<String>,
+    /// In a request, `true` keeps the replaced password valid, and `false` ends the old password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_old_password: Option<bool>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_old_password: bool,
+    /// Whether this is the user that the broker's configuration names.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_first: bool,
     pub user_type: Option<String>,
     pub user_status: Option<String>,
     /// The roles of the user, without their other members. Brokers ignore this field in requests.

@@ -273,13 +273,20 @@ fn named_in_body(code: Code, body: &[u8]) -> Option<Vec<String>> {
         }
         Code::ReplaceRole => role_change(json::read(body).ok()?),
         Code::AuthCreateUser | Code::AuthUpdateUser => {
-            let UserInfo { password, user_type, user_status, .. } = json::read(body).ok()?;
+            let UserInfo { password, keep_old_password, user_type, user_status, .. } =
+                json::read(body).ok()?;
+            let old_password = match keep_old_password {
+                Some(true) => Some("oldPassword=(kept)"),
+                Some(false) if password.is_none() => Some("oldPassword=(ended)"),
+                _ => None,
+            };
             let kind = user_type.as_deref().and_then(UserType::named);
             let status = user_status.as_deref().and_then(UserStatus::named);
             let parts = [
                 kind.map(|kind| format!("userType={}", kind.name())),
                 status.map(|status| format!("userStatus={}", status.name())),
                 password.filter(|it| !it.is_empty()).map(|_| "password=(new)".to_owned()),
+                old_password.map(str::to_owned),
             ];
             parts.into_iter().flatten().collect()
         }

@@ -133,6 +133,7 @@ impl Users {
         access.put_user(User {
             name: name.to_owned(),
             secret,
+            old_secret: info.old_password.and_then(|text| self.own.open(name, &text).ok()),
             kind: UserType::named(&named(&info.user_type)).unwrap_or_default(),
             // A missing or unknown status disables the user.
             status: UserStatus::named(&named(&info.user_status)).unwrap_or(UserStatus::Disable),

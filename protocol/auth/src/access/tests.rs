@@ -201,3 +201,41 @@ fn a_refusal_names_the_actions_that_would_allow_the_request() {
         assert_eq!(denied.to_string(), expected);
     }
 }
+
+#[test]
+fn both_secrets_of_a_rotation_are_valid_while_the_user_is_enabled() {
+    let secrets = ["new", "old", "other"].map(Secret::new);
+    let user = User::new("shop", secrets[0].clone(), UserType::Normal);
+    let rotating = User { old_secret: Some(secrets[1].clone()), ..user.clone() };
+    let disabled = User { status: UserStatus::Disable, ..rotating.clone() };
+    for (user, valid) in
+        [(rotating, [true, true, false]), (user, [true, false, false]), (disabled, [false; 3])]
+    {
+        let mut access = cluster();
+        access.put_user(user);
+        assert_eq!(secrets.each_ref().map(|it| access.log_in("shop", it).is_ok()), valid);
+    }
+}
+
+#[test]
+fn administrators_are_the_enabled_super_users_and_the_members_of_the_role() {
+    let mut access = cluster();
+    let user = |name: &str, kind| User::new(name, Secret::new("secret"), kind);
+    access.put_user(user("root", UserType::Super));
+    access.put_user(user("ann", UserType::Normal));
+    access.put_user(User { status: UserStatus::Disable, ..user("off", UserType::Super) });
+    let role = |name: &str, member: &str| Role {
+        name: name.to_owned(),
+        users: [member.to_owned()].into(),
+        ..Role::default()
+    };
+    access.put_role(role(role::BLOCKED, "sso:eve"));
+
+    for (member, is_last) in
+        [("ann", false), ("sso:bob", false), ("off", true), ("absent", true), ("sso:eve", true)]
+    {
+        access.put_role(role(role::ADMIN, member));
+        assert_eq!(access.is_last_administrator("root"), is_last, "{member}");
+        assert!(!access.is_last_administrator("off"));
+    }
+}

@@ -79,7 +79,7 @@ impl Broker<'_> {
             password: it.secret.as_ref().map(|it| it.reveal().to_owned()),
             user_type: Some(it.kind.name().to_owned()),
             user_status: Some(it.status.name().to_owned()),
-            roles: Vec::new(),
+            ..UserInfo::default()
         };
         let username = Some(name.to_owned());
         let body = json::write(&user, Dialect::Fastjson);
