@@ -15,6 +15,7 @@ use protocol::body::backup::{
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::json::{self, Dialect};
+use protocol::level::Feature;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use tracing::{info, warn};
@@ -41,6 +42,8 @@ pub(crate) fn begin(context: &Context<'_>) -> Outcome {
 
     let config = broker.config.load();
     let start = view.files.first().map_or(0, |file| file.base);
+    let key = broker.state.users.key_for_backup();
+    let key = key.as_ref();
     let mut reply = BackupSession {
         session: 0,
         cluster: config.cluster.clone(),
@@ -52,7 +55,15 @@ pub(crate) fn begin(context: &Context<'_>) -> Outcome {
         complete_ms: if start == 0 { 0 } else { view.trimmed_ms.max(broker.started_ms) },
         has_kept,
         level,
+        users_key_id: key.map(|key| key.id.to_string()).unwrap_or_default(),
+        users_key_file: key
+            .and_then(|key| std::path::absolute(&key.file).ok())
+            .map(|file| file.display().to_string())
+            .unwrap_or_default(),
+        sealed_users_key: key.and_then(|key| key.sealed.clone()).unwrap_or_default(),
     };
+    // At level 1, a command that cannot use the sealed key may take the backup.
+    let users_key = users_key && !level.allows(Feature::SealedDefinitions);
     let session = Session {
         hold: view.hold,
         end: view.end,

@@ -44,6 +44,8 @@ pub enum Feature {
     ClusterRecords,
     /// A user has two valid secrets.
     SecondSecret,
+    /// A proxy seals the secrets inside targets, seals with the cluster credentials, and names the key of each secret.
+    SealedDefinitions,
 }
 
 impl Feature {
@@ -55,6 +57,7 @@ impl Feature {
             | Self::SecondSecret
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
+            | Self::SealedDefinitions
             | Self::CountedWaitingEvents => Level(2),
         }
     }
@@ -65,6 +68,7 @@ impl Feature {
             Self::ClusterRecords => "storing a record for the whole cluster",
             Self::SecondSecret => "keeping the old password of a user",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
+            Self::SealedDefinitions => "sealing the secrets of definitions",
             Self::NewSavedSettings => "changing this setting at run time",
             Self::CountedWaitingEvents => "counting the events that a change of a rule drops",
             Self::UnmatchedRedrives => {

@@ -276,7 +276,7 @@ pub(crate) fn own_credentials(config: &Config) -> Result<Option<Credentials>> {
         return Ok(config.members.clone());
     }
     let secret = Secret::random().context("cannot generate random bytes")?;
-    Ok(Some(Credentials { access_key: "ferromq-standalone".to_owned(), secret }))
+    Ok(Some(Credentials::of(auth::OF_ONE_RUN.to_owned(), secret)))
 }
 
 /// Says so where everybody is served who reaches this process from elsewhere.

@@ -113,6 +113,7 @@ fn summary(report: &ProxyReport) -> ProxyReport {
         certificates: report.certificates.clone(),
         urls: report.urls.clone(),
         clock_differences: report.clock_differences.clone(),
+        secrets: report.secrets.clone(),
         ..ProxyReport::default()
     }
 }

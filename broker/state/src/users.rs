@@ -28,6 +28,15 @@ pub struct StoredUser {
     pub user_status: String,
 }
 
+/// The key of the users' secrets, in forms that do not reveal it.
+#[derive(Debug)]
+pub struct BackupKey {
+    pub id: auth::KeyId,
+    pub file: PathBuf,
+    /// The key for those who have the cluster credentials.
+    pub sealed: Option<String>,
+}
+
 /// All users of this broker.
 #[derive(Debug)]
 pub struct Users {
@@ -37,6 +46,8 @@ pub struct Users {
     members: Option<Credentials>,
     /// Whether the log says the key to those who have them.
     is_shared: AtomicBool,
+    /// Whether it does so with the second secret of a rotation, which is about to be dropped.
+    needs_resealing: AtomicBool,
     access: RwLock<Access>,
     /// Users whose secrets another key has sealed.
     sealed: Mutex<BTreeMap<String, StoredUser>>,
@@ -120,10 +131,21 @@ impl Users {
         let key = Key(*key.first_chunk().ok_or_else(wrong)?).into();
         let access = Access::new(members.clone()).with_clock(remoting::clock::now_ms).into();
         let is_shared = AtomicBool::new(false);
+        let needs_resealing = AtomicBool::new(false);
         let sealed = Mutex::default();
         let deleted = Mutex::default();
         let unread_key = Mutex::default();
-        Ok(Self { path, key, members, is_shared, access, sealed, deleted, unread_key })
+        Ok(Self {
+            path,
+            key,
+            members,
+            is_shared,
+            needs_resealing,
+            access,
+            sealed,
+            deleted,
+            unread_key,
+        })
     }
 
     pub fn access(&self) -> RwLockReadGuard<'_, Access> {
@@ -194,9 +216,18 @@ impl Users {
         has_users.then(|| self.key.read().0.to_vec())
     }
 
+    /// What a backup records about the key, if a user's secret is encrypted with it.
+    pub fn key_for_backup(&self) -> Option<BackupKey> {
+        let key = Key(self.key_in_use()?.try_into().ok()?);
+        let members = self.members.as_ref().filter(|own| own.is_lasting());
+        let sealed =
+            members.and_then(|own| auth::Key::of_cluster(&own.secret).seal_key(&key.0).ok());
+        Some(BackupKey { id: auth::Key::of_file(&key.0).id, file: self.path.clone(), sealed })
+    }
+
     /// The event by which others of the cluster get the key of this store, unless the log has it.
     pub fn key_to_share(&self) -> Option<Event> {
-        if self.is_shared.load(Ordering::Relaxed) {
+        if self.is_shared.load(Ordering::Relaxed) && !self.needs_resealing.load(Ordering::Relaxed) {
             return None;
         }
         self.key_for_members()
@@ -218,6 +249,8 @@ impl Users {
         };
         self.unread_key.lock().take();
         self.is_shared.store(true, Ordering::Relaxed);
+        let is_current = self.members.as_ref().is_some_and(|own| own.has_sealed(FOR_KEY, sealed));
+        self.needs_resealing.store(!is_current, Ordering::Relaxed);
         if *self.key.read() == key {
             return;
         }
@@ -304,6 +337,32 @@ mod tests {
         // A snapshot keeps also those who wait for their key, and the key for who can read it.
         let snapshot = stranger.events();
         assert!(snapshot.len() == 3 && snapshot[0] == key, "{snapshot:?}");
+    }
+
+    #[test]
+    fn a_master_seals_its_key_again_when_the_cluster_signs_with_a_new_secret() {
+        let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let open = |folder: usize, secrets: &str| {
+            let members = Credentials::read(&format!(r#"{{"accessKey":"cluster",{secrets}}}"#));
+            Users::open(folders[folder].path(), members).unwrap()
+        };
+        let shared = |users: &Users| match users.key_to_share() {
+            Some(Event::UsersKey(sealed)) => sealed,
+            other => panic!("{other:?}"),
+        };
+        let first = open(0, r#""secretKey":"old""#);
+        let old = shared(&first);
+
+        let rotating = open(1, r#""secretKey":"new","secondSecretKey":"old""#);
+        rotating.take_key(&old);
+        let new = shared(&rotating);
+        rotating.take_key(&new);
+        assert_eq!(rotating.key_to_share(), None);
+
+        let last = open(2, r#""secretKey":"new""#);
+        last.take_key(&old);
+        last.take_key(&new);
+        assert_eq!(*last.key.read(), *first.key.read());
     }
 
     #[test]

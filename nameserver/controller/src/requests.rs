@@ -133,7 +133,7 @@ impl Connection {
 fn admit(own: &Credentials, request: &Command<'_>) -> Result<(), Refusal> {
     let unproven = |why: String| Refusal::new(ReplyCode::NoPermission, why);
     let claim = signature::of_request(request).map_err(|wrong| unproven(wrong.to_string()))?;
-    if claim.user == own.access_key && claim.fits(&own.secret) {
+    if claim.user == own.access_key && own.secrets().any(|secret| claim.fits(secret)) {
         return Ok(());
     }
     let user: String = claim.user.chars().take(100).collect();

@@ -93,7 +93,7 @@ impl Access {
 
     fn proven(&self, name: &str, fits: impl Fn(&Secret) -> bool) -> Result<Principal, Wrong> {
         if let Some(members) = self.members.as_ref().filter(|it| it.access_key == name)
-            && fits(&members.secret)
+            && members.secrets().any(&fits)
         {
             return Ok(Principal::new(name.into(), Rank::Member));
         }
@@ -108,7 +108,7 @@ impl Access {
     }
 
     fn temporary(&self, access_key: &str) -> Option<(String, Grant, Secret)> {
-        temporary::open(&self.members.as_ref()?.secret, access_key)
+        self.members.as_ref()?.secrets().find_map(|secret| temporary::open(secret, access_key))
     }
 
     fn person(&self, name: &str, grant: Arc<Grant>) -> Result<Principal, Wrong> {
@@ -245,10 +245,10 @@ impl Access {
     /// A temporary access key gives its pair even after the expiry, so the caller must still authenticate with it.
     pub fn credentials_of(&self, name: &str) -> Option<Credentials> {
         if let Some((.., secret)) = self.temporary(name) {
-            return Some(Credentials { access_key: name.to_owned(), secret });
+            return Some(Credentials::of(name.to_owned(), secret));
         }
         let user = self.user(name)?;
-        Some(Credentials { access_key: user.name.clone(), secret: user.secret.clone() })
+        Some(Credentials::of(user.name.clone(), user.secret.clone()))
     }
 
     /// The secrets that a proof for this name may be made with, for checks that need the secret itself. The caller must

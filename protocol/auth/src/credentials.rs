@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use protocol::fields::{Fields, Sink as _};
 use protocol::frame::Command;
 use protocol::json;
-use ring::hmac;
 use serde::Deserialize;
 
+use crate::key::derive;
 use crate::secret::{Seal, SealError, Secret};
 use crate::signature::{ACCESS_KEY, SIGNATURE};
 
@@ -16,33 +16,60 @@ use crate::signature::{ACCESS_KEY, SIGNATURE};
 pub struct Credentials {
     pub access_key: String,
     pub secret: Secret,
+    /// While the cluster credentials are rotated, a secret that is accepted too. It never signs or seals.
+    second: Option<Box<Secret>>,
 }
+
+/// The access key of the credentials that a single server makes for itself at each start.
+pub const OF_ONE_RUN: &str = "ferromq-standalone";
 
 /// What marks a secret that travels sealed.
 const SEALED: &str = "sealed:";
 
 impl Credentials {
     pub fn new(access_key: impl Into<String>, secret: impl Into<String>) -> Self {
-        Self { access_key: access_key.into(), secret: Secret::new(secret) }
+        Self::of(access_key.into(), Secret::new(secret))
     }
 
-    /// Reads `{"accessKey":"…","secretKey":"…"}`, as configuration files have them.
+    pub fn of(access_key: String, secret: Secret) -> Self {
+        Self { access_key, secret, second: None }
+    }
+
+    /// Whether these credentials outlive the process, so that they may seal stored secrets.
+    pub fn is_lasting(&self) -> bool {
+        self.access_key != OF_ONE_RUN
+    }
+
+    /// The secret that signs, followed by the second secret of a rotation.
+    pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
+        std::iter::once(&self.secret).chain(self.second.as_deref())
+    }
+
+    /// Reads `{"accessKey":"…","secretKey":"…"}` with an optional `secondSecretKey`, as configuration files have them.
     pub fn read(text: &str) -> Option<Self> {
         #[derive(Deserialize)]
         #[serde(rename_all = "camelCase")]
         struct Given {
             access_key: String,
             secret_key: String,
+            #[serde(default)]
+            second_secret_key: Option<String>,
         }
         let given: Given = json::read(text.as_bytes()).ok()?;
         let is_whole = !given.access_key.is_empty() && !given.secret_key.is_empty();
-        is_whole.then(|| Self::new(given.access_key, given.secret_key))
+        let second = given.second_secret_key.filter(|text| !text.is_empty());
+        let second = second.map(|text| Box::new(Secret::new(text)));
+        is_whole.then(|| Self { second, ..Self::new(given.access_key, given.secret_key) })
     }
 
     /// As configuration files have them.
     pub fn text(&self) -> String {
-        serde_json::json!({ "accessKey": self.access_key, "secretKey": self.secret.reveal() })
-            .to_string()
+        let mut fields =
+            serde_json::json!({ "accessKey": self.access_key, "secretKey": self.secret.reveal() });
+        if let Some(second) = &self.second {
+            fields["secondSecretKey"] = second.reveal().into();
+        }
+        fields.to_string()
     }
 
     /// Says who asks, in place of whoever was named before, with a signature over all values in the order of their
@@ -71,23 +98,28 @@ impl Credentials {
 
     /// A user's secret for others who have these credentials, too, and for nobody else.
     pub fn seal(&self, user: &str, secret: &Secret) -> Result<String, SealError> {
-        Ok(format!("{SEALED}{}", self.key().close(user, secret)?))
+        Ok(format!("{SEALED}{}", seal_of(&self.secret).close(user, secret)?))
+    }
+
+    /// Whether the secret that signs has sealed this text, and not the second one.
+    pub fn has_sealed(&self, user: &str, text: &str) -> bool {
+        let sealed = text.strip_prefix(SEALED);
+        sealed.is_some_and(|sealed| seal_of(&self.secret).open(user, sealed).is_ok())
     }
 
     /// A secret that came from another process: sealed by one of these credentials, or in clear as RocketMQ sends it.
     pub fn open(&self, user: &str, text: &str) -> Result<Secret, SealError> {
         match text.strip_prefix(SEALED) {
-            Some(sealed) => self.key().open(user, sealed),
+            Some(sealed) => {
+                self.secrets().find_map(|own| seal_of(own).open(user, sealed).ok()).ok_or(SealError)
+            }
             None => Ok(Secret::new(text)),
         }
     }
+}
 
-    fn key(&self) -> Seal {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, self.secret.reveal().as_bytes());
-        let derived = hmac::sign(&key, b"secrets between the processes of a cluster");
-        let derived = derived.as_ref().first_chunk();
-        Seal::new(derived.expect("SHA-256 gives as many bytes as a seal needs"))
-    }
+fn seal_of(secret: &Secret) -> Seal {
+    Seal::new(&derive(secret.reveal().as_bytes(), "secrets between the processes of a cluster"))
 }
 
 /// Whether this is a secret that only some process can open.
@@ -134,6 +166,25 @@ mod tests {
         assert_eq!(own.open("bob", &sealed), Err(SealError));
         assert_eq!(other.open("ann", &sealed), Err(SealError));
         assert_eq!(other.open("ann", "hunter2"), Ok(secret));
+    }
+
+    #[test]
+    fn neighbouring_steps_of_a_rotation_open_the_secrets_of_each_other() {
+        let steps =
+            [("old", ""), ("old", "new"), ("new", "old"), ("new", "")].map(|(first, second)| {
+                let text = format!(
+                    r#"{{"accessKey":"a","secretKey":"{first}","secondSecretKey":"{second}"}}"#
+                );
+                Credentials::read(&text).unwrap()
+            });
+        let opens = |from: usize, to: usize| {
+            let sealed = steps[from].seal("ann", &Secret::new("hunter2")).unwrap();
+            steps[to].open("ann", &sealed).is_ok()
+        };
+
+        assert!((0..3).all(|step| opens(step, step + 1) && opens(step + 1, step)));
+        assert!(!opens(0, 3) && !opens(2, 0));
+        assert_eq!(Credentials::read(&steps[1].text()).as_ref(), Some(&steps[1]));
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub mod copies;
 mod copy_check;
 mod credentials;
 mod kafka;
+mod key;
 mod migration;
 pub mod nameserver;
 mod need;
@@ -28,8 +29,9 @@ mod whitelist;
 
 pub use access::Access;
 pub use copy_check::CopyCheck;
-pub use credentials::{Credentials, is_sealed};
+pub use credentials::{Credentials, OF_ONE_RUN, is_sealed};
 pub use kafka::Amendment;
+pub use key::{InvalidKeyFile, Key, KeyId};
 pub use need::{Action, Kind, Named, Need, Operation};
 pub use permissions::{CompiledEntry, Denied, Permissions};
 pub use policy::{

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use protocol::kafka;
+use protocol::name::{EVENT_BRIDGE_GROUP, EVENT_RULES_TOPIC};
 
 use crate::kafka::{applies, is_internal, needed as needed_operations};
 use crate::need::{Action, Kind, Named, Operation};
@@ -182,6 +183,11 @@ impl CompiledEntry {
         (tier, self.kind.is_none(), self.breadth, allows)
     }
 
+    /// Whether this entry allows a topic only through a wildcard that is shorter than the event bridge's prefix.
+    fn is_broad_permission(&self) -> bool {
+        self.entry.decision == Decision::Allow && !self.entry.name().starts_with(EVENT_BRIDGE_GROUP)
+    }
+
     fn applies_from(&self, source: IpAddr) -> bool {
         self.entry.source_ips.is_empty()
             || self.networks.iter().any(|net| network::contains(net, source))
@@ -213,6 +219,9 @@ pub(crate) fn authorize<'e>(
         }
         Some(Decision::Allow) => return Ok(()),
         Some(Decision::Deny) => "the decision is deny.",
+        None if reaches_definitions(named, any) => {
+            "no matched policies; Topic:* does not cover the stored definitions."
+        }
         None => "no matched policies.",
     };
 
@@ -235,6 +244,14 @@ fn reaches_staged(Named { kind, name }: Named<'_>, any: &[Action]) -> bool {
         (name.starts_with(PRODUCERS_PREFIX) || name == COORDINATOR_TOPIC) && any == [Action::Pub]
     };
     reaches && kind == Kind::Topic
+}
+
+/// Whether a permission would read or write the records of rules, flows and connections. The request for a route
+/// accepts either action, and returns no record.
+fn reaches_definitions(Named { kind, name }: Named<'_>, any: &[Action]) -> bool {
+    name == EVENT_RULES_TOPIC
+        && kind == Kind::Topic
+        && any.contains(&Action::Sub) != any.contains(&Action::Pub)
 }
 
 fn decide<'e>(
@@ -285,7 +302,11 @@ fn deciding_entry<'e>(
             && (decision == Decision::Deny || !is_internal(kind, &stored))
     };
 
+    let is_closed = reaches_definitions(Named { kind, name }, any);
     let matching = entries.clone().filter(|compiled| {
+        if is_closed && compiled.is_broad_permission() {
+            return false;
+        }
         compiled.kind.is_none_or(|own| own == kind)
             && compiled.spellings.matches(&stored)
             && has_action(compiled)
@@ -366,6 +387,24 @@ mod tests {
         }
         assert_eq!(decide(Kind::Cluster, "c", Action::Get, "1.1.1.1"), Some(Allow));
         assert_eq!(decide(Kind::Group, "pay", Action::Sub, "1.1.1.1"), None);
+    }
+
+    #[test]
+    fn only_an_entry_that_names_the_event_bridge_opens_the_definitions() {
+        let named = Named { kind: Kind::Topic, name: EVENT_RULES_TOPIC };
+        for (resource, wanted) in [
+            ("*", None),
+            ("Topic:*", None),
+            ("Topic:E*", None),
+            ("Topic:EVENTBRIDGE*", Some(Allow)),
+            ("Topic:EVENTBRIDGE_RULES", Some(Allow)),
+        ] {
+            let permissions = permissions(vec![entry(resource, "All", "", Allow)]);
+            for any in [&[Action::Sub][..], &[Action::Sub, Action::Get], &[Action::Pub]] {
+                assert_eq!(permissions.decide(named, any, SOURCE), wanted, "{resource} {any:?}");
+            }
+            assert_eq!(permissions.decide(named, &[Action::Get], SOURCE), Some(Allow));
+        }
     }
 
     #[test]

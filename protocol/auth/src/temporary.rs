@@ -78,7 +78,7 @@ pub(crate) fn issue(cluster: &Secret, person: &str, grant: &Grant) -> Credential
     }
 
     let (tag, secret) = derive(cluster, &content);
-    Credentials { access_key: format!("{content}~{tag}"), secret }
+    Credentials::of(format!("{content}~{tag}"), secret)
 }
 
 /// The person, the grant and the secret key, if this cluster has issued the access key.

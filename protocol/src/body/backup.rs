@@ -38,6 +38,12 @@ pub struct BackupSession {
     pub has_kept: bool,
     /// The cluster level of the log up to `end`.
     pub level: Level,
+    /// The id of the key that encrypts the secrets of users. It is empty if the broker has no users.
+    pub users_key_id: String,
+    /// The file of that key on the broker's machine.
+    pub users_key_file: String,
+    /// That key, sealed with the cluster credentials. It is empty if the broker has none.
+    pub sealed_users_key: String,
 }
 
 /// The data that a session offers.
@@ -55,7 +61,7 @@ pub enum BackupPart {
     Kept,
     /// A file of that manifest, by name.
     KeptFile(String),
-    /// The key that encrypts the secrets of users. It is empty if the broker has no users.
+    /// The key that encrypts the secrets of users. It is empty if the broker has no users, and from cluster level 2 on.
     UsersKey,
 }
 

@@ -169,6 +169,23 @@ pub struct ProxyReport {
     pub urls: Vec<String>,
     /// For each broker group whose master has a different time, the milliseconds by which the proxy's clock is ahead.
     pub clock_differences: BTreeMap<String, i64>,
+    pub secrets: SecretsReport,
+}
+
+/// The stored definitions whose secrets need attention, as `KIND/NAME`. Each list has at most 100 of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SecretsReport {
+    /// Whether the proxy has a key with which it can seal secrets.
+    pub has_key: bool,
+    /// Its `eventKeyFile`, or an empty string.
+    pub key_file: String,
+    /// They have a secret in plain text.
+    pub unsealed: Vec<String>,
+    /// They are sealed with a key that the proxy lacks.
+    pub unreadable: Vec<String>,
+    /// They are sealed with the second secret key of the cluster credentials.
+    pub of_second_key: Vec<String>,
 }
 
 /// The certificate whose expiry makes a PEM file unusable.

@@ -234,9 +234,15 @@ impl Gate {
     fn verify(&self, cookie: &Cookie, access: &Access) -> Result<Principal, Wrong> {
         let members = self.settings.members.as_ref().filter(|it| it.access_key == cookie.user);
         let own = access.credentials_of(&cookie.user);
-        let secrets = [members, own.as_ref()].map(|it| Some(&it?.secret));
-        let fits = |secret: &&Secret| cookie.is_valid(secret, &self.cookie_secret, clock::now_ms());
-        let secret = secrets.into_iter().flatten().find(fits);
+        let mut secrets =
+            [members, own.as_ref()].into_iter().flatten().flat_map(Credentials::secrets);
+        // During a rotation, another proxy may have signed the cookie with the cluster's second secret.
+        let of_cluster = || self.settings.members.iter().flat_map(Credentials::secrets);
+        let fits = |secret: &&Secret| {
+            let mut all = std::iter::once(&self.cookie_secret).chain(of_cluster().skip(1));
+            all.any(|cluster| cookie.is_valid(secret, cluster, clock::now_ms()))
+        };
+        let secret = secrets.find(fits);
         access.log_in(&cookie.user, secret.ok_or_else(|| Wrong::Unfitting(String::new()))?)
     }
 

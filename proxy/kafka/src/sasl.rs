@@ -158,7 +158,7 @@ async fn verify(
     if !Secret::new(expected).is_same(&Secret::new(proof)) {
         return Err(wrong(user));
     }
-    Ok((Some(Credentials { access_key: user.clone(), secret }), format!("v={own}")))
+    Ok((Some(Credentials::of(user.clone(), secret)), format!("v={own}")))
 }
 
 fn field<'a>(message: &'a str, prefix: &str) -> Option<&'a str> {

@@ -112,7 +112,8 @@ fn a_person_with_unknown_groups_needs_an_own_role_and_passes_no_denial_of_a_grou
 #[test]
 fn no_character_of_a_temporary_key_can_be_changed() {
     let access = cluster();
-    let Credentials { access_key, secret } = access.issue("ann", &["a".to_owned()], 500).unwrap();
+    let Credentials { access_key, secret, .. } =
+        access.issue("ann", &["a".to_owned()], 500).unwrap();
     assert!(access.log_in(&access_key, &Secret::new("wrong")).is_err());
     for (at, old) in access_key.char_indices() {
         let mut changed = access_key.clone();

@@ -395,7 +395,7 @@ async fn identify(context: &Context, request: &str) -> io::Result<Option<(String
     }
 
     let credentials = context.session.login.lock().credentials.clone();
-    let Some(Credentials { access_key, secret }) = credentials else {
+    let Some(Credentials { access_key, secret, .. }) = credentials else {
         if !backend.is_permissive() {
             return Err(io::Error::other(
                 "the client has not authenticated; configure SASL for it",

@@ -402,7 +402,7 @@ pub(super) fn end_with_this_process() -> Result<()> {
 /// Access control by the keys of ACL 2.0, which both servers read.
 fn access_conf() -> String {
     const PACKAGE: &str = "org.apache.rocketmq.auth";
-    let Credentials { access_key, secret } = user();
+    let Credentials { access_key, secret, .. } = user();
     let first = json!({ "username": access_key, "password": secret.reveal() });
     let own = user().text();
     format!(
