@@ -38,6 +38,8 @@ pub enum Feature {
     RepairOfKeptFiles,
     /// A broker saves a setting of release 0.6.0 that was changed at run time.
     NewSavedSettings,
+    /// A broker group stores the settings that were changed at run time in its log.
+    GroupSettings,
     /// The proxy counts the waiting events that a change of a rule would drop, and asks for a confirmation.
     CountedWaitingEvents,
     /// Users, roles and quotas have versions, and the masters of a cluster reconcile them.
@@ -58,6 +60,7 @@ impl Feature {
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
             | Self::SealedDefinitions
+            | Self::GroupSettings
             | Self::CountedWaitingEvents => Level(2),
         }
     }
@@ -70,6 +73,7 @@ impl Feature {
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::SealedDefinitions => "sealing the secrets of definitions",
             Self::NewSavedSettings => "changing this setting at run time",
+            Self::GroupSettings => "passing a changed setting on to absent replicas",
             Self::CountedWaitingEvents => "counting the events that a change of a rule drops",
             Self::UnmatchedRedrives => {
                 "the redrive of an event that the rule's filter does not match"

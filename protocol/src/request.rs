@@ -305,6 +305,8 @@ requests! {
     300190  GetLevel:                          Empty                            => Empty,                     Broker;
     300191  RaiseLevel:                        Empty                            => Empty,                     Broker;
     300200  ExchangeRecords:                   Empty                            => Empty,                     Broker;
+    300230  GetEndedSessions:                  Empty                            => Empty,                     Broker;
+    300231  EndSessions:                       Empty                            => Empty,                     Broker;
     300250  OpenRelay:                         OpenRelay                        => Empty,                     Proxy;
     300251  DescribeRelay:                     Empty                            => DescribeRelayReply,        Proxy;
 }

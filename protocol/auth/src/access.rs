@@ -12,6 +12,7 @@ use crate::principal::{Principal, Rank};
 use crate::role::{self, Role};
 use crate::roles::{CompiledRole, Roles};
 use crate::secret::Secret;
+use crate::sessions::{EndedSessions, Session};
 use crate::signature::{Claim, Wrong};
 use crate::temporary::{self, Grant, Marks};
 use crate::user::{User, UserStatus, UserType};
@@ -25,6 +26,7 @@ pub struct Access {
     /// What processes of this cluster sign with. They need no user.
     members: Option<Credentials>,
     roles: Roles,
+    pub ended_sessions: EndedSessions,
     /// Returns the time in milliseconds. Without it, all temporary keys count as expired.
     clock: Option<fn() -> i64>,
 }
@@ -71,8 +73,11 @@ impl Access {
         if person.is_empty() || !role::is_name(&name) || groups.len() > temporary::GROUPS_MAX {
             return Err(Wrong::UnusablePerson);
         }
+        let now_ms = self.clock.map_or(0, |now_ms| now_ms());
+        let begun_ms = self.ended_sessions.next_start(&name, now_ms);
+        let grant = Grant { begun_ms, expires_ms, groups, marks };
         let cluster = self.members.as_ref().ok_or(Wrong::Unfitting(name))?;
-        Ok(temporary::issue(&cluster.secret, person, &Grant { expires_ms, groups, marks }))
+        Ok(temporary::issue(&cluster.secret, person, &grant))
     }
 
     /// Who made this signature.
@@ -121,6 +126,10 @@ impl Access {
             return Err(Wrong::NoRole(name.to_owned()));
         }
 
+        if self.ended_sessions.contains(name, grant.begun_ms) {
+            return Err(Wrong::Ended);
+        }
+
         let rank = if roles().any(|it| it == role::ADMIN) { Rank::Super } else { Rank::Normal };
         // The person may be in a group with a denial, which applies to all but super users.
         let may_be_denied = || rank != Rank::Super && self.roles.restricts_a_group();
@@ -164,11 +173,30 @@ impl Access {
         source: IpAddr,
     ) -> bool {
         let allows = |now: Principal| self.authorize(&now, named, any, source).is_ok();
-        let now = match &principal.grant {
-            Some(grant) => self.person(principal.name(), grant.clone()).ok(),
-            None => self.enabled(principal.name(), |_| true),
-        };
-        principal.is_member() || now.is_some_and(allows)
+        self.current(principal).is_ok_and(allows)
+    }
+
+    /// Begins the session of a stream, a connection or a waiting request.
+    pub fn begin(&self, principal: Principal, now_ms: i64) -> Session {
+        Session { begun_ms: self.ended_sessions.next_start(principal.name(), now_ms), principal }
+    }
+
+    /// The user of a session with its present rank, unless the session has ended.
+    pub fn resume(&self, session: &Session) -> Result<Principal, Wrong> {
+        let Session { principal, begun_ms } = session;
+        if !principal.is_member() && self.ended_sessions.contains(principal.name(), *begun_ms) {
+            return Err(Wrong::Ended);
+        }
+        self.current(principal)
+    }
+
+    fn current(&self, principal: &Principal) -> Result<Principal, Wrong> {
+        let name = principal.name();
+        match &principal.grant {
+            Some(grant) => self.person(name, grant.clone()),
+            None if principal.is_member() => Ok(principal.clone()),
+            None => self.enabled(name, |_| true).ok_or_else(|| Wrong::Unfitting(name.to_owned())),
+        }
     }
 
     /// All entries that decide for a principal: its own, and those of its roles.

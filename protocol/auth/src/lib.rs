@@ -20,6 +20,7 @@ pub mod quota;
 pub mod role;
 mod roles;
 mod secret;
+pub mod sessions;
 mod settings;
 pub mod signature;
 mod spelling;
@@ -35,7 +36,8 @@ pub use key::{InvalidKeyFile, Key, KeyId};
 pub use need::{Action, Kind, Named, Need, Operation};
 pub use permissions::{CompiledEntry, Denied, Permissions};
 pub use policy::{
-    Acl, Decision, Entry, Pattern, Policy, PolicyType, WrongPolicy, same_resource, single_resource,
+    Acl, AclUpdate, Decision, Entry, Pattern, Policy, PolicyType, WrongPolicy, same_resource,
+    single_resource,
 };
 pub use principal::Principal;
 pub use secret::{Seal, SealError, Secret};

@@ -16,6 +16,22 @@ pub struct Acl {
     pub policies: Vec<Policy>,
 }
 
+/// The body of a request that replaces the entries of some resources.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct AclUpdate {
+    pub subject: String,
+    pub policies: Vec<Policy>,
+    /// The sender has read the present entries, and means to remove the denials that it leaves out.
+    pub removes_denials: bool,
+}
+
+impl AclUpdate {
+    pub fn new(Acl { subject, policies }: Acl, removes_denials: bool) -> Self {
+        Self { subject, policies, removes_denials }
+    }
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Policy {
@@ -83,6 +99,11 @@ pub enum WrongPolicy {
     Source(String),
     #[error("the policy has no entries; specify a resource and actions")]
     Empty,
+    #[error(
+        "`{0}` has a denial of these actions, which takes precedence; remove it first with `ferromq user revoke` or \
+         `mqadmin deleteAcl`"
+    )]
+    Denied(String),
 }
 
 /// The kind of a resource, or all kinds, and the names.
@@ -160,6 +181,15 @@ impl Entry {
         self.actions.iter().any(|name| Action::named(name).is_some_and(Action::is_of_kafka))
     }
 
+    /// Whether this denial leaves a permission for the same resource without any effect.
+    fn cancels(&self, permission: &Self) -> bool {
+        let has = |action: &str| self.actions.iter().any(|it| it == action);
+        permission.decision == Decision::Allow
+            && same_resource(&self.resource, &permission.resource)
+            && (self.source_ips.is_empty() || self.source_ips == permission.source_ips)
+            && permission.actions.iter().all(|action| has(action) || has(Action::All.name()))
+    }
+
     pub(crate) fn name(&self) -> &str {
         name_in(&self.resource)
     }
@@ -212,6 +242,25 @@ impl Acl {
         let mut entries = self.policies.iter().flat_map(|policy| &policy.entries).peekable();
         entries.peek().ok_or(WrongPolicy::Empty)?;
         entries.try_for_each(Entry::check)
+    }
+
+    /// Adds the denials of `known` that a [`Self::merge`] of these entries would remove.
+    pub fn keep_denials_of(&mut self, known: &Self) -> Result<(), WrongPolicy> {
+        for policy in &mut self.policies {
+            let kind = policy.policy_type;
+            let same_kind = known.policies.iter().filter(|it| it.policy_type == kind);
+            for old in same_kind.flat_map(|it| &it.entries) {
+                let is_removed = policy.names(&old.resource) && !policy.entries.contains(old);
+                if old.decision == Decision::Allow || !is_removed {
+                    continue;
+                }
+                if policy.entries.iter().any(|entry| old.cancels(entry)) {
+                    return Err(WrongPolicy::Denied(old.resource.clone()));
+                }
+                policy.entries.push(old.clone());
+            }
+        }
+        Ok(())
     }
 
     /// Takes over entries; earlier ones for the same resource are replaced.
@@ -311,6 +360,26 @@ mod tests {
         assert_eq!(acl, of(Default, "Topic:*", "Pub"));
         acl.remove(None, "Topic:*");
         assert_eq!(acl.policies, []);
+    }
+
+    #[test]
+    fn a_permission_keeps_the_denials_of_its_resource_however_they_were_written() {
+        let of = |entries: &[Entry]| {
+            let mut acl = Acl::default();
+            acl.extend(entries.to_vec());
+            acl
+        };
+        let denial = entry("Topic:hr.pay", "Sub", "", Decision::Deny);
+        let known = of(&[denial.clone(), entry("Topic:other", "Sub", "", Decision::Deny)]);
+
+        let permission = entry("topic:hr%pay", "Pub", "10.0.0.0/8", Decision::Allow);
+        let mut new = of(std::slice::from_ref(&permission));
+        assert_eq!(new.keep_denials_of(&known), Ok(()));
+        assert_eq!(new, of(&[permission, denial]));
+
+        let mut new = of(&[entry("Topic:hr.pay", "Sub", "", Decision::Allow)]);
+        let refusal = WrongPolicy::Denied("Topic:hr.pay".to_owned());
+        assert_eq!(new.keep_denials_of(&known), Err(refusal));
     }
 
     #[test]

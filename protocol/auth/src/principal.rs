@@ -35,6 +35,11 @@ impl Principal {
         self.grant.as_ref().map(|it| it.expires_ms)
     }
 
+    /// The time at which the temporary keys of a person were issued.
+    pub fn begun_ms(&self) -> Option<i64> {
+        self.grant.as_ref().map(|it| it.begun_ms)
+    }
+
     pub fn name(&self) -> &str {
         &self.name
     }

@@ -66,6 +66,8 @@ pub enum Wrong {
         "the temporary keys have expired; get new ones with `ferromq context login` or POST /v1/credentials"
     )]
     Expired,
+    #[error("the session has ended, because of a sign-out or a change of its user; sign in again")]
+    Ended,
     #[error("{0} has no role in this cluster, or is blocked; ask an administrator for a role")]
     NoRole(String),
     #[error(

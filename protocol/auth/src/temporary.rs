@@ -1,8 +1,8 @@
 //! Temporary key pairs for the persons of an identity provider.
 //!
-//! The access key is `sso~PERSON~EXPIRY~GROUPS~TAG`. The tag and the secret key are two parts of an HMAC under the
-//! cluster credentials, so every process can check a pair, and none stores it. A key with [`Marks`] has their letters
-//! as a further part before the tag.
+//! The access key is `sso~PERSON~EXPIRY~GROUPS~START~TAG`. The tag and the secret key are two parts of an HMAC under
+//! the cluster credentials, so every process can check a pair, and none stores it. The letters of the [`Marks`] precede
+//! the digits of the start time.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -11,11 +11,12 @@ use subtle::ConstantTimeEq as _;
 
 use crate::credentials::Credentials;
 use crate::secret::Secret;
+use crate::sessions::LIFETIME_MS_MAX;
 
 /// Marks the name of a person in roles, quotas and logs. Brokers create no user with a colon in its name.
 pub const PERSON_PREFIX: &str = "sso:";
 const KEY_PREFIX: &str = "sso~";
-const KEY_BYTES_MAX: usize = 1400;
+const KEY_BYTES_MAX: usize = 1420;
 /// Limit (Sign-in): Groups with roles that one person has in a single sign-on.
 pub const GROUPS_MAX: usize = 50;
 
@@ -25,6 +26,7 @@ pub(crate) type GroupId = [u8; 15];
 /// The limits of a person's access.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Grant {
+    pub(crate) begun_ms: i64,
     pub(crate) expires_ms: i64,
     pub(crate) groups: Vec<GroupId>,
     pub(crate) marks: Marks,
@@ -72,10 +74,9 @@ pub fn person(access_key: &str) -> Option<String> {
 pub(crate) fn issue(cluster: &Secret, person: &str, grant: &Grant) -> Credentials {
     let [person, groups] =
         [person.as_bytes(), grant.groups.as_flattened()].map(|it| URL_SAFE_NO_PAD.encode(it));
-    let mut content = format!("{KEY_PREFIX}{person}~{}~{groups}", grant.expires_ms);
-    if grant.marks != Marks::default() {
-        content = format!("{content}~{}", grant.marks.letters());
-    }
+    let Grant { begun_ms, expires_ms, marks, .. } = grant;
+    let letters = marks.letters();
+    let content = format!("{KEY_PREFIX}{person}~{expires_ms}~{groups}~{letters}{begun_ms}");
 
     let (tag, secret) = derive(cluster, &content);
     Credentials::of(format!("{content}~{tag}"), secret)
@@ -88,10 +89,14 @@ pub(crate) fn open(cluster: &Secret, access_key: &str) -> Option<(String, Grant,
     let (tag, secret) = derive(cluster, content);
     bool::from(tag.as_bytes().ct_eq(given.as_bytes())).then_some(())?;
     let mut parts = content.split('~').skip(2);
-    let expires_ms = parts.next()?.parse().ok()?;
+    let expires_ms: i64 = parts.next()?.parse().ok()?;
     let groups = URL_SAFE_NO_PAD.decode(parts.next()?).ok()?.as_chunks().0.to_vec();
-    let marks = Marks::read(parts.next().unwrap_or_default());
-    Some((person, Grant { expires_ms, groups, marks }, secret))
+    let start = parts.next().unwrap_or_default();
+    let marks = Marks::read(start);
+    // Without a start time, the earliest possible one counts.
+    let begun_ms = start.trim_start_matches(char::is_alphabetic).parse::<i64>();
+    let begun_ms = begun_ms.unwrap_or(expires_ms.saturating_sub(LIFETIME_MS_MAX));
+    Some((person, Grant { begun_ms, expires_ms, groups, marks }, secret))
 }
 
 /// No request is signed with SHA-384, so a signature by the cluster credentials never reveals a secret key.

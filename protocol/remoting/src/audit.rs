@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use auth::role::{Replacement, Role};
 use auth::signature::ACCESS_KEY;
-use auth::{UserInfo, UserStatus, UserType};
+use auth::{Credentials, UserInfo, UserStatus, UserType};
 use http::StatusCode;
 use parking_lot::Mutex;
 use protocol::body::history::ChangeRecord;
@@ -20,8 +20,8 @@ use protocol::request::RequestCode as Code;
 use protocol::{java_properties, json};
 use tracing::{info, warn};
 
-use crate::clock;
 use crate::outbox::{Chunk, Outbox};
+use crate::{acting, clock};
 
 /// The `tracing` target of audit lines.
 pub const TARGET: &str = "audit";
@@ -145,6 +145,15 @@ impl Entry {
             &name,
             &named.join(" "),
         )
+    }
+
+    /// Names the user for whom a proxy has sent `request`, instead of the cluster credentials `members`.
+    pub fn of_acting_user(mut self, request: &Command<'_>, members: Option<&Credentials>) -> Self {
+        if let Some((user, source)) = members.and_then(|members| acting::read(request, members)) {
+            self.user = user.chars().take(CHARS_MAX).collect();
+            self.source = source;
+        }
+        self
     }
 
     /// Takes the outcome from the response, and completes the entry.

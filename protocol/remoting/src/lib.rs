@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+pub mod acting;
 pub mod admission;
 pub mod audit;
 pub mod blocking;

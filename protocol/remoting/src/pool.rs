@@ -165,6 +165,7 @@ impl Pool {
     /// Signs `request` with the credentials of this pool, if it has any.
     pub fn signed(&self, mut request: Command<'static>) -> Command<'static> {
         if let Some(own) = &self.own {
+            crate::acting::mark(&mut request);
             own.sign(&mut request);
         }
         request

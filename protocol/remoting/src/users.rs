@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::role::Role;
+use auth::sessions::{EndedSessions, SessionsQuery};
 use auth::temporary::{PERSON_PREFIX, is_of_person};
 use auth::{Access, Acl, Credentials, NAME_BYTES_MAX, User, UserInfo, UserStatus, UserType};
 use futures_util::future::BoxFuture;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::auth::{GetAcl, GetUser};
-use protocol::json;
+use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
@@ -77,6 +78,11 @@ impl Users {
         Ok(known.unwrap_or_else(|| self.nobody.clone()))
     }
 
+    /// Makes the next lookup of `name` ask a broker, after this process has changed the user or its sessions.
+    pub fn doubt(&self, name: &str) {
+        self.known.doubt(if is_of_person(name) { PERSON_PREFIX } else { name });
+    }
+
     /// The access rights of this cluster's own processes, if `name` is their access key.
     pub fn members(&self, name: &str) -> Option<Arc<Access>> {
         (name == self.own.access_key).then(|| self.members.clone())
@@ -87,7 +93,10 @@ impl Users {
         let mut failure = brokers.is_empty().then(|| refused(nobody));
         for address in brokers.iter().take(ASKED_MAX) {
             match self.ask_one(name, address).await {
-                Ok(Some(access)) => return Ok(access),
+                Ok(Some(mut access)) => {
+                    access.ended_sessions = self.ask_ended(name, address).await?;
+                    return Ok(access);
+                }
                 Ok(None) => {}
                 Err(error) => failure = Some(error),
             }
@@ -95,6 +104,19 @@ impl Users {
         let nobody =
             if name == PERSON_PREFIX { self.persons(Vec::new()) } else { Access::default() };
         failure.map_or(Ok(nobody), Err)
+    }
+
+    async fn ask_ended(&self, name: &str, address: &str) -> Result<EndedSessions, Failed> {
+        let query = SessionsQuery { name: Some(name.to_owned()), digest: None };
+        let query = json::write(&query, Dialect::Standard);
+        let code = RequestCode::GetEndedSessions;
+        match self.pool.ask_plain(address, code, query, ANSWER_TIMEOUT).await {
+            // RocketMQ's brokers do not have this table.
+            Err(failed) if failed.has_code(ReplyCode::RequestCodeNotSupported) => {
+                Ok(EndedSessions::default())
+            }
+            reply => read(&reply?.body),
+        }
     }
 
     fn persons(&self, roles: Vec<Role>) -> Access {

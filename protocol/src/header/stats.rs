@@ -22,6 +22,8 @@ pub const WITH_REPLICAS: &str = "withReplicas";
 pub const REPLICAS: &str = "replicas";
 /// The number of brokers that have each confirmed message, whatever its topic.
 pub const CONFIRMING_REPLICAS: &str = "confirmingReplicas";
+/// The reply to UPDATE_BROKER_CONFIG has this field if the group's log has the change, so that every replica gets it.
+pub const IN_GROUP_LOG: &str = "inGroupLog";
 
 header! {
     pub struct GetBrokerConfigReply {

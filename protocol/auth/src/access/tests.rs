@@ -240,3 +240,20 @@ fn administrators_are_the_enabled_super_users_and_the_members_of_the_role() {
         assert!(!access.is_last_administrator("off"));
     }
 }
+
+#[test]
+fn ended_keys_and_their_streams_stay_ended_and_a_new_sign_in_works() {
+    let mut access = cluster();
+    let sign_in = |access: &Access| access.issue("ann", &["a".to_owned()], 500).unwrap();
+    let keys = sign_in(&access);
+    let ann = access.log_in(&keys.access_key, &keys.secret).unwrap();
+    let stream = access.begin(ann.clone(), 200);
+    assert_eq!(access.resume(&stream).as_ref(), Ok(&ann));
+
+    access.ended_sessions.merge(&EndedSessions::one(ann.name(), ann.begun_ms().unwrap()), 100);
+    assert_eq!(access.log_in(&keys.access_key, &keys.secret), Err(Wrong::Ended));
+    assert_eq!(access.resume(&stream), Err(Wrong::Ended));
+
+    let keys = sign_in(&access);
+    assert!(access.log_in(&keys.access_key, &keys.secret).is_ok());
+}
