@@ -164,6 +164,22 @@ impl Access {
         permissions::authorize(&entries, principal, named, any, source)
     }
 
+    /// Like [`Self::authorize`] for a remoting request, with which tools also read the dead letters of their groups.
+    #[inline]
+    pub fn authorize_remoting(
+        &self,
+        principal: &Principal,
+        named: Named<'_>,
+        any: &[Action],
+        source: IpAddr,
+    ) -> Result<(), Denied> {
+        self.authorize(principal, named, any, source).or_else(|denied| {
+            let is_allowed = named.kind == crate::need::Kind::Topic
+                && self.permissions(principal).reads_through_group(named.name, any, source);
+            if is_allowed { Ok(()) } else { Err(denied) }
+        })
+    }
+
     /// The same for somebody who was authenticated a while ago, and may have been changed, disabled or deleted since.
     pub fn still_allows(
         &self,

@@ -9,9 +9,10 @@ use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 
 use crate::access::Access;
-use crate::copies::{Denials, is_derived, is_mixed, resource_of};
+use crate::copies::{Denials, consumed_topic, is_derived, is_mixed, resource_of};
 use crate::need::Action;
 use crate::permissions::Permissions;
+use crate::policy::Decision;
 use crate::principal::Principal;
 
 /// The check of the records that one user reads from one topic. The default accepts every record.
@@ -25,6 +26,8 @@ struct Reader {
     source: IpAddr,
     topic: String,
     any: &'static [Action],
+    /// The user reads dead letters only through their group, which does not include the contents of other topics.
+    is_of_group: bool,
 }
 
 impl CopyCheck {
@@ -70,10 +73,12 @@ impl CopyCheck {
             );
             return Err(Refusal::new(ReplyCode::NoPermission, remark));
         }
-        Ok(Self(denials.any_topic().map(|_| {
+        let is_of_group = permissions.reads_through_group(topic, any, source);
+        Ok(Self((is_of_group || denials.any_topic().is_some()).then(|| {
             let user = user.to_owned();
             let topic = topic.to_owned();
-            Box::new(Reader { user, permissions: permissions.clone(), source, topic, any })
+            let permissions = permissions.clone();
+            Box::new(Reader { user, permissions, source, topic, any, is_of_group })
         })))
     }
 
@@ -95,9 +100,23 @@ impl CopyCheck {
     }
 
     pub fn record(&self, record: &Record<'_>) -> Result<(), Refusal> {
-        let Some(Reader { user, permissions, source, topic, any }) = self.0.as_deref() else {
+        let Some(Reader { user, permissions, source, topic, any, is_of_group }) = self.0.as_deref()
+        else {
             return Ok(());
         };
+        let may_read = |original: &str| {
+            let read = &[Action::Sub, Action::Get];
+            permissions.decide(resource_of(original), read, *source) == Some(Decision::Allow)
+        };
+        if *is_of_group && !consumed_topic(record.topic, record.properties).is_some_and(may_read) {
+            let remark = format!(
+                "user {user} may not read the topic from which the message at offset {} of {topic} came; \
+                 the console and the HTTP API show the other messages",
+                record.queue_offset
+            );
+            return Err(Refusal::new(ReplyCode::NoPermission, remark));
+        }
+
         let holder = resource_of(topic);
         let denials = Denials { permissions, source: *source, lineage: None, holder, any };
         let Some(denied) = denials.of_message(record.topic, record.properties) else {

@@ -22,6 +22,7 @@ mod roles;
 mod secret;
 pub mod sessions;
 mod settings;
+mod sight;
 pub mod signature;
 mod spelling;
 pub mod temporary;
@@ -42,6 +43,7 @@ pub use policy::{
 pub use principal::Principal;
 pub use secret::{Seal, SealError, Secret};
 pub use settings::{Asks, MODE, Mode, ONE_SWITCH, Refused, Settings};
+pub use sight::Sight;
 pub use signature::{Claim, Wrong};
 pub use spelling::stored_name;
 pub use user::{FIRST_USER, NAME_BYTES_MAX, SECRET_BYTES, User, UserInfo, UserStatus, UserType};

@@ -14,6 +14,7 @@ use crate::need::{Action, Kind, Named, Need};
 use crate::permissions::Denied;
 use crate::principal::Principal;
 use crate::settings::MODE;
+use crate::sight::Sight;
 
 const fn cluster(any: &'static [Action]) -> Need {
     Need { kind: Kind::Cluster, any }
@@ -70,6 +71,35 @@ pub fn is_for_users_of_controller(request: &Command<'_>) -> bool {
         && request.fields.bytes(LEAVES).is_none()
 }
 
+/// Whether the reply is a `TopicList`, of which a user gets only the names in its [`Sight`].
+pub fn lists_topics(request: &Command<'_>) -> bool {
+    matches!(
+        Code::from_wire(request.code),
+        Some(
+            Code::GetAllTopicList
+                | Code::GetTopicsByCluster
+                | Code::GetUnitTopicList
+                | Code::GetHasUnitSubTopicList
+                | Code::GetHasUnitSubUnunitTopicList
+        )
+    )
+}
+
+/// Whether a team may send a request about the cluster. The keys of the key-value configuration are topics.
+fn is_for_teams(request: &Command<'_>) -> bool {
+    let names_only_servers = matches!(
+        Code::from_wire(request.code),
+        Some(
+            Code::GetBrokerClusterInfo
+                | Code::GetBrokerMemberGroup
+                | Code::QueryDataVersion
+                | Code::GetNamesrvConfig
+                | Code::GetSystemTopicListFromNs
+        )
+    );
+    names_only_servers || lists_topics(request)
+}
+
 /// Whether a request is an operator's change. Registrations come again and again, and are logged by themselves.
 pub fn is_change(request: &Command<'_>) -> bool {
     let is_routine = |code: &Code| matches!(code, Code::RegisterBroker | Code::BrokerHeartbeat);
@@ -120,7 +150,13 @@ pub fn authorize(
         (Kind::Topic, None) => Named { kind, name: topic },
         _ => Named { kind, name: cluster },
     };
-    access.authorize(principal, named, any, source)
+    access.authorize_remoting(principal, named, any, source)?;
+
+    let shows_all = kind == Kind::Cluster && !is_for_teams(request);
+    if shows_all && Sight::of(access, principal, cluster, source).is_team() {
+        return Err(Denied::of_team(principal.name(), cluster, source));
+    }
+    Ok(())
 }
 
 fn is_template(topic: &str) -> bool {

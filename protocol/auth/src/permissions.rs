@@ -68,6 +68,17 @@ pub struct Denied {
 }
 
 impl Denied {
+    /// The refusal of a request whose reply cannot be limited to the names of a team.
+    pub fn of_team(user: &str, cluster: &str, source_ip: IpAddr) -> Self {
+        Self {
+            user: user.to_owned(),
+            resource: Named { kind: Kind::Cluster, name: cluster }.to_string(),
+            source_ip,
+            why: "the reply could have the names of other teams.",
+            actions: vec![Action::Get, Action::List],
+        }
+    }
+
     /// The same refusal for a Kafka client, which knows the resource by its Kafka name.
     pub fn with_kafka_name(self) -> Self {
         Self { resource: kafka::kafka_name(&self.resource), ..self }
@@ -99,6 +110,22 @@ impl Permissions {
     /// The decision of the most specific entry. Where two are equally specific, a denial counts.
     pub fn decide(&self, named: Named<'_>, any: &[Action], source: IpAddr) -> Option<Decision> {
         decide(&self.entries(), named, any, source).map(|compiled| compiled.entry.decision)
+    }
+
+    /// Whether a request reads the dead letters of a group only with `Get` on that group. A message then also needs the
+    /// permission for the topic that it came from, which [`crate::CopyCheck`] checks.
+    pub(crate) fn reads_through_group(&self, topic: &str, any: &[Action], source: IpAddr) -> bool {
+        let Some(name) = topic.strip_prefix(protocol::name::DEAD_LETTER_PREFIX) else {
+            return false;
+        };
+        let allows = |any: &[Action]| {
+            self.decide(Named { kind: Kind::Group, name }, any, source) == Some(Decision::Allow)
+        };
+
+        (any.contains(&Action::Sub) || any.contains(&Action::Get))
+            && self.decide(Named { kind: Kind::Topic, name: topic }, any, source).is_none()
+            && allows(&[Action::Get])
+            && (Action::View.covers(any) || allows(&[Action::Sub, Action::Get]))
     }
 
     /// The most specific entry that matches one of the actions.
