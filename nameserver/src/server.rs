@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
+use remoting::admission::SigningProxies;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::latency::Latencies;
@@ -75,6 +76,8 @@ async fn open_and_serve(
     let path = config.kv_config_path.clone();
     let kv = spawn_blocking(|| kv::Store::open(path)).await??;
     let tls = Acceptor::new(config.tls.clone(), &[])?;
+    let proxies = SigningProxies::new(config.access.authenticates, config.access.own.as_ref());
+    tls.admission.trust_own_proxies(Box::new(proxies));
     let connector = Connector::new(&config.tls)?;
     let server = Server::bind(listen).context("the nameserver cannot start")?.with_tls(tls.clone());
     let address = server.address;

@@ -17,6 +17,7 @@ use protocol::header::controller::HANDS_OVER;
 use protocol::header::replication::NotifyBrokerRoleChanged;
 use protocol::json::{self, Dialect};
 use protocol::request::RequestCode;
+use remoting::admission::SigningProxies;
 use remoting::blocking::spawn_blocking;
 use remoting::latency::Latencies;
 use remoting::peer::Peer;
@@ -109,6 +110,8 @@ pub fn start(config: Config, shutdown: Shutdown) -> Starting<'static, anyhow::Re
 
 async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
     let tls = Acceptor::new(config.tls.clone(), &[])?;
+    let proxies = SigningProxies::new(config.credentials.is_some(), config.credentials.as_ref());
+    tls.admission.trust_own_proxies(Box::new(proxies));
     let server = Server::bind(config.listen).context("the controller cannot start")?;
     let server = server.with_tls(tls.clone());
     let address = server.address;

@@ -32,12 +32,12 @@ pub enum Sender {
 pub enum Invalid {
     #[error(
         "the signature in the PROXY protocol header is wrong; give the proxy the same \
-         innerClientAuthenticationCredentials as this broker"
+         innerClientAuthenticationCredentials as this server"
     )]
     Signature,
     #[error(
-        "the time in the PROXY protocol header is more than five minutes from this broker's clock; synchronize the \
-         clocks of the proxy and the broker"
+        "the time in the PROXY protocol header is more than five minutes from this server's clock; synchronize the \
+         clocks of the proxy and this server"
     )]
     Time,
 }

@@ -19,7 +19,7 @@ pub struct Settings {
     pub authorizes: bool,
     /// What this process signs with, and what others of the cluster are known by.
     pub own: Option<Credentials>,
-    /// Somebody has said whether callers are asked, so that nobody need be warned.
+    /// The operator has chosen whether callers are asked, so the process may listen beyond loopback.
     pub decided: bool,
     pub mode: Mode,
 }

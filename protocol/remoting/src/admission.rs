@@ -7,10 +7,13 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use auth::network::{self, IpNet};
-use auth::origin::Invalid;
+use auth::origin::{self, Invalid, Sender};
+use auth::{Credentials, Secret};
 use parking_lot::Mutex;
 use protocol::proxy_header::Origin;
 use tracing::warn;
+
+use crate::clock;
 
 pub const CONNECTIONS_PER_ADDRESS: &str = "listener.connectionsPerAddress";
 pub const TRUSTED_PROXIES: &str = "listener.trustedProxies";
@@ -31,6 +34,32 @@ pub trait OwnProxies: Debug + Send + Sync {
     /// Whether such a proxy has sent `origin` from the address `from`. It must not block. An error closes the
     /// connection, because its client would otherwise get the permissions of the proxy's address.
     fn has_sent(&self, origin: &Origin, from: IpAddr) -> Result<bool, Invalid>;
+}
+
+/// The proxies that sign their headers with the cluster credentials.
+#[derive(Debug)]
+pub struct SigningProxies {
+    secrets: Vec<Secret>,
+    /// Without access control, every client has the rights of a member of the cluster.
+    is_open: bool,
+}
+
+impl SigningProxies {
+    /// The proxies of a server with these cluster credentials.
+    pub fn new(authenticates: bool, members: Option<&Credentials>) -> Self {
+        let members = members.into_iter().filter(|_| authenticates);
+        Self {
+            secrets: members.map(|members| members.secret.clone()).collect(),
+            is_open: !authenticates,
+        }
+    }
+}
+
+impl OwnProxies for SigningProxies {
+    fn has_sent(&self, origin: &Origin, _: IpAddr) -> Result<bool, Invalid> {
+        let sender = origin::sender(origin, &self.secrets, clock::now_ms())?;
+        Ok(sender == Sender::Member || sender == Sender::Unproven && self.is_open)
+    }
 }
 
 /// Counts the open connections of each client address, and decides which peers may name a client.
