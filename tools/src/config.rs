@@ -32,6 +32,8 @@ pub(crate) struct Given {
     origins: BTreeMap<String, String>,
     /// What a stock file says that a stock server passes over, and so do we.
     pub(crate) notes: Vec<String>,
+    /// Whether the settings come from a file of RocketMQ, or from one of its commands without a file.
+    pub(crate) is_of_rocketmq: bool,
 }
 
 /// Whether a file has a section for each role, whatever it is called.
@@ -129,7 +131,7 @@ impl Given {
                  start one broker with each file in {CONTAINER_FILES}"
             );
         }
-        let mut given = Self::default();
+        let mut given = Self { is_of_rocketmq: true, ..Self::default() };
         let pairs = if is_json(Path::new(name), text) {
             read_json(name, text)?.into_iter().collect()
         } else {

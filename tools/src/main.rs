@@ -13,6 +13,7 @@ mod config;
 mod conventions;
 mod demo;
 mod explain;
+mod exposure;
 mod flags;
 mod help;
 mod log;

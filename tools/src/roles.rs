@@ -18,6 +18,7 @@ use tracing::{info, warn};
 
 use crate::config::java::JavaOptions;
 use crate::config::{Given, default_store, is_only_of_proxy};
+use crate::exposure::{self, Exposure};
 use crate::flags::{BrokerSettings, ControllerRole, ProxyRole, Role, Standalone, flag_pairs};
 use crate::monitoring::Monitoring;
 use crate::reload::{self, Reloads};
@@ -95,13 +96,15 @@ pub(crate) async fn standalone_then(
         "access control is enabled for the proxy but not for the broker; when both run in one process, the broker's setting applies, so set \
          auth.enabled=true for the broker"
     );
-    let broker_ip = config.bind_ip;
-    let mut config = nameserver_of(&args, of_nameserver)?;
+    let of_broker = Exposure::of_broker(&config, &file);
+    let mut config = nameserver_of(&args, of_nameserver.clone())?;
     let port = args.nameserver_port.unwrap_or_else(|| config.listen.port());
     let listen = SocketAddr::new(config.listen.ip(), port);
-    let proxy_ips = proxy.listeners.iter().map(|it| it.bind.ip());
-    let outside = proxy_ips.chain([broker_ip, listen.ip()]).find(|ip| !ip.is_loopback());
-    warn_if_open(outside.unwrap_or(broker_ip), &access);
+    exposure::admit(&[
+        Exposure::of_proxy(&proxy, binding, &of_proxy).beside(&of_broker),
+        Exposure::of_nameserver(&config, &of_nameserver).beside(&of_broker),
+        of_broker,
+    ])?;
     // The same users everywhere.
     if !config.access.authenticates {
         config.access = access;
@@ -236,7 +239,7 @@ fn nameserver_of(args: &Standalone, mut given: Given) -> Result<nameserver::conf
     monitoring::take(&mut given.pairs, monitoring::NAMESERVER_PORT)?;
     let folder = args.data.join("nameserver");
     let (config, without_effect) =
-        nameserver_config(given, nameserver::config::Config::read, &folder)?;
+        nameserver_config(&given, nameserver::config::Config::read, &folder)?;
     warn_of(&without_effect);
     Ok(config)
 }
@@ -277,22 +280,6 @@ pub(crate) fn own_credentials(config: &Config) -> Result<Option<Credentials>> {
     }
     let secret = Secret::random().context("cannot generate random bytes")?;
     Ok(Some(Credentials::of(auth::OF_ONE_RUN.to_owned(), secret)))
-}
-
-/// Says so where everybody is served who reaches this process from elsewhere.
-fn warn_if_open(listen: IpAddr, access: &auth::Settings) {
-    if listen.is_loopback() || access.authenticates {
-        return;
-    }
-    if access.decided {
-        info!(%listen, "any client that reaches this address can read and change everything, because auth.enabled=false");
-    } else {
-        warn!(
-            %listen,
-            "any client that reaches this address can read and change everything; set auth.enabled=true, or set \
-             auth.enabled=false if this is intended"
-        );
-    }
 }
 
 /// An address at which this machine reaches what listens on `bind`.
@@ -357,10 +344,10 @@ pub(crate) async fn serve_nameserver(
     let binding = monitoring::take(&mut given.pairs, monitoring::NAMESERVER_PORT)?;
     let monitoring = Monitoring::start(binding, &[], &shutdown)?;
     let (config, without_effect) =
-        nameserver_config(given, nameserver::config::Config::read, home)?;
+        nameserver_config(&given, nameserver::config::Config::read, home)?;
     warn_of(&without_effect);
     let listen = config.listen;
-    warn_if_open(listen.ip(), &config.access);
+    exposure::admit(&[Exposure::of_nameserver(&config, &given)])?;
     let running = nameserver::start(config, listen, shutdown).await?;
     monitoring.watch_nameserver(&running);
     running.controller.iter().for_each(|controller| monitoring.watch_controller(controller));
@@ -387,11 +374,8 @@ pub(crate) async fn serve_controller(
     let binding = monitoring::take(&mut given.pairs, monitoring::CONTROLLER_PORT)?;
     let monitoring = Monitoring::start(binding, &[], &shutdown)?;
     let read = nameserver::config::Config::read_controller;
-    let decided = given.has(auth::ONE_SWITCH) || given.has("authenticationEnabled");
-    let (config, without_effect) = nameserver_config(given, read, home)?;
-    let authenticates = config.credentials.is_some();
-    let access = auth::Settings { authenticates, decided, ..auth::Settings::default() };
-    warn_if_open(config.listen.ip(), &access);
+    let (config, without_effect) = nameserver_config(&given, read, home)?;
+    exposure::admit(&[Exposure::of_controller(&config, &given)])?;
     warn_of(&without_effect);
     let running = controller::start(config, shutdown).await?;
     monitoring.watch_controller(&running);
@@ -413,7 +397,7 @@ fn nameserver_settings(file: Option<&Path>, settings: &[String]) -> Result<Given
 }
 
 fn nameserver_config<T>(
-    given: Given,
+    given: &Given,
     read: impl Fn(&str, &Path) -> Result<T, nameserver::config::Refused>,
     home: &Path,
 ) -> Result<T> {
@@ -469,14 +453,11 @@ pub(crate) async fn serve_broker(
     monitoring.limit(Metrics::series_max(&config));
     let store = config.store_root.clone();
     let labels = Metrics::labels(&config);
-    warn_if_open(
-        config.bind_ip,
-        &auth::Settings {
-            authenticates: config.authenticates,
-            decided: config.access_is_decided,
-            ..auth::Settings::default()
-        },
-    );
+    let of_broker = Exposure::of_broker(&config, &file);
+    let of_proxy = proxy.iter().map(|it| Exposure::of_proxy(it, binding, &file).beside(&of_broker));
+    let mut exposed: Vec<_> = of_proxy.collect();
+    exposed.push(of_broker);
+    exposure::admit(&exposed)?;
     if is_replica(&config) {
         // The master can be another process, so this proxy reaches brokers over the network.
         let proxy = proxy.map(|it| proxy::process::start(it, shutdown.clone())).transpose()?;
@@ -591,10 +572,9 @@ pub(crate) async fn serve_proxy(
         Some(prometheus) if port(&prometheus) == port(&config.http) => (prometheus, None),
         second => (config.http, second),
     };
+    exposure::admit(&[Exposure::of_proxy(&config, first, file)])?;
     let mut monitoring = Monitoring::start(first, &collector, &shutdown)?;
     second.map_or(Ok(()), |binding| monitoring.listen_also(binding))?;
-    let outside = config.listeners.iter().map(|it| it.bind.ip()).find(|ip| !ip.is_loopback());
-    outside.inspect(|ip| warn_if_open(*ip, &config.access));
     let running = proxy::process::start(config, shutdown)?;
     monitoring.watch_proxy(&running);
     monitoring.health.started();

@@ -8,6 +8,7 @@ mod groups;
 mod level;
 mod mirrors;
 mod nameservers;
+mod open;
 mod proxies;
 mod reach;
 mod readers;
@@ -195,6 +196,8 @@ impl Admin {
         }
         findings.extend(events::failing_targets(&health));
         findings.extend(level::findings(&health));
+        let settings = reports.iter().map(|it| (it.name.as_str(), &it.settings));
+        findings.extend(open::finding(settings, &health));
         findings.extend(of_proxies.into_iter().chain(clocks::of_proxies(&health)));
         checkup.bus_dead_letters = events::dead_letters(&health, findings);
         checkup.delayed = health.iter().map(|(_, it)| it.delayed).reduce(|sum, it| sum + it);

@@ -10,6 +10,7 @@ use cli::output::{Format, Table};
 use protocol::java_properties;
 
 use super::{Given, SECTIONS, default_store, is_json, is_toml, keys, meant, read_json, text_of};
+use crate::exposure::{Choice, Exposure};
 
 /// Check, show and convert configuration files.
 #[derive(Debug, clap::Args)]
@@ -97,9 +98,22 @@ pub(crate) fn run(args: Args, out: &mut dyn Write) -> Result<()> {
 /// Fails for what a role refuses, and prints what it passes over.
 fn check_file(file: &Path, role: Option<&str>, output: Format, out: &mut dyn Write) -> Result<()> {
     let mut table = Table::new("role note");
-    for section in roles(file, role)? {
-        let given = Given::load(Some(file), section)?;
-        check(&given, section)?;
+    let sections = roles(file, role)?;
+    for section in sections.iter().copied() {
+        let mut given = Given::load(Some(file), section)?;
+        let mut exposure = check(&given, section)?;
+        // A file with several sections may be that of a standalone server.
+        if exposure.is_refused() && section != "broker" && sections.len() > 1 {
+            let broker = check(&Given::load(Some(file), "broker")?, "broker")?;
+            if broker.choice != Choice::Missing {
+                exposure = exposure.beside(&broker);
+                given.notes.push(format!(
+                    "[{section}] listens beyond loopback without auth.enabled, so it starts only in a standalone \
+                     server, where the broker's choice applies"
+                ));
+            }
+        }
+        exposure.check()?;
         for note in given.notes.iter().chain(&super::files::check(&given, section)?) {
             if output.is_for_people() {
                 writeln!(out, "{}: {note}", file.display())?;
@@ -170,8 +184,8 @@ pub(super) fn role_of(file: &Path, text: &str) -> Result<&'static str> {
     Ok(role)
 }
 
-/// Reads the settings as the role does when it starts.
-pub(super) fn check(given: &Given, section: &str) -> Result<()> {
+/// Reads the settings as the role does when it starts, and returns where it would listen.
+pub(super) fn check(given: &Given, section: &str) -> Result<Exposure> {
     let mut pairs = given.pairs.clone();
     if section != "proxy" {
         // The proxy reads these itself.
@@ -181,11 +195,15 @@ pub(super) fn check(given: &Given, section: &str) -> Result<()> {
         "nameserver" => {
             let text = java_properties::write(pairs.iter().map(|(k, v)| (k.as_str(), v.as_str())));
             nameserver::config::Config::read(&text, Path::new("."))
-                .map(drop)
+                .map(|(config, _)| Exposure::of_nameserver(&config, given))
                 .map_err(anyhow::Error::from)
         }
-        "proxy" => proxy::config::Config::read("", pairs).map(drop).map_err(anyhow::Error::from),
-        _ => broker::config::Config::new(pairs).map(drop).map_err(anyhow::Error::from),
+        "proxy" => proxy::config::Config::read("", pairs)
+            .map(|(config, _)| Exposure::of_proxy(&config, config.http, given))
+            .map_err(anyhow::Error::from),
+        _ => broker::config::Config::new(pairs)
+            .map(|config| Exposure::of_broker(&config, given))
+            .map_err(anyhow::Error::from),
     };
     checked.map_err(|error| given.blame(error))
 }
@@ -197,7 +215,11 @@ pub(super) fn convert(files: &[PathBuf], out: &mut dyn Write) -> Result<()> {
         let name = file.display().to_string();
         let text = text_of(file)?;
         for section in roles(file, None)? {
-            let given = Given::read(&name, &text, section)?;
+            let mut given = Given::read(&name, &text, section)?;
+            // A file of RocketMQ is open by default, and a TOML file has to say so.
+            if std::mem::take(&mut given.is_of_rocketmq) && check(&given, section)?.is_refused() {
+                given.fall_back(auth::ONE_SWITCH, "false".to_owned());
+            }
             check(&given, section)?;
             for note in given.notes.iter().flat_map(|note| note.lines()) {
                 notes += &format!("# {name}: {note}\n");

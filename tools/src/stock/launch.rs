@@ -95,7 +95,7 @@ impl Launch {
         section: &'static str,
         settings: &[(String, String)],
     ) -> Result<Given> {
-        let mut given = Given::load(path, section)?;
+        let mut given = load(path, section)?;
         given.override_leniently(settings, section)?;
         self.complete(&mut given, section)?;
         Ok(given)
@@ -121,6 +121,13 @@ impl Launch {
         let home = variable(PROXY_HOME).or_else(|| self.java.get(PROXY_HOME).map(PathBuf::from));
         home.as_ref().unwrap_or(&self.installation).join("conf").join(name)
     }
+}
+
+/// The settings in the file of a role. Without a file, RocketMQ's defaults apply.
+pub(super) fn load(path: Option<&Path>, section: &'static str) -> Result<Given> {
+    let mut given = Given::load(path, section)?;
+    given.is_of_rocketmq |= path.is_none();
+    Ok(given)
 }
 
 fn variable(name: &str) -> Option<PathBuf> {

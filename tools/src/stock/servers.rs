@@ -64,7 +64,7 @@ pub(super) async fn proxy(launch: &Launch) -> Result<()> {
         named.or_else(|| Some(launch.proxy_default("rmq-proxy.json")).filter(|it| it.exists()));
     let (own, others): (Vec<_>, Vec<_>) =
         arguments.settings.iter().cloned().partition(|(key, _)| is_only_of_proxy(key));
-    let mut given = Given::load(file.as_deref(), "proxy")?;
+    let mut given = launch::load(file.as_deref(), "proxy")?;
     given.override_leniently(&own, "proxy")?;
     add_proxy_defaults(launch, &mut given);
     let mode = arguments.value("pm").or_else(|| given.get("proxyMode")).unwrap_or("cluster");

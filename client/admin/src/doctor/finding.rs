@@ -151,6 +151,8 @@ pub enum FindingCode {
     FewReplicas,
     /// `broker`
     UnflushedWithoutReplica,
+    /// `brokers`
+    OpenCluster,
     /// `address`
     ControllerUnreachable,
     /// `proxy`, `address`, `error`

@@ -4,6 +4,7 @@ mod audit;
 mod certificates;
 mod commands;
 mod containers;
+mod exposure;
 mod guards;
 mod http;
 mod roles;

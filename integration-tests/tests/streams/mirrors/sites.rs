@@ -117,8 +117,11 @@ fn a_mirror_does_not_connect_to_an_untrusted_forbidden_or_identical_cluster() {
     // A proxy that does not listen only on loopback must not connect to loopback.
     let mut closed = Site::separate("c", 1, 0, &[]);
     closed.proxies.push(
-        cluster::proxy(closed.nameserver, &[("httpPort", "0"), ("bindAddress", "0.0.0.0")])
-            .unwrap(),
+        cluster::proxy(
+            closed.nameserver,
+            &[("httpPort", "0"), ("bindAddress", "0.0.0.0"), ("auth.enabled", "false")],
+        )
+        .unwrap(),
     );
     let itself = json!({"site": "x", "proxy": target.proxy()});
     for (site, from, expected) in [

@@ -37,6 +37,10 @@ export default new Map([
     "start the brokers named in the error message, or follow its instructions to stop waiting for them; until then the group has no master",
     "请启动错误信息中列出的 Broker，或按其说明停止等待。在此之前，该组没有主节点。",
   ],
+  [
+    "set `auth.enabled=true` on all servers, or keep untrusted clients off this network",
+    "请在所有服务器上设置 auth.enabled=true，或禁止不受信任的客户端访问此网络。",
+  ],
   ["connect with TLS", "请使用 TLS 连接。"],
   ["set `brokerIP1` to an address that clients can reach", "请把 brokerIP1 设为客户端可以访问的地址。"],
   [

@@ -62,6 +62,10 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `${v("broker")} has no replica and does not wait for its disk`,
     "A power cut can lose the newest acknowledged messages.",
   ],
+  openCluster: (v) => [
+    "The cluster has no access control",
+    `Every client that reaches it from another machine can read and change everything on ${v("brokers")}.`,
+  ],
   controllerUnreachable: (v) => [
     `The controller ${v("address")} does not answer`,
     "Electing a master needs a majority of the controllers.",

@@ -103,14 +103,18 @@ impl Group {
         let data = tempfile::tempdir()?;
         let hosts = (1..=3).map(Host::new).collect::<Result<Vec<_>>>()?;
         // On the router, which is never cut off.
-        let (process, nameserver) =
-            cluster::nameserver_with(data.path(), &[("bindAddress", "10.0.1.1")])?;
+        let (process, nameserver) = cluster::nameserver_with(
+            data.path(),
+            &[("bindAddress", "10.0.1.1"), ("auth.enabled", "false")],
+        )?;
         let addresses: Vec<_> = hosts.iter().map(|host| format!("{}:9878", host.ip)).collect();
         let peers: Vec<_> =
             addresses.iter().enumerate().map(|(at, it)| format!("n{at}-{it}")).collect();
         let controllers = hosts.into_iter().enumerate().map(|(at, host)| {
-            let settings =
-                format!("controllerDLegerSelfId=n{at} controllerDLegerPeers={}", peers.join(";"));
+            let settings = format!(
+                "auth.enabled=false controllerDLegerSelfId=n{at} controllerDLegerPeers={}",
+                peers.join(";")
+            );
             Node::start(host, "controller", 9878, "controllerStorePath", &settings, data.path())
         });
         let controllers = controllers.collect::<Result<_>>()?;
@@ -118,7 +122,7 @@ impl Group {
             let host = Host::new(number)?;
             let settings = format!(
                 "brokerName={GROUP} brokerIP1={0} brokerIP2={0} namesrvAddr={nameserver} controllerAddr={1} \
-                 enableControllerMode=true flushDiskType=SYNC_FLUSH mappedFileSizeCommitLog=1048576",
+                 auth.enabled=false enableControllerMode=true flushDiskType=SYNC_FLUSH mappedFileSizeCommitLog=1048576",
                 host.ip,
                 addresses.join(";")
             );

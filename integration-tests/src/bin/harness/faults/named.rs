@@ -93,7 +93,11 @@ impl Named {
         if matches!(role, "nameserver" | "controller") {
             arguments.push(format!("--data={}", self.data.path().join(name).display()));
         }
-        let settings = settings.split_whitespace().chain(["httpPort=off", "tls.enable=true"]);
+        let settings = settings.split_whitespace().chain([
+            "auth.enabled=false",
+            "httpPort=off",
+            "tls.enable=true",
+        ]);
         arguments.extend(settings.map(|it| format!("--set={it}")));
         self.schedule(name, arguments)
     }
