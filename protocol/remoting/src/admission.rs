@@ -49,7 +49,7 @@ impl SigningProxies {
     pub fn new(authenticates: bool, members: Option<&Credentials>) -> Self {
         let members = members.into_iter().filter(|_| authenticates);
         Self {
-            secrets: members.map(|members| members.secret.clone()).collect(),
+            secrets: members.flat_map(Credentials::secrets).cloned().collect(),
             is_open: !authenticates,
         }
     }
