@@ -30,6 +30,8 @@ pub struct Level(pub u32);
 /// A stored form or request that not every level has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
+    /// A side of a mirror has `insecure` or `serverName`.
+    MirrorVerification,
     /// A slave whose disk is full asks its master for the purges that it cannot store.
     PurgesAtFullSlave,
     /// A rule delivers a redriven event that its filter does not match.
@@ -54,6 +56,7 @@ impl Feature {
     fn level(self) -> Level {
         match self {
             Self::PurgesAtFullSlave
+            | Self::MirrorVerification
             | Self::UnmatchedRedrives
             | Self::ClusterRecords
             | Self::SecondSecret
@@ -67,6 +70,7 @@ impl Feature {
 
     fn description(self) -> &'static str {
         match self {
+            Self::MirrorVerification => "a mirror with `insecure` or `serverName`",
             Self::PurgesAtFullSlave => "applying the master's purges on a full disk",
             Self::ClusterRecords => "storing a record for the whole cluster",
             Self::SecondSecret => "keeping the old password of a user",

@@ -33,7 +33,7 @@ const GLOBAL_FLAGS: &str =
   -o, --output FORMAT   --watch   --dry-run   -y, --yes   --tls";
 
 /// The flags that `--help` lists and `-h` omits.
-const TLS_FLAGS: [&str; 4] = ["tls", "trust", "tls-cert", "tls-key"];
+const TLS_FLAGS: [&str; 6] = ["tls", "trust", "tls-server-name", "insecure", "tls-cert", "tls-key"];
 
 /// Adds the examples to all commands, and hides the flags that do not apply to a command. They are still accepted.
 pub(crate) fn documented(program: Command) -> Command {

@@ -5,13 +5,14 @@ use std::ffi::OsString;
 use clap::{Arg, Command};
 
 /// The global flags that have a value, and those that have none.
-const OPTIONS: [&str; 12] = [
+const OPTIONS: [&str; 13] = [
     "-n",
     "--namesrv",
     "--proxy",
     "--context",
     "--cluster",
     "--trust",
+    "--tls-server-name",
     "--tls-cert",
     "--tls-key",
     "-o",
@@ -19,7 +20,7 @@ const OPTIONS: [&str; 12] = [
     "-b",
     "--bus",
 ];
-const SWITCHES: [&str; 4] = ["--tls", "--dry-run", "-y", "--yes"];
+const SWITCHES: [&str; 5] = ["--tls", "--insecure", "--dry-run", "-y", "--yes"];
 
 /// Returns the words of a command line, which begins with the name of the program, in the order that `program` parses.
 pub(crate) fn normalize(

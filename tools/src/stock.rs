@@ -79,13 +79,11 @@ fn admin_target() -> Result<cli::Target> {
         let settings = tls::Settings::read(java.tls_pairs())?;
         let client = settings.client;
         if settings.client_enabled {
-            anyhow::ensure!(
-                !client.verify || client.trust_path.is_some(),
-                "-Dtls.client.authServer=true needs tls.client.trustCertPath"
-            );
             target.encryption = cli::Encryption {
                 tls: true,
                 trust: client.trust_path.filter(|_| client.verify),
+                insecure: !client.verify,
+                tls_server_name: java.get("tls.client.serverName").map(str::to_owned),
                 tls_cert: client.cert_path,
                 tls_key: client.key_path,
                 tls_key_password: client.key_password,

@@ -62,7 +62,7 @@ pub fn info(context: &Context<'_>) -> Outcome {
         put(&mut table, "storeTrouble", refusal);
     }
     let config = broker.config.load();
-    if config.tls.client_enabled && (config.tls.test_mode || !config.tls.client.verify) {
+    if config.tls.client_enabled && !config.tls.client.verify {
         put(&mut table, "tlsAcceptsAnyServer", true);
     }
     let earliest = broker.store.store_time_of(figures.min_position).map_err(unreadable)?;

@@ -184,8 +184,10 @@ impl Cluster {
 
     /// A client that shares no connection with this one. A connection runs on the runtime that first uses it.
     pub fn with_own_connections(&self) -> Self {
-        let pool = Arc::new(Pool::new(Shutdown::new()).with_tls(self.tls.clone()));
-        Self { pool, ..self.clone() }
+        let mut pool = Pool::new(Shutdown::new()).with_tls(self.tls.clone());
+        // The name of a nameserver is verified, and not the address to which it has resolved.
+        pool.names = self.pool.names.clone();
+        Self { pool: Arc::new(pool), ..self.clone() }
     }
 
     /// A new connection pool with this client's TLS setting and credentials.

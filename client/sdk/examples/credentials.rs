@@ -30,7 +30,6 @@ pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     });
 
     let options = Options::new(&endpoints)?
-        .verify_server()
         .client_certificate(certificate)
         .credentials_provider(move || current.borrow().clone());
     let producer = Producer::builder(options).topic("orders").start().await?;

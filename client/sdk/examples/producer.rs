@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 #[tokio::main]
 pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoints = std::env::var("FERROMQ_PROXY").unwrap_or_else(|_| "localhost:8081".to_owned());
-    let options = Options::new(&endpoints)?.verify_server();
+    let options = Options::new(&endpoints)?;
     let producer = Producer::builder(options).topic("orders").start().await?;
 
     let mut sends = JoinSet::new();

@@ -6,7 +6,7 @@ use ferromq_client::{Filter, Options, Outcome, PushConsumer};
 #[tokio::main]
 pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoints = std::env::var("FERROMQ_PROXY").unwrap_or_else(|_| "localhost:8081".to_owned());
-    let options = Options::new(&endpoints)?.verify_server();
+    let options = Options::new(&endpoints)?;
     let consumer = PushConsumer::builder(options, "warehouse")
         .subscribe("orders", Filter::Tag("new".into()))
         .start(|delivery| async move {

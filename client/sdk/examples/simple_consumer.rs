@@ -8,7 +8,7 @@ use ferromq_client::{Filter, Options, SimpleConsumer};
 #[tokio::main]
 pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoints = std::env::var("FERROMQ_PROXY").unwrap_or_else(|_| "localhost:8081".to_owned());
-    let options = Options::new(&endpoints)?.verify_server();
+    let options = Options::new(&endpoints)?;
     let builder = SimpleConsumer::builder(options, "auditors").subscribe("orders", Filter::All);
     let consumer = builder.start().await?;
 

@@ -7,7 +7,7 @@ use futures_util::StreamExt as _;
 #[tokio::main]
 pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoints = std::env::var("FERROMQ_PROXY").unwrap_or_else(|_| "localhost:8081".to_owned());
-    let options = Options::new(&endpoints)?.verify_server();
+    let options = Options::new(&endpoints)?;
     let builder = PushConsumer::builder(options, "billing").subscribe("orders", Filter::All);
     let (consumer, messages) = builder.start_stream().await?;
 

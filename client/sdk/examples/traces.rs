@@ -15,7 +15,7 @@ pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     global::set_text_map_propagator(TraceContextPropagator::new());
 
     let endpoints = std::env::var("FERROMQ_PROXY").unwrap_or_else(|_| "localhost:8081".to_owned());
-    let options = Options::new(&endpoints)?.verify_server();
+    let options = Options::new(&endpoints)?;
     let producer = Producer::builder(options.clone()).topic("checkouts").start().await?;
     let checkout = Context::current_with_span(global::tracer("shop").start("checkout"));
     println!("sent in trace {}", checkout.span().span_context().trace_id());

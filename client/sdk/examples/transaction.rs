@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 #[tokio::main]
 pub async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoints = std::env::var("FERROMQ_PROXY").unwrap_or_else(|_| "localhost:8081".to_owned());
-    let options = Options::new(&endpoints)?.verify_server();
+    let options = Options::new(&endpoints)?;
     // A real application keeps its payments in a database.
     let payments = Arc::new(Mutex::new(HashSet::<String>::new()));
 

@@ -12,7 +12,7 @@ use crate::endpoints::Address;
 use crate::error::Error;
 use crate::options::{Options, Security};
 #[cfg(feature = "tls")]
-use crate::tls::Connector;
+use crate::tls::{self, Connector};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The HTTP/2 flow-control windows for one stream and for one connection.
@@ -34,6 +34,7 @@ impl Dialler {
     #[cfg(feature = "tls")]
     pub(crate) fn new(options: &Options) -> Result<Self, Error> {
         let certificate = options.certificate.clone();
+        let names = tls::server_names(&options.endpoints, options.server_name.as_deref())?;
         let tls = match &options.security {
             Security::Plaintext if certificate.is_some() => {
                 let why = "the connection is plaintext; turn TLS on or remove the certificate";
@@ -41,8 +42,11 @@ impl Dialler {
             }
             Security::Plaintext => return Ok(Self { scheme: "http", tls: None }),
             Security::Unverified => Connector::unverified(certificate),
-            Security::SystemRoots => Connector::with_system_roots(certificate),
-            Security::Roots(pem) => Connector::with_roots(pem, certificate),
+            Security::Verified => Connector::verifying(None, true, names, certificate),
+            Security::SystemRoots => Connector::verifying(None, false, names, certificate),
+            Security::Roots(pem) => {
+                Connector::verifying(Some(pem.as_slice()), false, names, certificate)
+            }
         };
         Ok(Self { scheme: "https", tls: Some(tls?) })
     }
@@ -115,7 +119,7 @@ mod tests {
 
     #[test]
     fn tls_needs_its_feature_and_never_falls_back_to_plaintext() {
-        let scheme = dialler(Security::Unverified).ok().map(|dialler| dialler.scheme);
+        let scheme = dialler(Security::default()).ok().map(|dialler| dialler.scheme);
         assert_eq!(scheme, cfg!(feature = "tls").then_some("https"));
         assert_eq!(dialler(Security::Plaintext).unwrap().scheme, "http");
     }

@@ -29,6 +29,8 @@ pub struct Options {
     pub(crate) provider: Option<Provider>,
     #[cfg(feature = "tls")]
     pub(crate) certificate: Option<ClientCertificate>,
+    #[cfg(feature = "tls")]
+    pub(crate) server_name: Option<String>,
 }
 
 /// How the connection is protected. All modes except `Plaintext` need the Cargo feature `tls`.
@@ -38,8 +40,11 @@ pub enum Security {
     Plaintext,
     /// TLS without certificate verification, as in the official Java and Go clients. This accepts
     /// self-signed certificates, and does not protect against a man in the middle.
-    #[default]
     Unverified,
+    /// Like `SystemRoots`, but on loopback it also accepts the certificate that a FerroMQ server
+    /// generates if it has none.
+    #[default]
+    Verified,
     /// TLS. The server's certificate must match its host name and be issued by an authority that
     /// the system trusts.
     SystemRoots,
@@ -51,8 +56,9 @@ pub enum Security {
 impl Options {
     /// Creates options for `endpoints`, a list of `host:port` addresses separated by `;`.
     ///
-    /// As in the official SDKs, the default is TLS without certificate verification. Call
-    /// `verify_server` to turn verification on.
+    /// The default is TLS. The server's certificate must match its host name and be issued by an
+    /// authority that the system trusts; the variables `SSL_CERT_FILE` and `SSL_CERT_DIR` replace
+    /// those. A server on loopback needs no certificate of its own.
     ///
     /// # Errors
     ///
@@ -67,26 +73,28 @@ impl Options {
             provider: None,
             #[cfg(feature = "tls")]
             certificate: None,
+            #[cfg(feature = "tls")]
+            server_name: None,
         })
     }
 
-    /// Uses TLS, and verifies that the server's certificate matches its host name and was issued by
-    /// an authority that the system trusts. The variables `SSL_CERT_FILE` and `SSL_CERT_DIR`
-    /// replace the system's authorities. Authorities that were already set in these options stay in
-    /// effect.
-    #[cfg(feature = "tls")]
-    pub fn verify_server(self) -> Self {
-        match self.security {
-            Security::Roots(_) => self,
-            _ => self.security(Security::SystemRoots),
-        }
-    }
-
-    /// Like [`Options::verify_server`], but trusts only the authorities in a PEM file of at most 1
-    /// MiB.
+    /// Trusts only the authorities in a PEM file of at most 1 MiB, also on loopback.
     #[cfg(feature = "tls")]
     pub fn verify_server_with(self, authorities: impl AsRef<Path>) -> Result<Self, Error> {
         Ok(self.security(Security::Roots(tls::read_authorities(authorities.as_ref())?)))
+    }
+
+    /// Also accepts a certificate for this host name, for a proxy that is reached by an address that
+    /// its certificate does not contain.
+    #[cfg(feature = "tls")]
+    pub fn server_name(mut self, name: impl Into<String>) -> Self {
+        self.server_name = Some(name.into());
+        self
+    }
+
+    /// Uses TLS, but accepts any server. This does not protect against a man in the middle.
+    pub fn insecure(self) -> Self {
+        self.security(Security::Unverified)
     }
 
     /// Presents a certificate to servers that ask for one (mutual TLS).

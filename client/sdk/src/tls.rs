@@ -4,23 +4,33 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use ferromq_socket::tls::{Remedies, Untrusted, Verifier, cluster_name};
 use parking_lot::Mutex;
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::crypto::CryptoProvider;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tracing::warn;
 
+use crate::endpoints::Endpoints;
 use crate::error::Error;
+use authorities::Authorities;
 pub use certificate::ClientCertificate;
 
+mod authorities;
 mod certificate;
 mod pem;
 mod unverified;
+
+const REMEDIES: Remedies = Remedies {
+    trust: "`Options::verify_server_with`",
+    name: "`Options::server_name`",
+    skip: "`Options::insecure`",
+};
 
 /// Performs handshakes.
 #[derive(Debug, Clone)]
@@ -36,30 +46,24 @@ impl Connector {
         Self::new(builder().dangerous().with_custom_certificate_verifier(verifier), certificate)
     }
 
-    pub(crate) fn with_system_roots(certificate: Option<ClientCertificate>) -> Result<Self, Error> {
-        let mut roots = rustls_native_certs::load_native_certs().certs;
-        let named = protocol::text::pem_of_ssl_cert_file();
-        roots.extend(pem::certificates(named.as_bytes()).unwrap_or_default());
-        Self::verifying(roots, certificate)
-    }
-
-    pub(crate) fn with_roots(
-        roots: &[u8],
+    /// Trusts the authorities in `roots`, or else those of the system. `names` count besides the
+    /// host that is dialled.
+    pub(crate) fn verifying(
+        roots: Option<&[u8]>,
+        accepts_generated: bool,
+        names: Vec<ServerName<'static>>,
         certificate: Option<ClientCertificate>,
     ) -> Result<Self, Error> {
-        Self::verifying(pem::certificates(roots).map_err(bad_roots)?, certificate)
-    }
-
-    fn verifying(
-        roots: Vec<CertificateDer<'static>>,
-        certificate: Option<ClientCertificate>,
-    ) -> Result<Self, Error> {
-        let mut store = RootCertStore::empty();
-        let (added, _) = store.add_parsable_certificates(roots);
-        if added == 0 {
+        let listed = roots.map(pem::certificates).transpose().map_err(bad_roots)?;
+        let authorities = Authorities::new(listed.unwrap_or_else(system_roots));
+        if authorities.is_empty() && !accepts_generated {
             return Err(bad_roots("no valid CA certificate was found".to_owned()));
         }
-        Self::new(builder().with_root_certificates(store), certificate)
+
+        let authorities = Arc::new(authorities);
+        let verifier =
+            Arc::new(Verifier { authorities, names, accepts_generated, remedies: REMEDIES });
+        Self::new(builder().dangerous().with_custom_certificate_verifier(verifier), certificate)
     }
 
     fn new(
@@ -92,8 +96,21 @@ impl Connector {
         }
 
         let config = self.config.lock().clone();
-        TlsConnector::from(config).connect(name, stream).await
+        TlsConnector::from(config).connect(name, stream).await.map_err(Untrusted::extract)
     }
+}
+
+/// The names that the certificate of a proxy may have, at whatever address a route lists it.
+pub(crate) fn server_names(
+    endpoints: &Endpoints,
+    given: Option<&str>,
+) -> Result<Vec<ServerName<'static>>, Error> {
+    let given = given.map(|name| {
+        let why = format!("`{name}` must be a host name without a port");
+        ServerName::try_from(name.to_owned()).map_err(|_| Error::invalid("the server name", why))
+    });
+    let of_endpoints = endpoints.addresses.iter().filter_map(|address| cluster_name(&address.host));
+    Ok(given.transpose()?.into_iter().chain(of_endpoints).collect())
 }
 
 /// Reads a PEM file of certificate authorities.
@@ -101,6 +118,13 @@ pub(crate) fn read_authorities(path: &Path) -> Result<Vec<u8>, Error> {
     let roots = pem::read(path).map_err(bad_roots)?;
     pem::certificates(&roots).map_err(|why| bad_roots(format!("{}: {why}", path.display())))?;
     Ok(roots)
+}
+
+fn system_roots() -> Vec<CertificateDer<'static>> {
+    let mut roots = rustls_native_certs::load_native_certs().certs;
+    let named = protocol::text::pem_of_ssl_cert_file();
+    roots.extend(pem::certificates(named.as_bytes()).unwrap_or_default());
+    roots
 }
 
 fn present(config: &mut ClientConfig, key: CertifiedKey) {

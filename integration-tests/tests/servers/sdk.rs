@@ -307,10 +307,10 @@ async fn what_cannot_be_sent_is_told_apart() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_is_looked_at_only_if_wanted() -> Result<()> {
+async fn a_generated_certificate_is_accepted_on_loopback_by_default() -> Result<()> {
     let ground = Ground::shared()?;
     let topic = ground.topic("tls", Kind::Normal)?;
-    let options = ground.options()?.security(ferromq_client::Security::Unverified);
+    let options = ground.options()?.security(ferromq_client::Security::default());
     let producer = Producer::builder(options.clone()).topic(&topic).start().await?;
     producer.send(&Message::builder(&topic, "secret").build()?).await?;
     producer.shutdown().await;

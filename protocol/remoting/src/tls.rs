@@ -21,13 +21,16 @@ pub mod expiry;
 mod key;
 mod material;
 mod probe;
+mod servers;
 
 pub use acceptor::{Acceptor, WATCH_PERIOD};
 pub use connector::Connector;
-pub use material::any_server;
+pub use ferromq_socket::tls::{Remedies, Untrusted};
 pub use probe::presented_certificate;
+pub use rustls_pki_types::ServerName;
+pub use servers::system_roots;
 
-/// All keys with their defaults, which for stock keys are the stock defaults.
+/// All keys with their defaults, which for stock keys are the stock defaults, except that servers are verified.
 pub const KEYS: &[(&str, &str)] = &[
     ("tls.config.file", "/etc/rocketmq/tls.properties"),
     ("tls.enable", "false"),
@@ -42,8 +45,9 @@ pub const KEYS: &[(&str, &str)] = &[
     ("tls.client.keyPath", ""),
     ("tls.client.keyPassword", ""),
     ("tls.client.certPath", ""),
-    ("tls.client.authServer", "false"),
+    (AUTH_SERVER, "true"),
     ("tls.client.trustCertPath", ""),
+    (SERVER_NAME, ""),
     ("tls.ciphers", ""),
     ("tls.protocols", ""),
     (CLIENT_IS_USER, "false"),
@@ -53,6 +57,19 @@ pub const KEYS: &[(&str, &str)] = &[
 ];
 
 const CLIENT_IS_USER: &str = "tls.server.clientIsUser";
+const AUTH_SERVER: &str = "tls.client.authServer";
+const SERVER_NAME: &str = "tls.client.serverName";
+/// Each name may cost a verification of the chain.
+const SERVER_NAMES_MAX: usize = 16;
+/// What [`server_names`] accepts.
+pub const SERVER_NAMES_FORM: &str = "up to 16 host names without ports, separated by commas";
+
+/// Reads a list of the names that the certificate of a server may have in place of its address.
+pub fn server_names(list: &str) -> Option<Vec<ServerName<'static>>> {
+    let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
+    let names: Option<Vec<_>> = names.map(|it| ServerName::try_from(it.to_owned()).ok()).collect();
+    names.filter(|names| names.len() <= SERVER_NAMES_MAX)
+}
 
 /// Whether a key has one of the prefixes that [`Settings::read`] handles. The key itself may be unknown.
 pub fn is_key(key: &str) -> bool {
@@ -82,7 +99,8 @@ pub struct Party {
     pub cert_path: Option<PathBuf>,
     pub key_path: Option<PathBuf>,
     pub key_password: Option<Secret>,
-    /// Whether the peer's certificate is verified against the certificates in `trust_path`.
+    /// Whether the peer's certificate is verified against the certificates in `trust_path`. Without that file, a
+    /// client uses the authorities of the system.
     pub verify: bool,
     pub trust_path: Option<PathBuf>,
 }
@@ -92,12 +110,15 @@ pub struct Party {
 pub struct Settings {
     pub mode: Mode,
     pub client_auth: ClientAuth,
-    /// In test mode, the server generates a self-signed certificate, and neither side verifies certificates.
+    /// In test mode, the server generates a self-signed certificate and asks for none, and the client presents none.
     pub test_mode: bool,
     pub server: Party,
     /// Whether outgoing connections to other processes use TLS.
     pub client_enabled: bool,
     pub client: Party,
+    /// The names for which the certificate of a server may be valid, besides the host that was dialled.
+    pub server_names: Vec<ServerName<'static>>,
+    pub remedies: Remedies,
     /// The permitted cipher suites and protocol versions. An empty list permits all.
     pub ciphers: Vec<String>,
     pub protocols: Vec<String>,
@@ -129,7 +150,13 @@ impl Default for Settings {
             test_mode: true,
             server: Party::default(),
             client_enabled: false,
-            client: Party::default(),
+            client: Party { verify: true, ..Party::default() },
+            server_names: Vec::new(),
+            remedies: Remedies {
+                trust: "tls.client.trustCertPath",
+                name: SERVER_NAME,
+                skip: "tls.client.authServer=false",
+            },
             ciphers: Vec::new(),
             protocols: Vec::new(),
             client_is_user: false,
@@ -153,6 +180,15 @@ impl Settings {
             Err(_) => {}
         }
         Self::from_pairs(&given)
+    }
+
+    /// Also accepts, from every server of a cluster, a certificate for one of the addresses (`host:port`) by which the
+    /// user has named the cluster.
+    pub fn for_cluster<'a>(mut self, addresses: impl IntoIterator<Item = &'a str>) -> Self {
+        let hosts = addresses.into_iter().map(|address| address.trim());
+        let hosts = hosts.map(|address| address.rsplit_once(':').map_or(address, |it| it.0));
+        self.server_names.extend(hosts.filter_map(ferromq_socket::tls::cluster_name));
+        self
     }
 
     /// Whether client certificates are verified against the trusted certificates.
@@ -186,18 +222,29 @@ impl Settings {
             "tls.server.authClient",
             "tls.server.trustCertPath",
         )?;
-        let client = party(
+        let mut client = party(
             "tls.client.keyPath",
             "tls.client.keyPassword",
             "tls.client.certPath",
-            "tls.client.authServer",
+            AUTH_SERVER,
             "tls.client.trustCertPath",
         )?;
         // Test mode is the default unless a server certificate is set or verification is explicitly enabled. Outside
         // test mode, a trust file for the server also enables the verification of clients, unless
         // `tls.server.authClient` is set.
-        let bare = server.cert_path.is_none() && !server.verify && !client.verify;
+        let asks_to_verify = server.verify || (client.verify && read.is_given(AUTH_SERVER));
+        let bare = server.cert_path.is_none() && !asks_to_verify;
         server.verify |= server.trust_path.is_some() && !read.is_given("tls.server.authClient");
+
+        // Only a key that the operator has written turns the verification of servers off.
+        let test_mode = read.flag("tls.test.mode.enable")?;
+        client.verify = read.flag(AUTH_SERVER)? != Some(false) && test_mode != Some(true);
+        let names = read.text(SERVER_NAME);
+        let server_names = server_names(names).ok_or_else(|| TlsError::BadValue {
+            key: SERVER_NAME,
+            value: names.to_owned(),
+            expected: SERVER_NAMES_FORM,
+        })?;
         Ok(Self {
             mode: read.one_of(
                 "tls.server.mode",
@@ -217,10 +264,12 @@ impl Settings {
                     ("require", ClientAuth::Require),
                 ],
             )?,
-            test_mode: read.flag("tls.test.mode.enable")?.unwrap_or(bare),
+            test_mode: test_mode.unwrap_or(bare),
             server,
             client_enabled: read.flag("tls.enable")?.unwrap_or_default(),
             client,
+            server_names,
+            remedies: Self::default().remedies,
             ciphers: read.list("tls.ciphers"),
             protocols: read.list("tls.protocols"),
             client_is_user: read.flag(CLIENT_IS_USER)?.unwrap_or_default(),
@@ -324,6 +373,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_written_key_turns_the_verification_of_servers_off() {
+        for (pair, verifies) in [
+            (("tls.enable", "true"), true),
+            (("tls.test.mode.enable", "false"), true),
+            ((AUTH_SERVER, ""), true),
+            ((AUTH_SERVER, "false"), false),
+            (("tls.test.mode.enable", "true"), false),
+        ] {
+            assert_eq!(read(&[pair]).unwrap().client.verify, verifies, "{pair:?}");
+        }
+    }
+
+    #[test]
     fn a_later_value_wins() {
         let twice = [("tls.server.mode", "disabled"), ("tls.server.mode", "ENFORCING")];
         assert_eq!(read(&twice).unwrap().mode, Mode::Enforcing);
@@ -337,6 +399,7 @@ mod tests {
                 "x",
                 "unknown key `tls.server.mod`, did you mean `tls.server.mode`?",
             ),
+            (SERVER_NAME, "mq:9876", "`tls.client.serverName` cannot be `mq:9876`: up to 16 host"),
             ("tls.enable", "yes", "`tls.enable` cannot be `yes`: true or false"),
             ("listener.unreadBytesMax", "0", "`listener.unreadBytesMax` cannot be `0`: a number"),
         ] {

@@ -160,7 +160,7 @@ fn issued() -> (String, String, String) {
     let authority_cert = authority.self_signed(&authority_key).unwrap();
     let key = rcgen::KeyPair::generate().unwrap();
     let issuer = rcgen::Issuer::new(authority, authority_key);
-    let params = rcgen::CertificateParams::new(vec!["elsewhere.example".to_owned()]).unwrap();
+    let params = rcgen::CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
     let cert = params.signed_by(&key, &issuer).unwrap();
     (authority_cert.pem(), cert.pem(), key.serialize_pem())
 }

@@ -5,6 +5,8 @@
 //! probe and only keeps its window closed, as a paused consumer does. [`Watched`] tells these two cases apart.
 
 mod tcp;
+#[cfg(feature = "tls")]
+pub mod tls;
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;

@@ -7,6 +7,7 @@ mod values;
 use std::fmt;
 
 use protocol::internal::is_of_proxies;
+use protocol::level::Feature;
 use protocol::name;
 use protocol::naming::Name;
 use schemars::JsonSchema;
@@ -28,6 +29,8 @@ pub const PATTERNS_MAX: usize = 4096;
 const ADDRESSES_MAX: usize = 16;
 /// Limit (Mirror definitions): List of the addresses of one side. Separators and spaces count too.
 const ADDRESS_LIST_BYTES_MAX: usize = 4608;
+/// The longest name in the DNS.
+const HOST_BYTES_MAX: usize = 253;
 /// Limit (Mirror definitions): `trust`.
 const TRUST_BYTES_MAX: usize = 32 * 1024;
 /// Limit (Mirror definitions): One entry in `users`.
@@ -114,9 +117,15 @@ pub struct Side {
     pub namespace: Option<String>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
-    /// The certificates, in PEM format, that the servers must have or be signed by. Without them, any server is accepted.
+    /// The certificates, in PEM format, that the servers must have or be signed by. Without them, the authorities of the system are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust: Option<String>,
+    /// A host name for which the certificates of the servers may be valid in place of their addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub server_name: Option<String>,
+    /// Whether any server is accepted, without verifying its certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub insecure: bool,
     /// The connection that has the client certificate for mutual TLS.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<String>,
@@ -298,7 +307,13 @@ impl Definition {
     /// The sides that use TLS without verifying the servers, each with the name of its field.
     pub fn unverified_sides(&self) -> impl Iterator<Item = (&'static str, &Side)> {
         let sides = [("from", &self.from), ("to", &self.to)].into_iter();
-        sides.filter(|(_, side)| side.tls && side.trust.is_none())
+        sides.filter(|(_, side)| side.insecure)
+    }
+
+    /// The feature that the cluster level must allow before this definition is stored.
+    pub fn feature(&self) -> Option<Feature> {
+        let needs_it = |side: &Side| side.insecure || side.server_name.is_some();
+        (needs_it(&self.from) || needs_it(&self.to)).then_some(Feature::MirrorVerification)
     }
 
     /// Whether the mirror copies a user.
@@ -412,8 +427,20 @@ impl Side {
                 return invalid(field(key), reason);
             }
         }
-        if !self.tls && (self.trust.is_some() || self.certificate.is_some()) {
-            return invalid(field("tls"), "must be true if `trust` or `certificate` is set");
+        let verifies = self.trust.is_some() || self.server_name.is_some();
+        if !self.tls && (verifies || self.insecure || self.certificate.is_some()) {
+            let reason =
+                "must be true if `trust`, `serverName`, `insecure` or `certificate` is set";
+            return invalid(field("tls"), reason);
+        }
+        if self.insecure && verifies {
+            return invalid(field("insecure"), "cannot be combined with `trust` or `serverName`");
+        }
+        let is_host = |name: &String| is_word(&name.replace('.', "_"), HOST_BYTES_MAX);
+        if self.server_name.as_ref().is_some_and(|name| !is_host(name)) {
+            let reason =
+                format!("must be a host name without a port, of at most {HOST_BYTES_MAX} bytes");
+            return invalid(field("serverName"), reason);
         }
         let is_pem =
             |text: &String| text.len() <= TRUST_BYTES_MAX && text.contains("BEGIN CERTIFICATE");

@@ -194,6 +194,8 @@ fn target(words: &[String]) -> Target {
         encryption: Encryption {
             tls: words.iter().any(|word| word == "--tls"),
             trust: after("--trust").map(Into::into),
+            insecure: words.iter().any(|word| word == "--insecure"),
+            tls_server_name: after("--tls-server-name"),
             tls_cert: after("--tls-cert").map(Into::into),
             tls_key: after("--tls-key").map(Into::into),
             tls_key_password: None,

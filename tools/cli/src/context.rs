@@ -41,9 +41,15 @@ pub struct Context {
     /// Whether connections are encrypted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
-    /// The PEM file with the trusted CA certificates. Without this file, server certificates are not verified.
+    /// The PEM file with the trusted CA certificates. Without this file, the authorities of the system are trusted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trust: Option<PathBuf>,
+    /// A host name for which the certificates of the servers may be valid in place of their addresses.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tls_server_name: Option<String>,
+    /// Whether any server is accepted, without verifying its certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub insecure: bool,
     /// The client certificate that is presented to servers, and its private key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls_cert: Option<PathBuf>,
@@ -164,6 +170,12 @@ pub(crate) enum Saved {
         /// PEM file with the trusted certificates; implies --tls
         #[arg(long)]
         trust: Option<PathBuf>,
+        /// Also accept servers whose certificate is for this host name; implies --tls
+        #[arg(long, value_name = "NAME")]
+        tls_server_name: Option<String>,
+        /// Accept any server, without verifying its certificate; implies --tls
+        #[arg(long, conflicts_with = "trust")]
+        insecure: bool,
         /// PEM file with the client certificate; implies --tls
         #[arg(long)]
         tls_cert: Option<PathBuf>,
@@ -215,10 +227,16 @@ pub(crate) fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Res
             access_key,
             tls,
             trust,
+            tls_server_name,
+            insecure,
             tls_cert,
             tls_key,
             proxy,
         } => {
+            crate::target::server_names(
+                "--tls-server-name",
+                tls_server_name.as_deref().unwrap_or_default(),
+            )?;
             let access_key = access_key.or_else(secret::offered_access_key);
             let secret_key =
                 access_key.as_deref().map(|user| secret::read(Some(user))).transpose()?;
@@ -227,7 +245,11 @@ pub(crate) fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Res
             let trust = whole(trust)?;
             let tls_cert = whole(tls_cert)?;
             let tls_key = whole(tls_key)?;
-            let tls = tls || trust.is_some() || tls_cert.is_some();
+            let tls = tls
+                || insecure
+                || tls_server_name.is_some()
+                || trust.is_some()
+                || tls_cert.is_some();
             if all.current.is_none() {
                 let text =
                     format!("{name} is now the current context, so commands go to its cluster");
@@ -243,6 +265,8 @@ pub(crate) fn manage(command: Saved, output: Format, out: &mut dyn Write) -> Res
                     secret_key,
                     tls,
                     trust,
+                    tls_server_name,
+                    insecure,
                     tls_cert,
                     tls_key,
                     proxy,

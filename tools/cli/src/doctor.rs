@@ -41,9 +41,8 @@ pub async fn run(
         let admin = Admin::from(cluster.for_check());
         let mut findings = Box::pin(check(&admin, &common.target, started)).await?;
         if common.target.accepts_any_server()? {
-            let message =
-                "this command connects with TLS, but without `--trust` accepts any server";
-            let advice = "add --trust FILE, or set it in the context";
+            let message = "this command connects with TLS, but accepts any server";
+            let advice = "remove --insecure, also from the environment and the context; for an authority of your own, add --trust FILE";
             findings.push(
                 Finding::warning("TLS of the command line", message, advice)
                     .coded(Code::TlsUnverified, json!({"client": "ferromq"})),

@@ -14,6 +14,9 @@ use crate::events::http::Endpoint;
 use crate::failure::{self, Failure};
 use inherited::Inherited;
 
+const REMEDIES: tls::Remedies =
+    tls::Remedies { trust: "--trust", name: "--tls-server-name", skip: "--insecure" };
+
 /// The flags that select a cluster.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Target {
@@ -39,9 +42,15 @@ pub struct Encryption {
     /// Connect with TLS [default: $FERROMQ_TLS, then the context's setting]
     #[arg(long, global = true, help_heading = "Cluster")]
     pub tls: bool,
-    /// Verify servers against the CA certificates in this PEM file; implies --tls [default: $FERROMQ_TRUST]
+    /// Verify servers against the CA certificates in this PEM file; implies --tls [default: $FERROMQ_TRUST, then the system's authorities]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub trust: Option<PathBuf>,
+    /// Also accept servers whose certificate is for this host name; implies --tls [default: $FERROMQ_TLS_SERVER_NAME]
+    #[arg(long, global = true, value_name = "NAME", help_heading = "Cluster")]
+    pub tls_server_name: Option<String>,
+    /// Accept any server, without verifying its certificate; implies --tls [default: $FERROMQ_INSECURE]
+    #[arg(long, global = true, conflicts_with = "trust", help_heading = "Cluster")]
+    pub insecure: bool,
     /// Present the client certificate in this PEM file; implies --tls [default: $FERROMQ_TLS_CERT]
     #[arg(long, global = true, value_name = "FILE", help_heading = "Cluster")]
     pub tls_cert: Option<PathBuf>,
@@ -72,16 +81,17 @@ impl Encryption {
         let encryption = Self { tls: self.tls || proxy.starts_with("https://"), ..self.clone() };
         let of_context = context.access_key.clone().zip(context.secret_key.clone());
         let user = of_context.or_else(|| set("FERROMQ_ACCESS_KEY").zip(set("FERROMQ_SECRET_KEY")));
-        Ok(Endpoint { address, tls: encryption.connector(context, inherited)?, user })
+        Ok(Endpoint { address, tls: encryption.connector(address, context, inherited)?, user })
     }
 
-    /// The TLS connector, if TLS is enabled.
+    /// The TLS connector for the cluster at `addresses`, if TLS is enabled.
     fn connector(
         &self,
+        addresses: &str,
         context: &Context,
         inherited: &Inherited,
     ) -> Result<Option<tls::Connector>, Failure> {
-        let settings = self.settings(context, inherited)?;
+        let settings = self.settings(context, inherited)?.for_cluster(addresses.split([';', ',']));
         tls::Connector::new(&settings).map_err(|error| Failure::Wrong(error.to_string()))
     }
 
@@ -92,33 +102,42 @@ impl Encryption {
         let trust = file(&self.trust, "FERROMQ_TRUST");
         let cert = file(&self.tls_cert, "FERROMQ_TLS_CERT");
         let key = file(&self.tls_key, "FERROMQ_TLS_KEY");
-        let encrypts = match set("FERROMQ_TLS").as_deref() {
-            _ if self.tls || trust.is_some() || cert.is_some() => true,
-            None => context.tls || inherited.tls.is_some(),
-            Some("true") => true,
-            Some("false") => false,
-            Some(other) => {
-                let error = format!("$FERROMQ_TLS must be true or false, not `{other}`");
-                return Err(Failure::Wrong(error));
-            }
+        let has_flag = self.tls || self.insecure || self.tls_server_name.is_some();
+        let encrypts = has_flag
+            || trust.is_some()
+            || cert.is_some()
+            || switch("FERROMQ_TLS")?.unwrap_or_else(|| context.tls || inherited.tls.is_some());
+
+        // The first source that names a trust file or turns verification off decides.
+        let of_broker = inherited.tls.clone().unwrap_or_default();
+        let verify = match switch("FERROMQ_INSECURE")? {
+            _ if self.insecure => false,
+            _ if trust.is_some() => true,
+            Some(insecure) => !insecure,
+            None => context.trust.is_some() || (!context.insecure && of_broker.client.verify),
+        };
+        let trust_path = trust.or_else(|| context.trust.clone()).or(of_broker.client.trust_path);
+        let names = self.tls_server_name.clone().or_else(|| set("FERROMQ_TLS_SERVER_NAME"));
+        let server_names = match names.as_ref().or(context.tls_server_name.as_ref()) {
+            Some(list) => server_names(REMEDIES.name, list)?,
+            None => of_broker.server_names,
         };
 
-        let of_broker = inherited.tls.clone().unwrap_or_default();
-        let trust_path = trust.or_else(|| context.trust.clone()).or(of_broker.trust_path);
         let has_no_cert = cert.is_none() && context.tls_cert.is_none();
         let (cert_path, key) = match cert {
             Some(cert) => (Some(cert), key),
-            None if has_no_cert => (of_broker.cert_path, of_broker.key_path),
+            None if has_no_cert => (of_broker.client.cert_path, of_broker.client.key_path),
             None => (context.tls_cert.clone(), context.tls_key.clone()),
         };
         let key_path = key.or_else(|| cert_path.clone());
         let key_password = set("FERROMQ_TLS_KEY_PASSWORD").map(auth::Secret::new);
         let key_password = key_password.or_else(|| self.tls_key_password.clone());
-        let key_password = key_password.or_else(|| of_broker.key_password.filter(|_| has_no_cert));
+        let key_password =
+            key_password.or_else(|| of_broker.client.key_password.filter(|_| has_no_cert));
 
         let client = tls::Party {
-            verify: trust_path.is_some(),
-            trust_path,
+            verify,
+            trust_path: trust_path.filter(|_| verify),
             cert_path,
             key_path,
             key_password,
@@ -127,9 +146,32 @@ impl Encryption {
             client_enabled: encrypts,
             test_mode: false,
             client,
+            server_names,
+            remedies: REMEDIES,
+            // The command knows the servers by the certificate of its broker, as the broker does.
+            server: of_broker.server,
             ..tls::Settings::default()
         })
     }
+}
+
+/// Reads the value of a flag that names the hosts for which certificates may be valid.
+pub(crate) fn server_names(
+    flag: &str,
+    list: &str,
+) -> Result<Vec<tls::ServerName<'static>>, Failure> {
+    tls::server_names(list).ok_or_else(|| {
+        Failure::Wrong(format!("{flag} takes {}, not `{list}`", tls::SERVER_NAMES_FORM))
+    })
+}
+
+/// The value of an environment variable that is true or false.
+fn switch(name: &str) -> Result<Option<bool>, Failure> {
+    let read = |value: String| {
+        let wrong = |_| Failure::Wrong(format!("${name} must be true or false, not `{value}`"));
+        value.parse::<bool>().map_err(wrong)
+    };
+    set(name).map(read).transpose()
 }
 
 /// The value of an environment variable, unless it is missing or empty.
@@ -187,7 +229,7 @@ impl Target {
 
     fn connect(&self, nameservers: &str, context: &Context) -> Result<Cluster, Failure> {
         let inherited = self.inherited()?;
-        let tls = self.encryption.connector(context, &inherited)?;
+        let tls = self.encryption.connector(nameservers, context, &inherited)?;
         let cluster = Cluster::new(nameservers, credentials(context, &inherited), tls)?;
         Ok(cluster.with_scope(match self.cluster_name(context) {
             None => Scope::Unnamed,
@@ -220,7 +262,7 @@ impl Target {
         Ok(credentials.map(|credentials| credentials.access_key))
     }
 
-    /// Whether TLS is enabled without certificates against which servers are verified.
+    /// Whether TLS is enabled without the verification of servers.
     pub(crate) fn accepts_any_server(&self) -> Result<bool, Failure> {
         let settings = self.encryption.settings(&self.context()?, &self.inherited()?)?;
         Ok(settings.client_enabled && !settings.client.verify)

@@ -15,25 +15,26 @@ pub(super) fn of_brokers<'a>(
     names.dedup();
     let message =
         format!("the brokers {} connect with TLS, but trust any server", names.join(", "));
-    let advice = "on all servers, set `tls.client.authServer=true` and `tls.client.trustCertPath`, and do not set \
-                  `tls.test.mode.enable`";
+    let advice = "on all servers, remove `tls.client.authServer=false` and `tls.test.mode.enable=true`; for an \
+                  authority of your own, set `tls.client.trustCertPath`";
     (!names.is_empty()).then(|| {
         Finding::warning("TLS of brokers", message, advice)
             .coded(Code::TlsUnverified, json!({"client": names.join(", ")}))
     })
 }
 
-/// A warning for each side of an item of `GET /v1/mirrors` that uses TLS without `trust`.
+/// A warning for each side of an item of `GET /v1/mirrors` that has `insecure`.
 pub fn unverified_sides(mirror: &Value) -> Vec<Finding> {
     let of_side = |field: &str| {
         let name = mirror["name"].as_str()?;
         let side = &mirror["definition"][field];
-        let site =
-            side["site"].as_str().filter(|_| side["tls"] == true && side["trust"].is_null())?;
+        let site = side["site"].as_str().filter(|_| side["insecure"] == true)?;
         let message = format!(
-            "connects to the site `{site}` with TLS, but without `trust` accepts any server"
+            "connects to the site `{site}` with TLS, but with `insecure` accepts any server"
         );
-        let advice = format!("set `{field}.trust` to the certificates that sign those of the site");
+        let advice = format!(
+            "remove `{field}.insecure`; if the site has an authority of its own, set `{field}.trust`"
+        );
         Some(
             Finding::warning(format!("mirror {name}"), message, &advice)
                 .coded(Code::TlsUnverified, json!({"client": name, "mirror": name})),
@@ -48,7 +49,7 @@ mod tests {
 
     #[test]
     fn only_tls_without_verification_is_a_warning() {
-        let definition = json!({"from": {"site": "a", "tls": true}, "to": {"site": "b", "tls": true, "trust": "x"}});
+        let definition = json!({"from": {"site": "a", "tls": true, "insecure": true}, "to": {"site": "b", "tls": true}});
         let found = unverified_sides(&json!({"name": "m", "definition": definition}));
         assert!(matches!(&found[..], [only] if only.advice.contains("from.trust")), "{found:?}");
     }

@@ -23,7 +23,7 @@ async fn the_sdk_verifies_the_server_and_presents_its_current_certificate() {
     let shop = ours.path().join("shop");
     let options = |host: &str, ca, certificate| {
         let options = Options::new(&format!("{host}:{}", roles.proxy.port())).unwrap();
-        options.verify_server_with(ca).unwrap().verify_server().client_certificate(certificate)
+        options.verify_server_with(ca).unwrap().client_certificate(certificate)
     };
     let pem = std::fs::read_to_string(&shop).unwrap();
     let from_windows = format!("\u{feff}{}", pem.replace('\n', "\r\n"));

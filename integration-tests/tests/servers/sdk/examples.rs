@@ -55,7 +55,8 @@ fn every_example_runs_and_verifies_the_server() -> Result<()> {
     let server = start_server(folder.path())?;
     for (name, _, expected, until_interrupted) in EXAMPLES {
         let source = std::fs::read_to_string(sources.join(format!("{name}.rs")))?;
-        ensure!(source.contains(".verify_server()"), "{name} does not verify the server");
+        let is_open = source.contains(".insecure()") || source.contains(".plaintext()");
+        ensure!(!is_open, "{name} does not verify the server");
         let mut example = start_example(name, &server, folder.path())?;
         let rest = example.line(|line| Some(line.split_once(expected)?.1.to_owned()))?;
         if until_interrupted {

@@ -8,8 +8,9 @@
 
 use std::sync::{Arc, Once};
 
+use ferromq_socket::tls::is_loopback;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
     verify_tls13_signature_with_raw_key,
@@ -25,11 +26,10 @@ use tracing::warn;
 use x509_parser::certificate::X509Certificate;
 
 use super::certificate::{
-    common_name, content, is_algorithm, is_authority, is_version_1, parse, verifies,
+    common_name, content, hosts, is_algorithm, is_authority, is_version_1, parse, verifies,
 };
 
-/// Verifies server certificates without checking the host name. Brokers are reached by addresses that
-/// certificates rarely contain, and stock clients do not check the name either.
+/// Verifies the issuer and the name of server certificates.
 #[derive(Debug)]
 pub(super) struct Authorities {
     /// The listed certificates that may issue others.
@@ -37,6 +37,8 @@ pub(super) struct Authorities {
     /// The subjects of all listed certificates. A client uses them to choose its certificate.
     subjects: Vec<DistinguishedName>,
     listed: Vec<CertificateDer<'static>>,
+    /// The certificate that this process presents as a server.
+    own: Option<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -77,7 +79,58 @@ impl Authorities {
                 roots.add(certificate.clone())?;
             }
         }
-        Ok(Self { roots: Arc::new(roots), subjects: all.subjects(), listed, algorithms })
+        Ok(Self { subjects: all.subjects(), ..Self::of_roots(Arc::new(roots), listed, algorithms) })
+    }
+
+    /// Trusts what the roots have issued, and exactly the listed certificates.
+    pub(super) fn of_roots(
+        roots: Arc<RootCertStore>,
+        listed: Vec<CertificateDer<'static>>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Self {
+        Self { roots, subjects: Vec::new(), listed, own: None, algorithms }
+    }
+
+    /// Also accepts a server that has a name of this certificate. The servers of a cluster often share one, and reach
+    /// each other by addresses that it does not contain.
+    pub(super) fn with_own(self, own: Option<CertificateDer<'static>>) -> Self {
+        Self { own, ..self }
+    }
+
+    /// The hosts for which a certificate is valid. As in OpenSSL, the common name counts if there is no alternative
+    /// name, but not where it could evade the name constraints of an issuer.
+    fn names(&self, der: &CertificateDer<'_>, chain: &[CertificateDer<'_>]) -> Vec<String> {
+        let names = hosts(der);
+        if !names.is_empty() {
+            return names;
+        }
+        let is_constrained = self.roots.roots.iter().any(|root| root.name_constraints.is_some())
+            || chain.iter().any(|issuer| {
+                parse(issuer).is_none_or(|it| !matches!(it.name_constraints(), Ok(None)))
+            });
+        Vec::from_iter(common_name(der).filter(|_| !is_constrained).map(str::to_ascii_lowercase))
+    }
+
+    fn verify_name(
+        &self,
+        der: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+    ) -> Result<(), Error> {
+        if ParsedCertificate::try_from(der).is_ok_and(|it| verify_server_name(&it, host).is_ok()) {
+            return Ok(());
+        }
+
+        let presented = self.names(der, chain);
+        let is_peer = self.own.as_ref().is_some_and(|own| {
+            let is_shared = |name: &String| !is_loopback(name) && presented.contains(name);
+            own[..] == der[..] || self.names(own, &[]).iter().any(is_shared)
+        });
+        if is_peer || presented.contains(&host.to_str().to_ascii_lowercase()) {
+            return Ok(());
+        }
+        Err(CertificateError::NotValidForNameContext { expected: host.to_owned(), presented }
+            .into())
     }
 
     /// Verifies a listed or version 1 certificate. Returns false for other certificates, which rustls must verify.
@@ -123,7 +176,7 @@ impl ServerCertVerifier for Authorities {
         &self,
         certificate: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        host: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
@@ -132,6 +185,7 @@ impl ServerCertVerifier for Authorities {
             let all = self.algorithms.all;
             verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, all)?;
         }
+        self.verify_name(certificate, chain, host)?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -252,7 +306,7 @@ mod tests {
         let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
         let authorities = Authorities::new(vec![golden(listed)], algorithms).unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600));
-        let name = ServerName::try_from("any").unwrap();
+        let name = ServerName::try_from("shop").unwrap();
         authorities.verify_server_cert(shown, &[], &name, &[], now).is_ok()
     }
 
@@ -298,7 +352,7 @@ mod tests {
         let authorities = Authorities::new(listed, provider.signature_verification_algorithms);
         let clients = Clients::new(authorities.unwrap(), true, &provider).unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_700_000_000));
-        let name = ServerName::try_from("any").unwrap();
+        let name = ServerName::try_from(common_name(shown).unwrap()).unwrap();
         [
             clients.verify_client_cert(shown, &[], now).is_ok(),
             clients.authorities.verify_server_cert(shown, &[], &name, &[], now).is_ok(),

@@ -1,8 +1,11 @@
 //! The parts of an X.509 certificate (RFC 5280, 4.1) that rustls does not expose.
 
+use std::net::IpAddr;
+
 use rustls_pki_types::SignatureVerificationAlgorithm;
 use x509_parser::asn1_rs::{Any, BitString, FromDer as _, Oid, Tag};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
 use x509_parser::x509::{AlgorithmIdentifier, X509Version};
 
 pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
@@ -15,6 +18,22 @@ pub(super) fn common_name(der: &[u8]) -> Option<&str> {
     let mut names = certificate.tbs_certificate.subject.iter_common_name();
     let name = names.next().filter(|name| name.attr_value().tag() != Tag::NumericString)?;
     name.as_str().ok().filter(|_| names.next().is_none())
+}
+
+/// The host names, in lower case, and the IP addresses among the alternative names of the subject.
+pub(super) fn hosts(der: &[u8]) -> Vec<String> {
+    let Some(certificate) = parse(der) else { return Vec::new() };
+    let Ok(Some(extension)) = certificate.subject_alternative_name() else { return Vec::new() };
+    let host = |name: &GeneralName<'_>| match name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            address.ok().map(|address| address.to_string())
+        }
+        _ => None,
+    };
+    extension.value.general_names.iter().filter_map(host).collect()
 }
 
 /// Whether a certificate has version 1 and none of the fields of later versions, which would go unchecked.

@@ -13,7 +13,7 @@ use tokio_rustls::client::TlsStream;
 use tracing::{info, warn};
 
 use super::authorities::Authorities;
-use super::{Settings, TlsError, key, material};
+use super::{Settings, TlsError, Untrusted, key, material, servers};
 use crate::blocking::spawn_blocking;
 
 /// The TLS configuration for outgoing connections.
@@ -22,7 +22,7 @@ pub struct Connector(Arc<Shared>);
 
 struct Shared {
     settings: Settings,
-    /// The configured files among the certificate, the key and the trusted certificates.
+    /// The configured files among the certificates of this process, the key and the trusted certificates.
     files: Vec<PathBuf>,
     current: Mutex<Current>,
 }
@@ -46,25 +46,27 @@ impl Connector {
             return Ok(None);
         }
         let client = &settings.client;
-        let named = [&client.cert_path, &client.key_path, &client.trust_path];
+        let named =
+            [&client.cert_path, &client.key_path, &client.trust_path, &settings.server.cert_path];
         let files: Vec<_> = named.into_iter().flatten().cloned().collect();
         let current = Current { seen: material::contents(&files), config: build(settings)? }.into();
         Ok(Some(Self(Arc::new(Shared { settings: settings.clone(), files, current }))))
     }
 
-    /// Creates a connector from texts in PEM format. Without `trusted` certificates, it accepts any server. `identity`
-    /// is a client certificate and its unencrypted key.
-    pub fn from_pem(trusted: Option<&str>, identity: Option<(&str, &str)>) -> Result<Self, String> {
-        let settings = Settings::default();
+    /// Creates a connector whose certificates are texts in PEM format, not files. Without `trusted` ones, it uses the
+    /// authorities of the system. `identity` is a client certificate and its unencrypted key.
+    pub fn from_pem(
+        settings: Settings,
+        trusted: Option<&str>,
+        identity: Option<(&str, &str)>,
+    ) -> Result<Self, String> {
         let provider = material::provider(&settings).map_err(|error| error.to_string())?;
         let chain = |text: &str| material::parse_certificates(text.as_bytes());
-        let verifier = match trusted {
-            None => material::any_server(provider.clone()),
-            Some(text) => {
-                let algorithms = provider.signature_verification_algorithms;
-                Arc::new(Authorities::new(chain(text)?, algorithms).map_err(|it| it.to_string())?)
-            }
-        };
+        let algorithms = provider.signature_verification_algorithms;
+        let trusted = trusted.map(chain).transpose()?.map(|it| Authorities::new(it, algorithms));
+        let trusted = trusted.transpose().map_err(|error| error.to_string())?;
+        let verifier =
+            servers::verifier(&settings, trusted, &provider).map_err(|it| it.to_string())?;
         let builder = ClientConfig::builder_with_provider(provider.clone())
             .with_safe_default_protocol_versions()
             .map_err(|error| error.to_string())?
@@ -94,7 +96,7 @@ impl Connector {
             let shared = self.0.clone();
             spawn_blocking(move || shared.refresh()).await?;
         }
-        TlsConnector::from(self.0.config()).connect(name, stream).await
+        TlsConnector::from(self.0.config()).connect(name, stream).await.map_err(Untrusted::extract)
     }
 
     /// The rustls configuration, for a library that makes its own connections.
@@ -117,10 +119,10 @@ impl Shared {
         match build(&self.settings) {
             Ok(config) => {
                 *self.current.lock() = Current { seen: now, config };
-                info!(files = ?self.files, "reloaded the client certificate");
+                info!(files = ?self.files, "reloaded the certificates for outgoing connections");
             }
             Err(error) => {
-                warn!(%error, "cannot reload the client certificate; keeping the current one")
+                warn!(%error, "cannot reload the certificates for outgoing connections; keeping the current ones")
             }
         }
     }
@@ -128,7 +130,7 @@ impl Shared {
 
 fn build(settings: &Settings) -> Result<Arc<ClientConfig>, TlsError> {
     let provider = material::provider(settings)?;
-    let verifier = material::servers(&settings.client, settings.test_mode, &provider)?;
+    let verifier = servers::verifier(settings, None, &provider)?;
     let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&material::versions(settings)?)
         .map_err(|error| TlsError::Unusable(error.to_string()))?

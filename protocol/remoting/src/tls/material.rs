@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use auth::Secret;
+use ferromq_socket::tls::{GENERATED_NAMES, GENERATED_SUBJECT};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::server::WebPkiClientVerifier;
@@ -17,7 +18,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 
 use super::authorities::{Authorities, Clients};
-use super::{ClientAuth, Party, Settings, TlsError, expiry, key};
+use super::{ClientAuth, Settings, TlsError, expiry, key};
 
 /// Creates a crypto provider that has only the permitted cipher suites.
 pub(super) fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, TlsError> {
@@ -64,7 +65,7 @@ fn unusable(path: &Path, reason: impl std::fmt::Display) -> TlsError {
     TlsError::File { path: path.display().to_string(), reason: reason.to_string() }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = std::fs::read(path).map_err(|error| unusable(path, error))?;
     parse_certificates(&text).map_err(|reason| unusable(path, reason))
 }
@@ -119,14 +120,17 @@ pub(super) fn self_signed(provider: &CryptoProvider) -> Result<Arc<CertifiedKey>
     let failed = |error: &dyn std::fmt::Display| {
         TlsError::Unusable(format!("cannot generate a self-signed certificate: {error}"))
     };
-    let names = ["localhost".to_owned(), "127.0.0.1".to_owned(), "::1".to_owned()];
-    let made = rcgen::generate_simple_self_signed(names).map_err(|error| failed(&error))?;
-    let key = PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let names = GENERATED_NAMES.map(str::to_owned);
+    let mut params = rcgen::CertificateParams::new(names).map_err(|error| failed(&error))?;
+    params.distinguished_name.push(rcgen::DnType::CommonName, GENERATED_SUBJECT);
+    let pair = rcgen::KeyPair::generate().map_err(|error| failed(&error))?;
+    let certificate = params.self_signed(&pair).map_err(|error| failed(&error))?;
+    let key = PrivatePkcs8KeyDer::from(pair.serialize_der());
     let key = provider.key_provider.load_private_key(key.into()).map_err(|error| failed(&error))?;
-    Ok(Arc::new(CertifiedKey::new(vec![made.cert.der().clone()], key)))
+    Ok(Arc::new(CertifiedKey::new(vec![certificate.der().clone()], key)))
 }
 
-fn authorities(path: &Path, provider: &CryptoProvider) -> Result<Authorities, TlsError> {
+pub(super) fn authorities(path: &Path, provider: &CryptoProvider) -> Result<Authorities, TlsError> {
     let all = certificates(path)?;
     let last = expiry::of_authorities(&all);
     let authorities = Authorities::new(all, provider.signature_verification_algorithms);
@@ -152,22 +156,8 @@ pub(super) fn clients(
     Ok(Arc::new(clients.map_err(|error| unusable(path, error))?))
 }
 
-/// Creates the verifier for server certificates.
-pub(super) fn servers(
-    party: &Party,
-    test_mode: bool,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
-    if test_mode || !party.verify {
-        return Ok(any_server(provider.clone()));
-    }
-    let path = party.trust_path.as_deref();
-    let path = path.ok_or(TlsError::Missing("tls.client.trustCertPath"))?;
-    Ok(Arc::new(authorities(path, provider)?))
-}
-
 /// Creates a verifier that accepts any server, for clients that need encryption without authentication.
-pub fn any_server(provider: Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
+pub(super) fn any_server(provider: Arc<CryptoProvider>) -> Arc<dyn ServerCertVerifier> {
     Arc::new(Anyone { required: false, provider })
 }
 

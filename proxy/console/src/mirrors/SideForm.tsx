@@ -30,8 +30,11 @@ export function SideForm(props: { side: "from" | "to"; isSaved: boolean; sites: 
     const local = { site: rest.site, namespace: rest.namespace, group: rest.group };
     set(next === "local" ? local : { ...rest, [next]: nameserver ?? proxy ?? "" });
   };
+  const unverified = { ...fields, trust: undefined, serverName: undefined };
   const switchTls = (on: boolean) =>
-    set({ ...fields, ...(on ? { tls: true } : { tls: undefined, trust: undefined, certificate: undefined }) });
+    set(on ? { ...fields, tls: true } : { ...unverified, tls: undefined, insecure: undefined, certificate: undefined });
+  const switchInsecure = (on: boolean) =>
+    set(on ? { ...unverified, insecure: true } : { ...fields, insecure: undefined });
   // A saved side can get another address, but it cannot move into or out of this cluster.
   const options = (Object.entries(t.reaches) as [Reach, string][]).filter(
     ([one]) => !isSaved || (one === "local") === (reach === "local"),
@@ -72,9 +75,9 @@ export function SideForm(props: { side: "from" | "to"; isSaved: boolean; sites: 
           />
         </div>
         {reach !== "local" && (
-          <More label={t.security} names={["tls", "trust", "certificate", "group"]}>
+          <More label={t.security} names={["tls", "trust", "serverName", "insecure", "certificate", "group"]}>
             <Checkbox label={label.tls} value={fields.tls === true} onChange={switchTls} />
-            {fields.tls === true && (
+            {fields.tls === true && fields.insecure !== true && (
               <>
                 <Text
                   name="trust"
@@ -84,6 +87,12 @@ export function SideForm(props: { side: "from" | "to"; isSaved: boolean; sites: 
                   placeholder="-----BEGIN CERTIFICATE-----"
                   hint={t.trustHint}
                 />
+                <Text name="serverName" label={label.serverName} hint={t.serverNameHint} />
+              </>
+            )}
+            {fields.tls === true && (
+              <>
+                <Checkbox label={label.insecure} value={fields.insecure === true} onChange={switchInsecure} />
                 <Connection name="certificate" label={label.certificate} hint={t.certificateHint} />
               </>
             )}

@@ -60,6 +60,12 @@ pub(crate) async fn save(
     options: Options<'_>,
 ) -> Result<Vec<Outcome>> {
     let active = active_afterwards(store, definitions)?;
+    if let Some(feature) = definitions.iter().find_map(Definition::feature) {
+        let backend = store.bridge.sink_context().backend.clone();
+        let level = Box::pin(backend.level()).await?;
+        level.require(feature).map_err(|too_low| Error::conflict(too_low.to_string()))?;
+    }
+
     let mut outcomes = Vec::new();
     for definition in definitions {
         let mut outcome = predict(store, runner, definition, options).await?;

@@ -83,7 +83,7 @@ pub(crate) async fn check(
     let is_reached = checks.iter().all(|check| check.ok);
     checks.extend(definition.unverified_sides().map(|(field, side)| {
         let warning = format!(
-            "warning: TLS does not verify the site `{}`, so any server is accepted; set `{field}.trust`",
+            "warning: TLS does not verify the site `{}`, so any server is accepted; replace `{field}.insecure` with `{field}.trust`",
             side.site
         );
         result("tls", Ok(warning))

@@ -35,6 +35,12 @@ fn an_invalid_definition_names_its_field() {
         (json!({"to": {"site": "a"}}), "to.site:"),
         (json!({"to": {"site": "b,c"}}), "to.site:"),
         (json!({"to": {"site": "b", "tls": true}}), "to.tls:"),
+        (json!({"to": {"site": "b", "insecure": true}}), "to.tls:"),
+        (json!({"to": {"site": "b", "tls": true, "serverName": "b:1"}}), "to.serverName:"),
+        (
+            json!({"to": {"site": "b", "tls": true, "serverName": "b", "insecure": true}}),
+            "to.insecure:",
+        ),
         (json!({"to": {"site": "b", "nameserver": "b:1; a:9876"}}), "to:"),
         (json!({"from": {"site": "a"}}), "from:"),
         (json!({"from": {"site": "a", "nameserver": "a"}}), "from.nameserver:"),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Result, anyhow};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use remoting::socket::SILENCE_MAX;
-use remoting::tls::Connector;
+use remoting::tls::{Connector, Untrusted};
 use reqwest::blocking::{Client, Response};
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Method, Url, redirect};
@@ -115,6 +115,9 @@ impl Endpoint<'_> {
 
     /// A network or TLS error makes the proxy unreachable. Any other error means that the response was not HTTP.
     fn failure(&self, error: &reqwest::Error) -> anyhow::Error {
+        if let Some(refusal) = Untrusted::find(error) {
+            return self.unreachable(refusal).into();
+        }
         let causes = || std::iter::successors(Some::<&dyn Error>(error), |&cause| cause.source());
         if error.is_connect()
             || error.is_timeout()

@@ -14,8 +14,8 @@ const CREDENTIALS_KEY: &str = "innerClientAuthenticationCredentials";
 #[derive(Debug, Default)]
 pub(crate) struct Inherited {
     pub(crate) credentials: Option<Credentials>,
-    /// The identity and trust of a broker as a client, if it connects with TLS.
-    pub(crate) tls: Option<tls::Party>,
+    /// The settings of a broker, if it connects with TLS.
+    pub(crate) tls: Option<tls::Settings>,
 }
 
 impl Inherited {
@@ -59,23 +59,14 @@ fn read_credentials(text: &str) -> Result<Credentials, Failure> {
     })
 }
 
-fn read_tls(pairs: Vec<(String, String)>) -> Result<Option<tls::Party>, Failure> {
+fn read_tls(pairs: Vec<(String, String)>) -> Result<Option<tls::Settings>, Failure> {
     if pairs.is_empty() {
         return Ok(None);
     }
     let settings = tls::Settings::read(pairs).map_err(|error| {
         Failure::Wrong(format!("the variables ${PREFIX}TLS_* are invalid: {error}"))
     })?;
-
-    // The command accepts the same servers as the broker does.
-    let verify = settings.client.verify && !settings.test_mode;
-    if settings.client_enabled && verify && settings.client.trust_path.is_none() {
-        let message = format!("${PREFIX}TLS_CLIENT_AUTH_SERVER needs tls.client.trustCertPath");
-        return Err(Failure::Wrong(message));
-    }
-    let mut client = settings.client;
-    client.trust_path = client.trust_path.filter(|_| verify);
-    Ok(settings.client_enabled.then_some(client))
+    Ok(settings.client_enabled.then_some(settings))
 }
 
 #[cfg(test)]
@@ -100,14 +91,12 @@ mod tests {
     #[test]
     fn servers_are_verified_if_the_broker_verifies_them() {
         let enabled = ("TLS_ENABLE", "true");
-        let trust = ("TLS_CLIENT_TRUST_CERT_PATH", "ca.pem");
-        let verify = ("TLS_CLIENT_AUTH_SERVER", "true");
-        let trusts = |variables: &[(&str, &str)]| {
-            read(variables).unwrap().tls.map(|client| client.trust_path.is_some())
+        let skip = ("TLS_CLIENT_AUTH_SERVER", "false");
+        let verifies = |variables: &[(&str, &str)]| {
+            read(variables).unwrap().tls.map(|settings| settings.client.verify)
         };
-        assert_eq!(trusts(&[trust, verify]), None);
-        assert_eq!(trusts(&[enabled, trust]), Some(false));
-        assert_eq!(trusts(&[enabled, trust, verify]), Some(true));
-        assert!(read(&[enabled, verify]).is_err());
+        assert_eq!(verifies(&[skip]), None);
+        assert_eq!(verifies(&[enabled]), Some(true));
+        assert_eq!(verifies(&[enabled, skip]), Some(false));
     }
 }

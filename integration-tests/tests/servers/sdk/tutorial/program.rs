@@ -6,7 +6,7 @@ use ferromq_client::{Filter, Message, Options, Producer, SimpleConsumer};
 
 #[tokio::main]
 pub(super) async fn main() -> Result<(), ferromq_client::Error> {
-    // This local server has no certificate. In production, use `verify_server` instead.
+    // This local server has no certificate. In production, remove `plaintext`.
     let options = Options::new(&super::proxy())?.plaintext();
 
     let producer = Producer::builder(options.clone()).topic("orders").start().await?;

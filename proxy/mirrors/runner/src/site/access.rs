@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use protocol::frame::{Command, Encoding};
 use protocol::request::RequestCode;
 use remoting::process::Shutdown;
-use remoting::tls::Connector;
+use remoting::tls::{self, Connector};
 
 use super::liveness::Liveness;
 
@@ -72,8 +72,7 @@ impl Access {
         }
         let identity = secrets.certificate.as_ref();
         let identity = identity.map(|it| (it.certificate.as_str(), it.private_key.as_str()));
-        let tls =
-            side.tls.then(|| Connector::from_pem(side.trust.as_deref(), identity)).transpose();
+        let tls = side.tls.then(|| tls_connector(side, identity)).transpose();
         let tls = tls.map_err(|reason| {
             format!("cannot use the certificates for the site `{}`: {reason}", side.site)
         })?;
@@ -125,6 +124,17 @@ impl Access {
             _ => reply.await,
         }
     }
+}
+
+fn tls_connector(side: &Side, identity: Option<(&str, &str)>) -> Result<Connector, String> {
+    let name = side.server_name.as_deref().unwrap_or_default();
+    let settings = tls::Settings {
+        client: tls::Party { verify: !side.insecure, ..tls::Party::default() },
+        server_names: tls::server_names(name).ok_or("`serverName` must be a host name")?,
+        remedies: tls::Remedies { trust: "`trust`", name: "`serverName`", skip: "`insecure`" },
+        ..tls::Settings::default()
+    };
+    Connector::from_pem(settings.for_cluster(side.addresses()), side.trust.as_deref(), identity)
 }
 
 impl Drop for Access {

@@ -82,9 +82,15 @@ pub(super) struct CreateArgs {
     /// Connect to the source with TLS.
     #[arg(long, help_heading = "Source")]
     from_tls: bool,
-    /// A PEM file with the certificates that sign those of the source; without it, TLS accepts any server.
+    /// A PEM file with the certificates that sign those of the source [default: those of the system]
     #[arg(long, value_name = "FILE", help_heading = "Source")]
     from_trust: Option<PathBuf>,
+    /// Also accept servers of the source whose certificate is for this host name.
+    #[arg(long, value_name = "NAME", help_heading = "Source")]
+    from_server_name: Option<String>,
+    /// Accept any server as the source, without verifying its certificate.
+    #[arg(long, help_heading = "Source")]
+    from_insecure: bool,
     /// The connection that has the client certificate for the source.
     #[arg(long, value_name = "NAME", help_heading = "Source")]
     from_certificate: Option<String>,
@@ -109,9 +115,15 @@ pub(super) struct CreateArgs {
     /// Connect to the target with TLS.
     #[arg(long, help_heading = "Target")]
     to_tls: bool,
-    /// A PEM file with the certificates that sign those of the target; without it, TLS accepts any server.
+    /// A PEM file with the certificates that sign those of the target [default: those of the system]
     #[arg(long, value_name = "FILE", help_heading = "Target")]
     to_trust: Option<PathBuf>,
+    /// Also accept servers of the target whose certificate is for this host name.
+    #[arg(long, value_name = "NAME", help_heading = "Target")]
+    to_server_name: Option<String>,
+    /// Accept any server as the target, without verifying its certificate.
+    #[arg(long, help_heading = "Target")]
+    to_insecure: bool,
     /// The connection that has the client certificate for the target.
     #[arg(long, value_name = "NAME", help_heading = "Target")]
     to_certificate: Option<String>,
@@ -146,6 +158,17 @@ fn definition(it: &CreateArgs) -> Result<Value> {
         "hops": it.hops, "start": it.start, "bandwidth": it.bandwidth, "onGap": it.on_gap,
         "popSafety": it.pop_safety.map(|it| format!("{}ms", it.as_millis())), "delayed": !it.no_delayed,
     });
+    for (side, name, is_insecure) in [
+        ("from", &it.from_server_name, it.from_insecure),
+        ("to", &it.to_server_name, it.to_insecure),
+    ] {
+        if let Some(name) = name {
+            definition[side]["serverName"] = json!(name);
+        }
+        if is_insecure {
+            definition[side]["insecure"] = true.into();
+        }
+    }
     if let Some(fields) = definition.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }

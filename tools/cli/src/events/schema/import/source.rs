@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io::Read as _;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -12,8 +11,7 @@ use clap::Args;
 use remoting::tls;
 use reqwest::Url;
 use reqwest::blocking::{Client, Response};
-use rustls::client::WebPkiServerVerifier;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -41,6 +39,12 @@ pub(super) struct SourceFlags {
     /// A PEM file with the certificates that sign that of the source [default: those of the system]
     #[arg(long, value_name = "FILE", help_heading = "Source")]
     from_trust: Option<PathBuf>,
+    /// Also accept a certificate for this host name.
+    #[arg(long, value_name = "NAME", help_heading = "Source")]
+    from_server_name: Option<String>,
+    /// Accept any server, without verifying its certificate.
+    #[arg(long, conflicts_with = "from_trust", help_heading = "Source")]
+    from_insecure: bool,
     /// Present the client certificate in this PEM file.
     #[arg(long, value_name = "FILE", help_heading = "Source")]
     from_tls_cert: Option<PathBuf>,
@@ -83,29 +87,29 @@ impl SourceFlags {
 
     fn tls(&self) -> Result<ClientConfig> {
         let client = tls::Party {
-            verify: self.from_trust.is_some(),
+            verify: !self.from_insecure,
             trust_path: self.from_trust.clone(),
             cert_path: self.from_tls_cert.clone(),
             key_path: self.from_tls_key.clone().or_else(|| self.from_tls_cert.clone()),
             key_password: target::set("FERROMQ_TLS_KEY_PASSWORD").map(auth::Secret::new),
         };
-        let settings =
-            tls::Settings { client_enabled: true, test_mode: false, client, ..Default::default() };
+        let remedies = tls::Remedies {
+            trust: "--from-trust",
+            name: "--from-server-name",
+            skip: "--from-insecure",
+        };
+        let names = self.from_server_name.as_deref().unwrap_or_default();
+        let settings = tls::Settings {
+            client_enabled: true,
+            test_mode: false,
+            client,
+            server_names: target::server_names(remedies.name, names)?,
+            remedies,
+            ..Default::default()
+        };
         let connector =
             tls::Connector::new(&settings).map_err(|error| Failure::Wrong(error.to_string()))?;
-        let mut config = connector.context("TLS is not enabled")?.client_config();
-
-        // Without trusted certificates, the connector would accept any server.
-        if self.from_trust.is_none() {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            let provider = config.crypto_provider().clone();
-            let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-                .build()
-                .context("this system trusts no certificates; add --from-trust FILE")?;
-            config.dangerous().set_certificate_verifier(verifier);
-        }
-        Ok(config)
+        Ok(connector.context("TLS is not enabled")?.client_config())
     }
 }
 
@@ -185,7 +189,9 @@ impl Source {
         };
 
         request.send().map_err(|error| {
-            let reason = anyhow::Error::from(error).root_cause().to_string();
+            let refusal = tls::Untrusted::find(&error).map(ToString::to_string);
+            let reason =
+                refusal.unwrap_or_else(|| anyhow::Error::from(error).root_cause().to_string());
             let is_untrusted = reason.contains("UnknownIssuer");
             let advice = if is_untrusted { "; add --from-trust FILE" } else { "" };
             let said = format!("cannot reach the source at {}: {reason}{advice}", self.url);
