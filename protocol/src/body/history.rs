@@ -176,16 +176,16 @@ pub struct ProxyReport {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SecretsReport {
-    /// Whether the proxy has a key with which it can seal secrets.
-    pub has_key: bool,
-    /// Its `eventKeyFile`, or an empty string.
+    /// The id of the key with which the proxy seals; empty if it has none, and `None` if it runs no event bridge.
+    pub key: Option<String>,
+    /// The file of that key, or an empty string.
     pub key_file: String,
     /// They have a secret in plain text.
     pub unsealed: Vec<String>,
     /// They are sealed with a key that the proxy lacks.
     pub unreadable: Vec<String>,
-    /// They are sealed with the second secret key of the cluster credentials.
-    pub of_second_key: Vec<String>,
+    /// They are sealed with a key that the proxy has only for opening them.
+    pub of_old_key: Vec<String>,
 }
 
 /// The certificate whose expiry makes a PEM file unusable.
