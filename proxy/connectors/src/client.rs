@@ -235,7 +235,9 @@ impl HttpClient {
 
     /// Builds the TLS configuration for the settings of a connection.
     pub(crate) fn tls_config(&self, settings: &Tls) -> Result<ClientConfig, SinkError> {
-        let system = || self.roots.get_or_init(tls::system_roots).clone();
+        let system = || {
+            self.roots.get_or_init(|| Arc::unwrap_or_clone(remoting::tls::system_roots())).clone()
+        };
         tls::config(settings, system)
             .map_err(|why| SinkError::retryable(format!("invalid TLS settings: {why}")))
     }

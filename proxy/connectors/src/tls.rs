@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use events::rule::{Connection, Tls};
 use protocol::text;
+use remoting::socket::tls::is_authority_as_server;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
@@ -54,8 +55,7 @@ impl ServerCertVerifier for Verifier {
             now,
             all,
         ) {
-            // OpenSSL marks a self-signed certificate as an authority. Its dates are checked before this error.
-            Err(error) if is_trusted && error.to_string().contains("CaUsedAsEndEntity") => {}
+            Err(error) if is_trusted && is_authority_as_server(&error) => {}
             signed => signed?,
         }
         if self.verification == Verification::Identity {
@@ -154,15 +154,6 @@ pub(crate) fn normalized(settings: &Tls) -> Tls {
         certificate: text::pem(settings.certificate.as_bytes()),
         private_key: text::pem(settings.private_key.as_bytes()),
     }
-}
-
-/// Loads the authorities that this machine trusts, or those in `SSL_CERT_FILE`. Unreadable certificates are skipped.
-pub(crate) fn system_roots() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let named = text::pem_of_ssl_cert_file();
-    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(named.as_bytes()).flatten());
-    roots
 }
 
 /// The error for an unencrypted connection to a server, although the stored connection has TLS settings.

@@ -100,7 +100,8 @@ async fn a_verified_certificate_stands_for_its_user_and_for_nobody_else() {
             command
                 .env_clear()
                 .args(["pub", topic, "x", "-n", &address.to_string(), "--tls-cert"])
-                .arg(&file);
+                .arg(&file)
+                .env("FERROMQ_TRUST", ours.path().join("ca"));
             let (sent, said) = outcome(&mut command, "");
             assert_eq!(sent, expected, "{name} to {topic} at {address}: {said}");
         }

@@ -58,12 +58,23 @@ async fn the_sdk_verifies_the_server_and_presents_its_current_certificate() {
     }
     assert!(matches!(send(trusted.plaintext(), "orders").await, Err(Error::Invalid { .. })));
 
-    let (wrong_name, wrong_authority) = tokio::join!(
+    let by_name = options("localhost", ca.clone(), valid.clone()).request_timeout(PATIENCE);
+    send(by_name.clone().server_name("127.0.0.1"), "orders").await.unwrap();
+    send(by_name.insecure(), "orders").await.unwrap();
+
+    let by_default = options("127.0.0.1", ca.clone(), valid.clone()).security(Default::default());
+    let (unknown, wrong_name, wrong_authority) = tokio::join!(
+        send(by_default, "orders"),
         send(options("localhost", ca, valid.clone()), "orders"),
         send(options("127.0.0.1", theirs.path().join("ca"), valid), "orders"),
     );
-    for error in [wrong_name.unwrap_err(), wrong_authority.unwrap_err()] {
-        assert!(error.to_string().contains("invalid peer certificate"), "{error}");
+    for (sent, expected) in [
+        (unknown, "`Options::insecure`"),
+        (wrong_name, "it names 127.0.0.1;"),
+        (wrong_authority, "verify_server_with"),
+    ] {
+        let error = sent.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
     }
 }
 

@@ -72,3 +72,28 @@ fn a_server_certificate_is_checked_against_the_trusted_file() {
     }
     assert_eq!(server.count(), 1);
 }
+
+#[test]
+fn a_request_goes_to_an_unverified_server_only_if_the_user_says_so() {
+    let (server, own) = encrypted("wiki.example.com");
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    file.write_all(own.as_bytes()).unwrap();
+    let trust = ("FERROMQ_TRUST", file.path().to_str().unwrap());
+    let insecure = ("FERROMQ_INSECURE", "true");
+    let url = format!("https://{}", server.address);
+
+    for (variables, expected) in [
+        (&[][..], "not from a trusted authority"),
+        (&[trust][..], "it names wiki.example.com;"),
+        (&[trust, insecure][..], "--tls-server-name"),
+    ] {
+        let (exit, error) = list_buses(&url, variables);
+        assert!(exit == 4 && error.contains(expected), "{exit} {error}");
+    }
+    assert_eq!(server.count(), 0);
+
+    for variables in [&[insecure][..], &[trust, ("FERROMQ_TLS_SERVER_NAME", "wiki.example.com")]] {
+        let (exit, error) = list_buses(&url, variables);
+        assert_eq!(exit, 0, "{error}");
+    }
+}

@@ -124,8 +124,14 @@ fn a_mirror_does_not_connect_to_an_untrusted_forbidden_or_identical_cluster() {
         .unwrap(),
     );
     let itself = json!({"site": "x", "proxy": target.proxy()});
+    let mut without_trust = source.remote();
+    without_trust["tls"] = json!(true);
+    let by_name =
+        json!({"site": "a", "nameserver": format!("localhost:{}", source.nameserver.port())});
     for (site, from, expected) in [
         (&target, secured(source.remote(), &other), "certificate"),
+        (&target, without_trust, "not from a trusted authority"),
+        (&target, secured(by_name, &authority), "it names 127.0.0.1;"),
         (&closed, source.remote(), "eventTargetNetworks"),
         (&target, itself, "same cluster"),
     ] {
@@ -167,6 +173,7 @@ fn rocketmq_4_9_is_read_and_written_with_acl_tls_and_a_namespace() {
     let stock = Site::stock_4_9("a", &pairs(&tls_settings(&authority)));
     let mut side = in_namespace(stock.remote(), "east");
     side["tls"] = json!(true);
+    side["insecure"] = json!(true);
     both_ways(&stock, side, json!({"topics": ["*"]}));
 }
 
@@ -202,6 +209,7 @@ fn rocketmq_is_read_and_written_through_its_proxy() {
     let proxy = stock.add_stock_proxy();
     let mut side = in_namespace(stock.remote_at("proxy", proxy), "east");
     side["tls"] = json!(true);
+    side["insecure"] = json!(true);
     // The proxy has no request that creates a topic.
     stock.create_topic_with("east%replies", 2, "+message.type=NORMAL");
     both_ways(&stock, side, literal_names());

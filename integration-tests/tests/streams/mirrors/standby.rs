@@ -119,15 +119,16 @@ fn users_follow_the_source_and_leave_those_of_the_target_alone() {
 }
 
 #[test]
-fn tls_without_trust_is_a_warning() {
+fn tls_without_verification_is_a_warning() {
     let a = Site::ours("a");
-    let b = Site::ours_with("b", &[("tls.enable", "true")]);
+    let b = Site::ours_with("b", &[("tls.enable", "true"), ("tls.client.authServer", "false")]);
     a.create_topic("orders", 1);
     let mut from = a.remote();
     from["tls"] = json!(true);
+    from["insecure"] = json!(true);
     b.mirror("m", from, b.local(), json!({"topics": ["orders"]}));
     assert!(b.ok("mirror check m", "").contains("from.trust"));
-    let findings = printed(&b.run("doctor --tls", ""));
+    let findings = printed(&b.run("doctor --insecure", ""));
     for advice in ["from.trust", "tls.client.trustCertPath", "--trust"] {
         assert!(findings.contains(advice), "{advice}: {findings}");
     }

@@ -65,7 +65,11 @@ fn prepare(cluster: &Named) -> Result<Clients> {
         until("a topic", || create().ok())?;
     }
     let settings = ["tools", "admin", "getNamesrvConfig", "-n", "nameservers:9876"];
-    let output = ferromq().args(settings).env("FERROMQ_TLS", "true").output()?;
+    let output = ferromq()
+        .args(settings)
+        .env("FERROMQ_TLS", "true")
+        .env("FERROMQ_INSECURE", "true")
+        .output()?;
     let shown = String::from_utf8_lossy(&output.stdout).matches("listenPort").count();
     ensure!(shown == NAMESERVERS.len(), "the command line misses a nameserver: {output:?}");
     let clients = Clients::start()?;
@@ -149,7 +153,7 @@ struct Clients {
 impl Clients {
     fn start() -> Result<Self> {
         let runtime = Runtime::new()?;
-        let options = Options::new(&format!("{PROXY}:8081"))?;
+        let options = Options::new(&format!("{PROXY}:8081"))?.insecure();
         let builder = || {
             TOPICS.into_iter().fold(Producer::builder(options.clone()), |it, topic| it.topic(topic))
         };

@@ -97,6 +97,7 @@ impl Named {
             "auth.enabled=false",
             "httpPort=off",
             "tls.enable=true",
+            "tls.client.authServer=false",
         ]);
         arguments.extend(settings.map(|it| format!("--set={it}")));
         self.schedule(name, arguments)

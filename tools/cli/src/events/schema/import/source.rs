@@ -192,9 +192,7 @@ impl Source {
             let refusal = tls::Untrusted::find(&error).map(ToString::to_string);
             let reason =
                 refusal.unwrap_or_else(|| anyhow::Error::from(error).root_cause().to_string());
-            let is_untrusted = reason.contains("UnknownIssuer");
-            let advice = if is_untrusted { "; add --from-trust FILE" } else { "" };
-            let said = format!("cannot reach the source at {}: {reason}{advice}", self.url);
+            let said = format!("cannot reach the source at {}: {reason}", self.url);
             Failure::Undiscovered { said, exit: Exit::Unreachable }
         })
     }
