@@ -72,7 +72,8 @@ fn postgres_has_the_modes_of_libpq() {
     let other = &*certificates().other_authority;
     install(own);
     for (tail, authority, problem) in [
-        ("secure", "", "if the server requires TLS"),
+        ("secure", "", ""),
+        ("plain", "", ""),
         ("secure?sslmode=disable", "", "if the server requires TLS"),
         ("secure?sslmode=allow", "", ""),
         ("plain?sslmode=allow", "", ""),
@@ -140,7 +141,8 @@ fn mysql_has_the_modes_of_its_own_client() {
     let own = &*read_to_string(data.join("ca.pem")).unwrap();
     let other = &*certificates().other_authority;
     for (options, tls, authority, problem) in [
-        ("", false, "", "requires TLS"),
+        ("", false, "", ""),
+        ("?ssl-mode=DISABLED", false, "", "requires TLS"),
         ("?ssl-mode=DISABLED", false, own, "has TLS settings"),
         ("?ssl-mode=PREFERRED", false, "", ""),
         ("?ssl-mode=REQUIRED", false, "", ""),
@@ -157,6 +159,7 @@ fn mysql_has_the_modes_of_its_own_client() {
     }
     run(&mut client, "SET GLOBAL require_secure_transport = OFF, GLOBAL ssl_cert = 'none', GLOBAL ssl_key = 'none';
                       ALTER INSTANCE RELOAD TLS NO ROLLBACK ON ERROR");
+    check("", false, "", "");
     check("?ssl-mode=PREFERRED", false, "", "");
     check("?ssl-mode=REQUIRED", false, "", "cannot connect");
 }

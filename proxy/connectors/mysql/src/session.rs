@@ -9,7 +9,7 @@ use connector::{Address, Context, Dialer, Parameter, Settings, SinkError, Source
 use events::rule::{AuthKind, Invalid};
 use futures_util::FutureExt;
 use mysql_async::prelude::Queryable;
-use mysql_async::{ClientIdentity, Conn, DriverError, OptsBuilder, Row, SslOpts, Value};
+use mysql_async::{ClientIdentity, Conn, DriverError, IoError, OptsBuilder, Row, SslOpts, Value};
 use remoting::blocking::spawn_blocking;
 
 const SCHEMES: &[(&str, u16)] = &[("mysql", 3306), ("mariadb", 3306)];
@@ -29,7 +29,7 @@ pub(crate) const CREDENTIALS: &[AuthKind] = &[AuthKind::Basic];
 pub(crate) const TLS: Parameter = Parameter::setting(
     "tls",
     ValueKind::Boolean,
-    "Whether to use TLS and verify the server's host name. For other modes, add the option `ssl-mode` to `url`.",
+    "Whether to require TLS and verify the server's host name. For other modes, add the option `ssl-mode` to `url`.",
 )
 .with_default("false");
 
@@ -140,7 +140,7 @@ impl Server {
         let dialer = self.dialer()?;
         let Address { host, port, .. } = &self.address;
         let addresses = dialer.resolve(host, *port).await?;
-        let usual = if dialer.wants_tls() { SslMode::VerifyIdentity } else { SslMode::Disabled };
+        let usual = if dialer.wants_tls() { SslMode::VerifyIdentity } else { SslMode::Preferred };
         let mode = self.ssl_mode.unwrap_or(usual);
         let tls = tls_options(&dialer, mode).await?;
         // Without a handler for local files, the library refuses a server's request for one.
@@ -162,9 +162,7 @@ impl Server {
         let is_optional = mode == SslMode::Preferred && !dialer.wants_tls();
         let connecting = async {
             match Conn::new(options.clone()).await {
-                Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer))
-                    if is_optional =>
-                {
+                Err(error) if is_optional && lacks_usable_tls(&error) => {
                     Conn::new(options.ssl_opts(None)).await
                 }
                 connected => connected,
@@ -337,6 +335,17 @@ async fn tls_options(dialer: &Dialer, mode: SslMode) -> Result<Option<SslOpts>, 
         .with_danger_tls_hostname_override(name)
         .with_root_certs(roots.into_iter().map(Into::into).collect());
     Ok(Some(options.with_client_identity(identity)))
+}
+
+/// Whether a server offers no TLS, or only versions, ciphers or certificates that rustls refuses.
+fn lacks_usable_tls(error: &mysql_async::Error) -> bool {
+    match error {
+        mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer) => true,
+        mysql_async::Error::Io(IoError::Io(error)) => {
+            error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>())
+        }
+        _ => false,
+    }
 }
 
 /// Advice for a failure to connect that another TLS mode can avoid.

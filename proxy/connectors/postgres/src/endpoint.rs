@@ -29,7 +29,7 @@ pub(crate) enum SslMode {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Endpoint {
     pub(crate) address: Address,
-    /// `None` if the URL has no `sslmode`. The connection's TLS settings then decide.
+    /// `None` if the URL has no `sslmode`. It is then `prefer`, or `verify-full` if the connection has TLS settings.
     pub(crate) ssl_mode: Option<SslMode>,
     pub(crate) requires_channel_binding: bool,
     /// The user for a connection that has none.

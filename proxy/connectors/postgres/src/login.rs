@@ -18,7 +18,8 @@ use crate::endpoint::{Endpoint, SslMode};
 
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-const INVALID_PASSWORD: &str = "28P01";
+/// The errors with which PostgreSQL and PgBouncer refuse a connection for its encryption.
+const REFUSALS: [&str; 2] = ["28000", "08P01"];
 
 const OK: u32 = 0;
 const CLEARTEXT: u32 = 3;
@@ -45,14 +46,16 @@ pub(crate) async fn connect(
 ) -> Result<Client> {
     let login = async {
         let (first, second) = attempts(endpoint.ssl_mode, &dialer);
-        let error = match Box::pin(log_in(endpoint, &dialer, parameters, first)).await {
-            Err(error) if error.code != INVALID_PASSWORD => error,
+        let is_optional = second.is_some();
+        let error = match Box::pin(log_in(endpoint, &dialer, parameters, first, is_optional)).await
+        {
+            Err(error) if may_depend_on_tls(&error) => error,
             done => return done,
         };
         let Some(second) = second else {
             return Err(if first.is_none() { with_tls_hint(error) } else { error });
         };
-        Box::pin(log_in(endpoint, &dialer, parameters, second)).await.map_err(|next| {
+        Box::pin(log_in(endpoint, &dialer, parameters, second, false)).await.map_err(|next| {
             let way = if second.is_some() { "with" } else { "without" };
             let message = format!("{}; {way} TLS: {}", error.message, next.message);
             if next.message == error.message { next } else { Error { message, ..next } }
@@ -61,11 +64,20 @@ pub(crate) async fn connect(
     let connected = within(LOGIN_TIMEOUT, Box::pin(login)).await;
     connected.map_err(|error| {
         // The dialer's own error names the server.
-        if error.message.starts_with("cannot connect to ") {
+        if is_unreachable(&error) {
             return error;
         }
         error.during(&format!("connect to {}", endpoint.address))
     })
+}
+
+fn is_unreachable(error: &Error) -> bool {
+    error.message.starts_with("cannot connect to ")
+}
+
+/// Any other error, such as a lack of connections, must not end in a session without TLS.
+fn may_depend_on_tls(error: &Error) -> bool {
+    REFUSALS.contains(&error.code.as_str()) || (error.code.is_empty() && !is_unreachable(error))
 }
 
 /// The first way to connect, and the way that follows its failure.
@@ -73,14 +85,14 @@ fn attempts(mode: Option<SslMode>, dialer: &Dialer) -> (Encryption, Option<Encry
     // As in libpq, an authority is used in every mode.
     let has_authority = !dialer.tls_settings().authority.is_empty();
     let tls = Some(if has_authority { Verification::Authority } else { Verification::Nothing });
-    match mode {
-        None => (dialer.wants_tls().then_some(Verification::Identity), None),
-        Some(SslMode::Disable) => (None, None),
-        Some(SslMode::Allow) if !dialer.wants_tls() => (None, Some(tls)),
-        Some(SslMode::Prefer) if !dialer.wants_tls() => (tls, Some(None)),
-        Some(SslMode::Allow | SslMode::Prefer | SslMode::Require) => (tls, None),
-        Some(SslMode::VerifyCa) => (Some(Verification::Authority), None),
-        Some(SslMode::VerifyFull) => (Some(Verification::Identity), None),
+    let usual = if dialer.wants_tls() { SslMode::VerifyFull } else { SslMode::Prefer };
+    match mode.unwrap_or(usual) {
+        SslMode::Disable => (None, None),
+        SslMode::Allow if !dialer.wants_tls() => (None, Some(tls)),
+        SslMode::Prefer if !dialer.wants_tls() => (tls, Some(None)),
+        SslMode::Allow | SslMode::Prefer | SslMode::Require => (tls, None),
+        SslMode::VerifyCa => (Some(Verification::Authority), None),
+        SslMode::VerifyFull => (Some(Verification::Identity), None),
     }
 }
 
@@ -98,12 +110,13 @@ async fn log_in(
     dialer: &Dialer,
     parameters: &[(&str, &str)],
     encryption: Encryption,
+    is_optional: bool,
 ) -> Result<Client> {
     let user = dialer.user().map(|(user, _)| user).or(endpoint.user.as_deref());
     let missing =
         "no user is set; use a connection of the type `basic`, or add `?user=NAME` to the URL";
     let user = user.ok_or_else(|| Error::new(missing))?;
-    let (stream, channel) = open(endpoint, dialer, encryption).await?;
+    let (stream, channel) = open(endpoint, dialer, encryption, is_optional).await?;
     let mut client = Client::new(stream, dialer.clone());
     let mut all = vec![
         ("user", user),
@@ -118,10 +131,12 @@ async fn log_in(
     Ok(client)
 }
 
+/// If the encryption `is_optional`, the session goes on without it at a server that offers none.
 async fn open(
     endpoint: &Endpoint,
     dialer: &Dialer,
     encryption: Encryption,
+    is_optional: bool,
 ) -> Result<(Box<dyn Stream>, Channel)> {
     let host = &endpoint.address.host;
     let port = endpoint.address.port;
@@ -134,7 +149,11 @@ async fn open(
     frontend::ssl_request(&mut request);
     stream.write_all(&request).await?;
     // Exactly one byte is read, so that no unencrypted input can pass as part of the session.
-    if stream.read_u8().await? != b'S' {
+    let answer = stream.read_u8().await?;
+    if answer == b'N' && is_optional {
+        return Ok((Box::new(stream), Channel { is_encrypted: false, binding: None }));
+    }
+    if answer != b'S' {
         return Err(Error::new("the server does not offer TLS; set `ssl = on` in postgresql.conf"));
     }
     let stream = dialer.secure_with(stream, host, verification).await.map_err(|error| {
@@ -193,14 +212,19 @@ async fn authenticate(
     }
     let missing = "the server asks for a password; use a connection of the type `basic`";
     let password = client.dialer.user().ok_or_else(|| Error::new(missing))?.1.as_bytes().to_vec();
+    // By default, TLS does not verify the server, so it does not justify revealing the password.
+    let is_chosen = endpoint.ssl_mode.is_some() || client.dialer.wants_tls();
     match method {
-        CLEARTEXT if channel.is_encrypted || endpoint.ssl_mode == Some(SslMode::Disable) => {
+        CLEARTEXT
+            if (channel.is_encrypted && is_chosen)
+                || endpoint.ssl_mode == Some(SslMode::Disable) =>
+        {
             frontend::password_message(&password, &mut client.output)?;
         }
         CLEARTEXT => {
             return Err(Error::new(
                 "the server asks for the password in clear text; set `sslmode=verify-full`, or allow this with \
-                 `sslmode=disable`",
+                 `sslmode=require` or `disable`",
             ));
         }
         MD5 => {
