@@ -45,6 +45,10 @@ impl Service for NameServer {
 impl Session for Asking {
     fn request(&mut self, request: Command<'_>, out: &mut Outbox) {
         let to = ReplyTo::new(&request);
+        // The command line waits for this answer before it starts, so no user is looked up for it.
+        if request.code == Code::OpenRelay.to_wire() {
+            return put(&mut out.now, to, Err(Refusal::unsupported(request.code)));
+        }
         let server = &self.0.server;
         let source = self.0.peer.remote.ip();
         let admitted = match &server.guard {

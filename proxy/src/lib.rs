@@ -2,6 +2,7 @@
 
 mod admin;
 mod client_metrics;
+mod cluster_servers;
 pub mod config;
 mod connectors;
 mod console;

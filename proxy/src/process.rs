@@ -31,6 +31,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use tracing::warn;
 
 use crate::client_metrics::ClientMetrics;
+use crate::cluster_servers::Directory;
 use crate::config::Config;
 use crate::http::{self, Routes};
 use crate::kafka_host;
@@ -162,6 +163,7 @@ fn serve(
     if let Some(admin) = remote.clone() {
         serving.spawn(crate::known_groups::record(admin, shutdown.clone()).boxed());
     }
+    let servers = cluster.context.admin.as_ref().ok().map(|it| Directory::shared(it.cluster()));
     let proxy = proxy_of(config, gateway.clone(), remote)?;
     let events = proxy.bridge.clone().map(|bridge| events_of(&proxy, bridge));
     let kafka = kafka_of(&proxy, &cluster.context, &mut serving);
@@ -178,6 +180,7 @@ fn serve(
             advertise: listener.advertise.clone(),
             tls: brokers.clone(),
             members: members.clone(),
+            servers: servers.clone(),
             calls: calls.clone(),
         };
         let remoting_service = Arc::new(remoting_service);

@@ -1,6 +1,7 @@
 //! The admin client of a cluster: finds brokers through the nameservers, and sends requests to both.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use remoting::clock;
 use remoting::peer::CallError;
 use remoting::pool::{self, Pool};
 use remoting::process::Shutdown;
+use remoting::relay::Relay;
 use remoting::tls::Connector;
 use remoting::views::{Call, Views};
 use serde::Serialize;
@@ -51,6 +53,8 @@ pub struct Cluster {
     silences: Option<Arc<Silences>>,
     credentials: Option<Credentials>,
     tls: Option<Connector>,
+    /// Set if all connections go through a proxy.
+    relay: Option<Arc<Relay>>,
 }
 
 /// The master of a broker group.
@@ -108,12 +112,29 @@ impl Cluster {
         credentials: Option<Credentials>,
         tls: Option<Connector>,
     ) -> Result<Self, Error> {
-        let names = nameservers.split([';', ',']).map(str::trim).filter(|it| !it.is_empty());
-        let cluster = Self::unresolved(names.map(str::to_owned).collect(), credentials, tls)?;
+        let cluster = Self::unresolved(split_addresses(nameservers), credentials, tls)?;
         let mut expanded = cluster.nameservers;
         let nameservers = cluster.pool.names.resolve_blocking(&expanded);
         expanded.retain(|name| !nameservers.contains(name));
         Ok(Self { nameservers, expanded, is_resolved: true, ..cluster })
+    }
+
+    /// Creates a client that connects through a proxy. The addresses of `nameservers` are valid only for that proxy.
+    pub(crate) fn relayed(
+        nameservers: &str,
+        relay: Relay,
+        tls: Option<Connector>,
+    ) -> Result<Self, Error> {
+        let direct =
+            Self::unresolved(split_addresses(nameservers), relay.credentials.clone(), tls)?;
+        Ok(Self { is_resolved: true, relay: Some(Arc::new(relay)), ..direct }
+            .with_own_connections())
+    }
+
+    /// The address of the proxy through which this client reaches the servers. Their own addresses may then lead
+    /// elsewhere from this machine.
+    pub fn relaying_proxy(&self) -> Option<&str> {
+        self.relay.as_ref()?.proxies.first().map(String::as_str)
     }
 
     pub(crate) fn unresolved(
@@ -144,6 +165,7 @@ impl Cluster {
             silences: None,
             credentials,
             tls,
+            relay: None,
         })
     }
 
@@ -184,17 +206,20 @@ impl Cluster {
 
     /// A client that shares no connection with this one. A connection runs on the runtime that first uses it.
     pub fn with_own_connections(&self) -> Self {
-        let mut pool = Pool::new(Shutdown::new()).with_tls(self.tls.clone());
+        Self { pool: Arc::new(self.new_pool()), ..self.clone() }
+    }
+
+    fn new_pool(&self) -> Pool {
+        let pool = Pool::new(Shutdown::new()).with_tls(self.tls.clone());
+        let mut pool = pool.with_relay(self.relay.clone());
         // The name of a nameserver is verified, and not the address to which it has resolved.
         pool.names = self.pool.names.clone();
-        Self { pool: Arc::new(pool), ..self.clone() }
+        pool
     }
 
     /// A new connection pool with this client's TLS setting and credentials.
     pub fn connections(&self) -> Pool {
-        let mut pool = Pool::new(Shutdown::new()).with_tls(self.tls.clone());
-        pool.names = self.pool.names.clone();
-        pool.signing_as(self.credentials.clone())
+        self.new_pool().signing_as(self.credentials.clone())
     }
 
     /// The credentials with which requests are signed.
@@ -227,7 +252,17 @@ impl Cluster {
             }
             None => self.pool.call(address, request, timeout).await,
         };
+        // The connection of a relayed call leads to the proxy, but the server is the one that has failed.
+        let server = |proxy: SocketAddr| {
+            self.relay.as_ref().and_then(|_| address.parse().ok()).unwrap_or(proxy)
+        };
         result.map_err(|error| match error {
+            CallError::Timeout { address, timeout } => {
+                CallError::Timeout { address: server(address), timeout }.into()
+            }
+            CallError::Closed(proxy) if self.relay.is_some() => {
+                CallError::Closed(server(proxy)).into()
+            }
             CallError::Closed(_) if self.tls.is_none() => Error::ClosedWithoutTls(error),
             error => error.into(),
         })
@@ -526,6 +561,11 @@ impl Cluster {
         let template = self.route_if_any(name::DEFAULT_TOPIC).await?;
         Ok((template.ok_or_else(|| Error::NoAutoCreation(topic.to_owned()))?, true))
     }
+}
+
+/// The addresses of a list whose separators are semicolons or commas.
+pub(crate) fn split_addresses(list: &str) -> Vec<String> {
+    list.split([';', ',']).map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
 }
 
 /// Decodes the JSON body of a reply.

@@ -115,16 +115,14 @@ impl ElectionPlan {
 pub(crate) fn controller_addresses(brokers: &[BrokerSettings]) -> Vec<String> {
     let mut addresses = BTreeSet::new();
     for BrokerSettings { values, .. } in brokers {
-        if values.get("enableControllerMode").is_some_and(|it| it == "true")
-            && let Some(list) = values.get("controllerAddr")
-        {
-            addresses.extend(list.split([';', ',']).map(str::trim).filter(|it| !it.is_empty()));
+        if values.get("enableControllerMode").is_some_and(|it| it == "true") {
+            addresses.extend(settings::addresses(values, "controllerAddr"));
         }
     }
-    addresses.into_iter().map(str::to_owned).collect()
+    addresses.into_iter().collect()
 }
 
-async fn metadata(cluster: &Cluster, address: &str) -> Result<GetMetaDataReply, Error> {
+pub(crate) async fn metadata(cluster: &Cluster, address: &str) -> Result<GetMetaDataReply, Error> {
     let reply = cluster.plain(address, RequestCode::ControllerGetMetadataInfo, Vec::new()).await?;
     reply.fields.read().map_err(|error| Error::unreadable(address, error))
 }
@@ -165,7 +163,7 @@ pub(crate) async fn sync_states(
 }
 
 /// A master's copy of its entry in [`sync_states`], from its runtime statistics. It can be five
-/// seconds old, but needs no cluster credentials.
+/// seconds old, but needs no controller.
 pub(crate) fn reported_sync_state(runtime: &BTreeMap<String, String>) -> Option<ReplicasInfo> {
     serde_json::from_str(runtime.get("syncState")?).ok()
 }

@@ -585,7 +585,7 @@ async fn controllers(cluster: &Cluster, reports: &[BrokerReport]) -> Vec<Finding
         let subject = format!("controller {address}");
         let request = cluster.plain(address, RequestCode::ControllerGetMetadataInfo, Vec::new());
         findings.push(match tokio::time::timeout(TIMEOUT, request).await {
-            // A rejection shows that the controller is running; it may accept only the cluster's internal user.
+            // A rejection shows that the controller is running; the caller may lack the permission.
             Ok(Ok(_) | Err(Error::Refused { .. })) => Finding::ok(subject, "answers"),
             _ => {
                 let advice = "start the controller, because failover needs a majority of the controllers; if only brokers may reach it, run the check on a broker's machine";

@@ -152,10 +152,10 @@ impl Admin {
 
         // The brokers may register with more nameservers than the caller knows.
         let (brokers, _) = settings::read(cluster, info.broker_addr_table.values().collect()).await;
-        let lists = brokers.iter().filter_map(|broker| broker.values.get("namesrvAddr"));
-        let listed = lists.flat_map(|list| list.split([';', ','])).map(str::trim);
-        let listed = listed.filter(|address| !matches!(*address, "" | "null"));
-        let mut nameservers = BTreeSet::from_iter(listed.map(str::to_owned));
+        let mut nameservers = BTreeSet::new();
+        for broker in &brokers {
+            nameservers.extend(settings::addresses(&broker.values, "namesrvAddr"));
+        }
         nameservers.extend(cluster.all_nameservers().await);
 
         let mut servers = Vec::new();

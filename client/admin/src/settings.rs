@@ -10,7 +10,7 @@ use protocol::request::RequestCode;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, split_addresses};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::masters::MissingBroker;
@@ -60,6 +60,15 @@ impl BrokerSettings {
         let value = self.values.get(key).cloned();
         SettingValue { broker: self.broker.clone(), address: self.address.clone(), value }
     }
+}
+
+/// The addresses that a setting lists. RocketMQ shows a list that is not set as `null`.
+pub(crate) fn addresses(settings: &BTreeMap<String, String>, key: &str) -> Vec<String> {
+    settings
+        .get(key)
+        .filter(|list| *list != "null")
+        .map(|it| split_addresses(it))
+        .unwrap_or_default()
 }
 
 /// Whether the value of a setting is a secret. Stock brokers return secrets with their other settings.

@@ -5,6 +5,7 @@
 //! client connected replaces the addresses of the brokers.
 
 mod client;
+mod direct;
 mod polls;
 mod queues;
 mod route;
@@ -26,6 +27,7 @@ use remoting::process::Shutdown;
 use remoting::server::{self, Service};
 
 use client::Client;
+pub use direct::{ClusterServer, ClusterServers};
 pub use service::RemotingService;
 
 /// Serves the connection of a remoting client until it ends.
@@ -37,19 +39,29 @@ pub fn serve(
     shutdown: Shutdown,
 ) -> BoxFuture<'_, ()> {
     let Opened { stream, head, certified, .. } = opened;
-    Box::pin(server::serve_stream(stream, head, (remote, local), certified, service, shutdown))
+    let connection = shutdown.child_token();
+    let accepted = Arc::new(Accepted { service: service.clone(), connection: connection.clone() });
+    Box::pin(async move {
+        server::serve_stream(stream, head, (remote, local), certified, &accepted, connection).await;
+    })
+}
+
+/// The service of one client connection, with the token that ends that connection.
+struct Accepted {
+    service: Arc<RemotingService>,
+    connection: Shutdown,
 }
 
 /// The session of one client connection.
 #[derive(Debug)]
-pub struct Session(Arc<Client>);
+struct Session(Arc<Client>);
 
-impl Service for RemotingService {
+impl Service for Accepted {
     type Session = Session;
     const REQUESTS: Purpose = Purpose::ProxyRequests;
 
     fn open(self: &Arc<Self>, peer: &Arc<Peer>) -> Session {
-        Session(Client::new(self.clone(), peer.clone()))
+        Session(Client::new(self.service.clone(), peer.clone(), self.connection.clone()))
     }
 }
 
@@ -62,6 +74,8 @@ impl connection::Session for Session {
             let mut chunk = Chunk::default();
             match client.serve(request).await {
                 Ok(reply) => chunk.answer(to, reply),
+                // The connection closes without a response, so the client knows that the outcome is unknown.
+                Err(_) if client.has_lost_server() => {}
                 Err(refusal) => chunk.refuse(to, &refusal),
             }
             chunk

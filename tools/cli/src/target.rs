@@ -1,6 +1,7 @@
 //! Selects the target cluster, the credentials for it, and whether to use TLS.
 
 pub(crate) mod inherited;
+mod relay;
 
 use std::path::PathBuf;
 
@@ -13,6 +14,7 @@ use crate::discovery;
 use crate::events::http::Endpoint;
 use crate::failure::{self, Failure};
 use inherited::Inherited;
+use relay::{Addresses, Named};
 
 const REMEDIES: tls::Remedies =
     tls::Remedies { trust: "--trust", name: "--tls-server-name", skip: "--insecure" };
@@ -23,7 +25,7 @@ pub struct Target {
     /// Nameserver addresses (host:port), separated by semicolons [default: $NAMESRV_ADDR, then the current context, then 127.0.0.1:9876]
     #[arg(short, long, global = true, value_name = "ADDRESSES", help_heading = "Cluster")]
     pub namesrv: Option<String>,
-    /// Address (host:port) of a proxy, which also tells its nameservers [default: the context's proxy, or one of the cluster's]
+    /// Address (host:port) of a proxy, through which every command works [default: the context's proxy, or one of the cluster's]
     #[arg(long, global = true, value_name = "ADDRESS", help_heading = "Cluster")]
     pub proxy: Option<String>,
     /// Use the cluster that is saved under this name; see `ferromq context`
@@ -192,8 +194,7 @@ impl Target {
         match self.proxy.as_ref().filter(|_| self.proxy != context.proxy) {
             // The flag overrides the current context, whose credentials belong to another cluster.
             Some(proxy) if self.given().is_none() && self.context.is_none() => {
-                let context = Context::default();
-                self.connect(&self.nameservers_of(proxy, &context)?, &context)
+                self.cluster_at(None, Some(proxy), &Context::default())
             }
             _ => self.cluster_of_nameservers(),
         }
@@ -219,23 +220,76 @@ impl Target {
         let context = self.context()?;
         let of_context = Some(context.namesrv.clone()).filter(|it| !it.is_empty());
         let proxy = self.proxy.as_ref().or(context.proxy.as_ref());
-        let nameservers = match (self.given().or(of_context), proxy) {
+        self.cluster_at(self.given().or(of_context), proxy, &context)
+    }
+
+    /// A client that connects through a proxy if one is named that relays, and otherwise directly.
+    fn cluster_at(
+        &self,
+        nameservers: Option<String>,
+        proxy: Option<&String>,
+        context: &Context,
+    ) -> Result<Cluster, Failure> {
+        if let Some(cluster) = self.relayed(nameservers.clone(), proxy, context)? {
+            return Ok(cluster);
+        }
+        let nameservers = match (nameservers, proxy) {
             (Some(nameservers), _) => nameservers,
-            (None, Some(proxy)) => self.nameservers_of(proxy, &context)?,
+            (None, Some(proxy)) => self.nameservers_of(proxy, context)?,
             (None, None) => cluster::DEFAULT_NAMESERVER.to_owned(),
         };
-        self.connect(&nameservers, &context)
+        self.connect(&nameservers, context)
+    }
+
+    fn relayed(
+        &self,
+        nameservers: Option<String>,
+        proxy: Option<&String>,
+        context: &Context,
+    ) -> Result<Option<Cluster>, Failure> {
+        if nameservers.is_none() && proxy.is_none() {
+            return Ok(None);
+        }
+        let inherited = self.inherited()?;
+        let with_tls = |list: String| {
+            let tls = self.encryption.connector(&list, context, &inherited);
+            tls.map(|tls| Addresses { list, tls })
+        };
+        // An invalid address of a proxy is reported where the command needs that proxy.
+        let endpoint = proxy.and_then(|it| self.encryption.endpoint(it, context, &inherited).ok());
+        let named = Named {
+            nameservers: nameservers.map(with_tls).transpose()?,
+            proxy: endpoint.map(|it| Addresses {
+                list: relay::with_port(it.address, it.tls.is_some()),
+                tls: it.tls,
+            }),
+            is_saved_pair: self.given().is_none() && proxy == context.proxy.as_ref(),
+            credentials: credentials(context, &inherited),
+        };
+        let Some((cluster, own)) = named.relayed() else { return Ok(None) };
+
+        // A proxy relays only to its own cluster.
+        let scope = match (self.scope(context), own) {
+            (Scope::Named(name), Some(own)) if name != own => return Ok(None),
+            (Scope::Unnamed, Some(own)) => Scope::Named(own),
+            (scope, _) => scope,
+        };
+        Ok(Some(cluster.with_scope(scope)))
     }
 
     fn connect(&self, nameservers: &str, context: &Context) -> Result<Cluster, Failure> {
         let inherited = self.inherited()?;
         let tls = self.encryption.connector(nameservers, context, &inherited)?;
         let cluster = Cluster::new(nameservers, credentials(context, &inherited), tls)?;
-        Ok(cluster.with_scope(match self.cluster_name(context) {
+        Ok(cluster.with_scope(self.scope(context)))
+    }
+
+    fn scope(&self, context: &Context) -> Scope {
+        match self.cluster_name(context) {
             None => Scope::Unnamed,
             Some(name) if name == "*" => Scope::All,
             Some(name) => Scope::Named(name),
-        }))
+        }
     }
 
     /// Like `$NAMESRV_ADDR`, the variable overrides the current context, but not one that `--context` names.

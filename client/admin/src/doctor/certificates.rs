@@ -68,7 +68,7 @@ impl Reader<'_> {
         if let Some(reported) = reply.ok().and_then(|reply| expiry::reported(&reply)) {
             return reported;
         }
-        if !self.shakes_hands {
+        if !self.shakes_hands || self.cluster.relaying_proxy().is_some() {
             return Vec::new();
         }
         let reading = Box::pin(presented_certificate(address, host_of(address)));

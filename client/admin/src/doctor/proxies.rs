@@ -27,6 +27,11 @@ pub(super) async fn check(
     cluster: &Cluster,
     health: &[(Master, Option<BrokerHealth>)],
 ) -> Vec<Finding> {
+    // A client that has only one address cannot reach the others.
+    if cluster.relaying_proxy().is_some() {
+        return Vec::new();
+    }
+
     let mut proxies = BTreeMap::new();
     for health in health.iter().filter_map(|(_, health)| health.as_ref()) {
         for (reports, is_reporting) in [(&health.silent_proxies, false), (&health.proxies, true)] {

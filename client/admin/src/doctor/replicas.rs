@@ -71,7 +71,7 @@ pub(super) async fn unregistered(
             .filter_map(|master| Some((master.name.clone(), reported_sync_state(&master.runtime)?)))
             .collect();
 
-        // Controllers refuse all users but the cluster's own. The copies of the masters then serve the same purpose.
+        // If the controllers refuse the caller, the copies of the masters serve the same purpose.
         let is_covered = |report: &BrokerReport| {
             reported.contains_key(&report.name)
                 || report.settings.get("enableControllerMode").is_none_or(|it| it != "true")

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::BuildHasher as _;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use auth::Asks;
@@ -29,6 +30,7 @@ use tokio::sync::OnceCell;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
+use super::direct::{self, Direct, Step, Upstream};
 use super::service::{Outcome, RemotingService};
 use super::target::{self, Target};
 use super::{queues, route, schemas};
@@ -76,6 +78,11 @@ pub(super) struct Client {
     repeated: Mutex<HashMap<u64, usize>>,
     /// The start of the latest attempt to connect to every broker, and the cell on which requests wait for its end.
     registration: Mutex<Option<(Instant, Arc<OnceCell<()>>)>>,
+    /// The server that gets all requests, if the client has named one.
+    direct: OnceLock<Direct>,
+    has_named_server: AtomicBool,
+    /// Ends the client's own connection.
+    connection: Shutdown,
     ended: Shutdown,
 }
 
@@ -90,18 +97,39 @@ struct Heard {
 }
 
 impl Client {
-    pub(super) fn new(remoting_service: Arc<RemotingService>, peer: Arc<Peer>) -> Arc<Self> {
+    pub(super) fn new(
+        remoting_service: Arc<RemotingService>,
+        peer: Arc<Peer>,
+        connection: Shutdown,
+    ) -> Arc<Self> {
         let ended = remoting_service.calls.child_token();
         let links = Mutex::default();
         let heard = Mutex::default();
         let repeated = Mutex::default();
         let registration = Mutex::default();
-        Arc::new(Self { remoting_service, peer, links, heard, repeated, registration, ended })
+        let direct = OnceLock::new();
+        Arc::new(Self {
+            remoting_service,
+            peer,
+            links,
+            heard,
+            repeated,
+            registration,
+            direct,
+            has_named_server: AtomicBool::new(false),
+            connection,
+            ended,
+        })
     }
 
     /// Closes the client's connections to the brokers.
     pub(super) fn end(&self) {
         self.ended.cancel();
+    }
+
+    /// Whether the server that the client has named has closed its connection.
+    pub(super) fn has_lost_server(&self) -> bool {
+        self.direct.get().is_some_and(|direct| direct.peer.is_closed())
     }
 
     /// Answers a request. Every send allocates and copies this future, so its rare branches are boxed.
@@ -125,7 +153,11 @@ impl Client {
         {
             return Ok(refusal);
         }
+        if let Some(direct) = self.direct.get() {
+            return Box::pin(direct.forward(gateway, request, self.peer.remote.ip())).await;
+        }
         match code {
+            Code::OpenRelay | Code::DescribeRelay => Box::pin(self.open_relay(request)).await,
             Code::GetRouteInfo => Box::pin(route::answer(self, request)).await,
             Code::Heartbeat => Box::pin(self.heartbeat(request)).await,
             Code::UnregisterClient => Box::pin(self.unregister(request)).await,
@@ -176,6 +208,31 @@ impl Client {
                 Ok(reply)
             }
         }
+    }
+
+    /// Describes the cluster, or connects to the server that is to get all further requests.
+    async fn open_relay(&self, request: Command<'static>) -> Outcome {
+        let RemotingService { gateway, servers, .. } = &*self.remoting_service;
+        let Some(servers) = servers else { return Err(Refusal::unsupported(request.code)) };
+        let step = direct::decide(gateway, &**servers, &request, self.peer.remote.ip()).await?;
+        let (address, server) = match step {
+            Step::Reply(reply) => return Ok(reply),
+            Step::Connect(address, server) => (address, server),
+        };
+
+        // One attempt for each connection, so that concurrent requests cannot open many.
+        let unavailable = |remark: String| Refusal::new(ReplyCode::ServiceNotAvailable, remark);
+        if self.has_named_server.swap(true, Ordering::Relaxed) {
+            return Err(unavailable("this connection has already named a server".to_owned()));
+        }
+        let session = Upstream { client: self.peer.clone(), connection: self.connection.clone() };
+        let dialing = Box::pin(self.dial(&address, server.reads_proxy_headers, session));
+        let peer = timeout(CONNECT_MAX, dialing)
+            .await
+            .map_err(|_| unavailable(format!("no connection within {CONNECT_MAX:?}")))?
+            .map_err(|error| unavailable(error.to_string()))?;
+        self.direct.get_or_init(|| Direct { kind: server.kind, peer });
+        Ok(Command::reply(&Empty {}))
     }
 
     /// Checks the client's permission, and forwards its request to a nameserver.
@@ -442,15 +499,9 @@ impl Client {
         let connecting = async {
             let gateway = self.remoting_service.gateway.clone();
             let session = Asking { client: self.peer.clone(), broker: broker.to_owned(), gateway };
-            let tls = self.remoting_service.tls.as_ref();
-            let ended = self.ended.clone();
-            let link = if self.remoting_service.gateway.backend.reads_proxy_headers(&address).await
-            {
-                let members = self.remoting_service.members.as_ref();
-                server::connect_for(self.peer.remote, members, &address, tls, session, ended).await
-            } else {
-                server::connect(&address, tls, session, ended).await
-            };
+            let backend = &self.remoting_service.gateway.backend;
+            let link =
+                self.dial(&address, backend.reads_proxy_headers(&address).await, session).await;
             link.map_err(|error| {
                 self.remoting_service.gateway.backend.invalidate_masters();
                 failed(error.to_string())
@@ -460,8 +511,6 @@ impl Client {
         let peer = link.await.map_err(|_| {
             failed(format!("cannot connect to the broker within {CONNECT_MAX:?}"))
         })??;
-        let is_local = matches!(*self.remoting_service.gateway.backend, Backend::Local(_));
-        peer.forward_to(&self.peer, is_local);
         // Send the latest heartbeat first, so that the broker knows the client before any request.
         let registration: Vec<_> = {
             let heard = self.heard.lock();
@@ -474,6 +523,26 @@ impl Client {
             }
         }
         Ok(Link { address: address.into(), peer })
+    }
+
+    /// Opens a connection for this client. A server that `reads_proxy_headers` is told the client's address.
+    async fn dial(
+        &self,
+        address: &str,
+        reads_proxy_headers: bool,
+        session: impl connection::Session,
+    ) -> std::io::Result<Arc<Peer>> {
+        let tls = self.remoting_service.tls.as_ref();
+        let ended = self.ended.clone();
+        let peer = if reads_proxy_headers {
+            let members = self.remoting_service.members.as_ref();
+            server::connect_for(self.peer.remote, members, address, tls, session, ended).await?
+        } else {
+            server::connect(address, tls, session, ended).await?
+        };
+        let is_local = matches!(*self.remoting_service.gateway.backend, Backend::Local(_));
+        peer.forward_to(&self.peer, is_local);
+        Ok(peer)
     }
 }
 

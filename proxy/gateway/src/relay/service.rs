@@ -8,6 +8,7 @@ use protocol::reply::Refusal;
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
 
+use super::direct::ClusterServers;
 use crate::gateway::Gateway;
 
 /// The service that accepts remoting clients on one listener.
@@ -21,6 +22,8 @@ pub struct RemotingService {
     pub tls: Option<Connector>,
     /// The cluster credentials, which sign the address of each client for the brokers.
     pub members: Option<Credentials>,
+    /// The servers to which the command line can connect through this proxy; `None` without nameservers.
+    pub servers: Option<Arc<dyn ClusterServers>>,
     /// Closes the connections to brokers. It is cancelled after all their users have stopped.
     pub calls: Shutdown,
 }

@@ -175,20 +175,27 @@ impl Server {
 
     /// The first proxy that reports to the cluster's brokers and answers. Fails if none answers and one hangs.
     async fn reported(admin: &Admin, target: &Target) -> Result<Option<Self>, Failure> {
+        if let Some(address) = admin.cluster().relaying_proxy() {
+            return Self::of_cluster(address.to_owned(), target);
+        }
+
         // The credentials for a remote cluster must not be sent to a server on this machine.
         let is_local = admin.cluster().nameservers.iter().any(|it| discovery::is_local(it));
         let mut candidates = Vec::new();
         // A cluster whose brokers do not list proxies has none to offer.
         for report in admin.proxy_reports().await.unwrap_or_default() {
             for url in report.urls.into_iter().filter(|it| is_local || !discovery::is_local(it)) {
-                let at_url = Target { proxy: Some(url), ..target.clone() };
-                let Some(mut server) = Self::of(&at_url)? else { continue };
-                server.is_reported = true;
-                server.is_of_own_cluster = target.is_own_cluster()?;
-                candidates.push((server, report.id.clone()));
+                candidates.extend(Self::of_cluster(url, target)?.map(|it| (it, report.id.clone())));
             }
         }
         Self::first_to_answer(candidates)
+    }
+
+    /// A proxy that belongs to the cluster of `target`, so that the same credentials apply.
+    fn of_cluster(address: String, target: &Target) -> Result<Option<Self>, Failure> {
+        let is_of_own_cluster = target.is_own_cluster()?;
+        let server = Self::of(&Target { proxy: Some(address), ..target.clone() })?;
+        Ok(server.map(|server| Self { is_reported: true, is_of_own_cluster, ..server }))
     }
 
     /// Asks the proxies for their ids in order, without waiting for one that hangs. The choice is made before the
@@ -348,8 +355,10 @@ impl Server {
         let target = &self.common.target;
         let found = discovery::block_on(async || {
             let admin = Admin::from(target.cluster()?);
-            admin.cluster().require_one_cluster(None).await?;
-            discovery::wait_for_proxies(&admin).await?;
+            if admin.cluster().relaying_proxy().is_none() {
+                admin.cluster().require_one_cluster(None).await?;
+                discovery::wait_for_proxies(&admin).await?;
+            }
             let found = Self::discovered(&admin, target).await?;
             Ok(found.ok_or_else(|| Failure::Wrong(REASON.to_owned()))?)
         });
