@@ -340,7 +340,7 @@ impl Cluster {
     pub async fn find(&self, query: &MessageQuery<'_>) -> Result<Vec<Message>, Error> {
         let MessageQuery { topic, key, unique, max, begin, end, cluster, kind, last } = *query;
         let route = self.route(topic).await.map_err(|error| {
-            if error.is_temporary() {
+            if !error.is(ReplyCode::TopicNotExist) {
                 return error;
             }
             Error::refusal(
