@@ -73,8 +73,8 @@ impl Guard {
 
     async fn user(&self, server: &NameServer, name: &str) -> Result<Arc<Access>, Failed> {
         let brokers = || {
-            let masters = server.routes.read().masters();
-            Box::pin(std::future::ready(Ok(masters))) as Brokers
+            let addresses = server.routes.read().brokers_with_users();
+            Box::pin(std::future::ready(Ok(addresses))) as Brokers
         };
         self.users.of(name, brokers).await
     }

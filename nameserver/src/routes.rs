@@ -133,6 +133,15 @@ impl Table {
         masters.take(ENOUGH).cloned().collect()
     }
 
+    /// The brokers at which users are looked up: masters, or else replicas, so that operators can still sign in.
+    pub fn brokers_with_users(&self) -> Vec<String> {
+        let masters = self.masters();
+        if !masters.is_empty() {
+            return masters;
+        }
+        self.groups.values().flat_map(|group| group.data.broker_addrs.values()).cloned().collect()
+    }
+
     pub fn names_of_clusters(&self) -> Vec<String> {
         self.clusters.keys().map(ToString::to_string).collect()
     }

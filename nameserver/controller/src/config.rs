@@ -87,7 +87,7 @@ pub struct Config {
     pub recovery_timeout_ms: i64,
     pub(crate) members: Members,
     pub tls: tls::Settings,
-    /// What this controller signs with, and every request has to be signed with.
+    /// What this controller signs with, and brokers and other controllers have to sign with.
     pub credentials: Option<Credentials>,
     /// What becomes of requests that are not signed at all.
     pub mode: Mode,

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+mod access;
 pub mod acknowledged;
 mod changes;
 pub mod config;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use auth::{Credentials, Mode, signature};
+use auth::{Mode, signature};
 use protocol::body::{
     BrokerMemberGroup, BrokerReplicasInfo, ElectMasterResponseBody, ReplicaIdentity, ReplicasInfo,
     SyncStateSet,
@@ -70,13 +70,14 @@ impl Session for Connection {
             }
             answer
         };
-        // An administrator who raises the level need not have the credentials of the cluster.
+        // The level is no secret, and a raise must not depend on the lookup of a user.
         if request.code == Code::GetLevel.to_wire() {
             return put(&mut out.now, to, Ok(LevelReport::stateless_reply()));
         }
-        if let Err(refusal) = self.admit(&request) {
-            return put(&mut out.now, to, audited(Err(refusal)));
-        }
+        let is_of_user = match self.admit_at_once(&request) {
+            Some(Err(refusal)) => return put(&mut out.now, to, audited(Err(refusal))),
+            admitted => admitted.is_none(),
+        };
         // Heartbeats are many and wait for nobody.
         if request.code == Code::BrokerHeartbeat.to_wire() {
             put(&mut out.now, to, heartbeat(&self.controller, &self.peer, &request));
@@ -84,9 +85,17 @@ impl Session for Connection {
         }
         let controller = self.controller.clone();
         let request = request.into_owned();
+        let source = self.peer.remote.ip();
         out.later(async move {
+            let answering = async {
+                if let Some(guard) = controller.guard.as_ref().filter(|_| is_of_user) {
+                    let context = controller.access_context(request.fields.get("brokerName"));
+                    Box::pin(guard.admit(&request, source, context)).await?;
+                }
+                answer(&controller, &request).await
+            };
             let mut chunk = Chunk::default();
-            put(&mut chunk, to, audited(answer(&controller, &request).await));
+            put(&mut chunk, to, audited(answering.await));
             chunk
         });
     }
@@ -115,32 +124,21 @@ impl Connection {
             && self.controller.config.load().credentials.is_some()
     }
 
-    fn admit(&self, request: &Command<'_>) -> Result<(), Refusal> {
+    /// Returns `None` if the user who has signed the request must be looked up.
+    fn admit_at_once(&self, request: &Command<'_>) -> Option<Result<(), Refusal>> {
         let config = self.controller.config.load();
-        let Some(own) = &config.credentials else { return Ok(()) };
+        let (Some(own), Some(guard)) = (&config.credentials, &self.controller.guard) else {
+            return Some(Ok(()));
+        };
         if config.mode == Mode::Permissive
             && !auth::nameserver::changes_mode(request)
             && signature::signer(request) != Some(own.access_key.as_str())
         {
             self.controller.unsigned.served_remoting(self.peer.remote.ip(), request);
-            return Ok(());
+            return Some(Ok(()));
         }
-        admit(own, request)
+        guard.admit_at_once(request)
     }
-}
-
-/// Brokers, controllers and operators share one name and secret here.
-fn admit(own: &Credentials, request: &Command<'_>) -> Result<(), Refusal> {
-    let unproven = |why: String| Refusal::new(ReplyCode::NoPermission, why);
-    let claim = signature::of_request(request).map_err(|wrong| unproven(wrong.to_string()))?;
-    if claim.user == own.access_key && own.secrets().any(|secret| claim.fits(secret)) {
-        return Ok(());
-    }
-    let user: String = claim.user.chars().take(100).collect();
-    Err(unproven(format!(
-        "the request of {user} is not signed with innerClientAuthenticationCredentials, the only credentials that \
-         a controller accepts"
-    )))
 }
 
 fn put(chunk: &mut Chunk, to: ReplyTo, answer: Answer) {

@@ -30,6 +30,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
+use crate::access::{self, Guard};
 use crate::acknowledged::Acknowledged;
 use crate::changes::TIMES_US;
 use crate::config::Config;
@@ -71,6 +72,8 @@ pub(crate) struct Controller {
     pub(crate) latencies: Arc<Latencies>,
     /// Who is served without being known.
     pub(crate) unsigned: Unsigned,
+    /// It is absent without access control.
+    pub(crate) guard: Option<Guard>,
 }
 
 /// Who is alive, and over which connection brokers of ours are told of a new master.
@@ -123,8 +126,10 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
         warn!(name = own, %address, "the controller's name resolves to a loopback address; other machines cannot reach it");
     }
     let config = config.with_directory().context("the controller cannot start")?;
-    let pool = Pool::new(shutdown.clone()).with_tls(Connector::new(&config.tls)?);
-    let pool = Arc::new(pool.signing_as(config.credentials.clone()));
+    let connector = Connector::new(&config.tls)?;
+    let new_pool = || Pool::new(shutdown.clone()).with_tls(connector.clone());
+    let pool = Arc::new(new_pool().signing_as(config.credentials.clone()));
+    let guard = config.credentials.clone().map(|own| Guard::new(own, new_pool(), &config.folder));
     let opening = Agreement::open(&config.folder, config.members.clone(), pool.clone());
     let agreement =
         opening.await.with_context(|| format!("cannot use {}", config.folder.display()))?;
@@ -141,11 +146,13 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
         elections_ended: Elections::default(),
         latencies: Arc::new(Latencies::new(TIMES_US)),
         unsigned: Unsigned::default(),
+        guard,
     });
     let metrics = Metrics(controller.clone());
     let watching = controller.clone().watch(waiting, shutdown.clone());
     let saving = controller.clone().save_acknowledged(shutdown.clone());
     let ticking = controller.clone().notice_pauses(shutdown.clone());
+    let copying = Box::pin(controller.clone().copy_administrators(shutdown.clone()));
     let serving = server.serve(controller, shutdown.clone());
     let of_task = agreement.clone();
     let left = Shutdown::new();
@@ -157,7 +164,7 @@ async fn open_and_serve(config: Config, shutdown: Shutdown) -> anyhow::Result<Ru
     };
     let task = tokio::spawn(async move {
         let certificates = tls.watch(tls::WATCH_PERIOD, shutdown.clone());
-        tokio::join!(serving, watching, saving, ticking, certificates, agreeing);
+        tokio::join!(serving, watching, saving, ticking, copying, certificates, agreeing);
     });
     info!(%address, controllers, "the controller is ready");
     Ok(Running { address, agreement, metrics, task, left })
@@ -205,6 +212,36 @@ impl Controller {
         let living = self.living.lock();
         let now = self.agreement.now();
         living.beats.alive(group, id, now).is_some_and(|beat| !beat.leaves)
+    }
+
+    /// The running brokers and the clusters of all groups. A request that names a known group has only its cluster.
+    pub(crate) fn access_context(&self, named: Option<&str>) -> access::Context {
+        let living = self.living.lock();
+        let now = self.agreement.now();
+        self.agreement.read(|groups| {
+            let mut context = access::Context::default();
+            let only = named.and_then(|name| groups.get(name)).map(|group| &group.cluster);
+            for (name, group) in groups.iter() {
+                if only.is_none_or(|it| *it == group.cluster) {
+                    context.clusters.insert(group.cluster.clone());
+                }
+                for id in group.replicas.keys() {
+                    let Some(beat) = living.beats.alive(name, *id, now) else { continue };
+                    if group.master == Some(*id) {
+                        context.masters.push(beat.address.clone());
+                    } else {
+                        context.replicas.push(beat.address.clone());
+                    }
+                }
+            }
+            context
+        })
+    }
+
+    async fn copy_administrators(self: Arc<Self>, shutdown: Shutdown) {
+        let Some(guard) = &self.guard else { return };
+        let masters = || self.access_context(None).masters;
+        shutdown.run_until_cancelled(guard.copy_administrators(&self.pool, masters)).await;
     }
 
     /// Sees to it that whoever is gone is no master for long.

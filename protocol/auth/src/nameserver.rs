@@ -95,6 +95,10 @@ fn is_for_teams(request: &Command<'_>) -> bool {
                 | Code::QueryDataVersion
                 | Code::GetNamesrvConfig
                 | Code::GetSystemTopicListFromNs
+                | Code::ControllerGetMetadataInfo
+                | Code::ControllerGetReplicaInfo
+                | Code::ControllerGetSyncStateData
+                | Code::GetControllerConfig
         )
     );
     names_only_servers || lists_topics(request)

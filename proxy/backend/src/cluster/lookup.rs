@@ -362,7 +362,10 @@ impl Cluster {
             let masters = async move {
                 let table = cluster.table().await?;
                 let own = table.values().filter(|group| cluster.membership.includes(group));
-                Ok(own.filter_map(|group| master_of(group).cloned()).collect())
+                let masters = Vec::from_iter(own.clone().filter_map(master_of).cloned());
+                // Without a master, replicas answer, so that operators can still sign in.
+                let all = own.flat_map(|group| group.broker_addrs.values()).cloned();
+                Ok(if masters.is_empty() { all.collect() } else { masters })
             };
             Box::pin(masters) as users::Brokers
         };
