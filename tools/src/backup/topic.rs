@@ -39,7 +39,7 @@ pub(super) struct Flags {
         help_heading = "One topic"
     )]
     without: Vec<String>,
-    /// Address (host:port) of a proxy, which also tells its nameservers
+    /// Address (host:port) of a proxy, through which the command works
     #[arg(long, value_name = "ADDRESS", requires = "topic", help_heading = "Cluster")]
     proxy: Option<String>,
     /// Use the cluster that is saved under this name; see `ferromq context`

@@ -7,6 +7,7 @@ mod containers;
 mod exposure;
 mod guards;
 mod http;
+mod one_address;
 mod roles;
 mod sdk;
 mod secrets;
