@@ -41,7 +41,7 @@ pub(crate) fn get(context: &Context<'_>) -> Outcome {
         supported: Level::NEWEST,
         stored: stored(broker),
         proxies_known_in_ms: wait.as_millis() as u64,
-        shares_records: false,
+        shares_records: crate::records::are_shared(broker),
     })
 }
 

@@ -13,6 +13,7 @@ pub mod migration;
 pub mod monitoring;
 pub mod process;
 mod readers;
+pub mod records;
 pub mod replica;
 pub mod requests;
 mod restore;

@@ -37,7 +37,7 @@ use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
 use crate::requests::sessions;
-use crate::{migration, replica};
+use crate::{migration, records, replica};
 use current::CurrentBroker;
 
 /// How often clients that went silent are looked for.
@@ -277,11 +277,15 @@ pub(crate) async fn serve(
     let root = config.store_root.clone();
     let fast = config.port.checked_sub(2).map(|port| SocketAddr::new(config.bind_ip, port));
     let for_broker = shutdown.clone();
+    let has_caught_up = follower_tables.as_ref().is_some_and(|tables| tables.has_caught_up);
     let broker = spawn_blocking(move || {
         load::load(config, opened, pool, store_host, for_broker, follower_tables)
     })
     .await?
     .context("cannot read the broker's state")?;
+    if !has_caught_up {
+        records::begin(&broker);
+    }
     ports.current.set(&broker);
     let leading = leading.map(|Leading { leader, broker: whom, end, serving }| {
         let _ = whom.set(Arc::downgrade(&broker));
@@ -306,6 +310,11 @@ pub(crate) async fn serve(
     }
     serving.spawn(ports.tls.clone().watch(tls::WATCH_PERIOD, shutdown).boxed());
     serving.spawn(registration::run(broker.clone()).boxed());
+    serving.spawn(records::run(broker.clone()).boxed());
+    if !follows {
+        let created = Box::pin(records::first_user::create_if_unmanaged(&broker)).await;
+        created.context("cannot create the first user")?;
+    }
     serving.spawn(replica::repair::run(broker.clone()).boxed());
     serving.spawn(expire_clients(broker.clone()).boxed());
     let files = if follows {

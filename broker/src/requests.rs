@@ -37,13 +37,14 @@ use crate::history::requests as history;
 use crate::kafka_groups;
 use crate::known_groups;
 use crate::level;
+use crate::records;
 use crate::replica::{commits, epochs, log_range};
 use crate::scaling;
 
 use Resources::{AckHeader, Body, Later, OptionalHeader};
 use Run::{
     Announced, AtOnce, Blocking, BlockingAnnounced, BlockingCommitted, Committed, Own,
-    Send as Collected,
+    Send as Collected, Shared,
 };
 
 /// The sessions of a broker that serves this table.
@@ -354,18 +355,19 @@ pub const TABLE: &[Request] = &[
     cluster(GET, Code::ReadBackup, Blocking(backup::read)).always_signed(),
     cluster(GET, Code::EndBackup, AtOnce(backup::end)).always_signed(),
     // Users and what they may do
-    users(UPDATE, Code::AuthCreateUser, Committed(access::create_user)).writes().all_members(),
-    users(UPDATE, Code::AuthUpdateUser, Committed(access::update_user)).writes().all_members(),
-    users(UPDATE, Code::AuthDeleteUser, Committed(access::delete_user)).writes().all_members(),
+    users(UPDATE, Code::AuthCreateUser, Shared(access::create_user)).writes().all_members(),
+    users(UPDATE, Code::AuthUpdateUser, Shared(access::update_user)).writes().all_members(),
+    users(UPDATE, Code::AuthDeleteUser, Shared(access::delete_user)).writes().all_members(),
     users(GET, Code::AuthGetUser, AtOnce(access::get_user)),
     users(GET, Code::AuthListUser, AtOnce(access::list_users)),
-    users(UPDATE, Code::AuthCreateAcl, Committed(access::create_acl)).writes().all_members(),
-    users(UPDATE, Code::AuthUpdateAcl, Committed(access::update_acl)).writes().all_members(),
-    users(UPDATE, Code::AuthDeleteAcl, Committed(access::delete_acl)).writes().all_members(),
+    users(UPDATE, Code::AuthCreateAcl, Shared(access::create_acl)).writes().all_members(),
+    users(UPDATE, Code::AuthUpdateAcl, Shared(access::update_acl)).writes().all_members(),
+    users(UPDATE, Code::AuthDeleteAcl, Shared(access::delete_acl)).writes().all_members(),
     users(GET, Code::AuthGetAcl, AtOnce(access::get_acl)),
     users(GET, Code::AuthListAcl, AtOnce(access::list_acls)),
     users(GET, Code::ListRoles, Blocking(roles::list)),
-    users(UPDATE, Code::ReplaceRole, BlockingCommitted(roles::replace)).writes(),
+    users(UPDATE, Code::ReplaceRole, Shared(roles::replace)).writes(),
+    cluster(UPDATE, Code::ExchangeRecords, Blocking(records::serve)).writes_progress().routine(),
     // The store
     topic(UPDATE, Code::ResumeCheckHalfMessage, BlockingCommitted(transaction::resume)).writes(),
     topic(GET, Code::QueryConsumeQueue, Blocking(queue::entries)),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use auth::{Credentials, Secret};
 use broker::config::Config;
 use broker::process::{self, Running};
+use broker_state::events::Event;
 use protocol::header::auth::{CreateUser, DeleteAcl, DeleteUser, UpdateUser};
 use remoting::clock;
 use remoting::pool::Pool;
@@ -124,9 +125,9 @@ async fn a_lost_key_brings_back_no_old_secret_and_prevents_no_deletion() {
 async fn a_store_without_a_super_user_gets_one_with_a_new_secret() {
     let home = tempfile::tempdir().unwrap();
     let server = Server::start(home.path()).await;
-    for user in ["first", "operator"] {
-        server.ask("operator", &DeleteUser { username: name(user) }, "").await;
-    }
+    // Requests cannot do this, but two groups that have not met can each delete one.
+    let deletions = ["first", "operator"].map(|user| Event::UserDeleted(user.to_owned()));
+    server.running.broker.record(&deletions).unwrap();
     server.stop().await;
     let server = Server::start(home.path()).await;
     assert_eq!(server.names(), ["admin", "shop", "shop eu", "supplier"]);

@@ -87,6 +87,11 @@ impl LocalBroker for Direct {
         self.broker.state.users.access()
     }
 
+    fn catching_up(&self) -> Option<BoxFuture<'_, ()>> {
+        let progress = &self.broker.state.records.progress;
+        if progress.is_catching_up() { Some(Box::pin(progress.until_caught_up())) } else { None }
+    }
+
     fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed> {
         quotas::user_sends(&self.broker, user, messages, bytes).map_err(failed)
     }

@@ -85,6 +85,29 @@ pub fn durably(
     });
 }
 
+/// The same for a record of the whole cluster, and when the other masters were offered it.
+pub fn shared(
+    context: &Context<'_>,
+    out: &mut Outbox,
+    handler: impl FnOnce(&Context<'_>) -> Outcome,
+) {
+    let outcome = handler(context);
+    if outcome.is_err() {
+        return put(&mut out.now, context.to, outcome);
+    }
+    let broker = context.broker.clone();
+    let generation = broker.state.records.generation();
+    let committed = committed(&broker, broker.store.appended_position(), context.flushes);
+    let counts = context.needs_copies;
+    later(context, out, async move {
+        if let Some(committed) = committed {
+            until_kept(committed, counts).await?;
+        }
+        broker.state.records.progress.until_spread(generation).await;
+        outcome
+    });
+}
+
 /// The same for a change of topics, and when nameservers know of it.
 pub fn announced(
     context: &Context<'_>,

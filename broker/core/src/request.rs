@@ -11,6 +11,7 @@ use remoting::outbox::Outbox;
 use crate::access::resources::Resources;
 use crate::answer::{
     Context, Outcome, announced, answer, blocking, blocking_announced, blocking_durably, durably,
+    shared,
 };
 use crate::broker::Broker;
 use crate::placement::Check;
@@ -61,6 +62,8 @@ pub enum Run {
     AtOnce(Handler),
     /// When what it changed is committed.
     Committed(Handler),
+    /// When it is committed and the other masters were offered it.
+    Shared(Handler),
     /// When it is committed and nameservers know of it.
     Announced(Handler),
     /// From a thread that may wait for the disk or compute for long.
@@ -99,6 +102,7 @@ impl Request {
             Run::Send => unreachable!("sends are collected by the session"),
             Run::AtOnce(handler) => answer(context, out, handler),
             Run::Committed(handler) => durably(context, out, handler),
+            Run::Shared(handler) => shared(context, out, handler),
             Run::Announced(handler) => announced(context, out, handler),
             Run::Blocking(handler) => blocking(context, out, handler),
             Run::BlockingCommitted(handler) => blocking_durably(context, out, handler),

@@ -291,6 +291,32 @@ impl Session {
         self.held = Some(request.clone().into_owned());
     }
 
+    /// Whether a user sends the request, or it is about users. Servers go on working with a broker that catches up.
+    fn depends_on_users(&self, request: &Command<'_>, row: &Request) -> bool {
+        let config = self.broker.config.load();
+        let own_key = config.members.as_ref().map(|members| members.access_key.as_str());
+        let is_of_server = self.peer.is_inside || auth::signature::signer(request) == own_key;
+        row.always_signed || !is_of_server && row.code != RequestCode::ExchangeRecords
+    }
+
+    /// Serves the request again when this broker has the current users of its cluster.
+    fn hold_until_caught_up(&mut self, request: &Command<'_>, to: ReplyTo, out: &mut Outbox) {
+        if self.broker.shutdown.is_cancelled() {
+            let remark = "the broker is stopping or changing its role; send the request again";
+            let refusal = Refusal::new(ReplyCode::ServiceNotAvailable, remark);
+            return out.now.refuse(to, &refusal);
+        }
+        self.sends.commit(&self.broker, out);
+        if !out.is_paused() {
+            let broker = self.broker.clone();
+            out.pause(async move {
+                let caught_up = broker.state.records.progress.until_caught_up();
+                broker.shutdown.run_until_cancelled(caught_up).await;
+            });
+        }
+        self.held = Some(request.clone().into_owned());
+    }
+
     /// Whether a request may still wait for a disk that is behind.
     fn may_wait(&mut self) -> bool {
         let now = clock::instant();
@@ -335,6 +361,12 @@ impl Session {
         to: ReplyTo,
         out: &mut Outbox,
     ) {
+        if self.broker.state.records.progress.is_catching_up()
+            && row.is_some_and(|row| self.depends_on_users(request, row))
+        {
+            return self.hold_until_caught_up(request, to, out);
+        }
+
         // A proxy in this process has already authenticated its clients.
         let principal = match row.filter(|_| self.guard.authenticates && !self.peer.is_inside) {
             None => None,

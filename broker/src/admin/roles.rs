@@ -1,13 +1,15 @@
 //! The requests for roles (codes 300170 and 300171), and the data that is hidden from viewers.
 
-use auth::role::{HIDDEN_REASON, Replacement, Role};
-use auth::{Action, Kind, Named};
+use auth::role::{ADMIN, BLOCKED, HIDDEN_REASON, Replacement, Role};
+use auth::{Access, Action, Kind, Named, person};
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome, done};
 use broker_state::error::{failed, invalid};
-use broker_state::events::Event;
+use broker_state::records::Kind as RecordKind;
 use protocol::body::history::FailingTarget;
 use protocol::json::{self, Dialect};
+
+use crate::records::{self, Change, Content};
 
 /// Limit (Sign-in): Roles.
 const ROLES_MAX: usize = 1000;
@@ -42,11 +44,30 @@ pub fn replace(context: &Context<'_>) -> Outcome {
             "a broker stores at most {ROLES_MAX} roles with {BYTES_MAX} bytes in all; delete roles, or list groups instead of users"
         )));
     }
+    if context.broker.config.load().authenticates
+        && removes_last_administrator(&access, &name, after.as_ref())
+    {
+        return Err(invalid(format_args!(
+            "this change of the role `{name}` would leave the cluster without an administrator; make another user an administrator first"
+        )));
+    }
     drop(access);
-    context
-        .broker
-        .record(&[after.map_or(Event::RoleDeleted(name), |it| Event::Role(it.into()))])?;
+    let change = Change::new(RecordKind::Role, &name, after.map(Content::of_role));
+    records::record(context.broker, vec![change])?;
     Ok(done())
+}
+
+fn removes_last_administrator(access: &Access, name: &str, after: Option<&Role>) -> bool {
+    let mut admin = access.role(ADMIN).cloned();
+    let before = access.administrators(admin.as_ref());
+    match (name, &mut admin, after) {
+        (ADMIN, admin, _) => *admin = after.cloned(),
+        (BLOCKED, Some(admin), Some(blocked)) => {
+            admin.users.retain(|user| !blocked.users.iter().any(|it| person::is_same(it, user)));
+        }
+        _ => return false,
+    }
+    before > 0 && access.administrators(admin.as_ref()) == 0
 }
 
 /// Hides the errors of targets from a caller who only views the cluster and may not read their bus.

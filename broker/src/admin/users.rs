@@ -7,8 +7,8 @@ use auth::{
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome};
 use broker_core::forward::is_forwarded;
-use broker_state::error::{failed, invalid};
-use broker_state::events::Event;
+use broker_state::error::invalid;
+use broker_state::records::Kind;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::auth::{
@@ -16,6 +16,7 @@ use protocol::header::auth::{
     UpdateUser,
 };
 use protocol::json::{self, Dialect};
+use protocol::level::Feature;
 use protocol::naming::stored_part;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -24,6 +25,7 @@ use tracing::warn;
 
 use crate::admin::listing;
 use crate::admin::once::once;
+use crate::records::{self, Change, Content, SECRET, STATUS, TYPE, first_user};
 
 /// Users a broker may have.
 const USERS_MAX: usize = 100_000;
@@ -103,12 +105,62 @@ fn may_touch_super(context: &Context<'_>) -> Result<(), Refusal> {
     takes_super(context, "The super user can only be changed by a super user")
 }
 
-fn put(context: &Context<'_>, user: &User) -> Outcome {
-    let users = &context.broker.state.users;
-    let stored = users.stored(user);
-    let stored = stored.map_err(failed)?;
-    context.broker.record(&[Event::User(stored)])?;
+/// Refuses a change after which nobody could manage the cluster.
+fn keep_last_administrator(context: &Context<'_>, user: &str) -> Result<(), Refusal> {
+    let broker = context.broker;
+    if broker.config.load().authenticates && broker.state.users.access().is_last_administrator(user)
+    {
+        return Err(invalid(format_args!(
+            "`{user}` is the last administrator, and cannot be disabled, demoted or deleted; make another user an administrator first"
+        )));
+    }
+    Ok(())
+}
+
+/// Stores a user. `named` are the parts that the request sets.
+fn put(context: &Context<'_>, user: User, named: Vec<&'static str>) -> Outcome {
+    let name = user.name.clone();
+    let content = Content::of_user(&context.broker.state, user);
+    let change = Change { named, ..Change::new(Kind::User, &name, Some(content)) };
+    records::record(context.broker, vec![change])?;
     Ok(done())
+}
+
+fn put_policies(context: &Context<'_>, name: &str, acl: Acl) -> Outcome {
+    let user = context.broker.state.users.access().user(name).cloned();
+    let content = Content::User(Box::new(user.ok_or_else(|| missing(name))?), acl.policies);
+    records::record(context.broker, vec![Change::new(Kind::User, name, Some(content))])?;
+    Ok(done())
+}
+
+/// Whether another member of this group or another group may have been asked for the same change before.
+fn may_be_repeated(context: &Context<'_>, user: &str) -> bool {
+    is_forwarded(context.request) || records::is_from_other_group(context.broker, user)
+}
+
+/// Sets a new secret, and keeps or ends the old one. Repeating it changes nothing.
+fn change_secret(
+    context: &Context<'_>,
+    user: &mut User,
+    new: Option<Secret>,
+    keeps_old: Option<bool>,
+) -> Result<(), Refusal> {
+    match (new.filter(|new| *new != user.secret), keeps_old) {
+        (Some(new), Some(true)) => {
+            context.broker.store.level().require(Feature::SecondSecret).map_err(invalid)?;
+            if user.old_secret.as_ref().is_some_and(|old| *old != new) {
+                return Err(invalid(format_args!(
+                    "`{0}` has two passwords already; end the old one first with `ferromq user password {0} --end-old`",
+                    user.name
+                )));
+            }
+            user.old_secret = Some(std::mem::replace(&mut user.secret, new));
+        }
+        (Some(new), _) => (user.secret, user.old_secret) = (new, None),
+        (None, Some(false)) => user.old_secret = None,
+        (None, _) => {}
+    }
+    Ok(())
 }
 
 /// Code 3001.
@@ -126,7 +178,7 @@ pub fn create_user(context: &Context<'_>) -> Outcome {
     once(context, &name, || {
         let access = context.broker.state.users.access();
         match access.user(&name) {
-            Some(known) if *known == user && is_forwarded(context.request) => return Ok(done()),
+            Some(known) if *known == user && may_be_repeated(context, &name) => return Ok(done()),
             Some(_) => return Err(invalid(format_args!("User:{name} already exists"))),
             None if access.users().len() >= USERS_MAX => {
                 return Err(invalid(format_args!(
@@ -136,7 +188,7 @@ pub fn create_user(context: &Context<'_>) -> Outcome {
             None => {}
         }
         drop(access);
-        put(context, &user)?;
+        put(context, user, Vec::new())?;
         context.broker.repeats.lock().created(RequestCode::AuthDeleteUser, &name);
         Ok(done())
     })
@@ -151,15 +203,23 @@ pub fn update_user(context: &Context<'_>) -> Outcome {
         let known = context.broker.state.users.access().user(&name).cloned();
         let mut user = known.ok_or_else(|| missing(&name))?;
         let was_super = user.kind == UserType::Super || has_admin_role(context, &name);
-        user.kind = kind(&info)?.unwrap_or(user.kind);
-        user.status = status(&info)?.unwrap_or(user.status);
-        if let Some(text) = info.password.as_deref().filter(|text| !text.is_empty()) {
-            user.secret = secret(context, &name, text)?;
-        }
+        let kind = kind(&info)?;
+        let status = status(&info)?;
+        let password = info.password.as_deref().filter(|text| !text.is_empty());
+        let new_secret = password.map(|text| secret(context, &name, text)).transpose()?;
+        user.kind = kind.unwrap_or(user.kind);
+        user.status = status.unwrap_or(user.status);
         if was_super || user.kind == UserType::Super {
             may_touch_super(context)?;
         }
-        put(context, &user)
+
+        let is_super = user.kind == UserType::Super || has_admin_role(context, &name);
+        if !is_super || user.status == UserStatus::Disable {
+            keep_last_administrator(context, &name)?;
+        }
+        change_secret(context, &mut user, new_secret, info.keep_old_password)?;
+        let named = [kind.and(Some(TYPE)), status.and(Some(STATUS)), password.and(Some(SECRET))];
+        put(context, user, named.into_iter().flatten().collect())
     })
 }
 
@@ -173,7 +233,19 @@ pub fn delete_user(context: &Context<'_>) -> Outcome {
             Some(UserType::Normal) if !has_admin_role(context, &name) => {}
             Some(_) => may_touch_super(context)?,
         }
-        context.broker.record(&[Event::UserDeleted(name.clone())])?;
+        keep_last_administrator(context, &name)?;
+
+        // The roles get new versions too, so that no copy of them keeps the member.
+        let access = context.broker.state.users.access();
+        let mut changes = Vec::new();
+        for role in access.roles().filter(|role| role.users.contains(&name)) {
+            let mut after = role.clone();
+            after.users.remove(&name);
+            changes.push(Change::new(Kind::Role, &role.name, Some(Content::of_role(after))));
+        }
+        drop(access);
+        changes.push(Change::new(Kind::User, &name, None));
+        records::record(context.broker, changes)?;
         Ok(done())
     })
 }
@@ -182,9 +254,13 @@ pub fn delete_user(context: &Context<'_>) -> Outcome {
 fn shown(context: &Context<'_>, access: &Access, user: &User) -> UserInfo {
     let is_member = context.principal.is_some_and(Principal::is_member);
     let members = context.broker.config.load().members.clone().filter(|_| is_member);
+    let seal = |secret: &Secret| members.as_ref()?.seal(&user.name, secret).ok();
     UserInfo {
         username: user.name.clone(),
-        password: members.and_then(|members| members.seal(&user.name, &user.secret).ok()),
+        password: seal(&user.secret),
+        old_password: user.old_secret.as_ref().and_then(seal),
+        has_old_password: user.old_secret.is_some(),
+        is_first: user.name == first_user::name(&context.broker.config.load()),
         user_type: Some(user.kind.name().to_owned()),
         user_status: Some(user.status.name().to_owned()),
         roles: access.roles_of_user(&user.name),
@@ -238,8 +314,7 @@ fn merge(context: &Context<'_>, subject: String) -> Outcome {
         let mut acl = known.unwrap_or_default();
         acl.subject = format!("User:{subject}");
         acl.merge(&new);
-        context.broker.record(&[Event::Acl(acl)])?;
-        Ok(done())
+        put_policies(context, &subject, acl)
     })
 }
 
@@ -282,10 +357,7 @@ fn amend(context: &Context<'_>, named: Option<String>, amendment: &Amendment) ->
     if count(&after) > count(&before).max(ENTRIES_MAX) {
         return Err(too_many_entries());
     }
-    if after != before {
-        context.broker.record(&[Event::Acl(after)])?;
-    }
-    Ok(done())
+    put_policies(context, &user, after)
 }
 
 fn too_many_entries() -> Refusal {
@@ -308,7 +380,7 @@ pub fn delete_acl(context: &Context<'_>) -> Outcome {
     once(context, &format!("{subject} {kind:?} {resource}"), || {
         let known = context.broker.state.users.access().acl(&subject).cloned();
         let Some(mut acl) = known else {
-            if is_forwarded(context.request) {
+            if may_be_repeated(context, &subject) {
                 return Ok(done());
             }
             let remark = format!("User:{subject} has no policy");
@@ -319,8 +391,7 @@ pub fn delete_acl(context: &Context<'_>) -> Outcome {
         } else {
             acl.remove(kind, &resource);
         }
-        context.broker.record(&[Event::Acl(acl)])?;
-        Ok(done())
+        put_policies(context, &subject, acl)
     })
 }
 

@@ -5,9 +5,10 @@ use std::path::{Path, PathBuf};
 
 use auth::plain_acl::{self, FILE_BYTES_MAX, Imported};
 use broker_core::broker::Broker;
-use broker_state::events::Event;
 use broker_state::journal::JournalError;
 use tracing::{info, warn};
+
+use crate::records::{self, Content};
 
 /// Files in `conf/acl` and the folders in it.
 const FILES_MAX: usize = 1000;
@@ -55,24 +56,18 @@ fn read(path: &Path) -> io::Result<Imported> {
 
 fn make(broker: &Broker, imported: Imported) -> Result<usize, JournalError> {
     let users = &broker.state.users;
-    let mut events = Vec::new();
     let mut made = 0;
     for (user, acl) in imported.users {
-        if users.is_deleted(&user.name) {
+        if broker.state.records.is_deleted_user(&user.name) {
             info!(user = user.name, "this account is not imported, because its user was deleted");
             continue;
         }
         if users.kind(&user.name).is_some() {
             continue;
         }
-        events.push(Event::User(users.stored(&user).map_err(io::Error::other)?));
-        if !acl.policies.is_empty() {
-            events.push(Event::Acl(acl));
-        }
+        let name = user.name.clone();
+        records::seed(broker, &name, Content::User(Box::new(user), acl.policies))?;
         made += 1;
-    }
-    if !events.is_empty() {
-        broker.state.record(&events)?;
     }
     Ok(made)
 }

@@ -1,26 +1,23 @@
 //! Loads the state at the start: tables, open transactions, timers and pop ledgers.
 
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 
-use auth::{Access, Secret, User, UserType};
 use broker_core::broker::Broker;
 use broker_core::transaction;
 use broker_state::config::Config;
-use broker_state::events::Event;
 use broker_state::follower_tables::FollowerTables;
 use broker_state::journal::JournalError;
 use broker_state::{files, pops};
-use machine::atomic_file::write_secret;
 use remoting::clock;
 use remoting::pool::Pool;
 use remoting::process::Shutdown;
 use store::Store;
-use tracing::{info, warn};
+use tracing::warn;
 
 use crate::migration;
 use crate::migration::plain_acl;
+use crate::records::first_user;
 use crate::replica::commits;
 
 /// Puts a broker together over an open store. It serves nobody yet.
@@ -58,8 +55,8 @@ pub fn load(
     commits::load(&broker);
     let old_access = broker.config.load().old_access.clone();
     old_access.map_or(Ok(()), |conf| plain_acl::take_over(&broker, &conf))?;
-    first_user(&broker, &root)?;
     if broker.config.load().authenticates {
+        first_user::create_configured(&broker)?;
         if let Some(key) = broker.state.users.key_to_share() {
             broker.state.record(&[key])?;
         }
@@ -71,60 +68,4 @@ pub fn load(
         warn!(%error, "cannot mark the config/*.json files as imported; if the broker restarts before it rewrites them, it will import them again");
     }
     Ok(Arc::new(broker))
-}
-
-/// Whether somebody may make users, or has the name of whom we would make.
-fn is_managed(access: &Access) -> bool {
-    access.users().any(|user| user.kind == UserType::Super || user.name == FIRST)
-}
-
-const FIRST: &str = "admin";
-
-/// Creates the first user of a store whose requests have to be signed: the one in the configuration, unless it exists or
-/// was deleted. Otherwise a store without a super user gets one with a random secret, which is written to a file.
-fn first_user(broker: &Broker, root: &Path) -> Result<(), JournalError> {
-    let config = broker.config.load();
-    let users = &broker.state.users;
-    if !config.authenticates {
-        return Ok(());
-    }
-    #[derive(serde::Deserialize)]
-    struct Named {
-        username: String,
-        password: String,
-    }
-    let given = Some(config.values["initAuthenticationUser"].as_str());
-    let named = given.filter(|text| !matches!(*text, "" | "null"));
-    let named = named.map(|text| protocol::json::read::<Named>(text.as_bytes())).transpose();
-    let mut named = named.map_err(|_| {
-        std::io::Error::other(
-            "initAuthenticationUser must have the form {\"username\":\"…\",\"password\":\"…\"}",
-        )
-    })?;
-    if let Some(Named { username, .. }) = named.take_if(|it| users.is_deleted(&it.username)) {
-        info!(
-            user = username,
-            "not creating the user in initAuthenticationUser, because that user was deleted"
-        );
-    }
-    let (name, secret) = match named {
-        Some(named) if users.access().user(&named.username).is_some() => return Ok(()),
-        Some(named) => (named.username, Secret::new(named.password)),
-        // Whoever is there can make others.
-        None if is_managed(&users.access()) => return Ok(()),
-        None => {
-            let secret = Secret::random().ok_or_else(|| {
-                std::io::Error::other("the operating system's random number generator failed")
-            })?;
-            let path = root.join("config/first-user.txt");
-            let text = format!("accessKey: {FIRST}\nsecretKey: {}\n", secret.reveal());
-            write_secret(&path, text.as_bytes())?;
-            info!(path = %path.display(), "created the first user, admin; the secret key is in this file");
-            (FIRST.to_owned(), secret)
-        }
-    };
-    let user = User::new(name, secret, UserType::Super);
-    let stored = users.stored(&user).map_err(std::io::Error::other)?;
-    broker.state.record(&[Event::User(stored)])?;
-    Ok(())
 }

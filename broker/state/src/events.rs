@@ -20,6 +20,7 @@ use timer::Change;
 
 use super::migration;
 use super::readers::Activity;
+use super::records::Stored;
 use super::users::StoredUser;
 
 /// A change of the broker's state.
@@ -88,6 +89,8 @@ pub enum Event {
     Acl(Acl),
     Role(Box<Role>),
     RoleDeleted(String),
+    /// The version of a record of the whole cluster.
+    Record(Box<Stored>),
     /// How a group consumes a topic.
     RequestMode(SetMessageRequestModeRequestBody),
     /// How far a delay level has been delivered.
@@ -141,6 +144,7 @@ impl Event {
             Self::User(user) => return json_line(out, "user", user),
             Self::Acl(acl) => return json_line(out, "acl", acl),
             Self::Role(role) => return json_line(out, "role", role),
+            Self::Record(stored) => return json_line(out, "record", stored),
             Self::RoleDeleted(name) => format!("role-deleted {name}\n"),
             Self::Locked(held) => return json_line(out, "locked", held),
             Self::Unlocked(held) => return json_line(out, "unlocked", held),
@@ -209,6 +213,7 @@ impl Event {
             "user" => Self::User(json::read(rest.as_bytes()).ok()?),
             "acl" => Self::Acl(json::read(rest.as_bytes()).ok()?),
             "role" => Self::Role(json::read(rest.as_bytes()).ok()?),
+            "record" => Self::Record(json::read(rest.as_bytes()).ok()?),
             "role-deleted" => Self::RoleDeleted(word()?),
             "locked" => Self::Locked(json::read(rest.as_bytes()).ok()?),
             "unlocked" => Self::Unlocked(json::read(rest.as_bytes()).ok()?),

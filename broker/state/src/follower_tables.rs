@@ -13,6 +13,8 @@ use crate::stats::Stats;
 pub struct FollowerTables {
     /// Topics count into these.
     pub stats: Arc<Stats>,
+    /// Whether the follower had the cluster's current users, so that the next role need not wait for them.
+    pub has_caught_up: bool,
     pub(super) topics: Arc<Topics>,
     pub(super) offsets: Arc<Offsets>,
     /// The small tables, as a snapshot has them.

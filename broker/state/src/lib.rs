@@ -28,6 +28,7 @@ pub mod offsets;
 pub mod pops;
 mod purges;
 pub mod readers;
+pub mod records;
 pub mod repeats;
 pub mod request_modes;
 pub mod scaling;
@@ -94,6 +95,7 @@ pub struct State {
     pub timers: Mutex<timer::Progress>,
     pub pops: Pops,
     pub users: Users,
+    pub records: records::Records,
     pub locks: Locks,
     pub dead_letters: dead_letters::Settled,
     pub scaling: scaling::Scaling,
@@ -121,6 +123,7 @@ impl State {
             journal: Journal::open(store, &config.store_root, store_host)?,
             pops: Pops::open(store, &config.store_root, store_host)?,
             users: Users::open(&config.store_root, config.members.clone())?,
+            records: records::Records::default(),
             store: store.clone(),
             stats: stats.clone(),
             topics: Arc::default(),
@@ -189,6 +192,7 @@ impl State {
         let level = Event::Level(*self.recorded_level.lock());
         FollowerTables {
             stats: self.stats.clone(),
+            has_caught_up: !self.records.progress.is_catching_up(),
             topics: self.topics.clone(),
             offsets: self.offsets.clone(),
             others: self.events_of_small_tables().chain([level]).collect(),
@@ -497,6 +501,7 @@ impl State {
             Event::Reader(activity) => self.readers.set(activity),
             Event::User(user) => self.users.put(user),
             Event::UserDeleted(name) => self.users.remove(name),
+            Event::Record(stored) => self.records.put(stored),
             Event::UsersKey(sealed) => self.users.take_key(sealed),
             Event::Role(role) => self.users.put_role(role),
             Event::RoleDeleted(name) => self.users.remove_role(name),
@@ -527,6 +532,7 @@ impl State {
                 self.locks.unlock(&held.consumer_group, &held.client_id, &held.mq_set);
             }
         }
+        self.records.follow(event);
     }
 
     /// The store lacks the level only if its log was copied without it, as by a master from its slaves.
@@ -639,7 +645,8 @@ impl State {
         let delayed = delayed.chain(timers);
         let modes = self.request_modes.file().message_request_mode_map.into_values();
         let modes = modes.flat_map(BTreeMap::into_values).map(Event::RequestMode);
-        let first = modes.chain(self.users.events()).chain(self.locks.events());
+        let first =
+            modes.chain(self.records.events(self.users.events())).chain(self.locks.events());
         first
             .chain(groups)
             .chain(self.expiring_groups.events())

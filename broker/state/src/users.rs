@@ -1,6 +1,6 @@
 //! Users and policies. Secrets are stored in the log and in files only encrypted, with a key of this store.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -51,39 +51,8 @@ pub struct Users {
     access: RwLock<Access>,
     /// Users whose secrets another key has sealed.
     sealed: Mutex<BTreeMap<String, StoredUser>>,
-    /// The names of deleted users, so that a start does not create them again from a file or the configuration.
-    deleted: Mutex<DeletedNames>,
     /// That key as the log has it, for those who have credentials, where this broker has none yet.
     unread_key: Mutex<Option<String>>,
-}
-
-/// The most recently deleted names, up to `DELETED_MAX`.
-#[derive(Debug, Default)]
-struct DeletedNames {
-    numbers: HashMap<String, u64>,
-    in_order: BTreeMap<u64, String>,
-}
-
-const DELETED_MAX: usize = 100_000;
-
-impl DeletedNames {
-    fn insert(&mut self, name: &str) {
-        self.remove(name);
-        let number = self.in_order.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.numbers.insert(name.to_owned(), number);
-        self.in_order.insert(number, name.to_owned());
-        if self.in_order.len() > DELETED_MAX
-            && let Some((_, oldest)) = self.in_order.pop_first()
-        {
-            self.numbers.remove(&oldest);
-        }
-    }
-
-    fn remove(&mut self, name: &str) {
-        if let Some(number) = self.numbers.remove(name) {
-            self.in_order.remove(&number);
-        }
-    }
 }
 
 /// What the key is sealed for, where users have a name.
@@ -133,28 +102,12 @@ impl Users {
         let is_shared = AtomicBool::new(false);
         let needs_resealing = AtomicBool::new(false);
         let sealed = Mutex::default();
-        let deleted = Mutex::default();
         let unread_key = Mutex::default();
-        Ok(Self {
-            path,
-            key,
-            members,
-            is_shared,
-            needs_resealing,
-            access,
-            sealed,
-            deleted,
-            unread_key,
-        })
+        Ok(Self { path, key, members, is_shared, needs_resealing, access, sealed, unread_key })
     }
 
     pub fn access(&self) -> RwLockReadGuard<'_, Access> {
         self.access.read()
-    }
-
-    /// Whether a user of this name was deleted and has not been created again.
-    pub fn is_deleted(&self, name: &str) -> bool {
-        self.deleted.lock().numbers.contains_key(name)
     }
 
     /// The type of a user, also of one whose secret this broker cannot read.
@@ -178,7 +131,6 @@ impl Users {
 
     pub fn put(&self, stored: &StoredUser) {
         let name = stored.username.clone();
-        self.deleted.lock().remove(&name);
         let seal = self.key.read().seal();
         let Ok(secret) = seal.open(&name, &stored.sealed) else {
             // A slave may read its master's key later in the log.
@@ -267,17 +219,14 @@ impl Users {
         let unread = self.unread_key.lock().clone().map(Event::UsersKey);
         let key = self.is_shared.load(Ordering::Relaxed).then(|| self.key_for_members()).flatten();
         let sealed: Vec<Event> = self.sealed.lock().values().cloned().map(Event::User).collect();
-        let deleted: Vec<Event> =
-            self.deleted.lock().in_order.values().cloned().map(Event::UserDeleted).collect();
         let access = self.access();
         let users = access.users().filter_map(|user| self.stored(user).ok()).map(Event::User);
         let acls = access.acls().map(|(_, acl)| Event::Acl(acl.clone()));
         let acls = acls.chain(access.roles().map(|role| Event::Role(role.clone().into())));
-        unread.or(key).into_iter().chain(deleted).chain(sealed).chain(users).chain(acls).collect()
+        unread.or(key).into_iter().chain(sealed).chain(users).chain(acls).collect()
     }
 
     pub fn remove(&self, name: &str) {
-        self.deleted.lock().insert(name);
         self.sealed.lock().remove(name);
         self.access.write().remove_user(name);
     }
@@ -363,15 +312,5 @@ mod tests {
         last.take_key(&old);
         last.take_key(&new);
         assert_eq!(*last.key.read(), *first.key.read());
-    }
-
-    #[test]
-    fn the_oldest_deleted_name_is_forgotten_at_the_limit() {
-        let folder = tempfile::tempdir().unwrap();
-        let users = Users::open(folder.path(), None).unwrap();
-        (0..=DELETED_MAX).for_each(|number| users.remove(&number.to_string()));
-        users.put(&users.stored(&user("2")).unwrap());
-        assert_eq!(["0", "1", "2"].map(|name| users.is_deleted(name)), [false, true, false]);
-        assert_eq!(users.events()[0], Event::UserDeleted("1".to_owned()));
     }
 }

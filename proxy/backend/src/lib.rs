@@ -429,7 +429,12 @@ impl Backend {
     ) -> Result<T, Failed> {
         match self {
             Self::Cluster(cluster) => Ok(question(&*cluster.user(name).await?)),
-            Self::Local(local) => Ok(question(&local.broker.access())),
+            Self::Local(local) => {
+                if let Some(catching_up) = local.broker.catching_up() {
+                    catching_up.await;
+                }
+                Ok(question(&local.broker.access()))
+            }
         }
     }
 

@@ -53,6 +53,8 @@ pub trait LocalBroker: Send + Sync {
     fn mode(&self) -> Mode;
     /// The broker's users and their permissions.
     fn access(&self) -> RwLockReadGuard<'_, Access>;
+    /// The wait until a broker that has just started has the current users of its cluster, if it has not.
+    fn catching_up(&self) -> Option<BoxFuture<'_, ()>>;
     /// Charges a send to a user's quota.
     fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed>;
     fn route(&self, topic: &str) -> Option<Arc<Route>>;
