@@ -8,6 +8,7 @@ pub mod buses;
 use std::ops::Range;
 use std::sync::Arc;
 
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
 use broker_core::lite::Rules;
@@ -77,8 +78,10 @@ pub fn list(context: &Context<'_>) -> Outcome {
     match request.consumer_group.filter(|group| !group.is_empty()) {
         Some(group) => groups.extend(pending(broker, &group)?),
         None => {
+            let sight = sight(context);
             for topic in broker.state.topics.all() {
-                let Some(group) = topic.name.strip_prefix(name::DEAD_LETTER_PREFIX) else {
+                let group = topic.name.strip_prefix(name::DEAD_LETTER_PREFIX);
+                let Some(group) = group.filter(|group| sight.group(group)) else {
                     continue;
                 };
                 let found = pending(broker, group)?;

@@ -14,6 +14,7 @@ mod topics;
 use std::hash::Hash;
 use std::sync::Arc;
 
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::broker::Broker;
 use broker_core::lite::Rules;
@@ -21,11 +22,14 @@ use broker_state::error::failed;
 use broker_state::figures::{Budget, Changes, in_page};
 use broker_state::names::Start;
 use parking_lot::Mutex;
-use protocol::body::{FiguresPage, FiguresRequest, FiguresVersion, GroupFigures, names_digest};
+use protocol::body::{
+    FiguresPage, FiguresRequest, FiguresVersion, GroupFigures, OTHER_TOPICS, names_digest,
+};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use remoting::clock;
 
+use crate::visible;
 use groups::Selection;
 pub use messages::in_flight;
 pub use offsets::search_offsets;
@@ -40,7 +44,9 @@ pub fn topic_page(context: &Context<'_>) -> Outcome {
     let mut page = empty_page(broker);
     let budget = Budget::start();
     let row = |name: &str| topics::figures(broker, name, page.now_ms, &budget);
+    let sight = sight(context);
     match (&request.topic, &request.lite_topics) {
+        (Some(topic), _) if !sight.topic(topic) => {}
         (Some(parent), Some(selection)) => {
             topics::add_lite_topics(broker, parent, &request.from, selection, &mut page);
         }
@@ -54,16 +60,26 @@ pub fn topic_page(context: &Context<'_>) -> Outcome {
             }
         }
         (None, _) => {
+            let table = &broker.state.topics.names;
             let mut names =
-                broker.state.topics.names.page(Start::Name(&request.from), PAGE_ROWS + 1);
+                visible::names(table, &request.from, PAGE_ROWS + 1, &|it| sight.topic(it));
             let next = names.drain(PAGE_ROWS.min(names.len())..).next();
             page.rows = names.iter().filter_map(|name| row(name)).collect();
             page.next = next.map(|name| name.to_string());
-            let is_gone = |name: &Arc<str>| names.binary_search(name).is_err();
-            let range = in_page(&request.from, page.next.as_deref());
-            broker_state::figures::prune(&mut broker.figures.last_stored.lock(), range, is_gone);
-            broker_state::figures::prune(&mut broker.figures.sizes.lock(), range, is_gone);
-            omit_unchanged(&broker.figures.topics, &request, &mut page, |row| &row.name);
+            if sight.is_complete() {
+                let is_gone = |name: &Arc<str>| names.binary_search(name).is_err();
+                let range = in_page(&request.from, page.next.as_deref());
+                broker_state::figures::prune(
+                    &mut broker.figures.last_stored.lock(),
+                    range,
+                    is_gone,
+                );
+                broker_state::figures::prune(&mut broker.figures.sizes.lock(), range, is_gone);
+                omit_unchanged(&broker.figures.topics, &request, &mut page, |row| &row.name);
+            } else {
+                // All clients share the versions of rows, so a page with hidden names is always whole.
+                page.names = names_digest(page.rows.iter().map(|row| row.name.as_str()));
+            }
         }
     }
 
@@ -80,18 +96,24 @@ pub fn group_page(context: &Context<'_>) -> Outcome {
     let topic = request.topic.as_deref();
     let with_queues = request.group.is_some();
     let selection = Selection { topic, with_queues, now_ms: page.now_ms, budget: &budget };
-    let names = match (&request.group, topic) {
+    let sight = sight(context);
+    let table = &broker.state.groups.names;
+    let mut names: Vec<Arc<str>> = match (&request.group, topic) {
         (Some(group), _) => vec![group.as_str().into()],
         (None, Some(topic)) => consumers_of(broker, topic, &request.from),
-        (None, None) => broker.state.groups.names.page(Start::Name(&request.from), PAGE_ROWS + 1),
+        (None, None) => visible::names(table, &request.from, PAGE_ROWS + 1, &|it| sight.group(it)),
     };
+    names.retain(|name| sight.group(name));
     let mut size = 0;
     for name in &names {
         if size >= PAGE_ROWS {
             page.next = Some(name.to_string());
             break;
         }
-        let row = groups::figures(broker, name, &selection);
+        let mut row = groups::figures(broker, name, &selection);
+        if let Some(row) = &mut row {
+            row.subscriptions.retain(|it| it.topic == OTHER_TOPICS || sight.topic(&it.topic));
+        }
         size += 1 + row.as_ref().map_or(0, |row| row.subscriptions.len());
         page.rows.extend(
             row.filter(|it| with_queues || topic.is_none() || !it.subscriptions.is_empty()),
@@ -102,6 +124,8 @@ pub fn group_page(context: &Context<'_>) -> Outcome {
         let mut queues: Vec<_> = subscriptions.flat_map(|it| &mut it.queues).collect();
         queues.sort_by_key(|it| (it.stuck_since_ms.is_none(), it.progress.oldest_ms));
         messages::describe(context, queues.into_iter().filter_map(|it| it.head.as_mut()));
+    } else if topic.is_none() && !sight.is_complete() {
+        page.names = names_digest(page.rows.iter().map(|row| row.name.as_str()));
     } else if topic.is_none() {
         let is_gone = |name: &Arc<str>| names.binary_search(name).is_err();
         let range = in_page(&request.from, page.next.as_deref());

@@ -21,6 +21,7 @@ pub mod scaling;
 #[expect(dead_code, reason = "only the tests of broker-core use some helpers")]
 #[path = "../core/src/testing.rs"]
 mod testing;
+mod visible;
 mod work;
 
 pub use broker_state::config;

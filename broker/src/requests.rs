@@ -101,7 +101,8 @@ const OFFSETS: &[Action] = &[Action::Sub, Action::Get, Action::View];
 const PUB_OR_GET: &[Action] = &[Action::Pub, Action::Get];
 const SUB_OR_UPDATE: &[Action] = &[Action::Sub, Action::Update];
 
-/// Every request that a broker serves.
+/// Every request that a broker serves. The member of a team can read about the cluster only with the requests that
+/// are `for_teams`. Their handlers, and those that list the groups of a topic or the topics of a group, apply its `sight`.
 pub const TABLE: &[Request] = &[
     // Producing
     send(Code::SendMessage, Collected),
@@ -197,14 +198,14 @@ pub const TABLE: &[Request] = &[
     topic(SUB_OR_GET, Code::QueryMessage, Blocking(find::by_key)),
     topic(SUB_OR_GET, Code::ViewMessageById, Blocking(find::by_position)).names(Later),
     // Dead letters
-    group(GET, Code::GetDeadLetters, Blocking(dead_letters::list)),
+    group(GET, Code::GetDeadLetters, Blocking(dead_letters::list)).for_teams(),
     group(UPDATE, Code::SettleDeadLetters, BlockingCommitted(dead_letters::settle)).writes(),
     topic(OFFSETS, Code::GetSettled, Blocking(dead_letters::buses::list)),
     topic(UPDATE, Code::MarkSettled, BlockingCommitted(dead_letters::buses::mark))
         .writes()
         .routine(),
     // Draining, adding and retiring broker groups
-    cluster(GET, Code::GetGroupStatus, AtOnce(scaling::status)),
+    cluster(GET, Code::GetGroupStatus, AtOnce(scaling::status)).for_teams(),
     cluster(GET, Code::GetDependents, Blocking(scaling::dependents::list)).master_only(),
     cluster(UPDATE, Code::ApplyScalingChange, Announced(scaling::change)).writes(),
     cluster(UPDATE, Code::ReleaseTimers, BlockingCommitted(scaling::release_timers)).writes(),
@@ -214,7 +215,7 @@ pub const TABLE: &[Request] = &[
         .writes()
         .routine()
         .names(Body(resources::registration)),
-    topic(GET, Code::ListMirrors, Blocking(scaling::mirrors::list)).master_only(),
+    topic(GET, Code::ListMirrors, Blocking(scaling::mirrors::list)).for_teams().master_only(),
     // The list of broker groups. Every user may read it, because it shows whether a result is
     // complete.
     cluster(GET, Code::GetKnownGroups, AtOnce(known_groups::get)).names(Later),
@@ -224,10 +225,10 @@ pub const TABLE: &[Request] = &[
     cluster(GET, Code::GetLevel, AtOnce(level::get)).names(Later),
     cluster(UPDATE, Code::RaiseLevel, BlockingCommitted(level::raise)).writes_progress(),
     // Messages that wait for their time
-    topic(GET, Code::ListTimers, Blocking(timers::list)),
+    topic(GET, Code::ListTimers, Blocking(timers::list)).for_teams(),
     topic(UPDATE, Code::CancelTimers, BlockingCommitted(timers::cancel_by_key)).writes(),
     // Open transactions
-    cluster(GET, Code::ListTransactions, Blocking(admin::transactions::list)),
+    cluster(GET, Code::ListTransactions, Blocking(admin::transactions::list)).for_teams(),
     cluster(UPDATE, Code::CheckTransactionNow, Blocking(admin::transactions::check_now))
         .master_only(),
     // Topics
@@ -258,8 +259,8 @@ pub const TABLE: &[Request] = &[
     cluster(UPDATE, Code::AppendToMovedQueue, BlockingCommitted(outbox::receive))
         .writes()
         .routine(),
-    cluster(LIST, Code::GetAllTopicConfig, Blocking(listing::topics)),
-    cluster(LIST, Code::GetSystemTopicListFromBroker, Blocking(topics::system)),
+    cluster(LIST, Code::GetAllTopicConfig, Blocking(listing::topics)).for_teams(),
+    cluster(LIST, Code::GetSystemTopicListFromBroker, Blocking(topics::system)).for_teams(),
     topic(GET, Code::GetTopicStatsInfo, Blocking(topics::stats)),
     // Groups
     group(CREATE, Code::UpdateSubscriptionGroup, Committed(groups::update))
@@ -277,11 +278,11 @@ pub const TABLE: &[Request] = &[
     group(DELETE, Code::ForgetTopic, BlockingCommitted(subscriptions::forget_topic)).writes(),
     // A consumer reads its group's order and retry policy.
     group(OFFSETS, Code::GetSubscriptionGroupConfig, Committed(groups::config)),
-    cluster(LIST, Code::GetAllSubscriptionGroupConfig, Blocking(listing::groups)),
+    cluster(LIST, Code::GetAllSubscriptionGroupConfig, Blocking(listing::groups)).for_teams(),
     group(UPDATE, Code::UpdateAndGetGroupForbidden, Committed(groups::forbid)).writes(),
     // Where groups stand
     group(GET, Code::GetConsumeStats, Blocking(offsets::stats)),
-    cluster(GET, Code::GetBrokerConsumeStats, Blocking(offsets::stats_of_all)),
+    cluster(GET, Code::GetBrokerConsumeStats, Blocking(offsets::stats_of_all)).for_teams(),
     topic(GET, Code::QueryConsumeTimeSpan, Blocking(offsets::time_span)),
     group(GET, Code::QueryCorrectionOffset, AtOnce(offsets::correction)),
     cluster(GET, Code::GetAllConsumerOffset, AtOnce(offsets::all)),
@@ -289,17 +290,17 @@ pub const TABLE: &[Request] = &[
     both(UPDATE, Code::InvokeBrokerToResetOffset, BlockingCommitted(reset::reset))
         .writes_progress(),
     // Figures for the HTTP API
-    cluster(LIST, Code::GetTopicFigures, Blocking(figures::topic_page)),
-    cluster(GET, Code::GetGroupFigures, Blocking(figures::group_page)),
-    cluster(GET, Code::SearchOffsets, Blocking(figures::search_offsets)),
-    cluster(GET, Code::ListInFlight, Blocking(figures::in_flight)),
+    cluster(LIST, Code::GetTopicFigures, Blocking(figures::topic_page)).for_teams(),
+    cluster(GET, Code::GetGroupFigures, Blocking(figures::group_page)).for_teams(),
+    cluster(GET, Code::SearchOffsets, Blocking(figures::search_offsets)).for_teams(),
+    cluster(GET, Code::ListInFlight, Blocking(figures::in_flight)).for_teams(),
     // Who is connected
     group(GET, Code::GetConsumerConnectionList, AtOnce(admin::clients::consumers)),
     cluster(UPDATE, Code::ReportGrpcConsumers, AtOnce(admin::clients::report_grpc_consumers))
         .routine(),
-    cluster(GET, Code::GetProducerConnectionList, AtOnce(admin::clients::producers)),
-    cluster(GET, Code::GetAllProducerInfo, AtOnce(admin::clients::all_producers)),
-    cluster(GET, Code::ListClients, Blocking(admin::clients::list)),
+    cluster(GET, Code::GetProducerConnectionList, AtOnce(admin::clients::producers)).for_teams(),
+    cluster(GET, Code::GetAllProducerInfo, AtOnce(admin::clients::all_producers)).for_teams(),
+    cluster(GET, Code::ListClients, Blocking(admin::clients::list)).for_teams(),
     topic(GET, Code::QueryTopicConsumeByWho, AtOnce(admin::clients::groups_of_topic)),
     group(GET, Code::QueryTopicsByConsumer, AtOnce(admin::clients::topics_of_group)),
     group(GET, Code::QuerySubscriptionByConsumer, AtOnce(admin::clients::subscription)),
@@ -319,9 +320,9 @@ pub const TABLE: &[Request] = &[
         Own(|context, out| later(context, out, admin::clients::status(context))),
     ),
     // The broker itself
-    cluster(GET, Code::GetBrokerRuntimeInfo, Blocking(runtime::info)),
-    cluster(GET, Code::ViewBrokerStatsData, AtOnce(runtime::counter)),
-    cluster(GET, Code::GetBrokerConfig, AtOnce(config::get)),
+    cluster(GET, Code::GetBrokerRuntimeInfo, Blocking(runtime::info)).for_teams(),
+    cluster(GET, Code::ViewBrokerStatsData, AtOnce(runtime::counter)).for_teams(),
+    cluster(GET, Code::GetBrokerConfig, AtOnce(config::get)).for_teams(),
     cluster(UPDATE, Code::UpdateBrokerConfig, Blocking(config::update)),
     cluster(UPDATE, Code::UpdateColdDataFlowCtrConfig, Blocking(cold::set_thresholds)),
     cluster(UPDATE, Code::RemoveColdDataFlowCtrConfig, AtOnce(cold::remove_threshold)),
@@ -329,17 +330,17 @@ pub const TABLE: &[Request] = &[
     // History and health
     cluster(GET, Code::ReadHistory, Blocking(history::read_history)),
     cluster(GET, Code::ReadChanges, Blocking(history::read_changes)),
-    cluster(GET, Code::GetHealth, Blocking(history::health)),
+    cluster(GET, Code::GetHealth, Blocking(history::health)).for_teams(),
     cluster(UPDATE, Code::ReportProxy, Blocking(history::report_proxy)).routine(),
-    cluster(GET, Code::ListProxies, Blocking(history::list_proxies)),
+    cluster(GET, Code::ListProxies, Blocking(history::list_proxies)).for_teams(),
     cluster(GET, Code::ReadObservations, Blocking(discovery::read_observations)),
     cluster(UPDATE, Code::ReportShapes, Blocking(discovery::report_shapes)).routine(),
     // Replicas and tools that copy the state
     cluster(UPDATE, Code::ExchangeBrokerHaInfo, AtOnce(runtime::exchange_ha_info))
         .for_replicas()
         .routine(),
-    cluster(GET, Code::GetBrokerHaStatus, AtOnce(runtime::ha_status)),
-    cluster(GET, Code::GetBrokerEpochCache, Blocking(epochs::tell)),
+    cluster(GET, Code::GetBrokerHaStatus, AtOnce(runtime::ha_status)).for_teams(),
+    cluster(GET, Code::GetBrokerEpochCache, Blocking(epochs::tell)).for_teams(),
     cluster(UPDATE, Code::GetLogRange, Blocking(log_range::give)).routine(),
     cluster(GET, Code::GetPendingOffsets, Blocking(commits::pending)),
     cluster(UPDATE, Code::MergeOffsets, BlockingCommitted(commits::merge))
@@ -357,14 +358,14 @@ pub const TABLE: &[Request] = &[
     users(UPDATE, Code::AuthCreateUser, Committed(access::create_user)).writes().all_members(),
     users(UPDATE, Code::AuthUpdateUser, Committed(access::update_user)).writes().all_members(),
     users(UPDATE, Code::AuthDeleteUser, Committed(access::delete_user)).writes().all_members(),
-    users(GET, Code::AuthGetUser, AtOnce(access::get_user)),
+    users(GET, Code::AuthGetUser, AtOnce(access::get_user)).for_teams(),
     users(GET, Code::AuthListUser, AtOnce(access::list_users)),
     users(UPDATE, Code::AuthCreateAcl, Committed(access::create_acl)).writes().all_members(),
     users(UPDATE, Code::AuthUpdateAcl, Committed(access::update_acl)).writes().all_members(),
     users(UPDATE, Code::AuthDeleteAcl, Committed(access::delete_acl)).writes().all_members(),
-    users(GET, Code::AuthGetAcl, AtOnce(access::get_acl)),
+    users(GET, Code::AuthGetAcl, AtOnce(access::get_acl)).for_teams(),
     users(GET, Code::AuthListAcl, AtOnce(access::list_acls)),
-    users(GET, Code::ListRoles, Blocking(roles::list)),
+    users(GET, Code::ListRoles, Blocking(roles::list)).for_teams(),
     users(UPDATE, Code::ReplaceRole, BlockingCommitted(roles::replace)).writes(),
     // The store
     topic(UPDATE, Code::ResumeCheckHalfMessage, BlockingCommitted(transaction::resume)).writes(),

@@ -5,7 +5,7 @@ pub mod dependents;
 pub mod import;
 pub mod mirrors;
 
-use broker_core::access::permit::takes_super;
+use broker_core::access::permit::{sight, takes_super};
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::broker::Broker;
 use broker_state::error::{invalid, unwritten};
@@ -25,7 +25,14 @@ const SUPER_ONLY: &str = "only a super user can add or retire a broker group";
 
 /// Code 300110.
 pub fn status(context: &Context<'_>) -> Outcome {
-    body(&context.broker.state.scaling.status())
+    let sight = sight(context);
+    let mut status = context.broker.state.scaling.status();
+    status.closed_topics.retain(|topic, _| sight.topic(topic));
+    if let Some(retirement) = &mut status.retirement {
+        retirement.moving.retain(|topic, _| sight.topic(topic));
+        retirement.mirrored.retain(|topic, _| sight.topic(topic));
+    }
+    body(&status)
 }
 
 /// Code 300112. Answers with the new status.

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use auth::nameserver::changes_mode;
-use auth::{Access, signature};
+use auth::{Access, Sight, signature};
 use protocol::frame::Command;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -79,15 +79,15 @@ impl Guard {
         self.users.of(name, brokers).await
     }
 
-    /// Refuses a request that is not signed by a user who may send it.
+    /// Refuses a request that is not signed by a user who may send it. Returns the names that its reply may have.
     pub(crate) async fn admit(
         &self,
         server: &Arc<NameServer>,
         request: &Command<'_>,
         source: IpAddr,
-    ) -> Result<(), Refusal> {
+    ) -> Result<Sight, Refusal> {
         if let Some(admitted) = self.admit_at_once(server, request, source) {
-            return admitted;
+            return admitted.map(|()| Sight::default());
         }
         let claim = signature::of_request(request).map_err(|wrong| unproven(&wrong))?;
         let access = self.user(server, claim.user).await;
@@ -95,12 +95,12 @@ impl Guard {
         let is_known = access.as_ref().is_ok_and(|access| access.knows(claim.user));
         if server.is_permissive() && !is_known && !changes_mode(request) {
             server.unsigned.served_remoting(source, request);
-            return Ok(());
+            return Ok(Sight::default());
         }
         let access = access.map_err(unasked)?;
         let principal = access.authenticate(&claim).map_err(|wrong| unproven(&wrong))?;
         if principal.is_super() {
-            return Ok(());
+            return Ok(Sight::default());
         }
         if changes_mode(request) {
             // Who may change settings may not open the nameserver to everybody with it.
@@ -108,11 +108,12 @@ impl Guard {
             return Err(Refusal::new(ReplyCode::NoPermission, remark));
         }
         if !self.authorizes {
-            return Ok(());
+            return Ok(Sight::default());
         }
         let allowed = |cluster: &str| {
             let access: &Access = &access;
             auth::nameserver::authorize(access, &principal, request, cluster, source)
+                .map(|()| auth::nameserver::sight(access, &principal, request, cluster, source))
         };
         let clusters = server.routes.read().names_of_clusters();
         let mut outcome = allowed(clusters.first().map_or(NO_CLUSTER, String::as_str));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use auth::Sight;
 use protocol::frame::Command;
 use protocol::level::LevelReport;
 use protocol::reply::Refusal;
@@ -65,7 +66,7 @@ impl Session for Asking {
                 chunk
             });
         };
-        put(&mut out.now, to, self.0.answer_if(admitted, &request));
+        put(&mut out.now, to, self.0.answer_if(admitted.map(|()| Sight::default()), &request));
     }
 
     fn flush(&mut self, _: &mut Outbox) {}
@@ -90,7 +91,9 @@ fn put(chunk: &mut Chunk, to: ReplyTo, answer: Answer) {
 
 impl Connection {
     async fn admit_and_answer(&self, mut request: Command<'static>) -> Answer {
-        let Some(guard) = &self.server.guard else { return self.answer(&request) };
+        let Some(guard) = &self.server.guard else {
+            return self.answer(&request, &Sight::default());
+        };
         if let Some(user) = self.peer.certified_user(&request) {
             guard.sign_for(&self.server, user, &mut request).await;
         }
@@ -98,15 +101,15 @@ impl Connection {
         self.answer_if(admitted, &request)
     }
 
-    fn answer_if(&self, admitted: Result<(), Refusal>, request: &Command<'_>) -> Answer {
-        let answer = admitted.and_then(|()| self.answer(request));
+    fn answer_if(&self, admitted: Result<Sight, Refusal>, request: &Command<'_>) -> Answer {
+        let answer = admitted.and_then(|sight| self.answer(request, &sight));
         if self.server.guard.is_some() && auth::nameserver::is_change(request) {
             audit::Entry::of(request, self.peer.remote.ip()).ended(&answer);
         }
         answer
     }
 
-    fn answer(&self, request: &Command<'_>) -> Answer {
+    fn answer(&self, request: &Command<'_>, sight: &Sight) -> Answer {
         let server = &self.server;
         let Some(code) = Code::from_wire(request.code) else {
             return Err(Refusal::unsupported(request.code));
@@ -124,13 +127,13 @@ impl Connection {
             Code::GetRouteInfo => topic::route(server, request),
             Code::RegisterTopicInNamesrv => topic::register(server, request),
             Code::DeleteTopicInNamesrv => topic::delete(server, request),
-            Code::GetAllTopicList => topic::list_all(server, request),
-            Code::GetTopicsByCluster => topic::list_of_cluster(server, request),
+            Code::GetAllTopicList => topic::list_all(server, request, sight),
+            Code::GetTopicsByCluster => topic::list_of_cluster(server, request, sight),
             Code::GetSystemTopicListFromNs => topic::list_system(server),
-            Code::GetUnitTopicList => topic::list_unit(server, UnitKind::Unit),
-            Code::GetHasUnitSubTopicList => topic::list_unit(server, UnitKind::Subscribed),
+            Code::GetUnitTopicList => topic::list_unit(server, UnitKind::Unit, sight),
+            Code::GetHasUnitSubTopicList => topic::list_unit(server, UnitKind::Subscribed, sight),
             Code::GetHasUnitSubUnunitTopicList => {
-                topic::list_unit(server, UnitKind::SubscribedFromOutside)
+                topic::list_unit(server, UnitKind::SubscribedFromOutside, sight)
             }
 
             Code::PutKvConfig => kv::put(server, request),

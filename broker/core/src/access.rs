@@ -8,7 +8,7 @@ pub mod resources;
 use std::net::IpAddr;
 
 use auth::signature;
-use auth::{Action, Mode, Named, Principal, Whitelist, Wrong};
+use auth::{Action, Denied, Kind, Mode, Named, Principal, Sight, Whitelist, Wrong};
 use broker_state::config::Config;
 use broker_state::users::Users;
 use protocol::frame::Command;
@@ -69,7 +69,11 @@ impl Guard {
         let principal = access.authenticate(&claim).map_err(unproven)?;
         if self.authorizes && !principal.is_super() && !self.allowed.has(request.code) {
             let check = |named: Named<'_>, any: &[Action]| {
-                let allowed = access.authorize(&principal, named, any, source);
+                let mut allowed = access.authorize_remoting(&principal, named, any, source);
+                let shows_all = named.kind == Kind::Cluster && !row.for_teams && allowed.is_ok();
+                if shows_all && Sight::of(&access, &principal, cluster, source).is_team() {
+                    allowed = Err(Denied::of_team(principal.name(), cluster, source));
+                }
                 allowed.map_err(|denied| Refusal::new(ReplyCode::NoPermission, denied.to_string()))
             };
             row.resources

@@ -27,6 +27,8 @@ pub struct Request {
     pub resources: Resources,
     /// It has to be signed even with `auth.mode=permissive`, so that nobody makes a user for later.
     pub always_signed: bool,
+    /// Its reply about the cluster has only the names that its user sees, so the member of a team may send it.
+    pub for_teams: bool,
     /// Clients or replicas send it all the time, so the audit trail leaves it out.
     routine: bool,
     /// It enters the log.
@@ -82,6 +84,7 @@ impl Request {
             needs: Need { kind, any },
             resources: Resources::Header,
             always_signed: false,
+            for_teams: false,
             routine: false,
             writes: false,
             needs_copies: false,
@@ -163,6 +166,10 @@ impl Request {
 
     pub const fn routine(self) -> Self {
         Self { routine: true, ..self }
+    }
+
+    pub const fn for_teams(self) -> Self {
+        Self { for_teams: true, ..self }
     }
 
     pub const fn always_signed(self) -> Self {

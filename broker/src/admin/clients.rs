@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use broker_core::access::permit::Permit;
+use broker_core::access::permit::{Permit, sight};
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::broker::Broker;
 use broker_core::consume::conversion::Reader;
@@ -56,10 +56,12 @@ pub fn consumers(context: &Context<'_>) -> Outcome {
         subscription_table: known.subscriptions.into_iter().collect(),
     });
     let reported = context.broker.grpc_consumers.of_group(&group);
-    let Some(all) = ConsumerConnection::merge(direct.into_iter().chain(reported)) else {
+    let Some(mut all) = ConsumerConnection::merge(direct.into_iter().chain(reported)) else {
         let remark = format!("the consumer group[{group}] not online");
         return Err(Refusal::new(ReplyCode::ConsumerNotOnline, remark));
     };
+    let sight = sight(context);
+    all.subscription_table.retain(|topic, _| sight.topic(topic));
     body(&all)
 }
 
@@ -111,11 +113,17 @@ fn pass_on_termination(context: &Context<'_>, group: String, client_id: &str) {
 /// Code 204.
 pub fn producers(context: &Context<'_>) -> Outcome {
     let group = context.header::<GetProducerConnectionList>()?.producer_group;
-    let members = context.broker.clients.producer_group(&group);
+    let sight = sight(context);
+    let mut members = context.broker.clients.producer_group(&group);
+    members.retain(|member| sight.producer_group(&group, user_of(member)));
     if members.is_empty() {
         return Err(failed(format!("the producer group[{group}] not exist")));
     }
     body(&ProducerConnection { connection_set: members.iter().map(connection).collect() })
+}
+
+fn user_of(member: &Member) -> Option<&str> {
+    member.principal.as_ref().map(auth::Principal::name)
 }
 
 fn connection(member: &Member) -> Connection {
@@ -138,7 +146,12 @@ pub fn all_producers(context: &Context<'_>) -> Outcome {
         remote_ip: format!("/{}", member.peer.remote),
         version: member.version,
     };
+    let sight = sight(context);
     let groups = context.broker.clients.producer_groups().into_iter();
+    let groups = groups.filter_map(|(group, mut members)| {
+        members.retain(|member| sight.producer_group(&group, user_of(member)));
+        (!members.is_empty()).then_some((group, members))
+    });
     let data = groups.map(|(group, members)| (group, members.iter().map(info).collect()));
     body(&ProducerTableInfo { data: data.collect() })
 }
@@ -149,10 +162,13 @@ pub fn list(context: &Context<'_>) -> Outcome {
     const REPLY_BYTES: usize = 1 << 20;
     let clients = &context.broker.clients;
     let query = context.body::<ClientQuery>()?;
+    let sight = sight(context);
     let mut list = ClientList::default();
     let mut bytes = 0;
     for id in clients.connections().into_iter().filter(|id| Some(*id) > query.after) {
-        for client in clients.on_connection(id) {
+        for client in
+            clients.on_connection(id).into_iter().filter_map(|it| sight.remoting_client(it))
+        {
             bytes += json::write(&client, Dialect::Standard).len();
             list.clients.push(client);
         }
@@ -170,18 +186,21 @@ pub fn groups_of_topic(context: &Context<'_>) -> Outcome {
     if context.request.fields.get(crate::readers::OF_RULES).is_some() {
         return crate::readers::declare(context, &topic);
     }
+    let sight = sight(context);
     if let Some(wanted) = context.request.fields.get(subscribed::AGE_OF) {
-        return body(&subscribed::ages(context.broker, &topic, wanted));
+        return body(&subscribed::ages(context.broker, &topic, wanted, &sight));
     }
     let mut now = context.broker.clients.groups_consuming(&topic);
     now.extend(context.broker.grpc_consumers.groups_consuming(&topic));
     let ever = context.broker.state.offsets.groups_of(&topic);
-    body(&GroupList { group_list: now.into_iter().chain(ever).collect() })
+    let groups = now.into_iter().chain(ever).filter(|group| sight.group(group));
+    body(&GroupList { group_list: groups.collect() })
 }
 
 /// Code 343: topics a group has offsets of.
 pub fn topics_of_group(context: &Context<'_>) -> Outcome {
     let group = context.header::<QueryTopicsByConsumer>()?.group;
+    let sight = sight(context);
     body(&TopicList {
         broker_addr: Some(context.broker.config.load().address()),
         topic_list: context
@@ -190,6 +209,7 @@ pub fn topics_of_group(context: &Context<'_>) -> Outcome {
             .offsets
             .topics_of(&group)
             .into_iter()
+            .filter(|topic| sight.topic(topic))
             .collect::<BTreeSet<_>>(),
     })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use broker_core::access::permit::takes_super;
+use broker_core::access::permit::{sight, takes_super};
 use broker_core::answer::{Context, Outcome, done};
 use broker_core::broker::Broker;
 use broker_state::config::{Config, ConfigError};
@@ -35,7 +35,8 @@ pub fn get(context: &Context<'_>) -> Outcome {
         "mappedFileSizeCommitLog" => (key, file_bytes.as_str()),
         _ => (key, value),
     });
-    let text = java_properties::write(pairs);
+    let sight = sight(context);
+    let text = java_properties::write(pairs.filter(|(key, _)| sight.setting(key)));
     let mut reply = Command::reply(&GetBrokerConfigReply { version }).with_body(text);
     if context.request.fields.get(WITH_REPLICAS).is_some()
         && let Some(leader) = context.broker.leader.get()

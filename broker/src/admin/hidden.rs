@@ -2,6 +2,7 @@
 //!
 //! RocketMQ's tools cannot confirm such a change, so the broker makes it and warns. No message is deleted.
 
+use auth::Sight;
 use broker_core::broker::Broker;
 use broker_core::consume::readable::Readable;
 use protocol::body::TopicConfig;
@@ -11,7 +12,12 @@ use protocol::perm;
 const NAMED_MAX: usize = 10;
 
 /// A warning if a topic that changed from `old` to `new` has unread messages in queues that consumers no longer read.
-pub(super) fn warning(broker: &Broker, old: &TopicConfig, new: &TopicConfig) -> Option<String> {
+pub(super) fn warning(
+    broker: &Broker,
+    sight: &Sight,
+    old: &TopicConfig,
+    new: &TopicConfig,
+) -> Option<String> {
     let store = &broker.store;
     let topic = &new.topic_name;
     let mut hidden = Vec::new();
@@ -40,7 +46,10 @@ pub(super) fn warning(broker: &Broker, old: &TopicConfig, new: &TopicConfig) -> 
     }
     let counts = groups.iter().map(|group| (group, unread_by(Some(group))));
     let behind = counts.filter(|(_, count)| *count > 0).take(NAMED_MAX);
-    readers.extend(behind.map(|(group, count)| format!("{count} for group {group}")));
+    readers.extend(behind.map(|(group, count)| match sight.group(group) {
+        true => format!("{count} for group {group}"),
+        false => format!("{count} for another group"),
+    }));
     (!readers.is_empty()).then(|| {
         format!(
             "the change to topic {topic} hides unread messages: {}. Restore readQueueNums={} and perm={} to make \

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use auth::Sight;
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome, done, reply};
 use broker_core::broker::Broker;
 use broker_state::error::failed;
@@ -19,6 +21,8 @@ use protocol::json::{self, Dialect};
 use protocol::paging::{self, PAGE_ENTRIES, Table};
 use serde::Serialize;
 
+use crate::visible;
+
 /// The body of a page leaves room for the header of its frame.
 const PAGE_BYTES_MAX: usize = FRAME_BYTES_MAX - 64 * 1024;
 /// No topic or group is shorter in JSON.
@@ -32,6 +36,7 @@ struct Numbered {
 }
 
 /// The state of the table that is listed.
+#[derive(Clone, Copy)]
 struct Source<'a> {
     names: &'a Names,
     total: usize,
@@ -47,7 +52,7 @@ pub fn topics(context: &Context<'_>) -> Outcome {
     let version = topics.version();
     let total_field = TopicConfigSerializeWrapper::TOTAL;
     let source = Source { names: &topics.names, total: topics.len(), version, total_field };
-    list(context, &request, &source, |names| {
+    list(context, &request, &source, Sight::topic, |names| {
         let found = names.iter().filter_map(|name| topics.made(name));
         let mapped = found.clone().filter_map(|it| it.mapping.as_deref().cloned());
         TopicConfigAndMappingSerializeWrapper {
@@ -75,9 +80,14 @@ pub fn groups(context: &Context<'_>) -> Outcome {
         }
         config
     };
-    list(context, &request, &source, |names| {
+    let sight = sight(context);
+    list(context, &request, &source, Sight::group, |names| {
         let found = names.iter().filter_map(|name| groups.get(name));
-        let forbidden = |name: &Arc<str>| Some((name.to_string(), groups.forbidden_of(name)?));
+        let forbidden = |name: &Arc<str>| {
+            let mut by_topic = groups.forbidden_of(name)?;
+            by_topic.retain(|topic, _| sight.topic(topic));
+            Some((name.to_string(), by_topic))
+        };
         SubscriptionGroupWrapper {
             data_version: version,
             forbidden_table: names.iter().filter_map(forbidden).collect(),
@@ -98,9 +108,22 @@ fn list<B: Serialize>(
     context: &Context<'_>,
     request: &Numbered,
     source: &Source<'_>,
+    sees: fn(&Sight, &str) -> bool,
     body_of: impl Fn(&[Arc<str>]) -> B,
 ) -> Outcome {
     let from = context.request.fields.get(paging::FROM);
+    let sight = sight(context);
+    let own = Names::default();
+    let mut source = *source;
+    if !sight.is_complete() {
+        // A page that begins at a name needs neither the total nor the names after the next one.
+        let count = from.map_or(usize::MAX, |_| request.size().max(1) + 1);
+        let is_visible = |name: &str| sees(&sight, name);
+        let names = visible::names(source.names, from.unwrap_or_default(), count, &is_visible);
+        source = Source { names: &own, total: names.len(), ..source };
+        names.into_iter().for_each(|name| own.insert(name));
+    }
+
     let total = source.total;
     let mut head = done();
     head.fields.put(source.total_field, total.to_string().as_bytes());
@@ -115,7 +138,7 @@ fn list<B: Serialize>(
     }
     let (start, size) = match from {
         Some(name) => (Start::Name(name), request.size().max(1)),
-        None => request.page(source),
+        None => request.page(&source),
     };
     let names = source.names.page(start, size + 1);
     let (count, body) = fitting(names.len().min(size), |count| body_of(&names[..count]));

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_core::access::permit::sight;
 use broker_core::answer::{self, Context, Outcome, body, done};
 use broker_core::broker::Broker;
 use broker_core::consume::assignment;
@@ -77,11 +78,14 @@ pub fn parent_topic(context: &Context<'_>) -> Outcome {
     let GetParentTopicInfo { topic } = context.header()?;
     let broker = context.broker;
     let known = parent(broker, &topic)?;
+    let sight = sight(context);
+    let own = expiry::queues_of(broker, &topic).len();
+    let groups = groups_by_parent(broker).remove(&topic);
     body(&GetParentTopicInfoResponseBody {
         ttl: expiry::minutes(&known),
-        lmq_num: count(light_queues::count(&broker.store)),
-        lite_topic_count: count(expiry::queues_of(broker, &topic).len()),
-        groups: groups_by_parent(broker).remove(&topic),
+        lmq_num: count(if sight.is_team() { own } else { light_queues::count(&broker.store) }),
+        lite_topic_count: count(own),
+        groups: groups.map(|all| all.into_iter().filter(|group| sight.group(group)).collect()),
         topic,
     })
 }
@@ -90,6 +94,7 @@ pub fn parent_topic(context: &Context<'_>) -> Outcome {
 pub fn lite_topic(context: &Context<'_>, out: &mut Outbox) {
     let broker = context.broker.clone();
     let threads = context.threads.clone();
+    let sight = sight(context);
     let asked = context.header().and_then(|asked: GetLiteTopicInfo| {
         let parent_topic = asked.parent_topic.unwrap_or_default();
         parent(&broker, &parent_topic)?;
@@ -107,9 +112,11 @@ pub fn lite_topic(context: &Context<'_>, out: &mut Outbox) {
         let _permit = threads.permit().await;
         let read = spawn_blocking(move || {
             let queue = light::lite_queue(&parent_topic, &lite_topic);
+            let mut subscriber = subscribers(&broker, &parent_topic, &queue);
+            subscriber.retain(|it| sight.group(&it.group));
             body(&GetLiteTopicInfoResponseBody {
                 topic_offset: reach(&broker, &queue)?,
-                subscriber: subscribers(&broker, &parent_topic, &queue),
+                subscriber,
                 sharding_to_broker,
                 parent_topic,
                 lite_topic,

@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome, body, done, reply};
 use broker_core::broker::Broker;
 use broker_core::consume::subscribed;
 use broker_core::moved::progress::Progress;
 use broker_state::error::invalid;
 use broker_state::events::Event;
-use broker_state::names::Start;
 use broker_state::stats::kind;
 use broker_state::topics::Topic;
 use protocol::body::{
@@ -25,6 +25,7 @@ use tracing::info;
 
 use super::listing::with_next;
 use super::{stored_at, views};
+use crate::visible;
 
 /// Offsets copied in one event record.
 const CLONED_AT_ONCE: usize = 10_000;
@@ -77,7 +78,8 @@ pub fn stats(context: &Context<'_>) -> Outcome {
     };
     let mut stats = ConsumeStats::default();
     let from = context.request.fields.get(paging::FROM);
-    let rest = topics.iter().filter(|topic| Some(topic.as_str()) >= from);
+    let sight = sight(context);
+    let rest = topics.iter().filter(|topic| Some(topic.as_str()) >= from && sight.topic(topic));
     for topic in rest.filter_map(|topic| broker.state.topics.get(topic)) {
         if from.is_some() && stats.offset_table.len() >= PAGE_QUEUES {
             return reply(with_next(done(), Some(&topic.name)), &stats);
@@ -173,13 +175,16 @@ pub fn stats_of_all(context: &Context<'_>) -> Outcome {
     let limit = from.map_or(usize::MAX, |_| PAGE_QUEUES);
     let mut size = 0;
     let mut next = None;
-    for group in broker.state.groups.names.page(Start::Name(first.0), limit.saturating_add(1)) {
+    let sight = sight(context);
+    let is_visible = |group: &str| sight.group(group);
+    let groups = &broker.state.groups.names;
+    for group in visible::names(groups, first.0, limit.saturating_add(1), &is_visible) {
         if size >= limit {
             next.get_or_insert_with(|| format!("{group}@"));
             break;
         }
         let mut topics = broker.state.offsets.topics_of(&group);
-        topics.retain(|topic| (&*group, topic.as_str()) >= first);
+        topics.retain(|topic| (&*group, topic.as_str()) >= first && sight.topic(topic));
         topics.sort_unstable();
         let mut by_topic = Vec::new();
         for topic in topics.iter().filter_map(|topic| broker.state.topics.get(topic)) {
@@ -211,6 +216,7 @@ pub fn stats_of_all(context: &Context<'_>) -> Outcome {
 /// Code 303: the same in time.
 pub fn time_span(context: &Context<'_>) -> Outcome {
     let QueryConsumeTimeSpan { topic, group } = context.header()?;
+    visible::require(sight(context).group(&group), &group)?;
     let broker = context.broker;
     let Some(known) = broker.state.topics.get(&topic) else {
         let remark = format!("topic[{topic}] not exist");
@@ -252,6 +258,7 @@ pub fn time_span(context: &Context<'_>) -> Outcome {
 /// compared with is behind it.
 pub fn correction(context: &Context<'_>) -> Outcome {
     let QueryCorrectionOffset { filter_groups, compare_group, topic } = context.header()?;
+    visible::require(sight(context).topic(&topic), &topic)?;
     let broker = context.broker;
     let passed_over = filter_groups.unwrap_or_default();
     let passed_over: BTreeSet<&str> = passed_over.split(',').collect();

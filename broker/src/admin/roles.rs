@@ -2,7 +2,7 @@
 
 use auth::role::{HIDDEN_REASON, Replacement, Role};
 use auth::{Action, Kind, Named};
-use broker_core::access::permit::takes_super;
+use broker_core::access::permit::{sight, takes_super};
 use broker_core::answer::{Context, Outcome, done};
 use broker_state::error::{failed, invalid};
 use broker_state::events::Event;
@@ -18,8 +18,10 @@ const BYTES_MAX: usize = 1 << 20;
 
 /// Code 300170.
 pub fn list(context: &Context<'_>) -> Outcome {
+    let sight = sight(context);
     let access = context.broker.state.users.access();
-    Ok(done().with_body(json::write(&Vec::from_iter(access.roles()), Dialect::Standard)))
+    let roles = Vec::from_iter(access.roles().filter_map(|role| sight.role(role)));
+    Ok(done().with_body(json::write(&roles, Dialect::Standard)))
 }
 
 /// Code 300171.

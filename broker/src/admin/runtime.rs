@@ -7,6 +7,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use auth::Sight;
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::broker::Broker;
 use broker_state::error::{failed, unreadable};
@@ -24,8 +26,12 @@ use replication::incomplete;
 use store::{Durations, Stats};
 
 use crate::figures::promised::{self, Promised};
+use crate::visible;
 
 type Table = BTreeMap<String, String>;
+
+/// The figures whose sentences name topics and groups of any team.
+const NAMING: [&str; 3] = ["largestTopics", "promisedTopics", "damagedData"];
 
 /// Code 28.
 pub fn info(context: &Context<'_>) -> Outcome {
@@ -69,8 +75,13 @@ pub fn info(context: &Context<'_>) -> Outcome {
     put(&mut table, "earliestMessageTimeStamp", earliest.unwrap_or(-1));
     disk(broker, &mut table, &figures);
     kept(broker, &mut table, &figures, now_ms);
-    unread(broker, &mut table, now_ms);
+    let sight = sight(context);
+    unread(broker, &mut table, &sight, now_ms);
     damage(broker, &mut table);
+    if sight.is_team() {
+        table.retain(|name, _| !NAMING.contains(&name.as_str()));
+        put(&mut table, "timerCongestNum", super::timers::count(broker, &sight)?);
+    }
     body(&KVTable { table })
 }
 
@@ -337,17 +348,20 @@ fn kept(broker: &Broker, table: &mut Table, figures: &Stats, now_ms: i64) {
 }
 
 /// The idle readers, and the unread messages that were deleted lately, if there are any.
-fn unread(broker: &Broker, table: &mut Table, now_ms: i64) {
+fn unread(broker: &Broker, table: &mut Table, sight: &Sight, now_ms: i64) {
     const LISTED_MAX: usize = 100;
     const REPORTED_MS: i64 = 7 * 24 * 3_600_000;
 
-    let idle = Vec::from_iter(broker.state.readers.idle.lock().iter().take(LISTED_MAX).cloned());
+    let mut idle = broker.state.readers.idle.lock().clone();
+    idle.retain(|it| visible::reader(sight, &it.reader, &it.topic));
+    idle.truncate(LISTED_MAX);
     if !idle.is_empty() {
         put(table, "idleReaders", serde_json::json!(idle));
     }
 
     let mut totals = Vec::from_iter(broker.deleted_unread.lock().totals.clone());
     totals.retain(|(_, total)| now_ms - total.last_ms < REPORTED_MS);
+    totals.retain(|((reader, topic), _)| visible::reader(sight, reader, topic));
     totals.sort_by_key(|(_, total)| -total.last_ms);
     let deleted = totals.iter().take(LISTED_MAX).map(|((reader, topic), total)| {
         serde_json::json!({"reader": reader, "topic": topic, "messages": total.messages})
@@ -373,6 +387,13 @@ fn readable_bytes(bytes: u64) -> String {
 /// Code 315.
 pub fn counter(context: &Context<'_>) -> Outcome {
     let ViewBrokerStatsData { stats_name, stats_key } = context.header()?;
+    // The key is a topic, `TOPIC@GROUP`, or the cluster for the totals of the broker.
+    let sight = sight(context);
+    let is_visible = match stats_key.split_once('@') {
+        Some((topic, group)) => sight.topic(topic) && sight.group(group),
+        None => stats_name.starts_with("BROKER_") || sight.topic(&stats_key),
+    };
+    visible::require(is_visible, &stats_key)?;
     match context.broker.stats.find(&stats_name, &stats_key) {
         Some(counter) => body(&counter.rates(clock::now_ms())),
         None => Err(failed(format!("The stats <{stats_name}> <{stats_key}> not exist"))),

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use auth::Sight;
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
 use broker_core::delay::recall::{Recalled, SEND_NUMBER, Sent};
@@ -268,26 +270,45 @@ pub fn list(context: &Context<'_>) -> Outcome {
         })?,
         None => Entry::first_at(request.from_ms.unwrap_or(i64::MIN)),
     };
+    let sight = sight(context);
+    let topics = visible_topics(broker, &sight);
     let by_key = request.key.as_deref().map(|key| with_key(broker, key)).transpose()?.flatten();
     let (found, last) = match by_key {
         Some(mut found) => {
             found.retain(|it| it.is_recall() || (*it >= from && it.due_ms < until_ms));
             (found, None)
         }
-        None => scan(broker, &request, from, until_ms)?,
+        None => scan(broker, &request, topics.as_ref(), from, until_ms)?,
     };
     let mut list = TimerList::default();
     each_message(broker, &found, |entry, record| {
         let timer = described(record, entry);
-        if request.topic.as_ref().is_none_or(|topic| *topic == timer.topic) {
+        if request.topic.as_ref().is_none_or(|topic| *topic == timer.topic)
+            && sight.keys_of(&timer.topic)
+        {
             list.timers.push(timer);
         }
     })?;
 
-    let (pending, next_ms) = totals(broker)?;
+    let (pending, next_ms) = totals(broker, topics.as_ref())?;
     let after = last.map(|entry| entry.to_string());
     let reply = ListTimersReply { pending: pending.cast_signed(), next_ms, after };
     Ok(Command::reply(&reply).with_body(json::write(&list, Dialect::Standard)))
+}
+
+/// The number of pending messages in the topics that a user sees.
+pub(crate) fn count(broker: &Broker, sight: &Sight) -> Result<u64, Refusal> {
+    match visible_topics(broker, sight) {
+        Some(topics) => Ok(totals(broker, Some(&topics))?.0),
+        None => Ok(broker.timers.count(&broker.state.timers)),
+    }
+}
+
+/// The hashes under which the index has the topics of a team; `None` for any other user.
+fn visible_topics(broker: &Broker, sight: &Sight) -> Option<HashSet<u32>> {
+    let topics = sight.is_team().then(|| broker.state.topics.all())?;
+    let visible = topics.iter().filter(|topic| sight.keys_of(&topic.name));
+    Some(visible.map(|topic| timer::topic_hash(&topic.name)).collect())
 }
 
 /// Visits the messages of these entries that no recall among them cancels. The entries are in the order of the index.
@@ -309,28 +330,33 @@ fn each_message(
 }
 
 /// The number of pending messages and their first due time. Both include the recalled messages if it would take too
-/// long to find them.
-fn totals(broker: &Broker) -> Result<(u64, Option<i64>), Refusal> {
+/// long to find them. The messages of some `topics` are counted among the first entries of the index.
+fn totals(broker: &Broker, topics: Option<&HashSet<u32>>) -> Result<(u64, Option<i64>), Refusal> {
     let estimate = || Ok((broker.timers.count(&broker.state.timers), broker.timers.next_ms()));
-    if broker.timers.pending.lock().index.len() > SCANNED_MAX as u64 {
+    if topics.is_none() && broker.timers.pending.lock().index.len() > SCANNED_MAX as u64 {
         return estimate();
     }
 
     // A recall precedes the messages of its millisecond, and affects no others.
     let mut affected = Vec::<Entry>::new();
     let mut due_times = Vec::new();
+    let mut scanned = 0;
     let see = |entry: Entry| {
+        scanned += 1;
+        if topics.is_some_and(|topics| !topics.contains(&entry.topic)) {
+            return scanned < SCANNED_MAX;
+        }
         if entry.is_recall() || affected.last().is_some_and(|it| it.due_ms == entry.due_ms) {
             affected.push(entry);
         } else {
             due_times.push(entry.due_ms);
         }
-        affected.len() <= RECOUNTED_MAX
+        affected.len() <= RECOUNTED_MAX && scanned < SCANNED_MAX
     };
     let progress = broker.state.timers.lock().clone();
     let start = Entry::first_at(i64::MIN);
     broker.timers.pending.lock().index.each(start, &progress, see).map_err(unreadable)?;
-    if affected.len() > RECOUNTED_MAX {
+    if topics.is_none() && affected.len() > RECOUNTED_MAX {
         return estimate();
     }
 
@@ -355,7 +381,7 @@ pub(super) fn each_pending(
     };
     let mut next = Some(Entry::first_at(i64::MIN));
     while let Some(from) = next {
-        let (found, last) = scan(broker, &request, from, i64::MAX)?;
+        let (found, last) = scan(broker, &request, None, from, i64::MAX)?;
         each_message(broker, &found, |entry, record| {
             if properties::get_str(record.properties, property::REAL_TOPIC) == Some(topic) {
                 visit(Sent::of(record, entry.due_ms), record);
@@ -391,12 +417,16 @@ pub(super) fn retries_of(broker: &Broker, topic: &str) -> Result<u64, Refusal> {
 fn scan(
     broker: &Broker,
     request: &ListTimers,
+    visible: Option<&HashSet<u32>>,
     from: Entry,
     until_ms: i64,
 ) -> Result<(Vec<Entry>, Option<Entry>), Refusal> {
     let max = request.max_num.clamp(1, LISTED_MAX) as usize;
     let wanted = request.topic.as_deref().map(timer::topic_hash);
-    let is_wanted = |entry: &Entry| wanted.is_none_or(|topic| topic == entry.topic);
+    let is_wanted = |entry: &Entry| {
+        wanted.is_none_or(|topic| topic == entry.topic)
+            && visible.is_none_or(|topics| topics.contains(&entry.topic))
+    };
     let progress = broker.state.timers.lock().clone();
     let mut found = Vec::new();
     let mut messages = 0;

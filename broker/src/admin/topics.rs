@@ -70,7 +70,9 @@ fn change(context: &Context<'_>, wanted: Vec<TopicConfig>) -> Outcome {
     let events = changes(broker, wanted, is_copy(context.request))?;
     let mut reply = done();
     if !events.is_empty() {
-        let warnings: Vec<String> = events.iter().filter_map(|it| hides(broker, it)).collect();
+        let sight = broker_core::access::permit::sight(context);
+        let warnings: Vec<String> =
+            events.iter().filter_map(|it| hides(broker, &sight, it)).collect();
         unused::record(broker, &events)?;
         for warning in warnings {
             warn!("{warning}");
@@ -87,10 +89,10 @@ fn change(context: &Context<'_>, wanted: Vec<TopicConfig>) -> Outcome {
 }
 
 /// A warning if the event, which is not recorded yet, hides unread or future messages.
-fn hides(broker: &Broker, event: &Event) -> Option<String> {
+fn hides(broker: &Broker, sight: &auth::Sight, event: &Event) -> Option<String> {
     let Event::Topic(new) = event else { return None };
     let old = broker.state.topics.made(&new.topic_name);
-    let of_stored = old.and_then(|old| hidden::warning(broker, &old.config, new));
+    let of_stored = old.and_then(|old| hidden::warning(broker, sight, &old.config, new));
     of_stored.or_else(|| hidden::unread_queues(new))
 }
 

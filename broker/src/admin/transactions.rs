@@ -1,5 +1,6 @@
 //! Lists the open transactions, and sends a check for one of them on an operator's request.
 
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
 use broker_core::transaction::check::ask;
@@ -26,8 +27,10 @@ pub fn list(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let query = context.body::<TransactionQuery>()?;
     let mut firsts = broker.transactions.ledger.lock().firsts();
+    let sight = sight(context);
     let mut list = TransactionList { open: firsts.len() as u64, ..TransactionList::default() };
     let mut kafka = kafka_groups::transactions::rows(broker);
+    kafka.retain(|it| sight.transaction(it));
     let max = query.max.clamp(1, LISTED_MAX);
     list.open += kafka.len() as u64;
     kafka.retain(|it| Some(it.offset) > query.after && matches(&query, it));
@@ -46,11 +49,15 @@ pub fn list(context: &Context<'_>) -> Outcome {
     firsts.sort_unstable();
     for (index, first) in firsts.into_iter().enumerate() {
         let found = with_half(broker, first, |half, record| describe(broker, half, record))?;
-        list.transactions.extend(found.filter(|it| matches(&query, it)));
+        list.transactions.extend(found.filter(|it| sight.transaction(it) && matches(&query, it)));
         list.after = (index + 1 < remaining).then_some(first);
         if list.transactions.len() >= max {
             break;
         }
+    }
+    if sight.is_team() {
+        // Only the half messages have the topics, so a team's total is that of the transactions which were read.
+        list.open = list.transactions.len() as u64;
     }
     Ok(Command::reply(&Empty {}).with_body(json::write(&list, Dialect::Standard)))
 }

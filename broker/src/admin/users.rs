@@ -4,7 +4,7 @@ use auth::{
     Access, Acl, Amendment, NAME_BYTES_MAX, PolicyType, Principal, SECRET_BYTES, Secret, User,
     UserInfo, UserStatus, UserType, is_sealed,
 };
-use broker_core::access::permit::takes_super;
+use broker_core::access::permit::{sight, takes_super};
 use broker_core::answer::{Context, Outcome};
 use broker_core::forward::is_forwarded;
 use broker_state::error::{failed, invalid};
@@ -195,6 +195,9 @@ fn shown(context: &Context<'_>, access: &Access, user: &User) -> UserInfo {
 /// Code 3004.
 pub fn get_user(context: &Context<'_>) -> Outcome {
     let name = named(context, context.header::<GetUser>()?.username)?;
+    if !sight(context).user(&name) {
+        return Ok(done());
+    }
     let access = context.broker.state.users.access();
     access.user(&name).map_or_else(|| Ok(done()), |user| body(&shown(context, &access, user)))
 }
@@ -326,7 +329,12 @@ pub fn delete_acl(context: &Context<'_>) -> Outcome {
 
 /// Code 3009.
 pub fn get_acl(context: &Context<'_>) -> Outcome {
-    let subject = subject(context, context.header::<GetAcl>()?.subject)?;
+    let named = context.header::<GetAcl>()?.subject;
+    let user = named.as_deref().and_then(|text| text.strip_prefix("User:"));
+    if let Some(user) = user.filter(|user| !sight(context).user(user)) {
+        return Err(missing(user));
+    }
+    let subject = subject(context, named)?;
     let access = context.broker.state.users.access();
     access.acl(&subject).map_or_else(|| Ok(done()), body)
 }

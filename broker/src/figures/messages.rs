@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use broker_core::access::permit::Permit;
+use broker_core::access::permit::{Permit, sight};
 use broker_core::answer::{Context, Outcome};
 use broker_core::consume::readable::Readable;
 use broker_state::error::failed;
@@ -27,6 +27,8 @@ const TEXT_CHARS_MAX: usize = 64;
 pub fn in_flight(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let request = context.body::<InFlightRequest>()?;
+    let sight = sight(context);
+    crate::visible::require(sight.group(&request.group), &request.group)?;
     let limit = (request.limit as usize).min(LISTED_MAX);
     let retry_topic = name::retry_topic(&request.group);
     let mut list = InFlightList::default();
@@ -40,6 +42,7 @@ pub fn in_flight(context: &Context<'_>) -> Outcome {
                 light::lite_topic(topic).map(|it| it.0).filter(|_| request.offset.is_none());
             if request.topic.as_deref().is_some_and(|it| it != topic && Some(it) != parent)
                 || request.queue_id.is_some_and(|it| it != pop_queue.queue_id)
+                || !sight.topic(topic)
             {
                 continue;
             }

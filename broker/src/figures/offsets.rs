@@ -2,6 +2,7 @@
 
 use std::io;
 
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome, body};
 use broker_core::consume::readable::Readable;
 use broker_state::error::{invalid, unreadable};
@@ -27,6 +28,7 @@ pub fn search_offsets(context: &Context<'_>) -> Outcome {
             times.len()
         )));
     }
+    crate::visible::require(sight(context).topic(&request.topic), &request.topic)?;
     let topic = broker.topic(&request.topic)?;
     let mut page = SearchOffsetsPage::default();
     let budget = Budget::start();

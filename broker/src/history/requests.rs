@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome, done};
 use broker_core::broker::Broker;
 use broker_state::error::{failed, invalid};
@@ -19,6 +20,8 @@ use serde::Serialize;
 use super::plot::Plot;
 use super::{observe, topic};
 use crate::admin::roles::redacted;
+use crate::admin::timers;
+use crate::visible;
 
 /// The limit on times and steps, which keeps their sums and products in range.
 const TIME_MAX_MS: i64 = 1 << 50;
@@ -92,20 +95,30 @@ pub fn health(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let reports = broker.history.proxies.all(clock::instant());
     let failing = reports.iter().flat_map(|(report, _)| &report.failing_targets);
-    let rates = broker.history.recorder.lock().rates.clone();
+    let sight = sight(context);
+    let failing = failing.filter(|it| visible::target(&sight, it));
+    let mut rates = broker.history.recorder.lock().rates.clone();
+    rates.retain(|(key, _)| visible::series(&sight, key));
+    let mut dead_letters = bus_dead_letters(broker);
+    // The topic of a bus has `|` in place of each dot.
+    dead_letters.retain(|it| sight.sees(auth::Kind::Bus, &it.topic.replace('|', ".")));
     reply(&BrokerHealth {
         level: crate::level::stored(broker).unwrap_or(protocol::level::Level::NEWEST),
         rates,
-        dead_letters: bus_dead_letters(broker),
+        dead_letters,
         failing_targets: redacted(context, failing.take(FINDINGS_MAX).cloned().collect()),
         lagging_replicas: broker.leader.get().into_iter().flat_map(|it| it.lagging()).collect(),
-        delayed: broker.timers.count(&broker.state.timers),
-        proxies: reports.iter().take(FINDINGS_MAX).map(|(report, _)| summary(report)).collect(),
+        delayed: timers::count(broker, &sight)?,
+        proxies: reports
+            .iter()
+            .take(FINDINGS_MAX)
+            .map(|(report, _)| summary(report, &sight))
+            .collect(),
         silent_proxies: broker.history.proxies.silent(),
     })
 }
 
-fn summary(report: &ProxyReport) -> ProxyReport {
+fn summary(report: &ProxyReport, sight: &auth::Sight) -> ProxyReport {
     ProxyReport {
         id: report.id.clone(),
         name: report.name.clone(),
@@ -113,7 +126,7 @@ fn summary(report: &ProxyReport) -> ProxyReport {
         certificates: report.certificates.clone(),
         urls: report.urls.clone(),
         clock_differences: report.clock_differences.clone(),
-        secrets: report.secrets.clone(),
+        secrets: if sight.is_team() { Default::default() } else { report.secrets.clone() },
         ..ProxyReport::default()
     }
 }
@@ -200,8 +213,16 @@ fn with_host(context: &Context<'_>, mut report: ProxyReport) -> ProxyReport {
 pub fn list_proxies(context: &Context<'_>) -> Outcome {
     let mut reports = Vec::new();
     let mut room = LIST_BYTES_MAX;
+    let sight = sight(context);
     for (report, bytes) in context.broker.history.proxies.all(clock::instant()) {
         let mut report = ProxyReport::clone(&report);
+        report.clients =
+            report.clients.into_iter().filter_map(|it| sight.proxy_client(it)).collect();
+        report.failing_targets.retain(|it| visible::target(&sight, it));
+        if sight.is_team() {
+            report.client_count = report.clients.len();
+            report.secrets = Default::default();
+        }
         match room.checked_sub(bytes) {
             Some(rest) => room = rest,
             None => (report.clients, report.failing_targets) = Default::default(),

@@ -117,6 +117,10 @@ impl Owner for CurrentBroker {
         self.broker().map(|broker| readers::holders(&broker, topic)).unwrap_or_default()
     }
 
+    fn shows_names(&self) -> bool {
+        self.broker().is_some_and(|broker| !broker.config.load().authorizes)
+    }
+
     fn compacted_topics(&self) -> Vec<String> {
         let Some(broker) = self.broker() else { return Vec::new() };
         let special = broker.state.topics.special();

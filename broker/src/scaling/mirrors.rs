@@ -1,5 +1,6 @@
 //! Registers the mirrors that read this broker group, so that the plans of operators can see them.
 
+use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome, body};
 use broker_state::error::invalid;
 use broker_state::events::Event;
@@ -24,6 +25,7 @@ pub fn register(context: &Context<'_>) -> Outcome {
         queues.retain(|id, _| (0..QUEUES_MAX).contains(id));
         state.topics.made(topic).is_some()
     });
+    let sight = sight(context);
     // A retirement sees this registration, or the answer shows its move. The offsets are final only after the status.
     let _deciding = broker.deciding.lock();
     let retirement = state.scaling.status().retirement.unwrap_or_default();
@@ -32,7 +34,7 @@ pub fn register(context: &Context<'_>) -> Outcome {
     let retirement = retirement.id;
     let mut answer = Registered { retirement, settled_ms, is_copying, ..Registered::default() };
     for topic in change.positions.keys().filter(|_| header.with_offsets == Some(true)) {
-        for group in state.offsets.groups_of(topic) {
+        for group in state.offsets.groups_of(topic).into_iter().filter(|it| sight.group(it)) {
             let offsets = state.offsets.of_topic(&group, topic);
             answer.offsets.entry(group).or_default().insert(topic.clone(), offsets);
         }
@@ -53,7 +55,10 @@ pub fn register(context: &Context<'_>) -> Outcome {
 /// Code 300118.
 pub fn list(context: &Context<'_>) -> Outcome {
     let ListMirrors { topic } = context.header()?;
-    body(&context.broker.state.mirrors.list(topic.as_deref()))
+    let topic = topic.as_deref();
+    let sight = sight(context);
+    let all = context.broker.state.mirrors.list(topic).into_iter();
+    body(&Vec::from_iter(all.filter_map(|mirror| crate::visible::mirror(&sight, topic, mirror))))
 }
 
 fn check(change: &Registration) -> Result<(), Refusal> {

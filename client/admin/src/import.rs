@@ -90,7 +90,10 @@ impl Admin {
         let cluster = self.cluster.with_timeout(IMPORT_TIMEOUT);
         let export = setup::read(&cluster).await?;
         let current = export.value;
-        let warnings = [export.warnings, without_effect(&desired)].concat();
+        // These warnings are about the users, which a team cannot list.
+        let has_accounts = !desired.users.is_empty() || !desired.roles.is_empty();
+        let unread = if has_accounts { export.warnings } else { Vec::new() };
+        let warnings = [unread, without_effect(&desired)].concat();
         let desired = desired.with_stored_names(&current)?;
         let mut desired = desired.without_event_runtime().completed_by(&current);
         let masters = cluster.masters().await?;

@@ -1,5 +1,6 @@
 //! Requests about topics: routes and topic lists.
 
+use auth::Sight;
 use protocol::body::{TopicList, TopicRouteData};
 use protocol::fields::Fields;
 use protocol::frame::{Command, FRAME_BYTES_MAX};
@@ -80,38 +81,44 @@ pub(crate) fn delete(server: &NameServer, request: &Command<'_>) -> Answer {
     Ok(done())
 }
 
-pub(crate) fn list_all(server: &NameServer, request: &Command<'_>) -> Answer {
+pub(crate) fn list_all(server: &NameServer, request: &Command<'_>, sight: &Sight) -> Answer {
     enabled(server.config.load().accept_all_topic_list)?;
     let Some(from) = request.fields.get(paging::FROM) else {
-        return list(server, |routes| routes.topics());
+        return list(server, sight, |routes| routes.topics());
     };
     Ok(in_place(|| {
-        let (page, next) = server.routes.read().topics_from(from, PAGE_TOPICS);
+        let (page, next) =
+            server.routes.read().topics_from(from, PAGE_TOPICS, &|topic| sight.topic(topic));
         let mut reply = body(&page);
         reply.fields = Fields::default().with(paging::NEXT, next.unwrap_or_default());
         reply
     }))
 }
 
-pub(crate) fn list_of_cluster(server: &NameServer, request: &Command<'_>) -> Answer {
+pub(crate) fn list_of_cluster(server: &NameServer, request: &Command<'_>, sight: &Sight) -> Answer {
     enabled(server.config.load().accept_topic_list)?;
     let header: GetTopicsByCluster = request.fields.read()?;
-    list(server, |routes| routes.topics_of_cluster(&header.cluster))
+    list(server, sight, |routes| routes.topics_of_cluster(&header.cluster))
 }
 
 pub(crate) fn list_system(server: &NameServer) -> Answer {
-    list(server, |routes| routes.system_topics())
+    list(server, &Sight::default(), |routes| routes.system_topics())
 }
 
-pub(crate) fn list_unit(server: &NameServer, kind: UnitKind) -> Answer {
+pub(crate) fn list_unit(server: &NameServer, kind: UnitKind, sight: &Sight) -> Answer {
     enabled(server.config.load().accept_topic_list)?;
-    list(server, |routes| routes.unit_topics(kind))
+    list(server, sight, |routes| routes.unit_topics(kind))
 }
 
 /// A list may name every topic there is.
-fn list(server: &NameServer, of: impl FnOnce(&crate::routes::Table) -> TopicList) -> Answer {
+fn list(
+    server: &NameServer,
+    sight: &Sight,
+    of: impl FnOnce(&crate::routes::Table) -> TopicList,
+) -> Answer {
     let reply = in_place(|| {
-        let list = of(&server.routes.read());
+        let mut list = of(&server.routes.read());
+        list.topic_list.retain(|topic| sight.topic(topic));
         body(&list)
     });
     if reply.body.len() > FRAME_BYTES_MAX {

@@ -29,10 +29,15 @@ impl Table {
         }
     }
 
-    /// At most `count` topics, beginning with the name `from`, and the first topic after them.
-    pub fn topics_from(&self, from: &str, count: usize) -> (TopicList, Option<String>) {
+    /// At most `count` visible topics, beginning with the name `from`, and the first topic after them.
+    pub fn topics_from(
+        &self,
+        from: &str,
+        count: usize,
+        is_visible: &dyn Fn(&str) -> bool,
+    ) -> (TopicList, Option<String>) {
         let rest = self.names.range::<str, _>((Included(from), Unbounded));
-        let mut rest = rest.map(|topic| topic.to_string());
+        let mut rest = rest.filter(|topic| is_visible(topic)).map(|topic| topic.to_string());
         let topic_list = rest.by_ref().take(count).collect();
         (TopicList { topic_list, broker_addr: None }, rest.next())
     }

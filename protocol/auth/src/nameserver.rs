@@ -16,6 +16,10 @@ use crate::principal::Principal;
 use crate::settings::MODE;
 use crate::sight::Sight;
 
+/// Tools learn from the routes of these topics whether a cluster has rules, flows and mirrors.
+const FEATURE_TOPICS: [&str; 4] =
+    [name::EVENT_RULES_TOPIC, protocol::internal::RULES_MARKER_TOPIC, "FLOW_PULSE", "MIRROR_PULSE"];
+
 const fn cluster(any: &'static [Action]) -> Need {
     Need { kind: Kind::Cluster, any }
 }
@@ -71,8 +75,22 @@ pub fn is_for_users_of_controller(request: &Command<'_>) -> bool {
         && request.fields.bytes(LEAVES).is_none()
 }
 
-/// Whether the reply is a `TopicList`, of which a user gets only the names in its [`Sight`].
-pub fn lists_topics(request: &Command<'_>) -> bool {
+/// The names that a reply may have. It has limits only if the reply is a `TopicList`.
+pub fn sight(
+    access: &Access,
+    principal: &Principal,
+    request: &Command<'_>,
+    cluster: &str,
+    source: IpAddr,
+) -> Sight {
+    if lists_topics(request) {
+        Sight::of(access, principal, cluster, source)
+    } else {
+        Sight::default()
+    }
+}
+
+fn lists_topics(request: &Command<'_>) -> bool {
     matches!(
         Code::from_wire(request.code),
         Some(
@@ -154,7 +172,13 @@ pub fn authorize(
         (Kind::Topic, None) => Named { kind, name: topic },
         _ => Named { kind, name: cluster },
     };
-    access.authorize_remoting(principal, named, any, source)?;
+    let of_cluster = Named { kind: Kind::Cluster, name: cluster };
+    access.authorize_remoting(principal, named, any, source).or_else(|denied| {
+        let is_allowed = kind == Kind::Topic
+            && FEATURE_TOPICS.contains(&topic)
+            && access.authorize(principal, of_cluster, &[Action::Get], source).is_ok();
+        if is_allowed { Ok(()) } else { Err(denied) }
+    })?;
 
     let shows_all = kind == Kind::Cluster && !is_for_teams(request);
     if shows_all && Sight::of(access, principal, cluster, source).is_team() {

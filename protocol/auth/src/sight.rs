@@ -14,7 +14,7 @@ use protocol::{light, name};
 use crate::access::Access;
 use crate::copies::resource_of;
 use crate::need::{Action, Kind, Named, Operation};
-use crate::permissions::Permissions;
+use crate::permissions::{CompiledEntry, Permissions};
 use crate::policy::Decision;
 use crate::principal::Principal;
 use crate::role::Role;
@@ -51,8 +51,7 @@ impl Sight {
         Self::with(principal.name(), access.role_names(principal), permissions, cluster, source)
     }
 
-    /// Like [`Self::of`], with the roles and the permissions of a user who is not a super user.
-    pub fn with(
+    fn with(
         user: &str,
         roles: Vec<String>,
         permissions: Permissions,
@@ -69,6 +68,15 @@ impl Sight {
         // Only an entry for all names matches the empty name.
         let views_all = |kind| allows(kind, "", &[Action::List, Action::Get]);
         let is_team = !views_all(Kind::Topic) || !views_all(Kind::Group);
+        let hides = |compiled: &CompiledEntry| {
+            let reads = |action: &Action| {
+                action.is_of_kafka() || action.covers(&[Action::List, Action::Get])
+            };
+            compiled.entry.decision == Decision::Deny && compiled.actions().iter().any(reads)
+        };
+        if !is_team && !permissions.entries().any(hides) {
+            return Self(None);
+        }
         Self(Some(Arc::new(Limits { user: user.to_owned(), roles, permissions, source, is_team })))
     }
 
@@ -276,6 +284,7 @@ mod tests {
 
     #[test]
     fn a_role_for_all_names_hides_only_the_denied_names() {
+        assert!(sight("", &[]).is_complete());
         let sight = sight("", &[("Topic:salaries", "All", Decision::Deny)]);
         assert!(!sight.is_team() && sight.user("bob") && sight.topic("shop-a"));
         assert!(!sight.topic("salaries") && !sight.keys_of("salaries"));

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use auth::copies::{self, Denials, Lineage};
-use auth::{Access, Action, CopyCheck, Kind, Named, Permissions, Principal};
+use auth::{Access, Action, CopyCheck, Kind, Named, Permissions, Principal, Sight};
 use remoting::http::StatusCode;
 
 use crate::error::{Error, Result};
@@ -39,6 +39,7 @@ struct User {
     principal: Principal,
     permissions: Permissions,
     roles: Vec<String>,
+    sight: Sight,
     /// Without authorization, policies do not apply: every user reads and publishes, and only super users make changes.
     authorizes: bool,
 }
@@ -67,12 +68,18 @@ impl Caller {
         source: IpAddr,
         principal: Principal,
         known: &Access,
+        cluster: &str,
         authorizes: bool,
     ) -> Self {
         let permissions = known.permissions(&principal);
         let roles = known.role_names(&principal);
+        let sight = if authorizes {
+            Sight::of(known, &principal, cluster, source)
+        } else {
+            Sight::default()
+        };
         Self {
-            user: Some(Arc::new(User { principal, permissions, roles, authorizes })),
+            user: Some(Arc::new(User { principal, permissions, roles, sight, authorizes })),
             ..Self::unrestricted(source)
         }
     }
@@ -102,6 +109,22 @@ impl Caller {
     /// Whether the caller may do everything.
     pub fn is_super(&self) -> bool {
         self.principal().is_none_or(Principal::is_super)
+    }
+
+    /// The users, roles, clients and other names that the caller sees in an answer about the cluster.
+    pub fn sight(&self) -> Sight {
+        self.user.as_ref().map(|user| user.sight.clone()).unwrap_or_default()
+    }
+
+    /// Refuses the member of a team.
+    pub(crate) fn require_all_names(&self, cluster: &str) -> Result<()> {
+        let Some(user) = self.name().filter(|_| self.sight().is_team()) else { return Ok(()) };
+        let denied = auth::Denied::of_team(user, cluster, self.source);
+        Err(Error::new(StatusCode::FORBIDDEN, denied.to_string())
+            .code("forbidden")
+            .with("user", user)
+            .with("resource", format!("Cluster:{cluster}"))
+            .with("actions", vec!["Get", "List"]))
     }
 
     /// Whether the caller may do one of the actions on a resource.

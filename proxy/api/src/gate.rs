@@ -169,7 +169,7 @@ impl Gate {
             let keys = access.issue_marked(&person.name, &person.groups, expires_ms, person.marks);
             issued = keys.and_then(|keys| {
                 let principal = access.log_in(&keys.access_key, &keys.secret)?;
-                Ok((keys, Caller::user(source, principal, access, true)))
+                Ok((keys, Caller::user(source, principal, access, &self.settings.cluster, true)))
             });
         };
         self.users.look_up(PERSON_PREFIX, &mut visit).await?;
@@ -255,8 +255,9 @@ impl Gate {
         let authorizes = self.users.asks() == Asks::Whether;
         let mut caller = Err(Wrong::Unfitting(String::new()));
         let mut visit = |access: &Access| {
-            caller =
-                prove(access).map(|principal| Caller::user(source, principal, access, authorizes));
+            caller = prove(access).map(|principal| {
+                Caller::user(source, principal, access, &self.settings.cluster, authorizes)
+            });
         };
         self.users.look_up(name, &mut visit).await?;
         caller.map_err(wrong_credentials)

@@ -35,8 +35,11 @@ pub enum Permission {
     /// Every authenticated user may call the route. Its handler shows only the objects that the caller may see.
     AnyUser,
     SuperUser,
-    /// One of the actions on the resource of this kind.
+    /// One of the actions on the resource of this kind. A permission on the cluster is not enough for the member of a
+    /// team, because the answer could have the names of other teams.
     On(Kind, &'static [Action]),
+    /// One of the actions on the cluster, for an answer that has only the names in [`crate::Caller::sight`].
+    ForTeams(&'static [Action]),
     /// Several such permissions together.
     All(&'static [(Kind, &'static [Action])]),
     /// The permissions depend on the body. The text describes them, and the function returns `None` if the request
@@ -80,6 +83,7 @@ impl Permission {
             Self::Public | Self::AnyUser => Some(Vec::new()),
             Self::SuperUser => None,
             Self::On(kind, any) => Some(vec![need(&(*kind, *any))]),
+            Self::ForTeams(any) => Some(vec![need(&(Kind::Cluster, *any))]),
             Self::All(all) => Some(all.iter().map(need).collect()),
             Self::Computed(_, needs) => needs(request),
         }
@@ -101,6 +105,7 @@ impl Permission {
             Self::AnyUser => "any user".to_owned(),
             Self::SuperUser => "super user".to_owned(),
             Self::On(kind, any) => one(&(*kind, *any)),
+            Self::ForTeams(any) => one(&(Kind::Cluster, *any)),
             Self::All(all) => all.iter().map(one).collect::<Vec<_>>().join(", and "),
             Self::Computed(description, _) => (*description).to_owned(),
         }

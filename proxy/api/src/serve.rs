@@ -219,6 +219,10 @@ impl Endpoint {
             let topics = self.gate.settings.topics.as_deref();
             names.apply_to_needs(needs.as_deref_mut().unwrap_or_default(), topics).await?;
             caller.require_all(needs.as_deref()).map_err(|error| names.restore(error))?;
+            let is_for_teams = matches!(self.route.permission, Permission::ForTeams(_));
+            if !is_for_teams && needs.iter().flatten().any(|need| need.0 == auth::Kind::Cluster) {
+                caller.require_all_names(&self.gate.settings.cluster)?;
+            }
         }
         if let Some(owners) = self.gate.settings.owners.as_ref().filter(|it| it.has_neighbours()) {
             if self.route.effect(request) == Effect::Change {

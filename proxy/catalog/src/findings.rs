@@ -78,11 +78,9 @@ pub fn find(catalog: &Catalog, only: Option<&Channel>, viewer: &dyn Viewer) -> V
     for (channel, entry) in catalog.channels.iter().filter(|it| is_wanted(it.0)) {
         Checks { catalog, channel, entry, viewer, found: &mut all }.run();
     }
-    for it in catalog
-        .services
-        .values()
-        .filter(|it| only.is_none() && it.revision.is_some() && it.owner.is_none())
-    {
+    let directory = crate::directory::Directory::new(catalog, viewer);
+    let services = catalog.services.values().filter(|it| directory.has_service(&it.name));
+    for it in services.filter(|it| only.is_none() && it.revision.is_some() && it.owner.is_none()) {
         all.push(Finding::general(
             Kind::NoOwner,
             format!("the service `{}` has no owner", it.name),

@@ -100,7 +100,11 @@ pub fn around(
     };
     let is_listed = match focus.channel() {
         Some(channel) => viewer.may_read(&channel) && catalog.channels.contains_key(&channel),
-        None => focus.kind == NodeKind::Service && catalog.services.contains_key(focus.name),
+        None => {
+            focus.kind == NodeKind::Service
+                && catalog.services.contains_key(focus.name)
+                && crate::directory::Directory::new(catalog, viewer).has_service(focus.name)
+        }
     };
     if !is_listed
         && !walk

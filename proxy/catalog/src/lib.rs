@@ -4,6 +4,7 @@ mod assemble;
 mod channel;
 pub mod consumer;
 pub mod declaration;
+pub mod directory;
 pub mod fields;
 pub mod findings;
 pub mod graph;

@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::channel::Channel;
+use crate::directory::Directory;
 use crate::view::{Catalog, TypeEntry};
 use crate::viewer::Viewer;
 
@@ -120,13 +121,15 @@ pub fn search(
             ));
         }
     }
-    for it in catalog.services.values() {
+    let directory = Directory::new(catalog, viewer);
+    for it in catalog.services.values().filter(|it| directory.has_service(&it.name)) {
         if words.match_texts(&[&it.name, it.owner.as_deref().unwrap_or_default(), &it.description])
         {
             found.push((HitKind::Service, it.name.as_str(), None, it.owner.as_deref(), None));
         }
     }
-    for it in catalog.teams.values().filter(|it| words.match_texts(&[&it.name, &it.contact])) {
+    let teams = catalog.teams.values().filter(|it| directory.has_team(&it.name));
+    for it in teams.filter(|it| words.match_texts(&[&it.name, &it.contact])) {
         found.push((HitKind::Team, it.name.as_str(), None, None, None));
     }
     found.sort_by_cached_key(|it| (words.rank(it.1), it.0));

@@ -4,7 +4,7 @@ use crate::channel::Channel;
 use crate::consumer::Consumer;
 use crate::declaration::{Service, Unreadable};
 
-/// The permissions of a user. Services and teams are visible to all users.
+/// The permissions of a user.
 pub trait Viewer {
     /// Whether the user may see a channel with its types, producers, shapes and messages.
     fn may_read(&self, channel: &Channel) -> bool;
@@ -15,9 +15,20 @@ pub trait Viewer {
     /// Whether the user may see a mirror and the names of its sites.
     fn may_see_mirror(&self, name: &str) -> bool;
 
-    /// The unreadable records of teams, services and readable channels.
+    /// Whether the user is limited to some names, and therefore to the services and teams that have to do with them.
+    fn has_limited_names(&self) -> bool {
+        false
+    }
+
+    /// Removes the users and groups that the user does not see from a service.
+    fn remove_hidden_members(&self, _: &mut Service) {}
+
+    /// The unreadable records of readable channels, and those of teams and services for a user who sees them all.
     fn unreadable(&self, all: &[Unreadable]) -> Vec<Unreadable> {
-        all.iter().filter(|it| it.channel().is_none_or(|it| self.may_read(&it))).cloned().collect()
+        let is_visible = |record: &&Unreadable| {
+            record.channel().map_or_else(|| !self.has_limited_names(), |it| self.may_read(&it))
+        };
+        all.iter().filter(is_visible).cloned().collect()
     }
 
     /// A service without its references to unreadable channels.
@@ -25,6 +36,7 @@ pub trait Viewer {
         let mut shown = service.clone();
         shown.sends.retain(|it| self.may_read(&it.channel));
         shown.receives.retain(|it| self.may_read(&it.channel));
+        self.remove_hidden_members(&mut shown);
         shown
     }
 

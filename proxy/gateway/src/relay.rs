@@ -12,6 +12,7 @@ mod route;
 mod schemas;
 mod service;
 mod target;
+mod topic_lists;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -124,8 +124,10 @@ async fn list(context: &Context, filter: &Filter) -> Result<BTreeSet<Binding>, R
     let principals = BTreeSet::from([filter.principal.as_deref()]);
     let policies = Policies::read(&context.server, principals).await?;
 
+    let sight = context.sight(&context.server.config.cluster).await?;
+
     let mut found = BTreeSet::new();
-    for replicas in policies.users.values() {
+    for (_, replicas) in policies.users.iter().filter(|(user, _)| sight.user(user)) {
         let mut counts = BTreeMap::<&Binding, usize>::new();
         for Replica { view, .. } in replicas {
             let listed = view.rules().iter().filter(|rule| rule.is_listed);

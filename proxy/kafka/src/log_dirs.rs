@@ -60,7 +60,7 @@ pub(crate) async fn describe(
     context: &Context,
     request: DescribeLogDirs,
 ) -> DescribeLogDirsResponse {
-    // As in Kafka, this permission shows the sizes of all topics.
+    // As in Kafka, this permission shows the sizes of all topics, unless it comes from `View`.
     let any = [Action::Get, Action::Kafka(Operation::Describe)];
     let permitted = context.authorize(Kind::Cluster, &context.server.config.cluster, &any).await;
     if permitted.is_err() {
@@ -82,6 +82,10 @@ async fn directories(
     let groups = server.topics.loader.groups().await?;
     let mut listed = server.topics.list().await?;
     listed.retain(|name, _| wanted.as_ref().is_none_or(|wanted| wanted.contains_key(name)));
+    let sight = context.sight(&server.config.cluster).await?;
+    listed.retain(|name, config| {
+        sight.topic(config.as_ref().map_or(name.as_str(), |config| config.topic_name.as_str()))
+    });
 
     let nodes = &context.nodes();
     let measured = concurrently(listed, |(name, config)| async move {

@@ -41,6 +41,8 @@ pub(crate) struct Kept {
     pub(crate) pin: Arc<()>,
     /// The end of the error for a full disk, which names the largest topics that must be kept.
     pub(crate) largest: Mutex<Option<Arc<str>>>,
+    /// The same for a sender. It has no names unless the owner shows them to all clients.
+    pub(crate) largest_for_senders: Mutex<Option<Arc<str>>>,
 }
 
 /// The state of the thread that changes the kept files.
@@ -140,6 +142,7 @@ impl Kept {
             deleted: Mutex::default(),
             pin: Arc::default(),
             largest: Mutex::default(),
+            largest_for_senders: Mutex::default(),
         }
     }
 

@@ -132,6 +132,12 @@ impl Core {
     pub(crate) fn note_largest(&self) -> io::Result<()> {
         let owner = self.config.owner.as_deref().filter(|_| self.is_filling());
         let clause = owner.map(|owner| self.describe_largest(owner)).transpose()?.flatten();
+        let shows_names = owner.is_some_and(|owner| owner.shows_names());
+        let for_senders = clause.as_deref().map(|clause| match shows_names {
+            true => clause,
+            false => "; `ferromq doctor` shows the largest topics to an administrator",
+        });
+        *self.kept.largest_for_senders.lock() = for_senders.map(Arc::from);
         *self.kept.largest.lock() = clause.map(Arc::from);
         Ok(())
     }

@@ -299,7 +299,7 @@ impl Core {
         let waits_for = self
             .waits_for_upload()
             .or_else(|| self.small_disk_remark(log).map(|remark| format!("; {remark}").into()))
-            .or_else(|| self.kept.largest.lock().clone());
+            .or_else(|| self.kept.largest_for_senders.lock().clone());
         AppendError::DiskFull { used_percent, available_bytes, waits_for }
     }
 

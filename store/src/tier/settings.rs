@@ -123,6 +123,11 @@ pub trait Owner: Send + Sync {
         Vec::new()
     }
 
+    /// Whether a sender may be told the names of all topics and readers.
+    fn shows_names(&self) -> bool {
+        true
+    }
+
     /// The topics whose last values the owner copies to the end of the log before their file is deleted.
     fn compacted_topics(&self) -> Vec<String> {
         Vec::new()

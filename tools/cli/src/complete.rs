@@ -64,7 +64,7 @@ pub fn contexts(begun: &OsStr) -> Vec<CompletionCandidate> {
 }
 
 pub fn buses(begun: &OsStr) -> Vec<CompletionCandidate> {
-    of_proxy(begun, "/v1/buses", "buses")
+    of_proxy(begun, "/v1/buses?visible=true", "buses")
 }
 
 pub fn rules(begun: &OsStr) -> Vec<CompletionCandidate> {
@@ -80,15 +80,15 @@ pub fn archives(begun: &OsStr) -> Vec<CompletionCandidate> {
 }
 
 pub fn flows(begun: &OsStr) -> Vec<CompletionCandidate> {
-    of_proxy(begun, "/v1/flows", "flows")
+    of_proxy(begun, "/v1/flows?visible=true", "flows")
 }
 
 pub fn mirrors(begun: &OsStr) -> Vec<CompletionCandidate> {
-    of_proxy(begun, "/v1/mirrors", "mirrors")
+    of_proxy(begun, "/v1/mirrors?visible=true", "mirrors")
 }
 
 pub fn connections(begun: &OsStr) -> Vec<CompletionCandidate> {
-    of_proxy(begun, "/v1/connections", "connections")
+    of_proxy(begun, "/v1/connections?visible=true", "connections")
 }
 
 pub fn subjects(begun: &OsStr) -> Vec<CompletionCandidate> {

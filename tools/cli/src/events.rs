@@ -147,7 +147,7 @@ fn bus(args: BusArgs) -> Result<()> {
     let is_update = matches!(args.command, BusCommand::Update(_));
     match args.command {
         BusCommand::List => {
-            let answer = server.get("/v1/buses")?;
+            let answer = server.get("/v1/buses?visible=true")?;
             let row = |bus: &Value| {
                 let name = text(&bus["name"]);
                 let topic = bus["topic"].as_str().map_or_else(|| name.clone(), str::to_owned);

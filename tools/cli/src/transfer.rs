@@ -110,6 +110,15 @@ async fn load_events(admin: &Admin, common: &Common) -> anyhow::Result<Lists> {
 
 fn export_events(proxy: &Server) -> anyhow::Result<Lists> {
     let events = stored::load(proxy, Purpose::Transfer, &|kind| kind.form != Form::Absent)?;
+    let is_refused = |list: &&str| {
+        proxy
+            .get(&format!("/v1/{list}"))
+            .is_err_and(|error| crate::events::server::has_status(&error, &[403]))
+    };
+    let lists = ["buses", "destinations", "flows?status=false", "mirrors?status=false"];
+    if lists.iter().any(is_refused) {
+        notice("the file has only the resources that your user may see");
+    }
     // An export needs no permission for connections.
     let connections = stored::load(proxy, Purpose::Transfer, &|kind| kind.name == "connection");
     let masked = events.of("webhooks").filter(|(_, it)| it.secret_command().is_some());

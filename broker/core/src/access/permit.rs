@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use auth::{Action, CopyCheck, Kind, Named, Principal};
+use auth::{Action, CopyCheck, Kind, Named, Principal, Sight};
 use protocol::light;
 use protocol::name;
 use protocol::properties;
@@ -42,7 +42,7 @@ impl Permit {
         let topic = real.filter(|_| name::is_system_topic(message.topic)).unwrap_or(message.topic);
         let access = broker.state.users.access();
         let mut check = |named: Named<'_>, any: &[Action]| {
-            let allowed = access.authorize(principal, named, any, self.source);
+            let allowed = access.authorize_remoting(principal, named, any, self.source);
             allowed.map_err(|denied| Refusal::new(ReplyCode::NoPermission, denied.to_string()))
         };
         on_topic(&mut check, topic, self.any)?;
@@ -92,6 +92,15 @@ pub fn also_allows(context: &Context<'_>, named: Named<'_>, any: &[Action]) -> b
     let Context { broker, principal, peer, .. } = context;
     principal.filter(|_| broker.config.load().authorizes).is_none_or(|principal| {
         broker.state.users.access().authorize(principal, named, any, peer.remote.ip()).is_ok()
+    })
+}
+
+/// The names that the reply to a request may have.
+pub fn sight(context: &Context<'_>) -> Sight {
+    let Context { broker, principal, peer, .. } = context;
+    let config = broker.config.load();
+    principal.filter(|_| config.authorizes).map_or_else(Sight::default, |principal| {
+        Sight::of(&broker.state.users.access(), principal, &config.cluster, peer.remote.ip())
     })
 }
 

@@ -128,12 +128,13 @@ fn record(broker: &Broker, events: &[Event]) {
 }
 
 /// The answer to another broker group.
-pub fn ages(broker: &Broker, topic: &str, wanted: &str) -> Ages {
+pub fn ages(broker: &Broker, topic: &str, wanted: &str, sight: &auth::Sight) -> Ages {
     let mut groups = vec![wanted.to_owned()];
     if wanted == ALL {
         groups = broker.state.subscriptions.groups_of(topic);
         groups.extend(broker.state.offsets.groups_of(topic));
     }
+    groups.retain(|group| sight.group(group));
 
     let now_ms = clock::now_ms();
     let with_age = |group: String| {

@@ -145,7 +145,7 @@ fn agree(table: &Table, model: &Model) {
     let in_clusters: BTreeSet<String> =
         table.clusters().cluster_addr_table.into_values().flatten().collect();
     assert!(in_clusters.iter().map(String::as_str).eq(names.iter().copied()));
-    assert_eq!(table.topics_from("", usize::MAX), (table.topics(), None));
+    assert_eq!(table.topics_from("", usize::MAX, &|_| true), (table.topics(), None));
     for (topic, groups) in &table.topics {
         assert!(!groups.is_empty(), "{topic} is nowhere");
         for name in groups.keys() {

@@ -11,7 +11,7 @@ mod types;
 
 use std::sync::Arc;
 
-use api::{Context, GET, Kind, Permission, Routes, Table};
+use api::{Context, GET, Permission, Routes, Table};
 pub use state::Events;
 use state::State;
 
@@ -37,7 +37,7 @@ pub fn routes(context: &Context, events: Option<Arc<dyn Events>>) -> Table {
     routes.get(
         "/v1/changes",
         "List administrative changes, elections and restarts",
-        Permission::On(Kind::Cluster, GET),
+        Permission::ForTeams(GET),
         changes::list,
     );
     routes.into()

@@ -2,6 +2,7 @@
 
 use api::{Action, Caller, Error, GET, Kind, Permission, READ, Result, UPDATE};
 use catalog::consumer::{Consumer, ConsumerKind};
+use catalog::declaration::Service;
 use catalog::view::{ChannelEntry, TypeEntry};
 use catalog::viewer::Viewer;
 use catalog::{Catalog, Channel};
@@ -50,6 +51,16 @@ impl Viewer for Access<'_> {
 
     fn may_see_mirror(&self, name: &str) -> bool {
         self.0.may(Kind::Mirror, name, GET)
+    }
+
+    fn has_limited_names(&self) -> bool {
+        self.0.sight().is_team()
+    }
+
+    fn remove_hidden_members(&self, service: &mut Service) {
+        let sight = self.0.sight();
+        service.users.retain(|user| sight.user(user));
+        service.groups.retain(|group| sight.group(group));
     }
 }
 

@@ -51,11 +51,13 @@ pub(crate) async fn export(
     call: Call<ExportQuery>,
 ) -> Result<Json<CatalogDocument>> {
     let view = catalogs.view().await?;
+    let has_service = |name: &str| {
+        let directory = catalog::directory::Directory::new(&view.catalog, &Access(&call.caller));
+        view.catalog.services.contains_key(name) && directory.has_service(name)
+    };
     let scope = match (&call.query.service, &call.query.channel) {
         (None, None) => Scope::All,
-        (Some(name), None) if view.catalog.services.contains_key(name) => {
-            Scope::Service(name.clone())
-        }
+        (Some(name), None) if has_service(name) => Scope::Service(name.clone()),
         (Some(name), None) => return Err(Error::no_such("service", name)),
         (None, Some(channel)) => {
             Access(&call.caller).channels(&view.catalog, Some(channel))?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::{Call, Error, Json, ListQuery, Missing, Page, Result, Sort};
 use catalog::declaration::{ChannelDeclaration, Service, Team, TypeRef, Unreadable};
+use catalog::directory::Directory;
 use catalog::search::{Hit, WORDS_MAX};
 use catalog::traffic::Traffic;
 use catalog::view::ChannelEntry;
@@ -118,7 +119,9 @@ pub(crate) async fn services(
     let view = catalogs.view().await?;
     blocking(move || {
         let access = Access(&call.caller);
-        let page = call.query.page(view.catalog.services.values().collect(), |it| &it.name, &[])?;
+        let directory = Directory::new(&view.catalog, &access);
+        let services = view.catalog.services.values().filter(|it| directory.has_service(&it.name));
+        let page = call.query.page(services.collect(), |it| &it.name, &[])?;
         let mut page = page.map(|it| CatalogService {
             declaration: access.service(it),
             observed_sends: BTreeSet::new(),
@@ -154,7 +157,9 @@ pub(crate) async fn teams(
 ) -> Result<Json<CatalogPage<CatalogTeam>>> {
     let view = catalogs.view().await?;
     let mut counts = HashMap::<String, [usize; 2]>::new();
-    for owner in view.catalog.services.values().filter_map(|it| it.owner.clone()) {
+    let directory = Directory::new(&view.catalog, &Access(&call.caller));
+    let services = view.catalog.services.values().filter(|it| directory.has_service(&it.name));
+    for owner in services.filter_map(|it| it.owner.clone()) {
         counts.entry(owner).or_default()[0] += 1;
     }
     for (_, entry) in Access(&call.caller).channels(&view.catalog, None)? {
@@ -162,7 +167,8 @@ pub(crate) async fn teams(
             counts.entry(owner).or_default()[1] += 1;
         }
     }
-    let page = call.query.page(view.catalog.teams.values().collect(), |it| &it.name, &[])?;
+    let teams = view.catalog.teams.values().filter(|it| directory.has_team(&it.name));
+    let page = call.query.page(teams.collect(), |it| &it.name, &[])?;
     let page = page.map(|team| {
         let [service_count, type_count] = counts.get(&team.name).copied().unwrap_or_default();
         CatalogTeam { declaration: team.clone(), service_count, type_count }

@@ -342,7 +342,13 @@ pub(crate) async fn declarations(
 ) -> Result<Json<StoredDeclarations>> {
     let store = catalogs.current_store().await?;
     let access = Access(&call.caller);
-    let Declarations { teams, services, mut channels, types } = store::declarations(store);
+    let Declarations { mut teams, mut services, mut channels, types } = store::declarations(store);
+    if access.has_limited_names() {
+        let view = catalogs.view().await?;
+        let directory = catalog::directory::Directory::new(&view.catalog, &access);
+        teams.retain(|it| directory.has_team(&it.name));
+        services.retain(|it| directory.has_service(&it.name));
+    }
     channels.retain(|it| access.may_read(&it.channel));
     let types = types.into_iter().filter(|it| access.may_read(&it.channel)).map(|it| {
         let schema = store::schema(store, &it);

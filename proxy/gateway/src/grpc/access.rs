@@ -4,7 +4,9 @@ use std::net::IpAddr;
 
 use auth::quota::Of;
 use auth::signature::{self, Wrong};
-use auth::{Access, Action, Asks, CopyCheck, Credentials, Kind, Named, Principal, nameserver};
+use auth::{
+    Access, Action, Asks, CopyCheck, Credentials, Kind, Named, Principal, Sight, nameserver,
+};
 use http::HeaderMap;
 use protocol::frame::Command;
 use protocol::grpc::*;
@@ -189,16 +191,16 @@ pub async fn may_administer(
 }
 
 /// Refuses what a remoting client asks of nameservers, unless it is signed by a user who may ask it.
-/// The user must also be allowed to publish to `topics`.
+/// The user must also be allowed to publish to `topics`. Returns the names that a list of topics may have.
 pub(crate) async fn admit_remoting(
     gateway: &Gateway,
     request: &Command<'_>,
     source: IpAddr,
     topics: &[&str],
-) -> Result<(), Refusal> {
+) -> Result<Sight, Refusal> {
     let asks = gateway.backend.asks();
     if asks == Asks::Nothing {
-        return Ok(());
+        return Ok(Sight::default());
     }
     let refused = |remark: String| Refusal::new(ReplyCode::NoPermission, remark);
     // The nameserver is asked in the name of the cluster, so it cannot see to this itself.
@@ -206,20 +208,20 @@ pub(crate) async fn admit_remoting(
     let is_permissive = gateway.backend.is_permissive() && !changes_mode;
     if is_permissive && signature::signer(request).is_none() {
         gateway.stats.unsigned.served_remoting(source, request);
-        return Ok(());
+        return Ok(Sight::default());
     }
     let claim = signature::of_request(request).map_err(|wrong| refused(wrong.to_string()))?;
-    let may = |access: &Access| -> Result<(), Refusal> {
+    let may = |access: &Access| -> Result<Sight, Refusal> {
         if is_permissive && !access.knows(claim.user) {
             gateway.stats.unsigned.served_remoting(source, request);
-            return Ok(());
+            return Ok(Sight::default());
         }
         let principal = access.authenticate(&claim).map_err(|wrong| refused(wrong.to_string()))?;
         if changes_mode && !principal.is_super() {
             return Err(refused("auth.mode can only be changed by a super user".to_owned()));
         }
         if asks < Asks::Whether {
-            return Ok(());
+            return Ok(Sight::default());
         }
         let cluster = &gateway.config.cluster;
         let allowed = nameserver::authorize(access, &principal, request, cluster, source);
@@ -228,12 +230,13 @@ pub(crate) async fn admit_remoting(
         };
         allowed
             .and_then(|()| topics.iter().try_for_each(may_publish))
+            .map(|()| nameserver::sight(access, &principal, request, cluster, source))
             .map_err(|denied| refused(denied.to_string()))
     };
     match gateway.backend.user(claim.user, may).await {
         Err(_) if is_permissive => {
             gateway.stats.unsigned.served_remoting(source, request);
-            Ok(())
+            Ok(Sight::default())
         }
         known => known.map_err(|error| Refusal::new(ReplyCode::SystemError, error.to_string()))?,
     }

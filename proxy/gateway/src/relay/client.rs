@@ -245,7 +245,10 @@ impl Client {
         let is_audited = asks && auth::nameserver::is_change(&request);
         let entry = is_audited.then(|| audit::Entry::of(&request, source));
         let answer = match access::admit_remoting(gateway, &request, source, &[]).await {
-            Ok(()) => gateway.backend.nameserver(request, asks).await.map_err(failed),
+            Ok(sight) if sight.is_complete() => {
+                gateway.backend.nameserver(request, asks).await.map_err(failed)
+            }
+            Ok(sight) => Box::pin(super::topic_lists::visible(gateway, request, &sight)).await,
             Err(refusal) => Err(refusal),
         };
         if let Some(entry) = entry {

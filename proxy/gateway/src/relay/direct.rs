@@ -110,7 +110,8 @@ impl Direct {
         let is_audited = asks && auth::nameserver::is_change(&request);
         let entry = is_audited.then(|| audit::Entry::of(&request, source));
         let answer = match access::admit_remoting(gateway, &request, source, &[]).await {
-            Ok(()) => self.send(request).await,
+            Ok(sight) if sight.is_complete() => self.send(request).await,
+            Ok(sight) => Box::pin(super::topic_lists::visible(gateway, request, &sight)).await,
             Err(refusal) => Err(refusal),
         };
         if let Some(entry) = entry {

@@ -95,6 +95,17 @@ impl Context {
             .map_err(|denied| Refusal::new(code, denied.with_kafka_name()))
     }
 
+    /// The names that the caller sees in a response about the cluster.
+    pub async fn sight(&self, cluster: &str) -> Result<auth::Sight, Refusal> {
+        let backend = &self.server.backend;
+        let caller = self.caller.as_ref().filter(|_| backend.asks() == Asks::Whether);
+        let Some((key, principal)) = caller else { return Ok(auth::Sight::default()) };
+
+        let source = self.remote.ip();
+        let read = |access: &Access| auth::Sight::of(access, principal, cluster, source);
+        Ok(Box::pin(backend.user(key, read)).await?)
+    }
+
     /// Finds a topic by its Kafka name. The result may be a few seconds old.
     pub async fn topic(&self, name: &str, any: &[Action]) -> Result<Arc<Topic>, Refusal> {
         // The permission comes first, because the first lookup of a topic stores its table.

@@ -104,7 +104,8 @@ impl Viewer {
     async fn of(context: &Context) -> Result<Self, Refusal> {
         let cluster = &context.server.config.cluster;
         let is_restricted =
-            context.authorize(Kind::Cluster, cluster, &[Action::Get]).await.is_err();
+            context.authorize(Kind::Cluster, cluster, &[Action::Get]).await.is_err()
+                || context.sight(cluster).await?.is_team();
         let caller = context.caller.as_ref().filter(|_| is_restricted);
         let restricted_user = caller.map(|(_, principal)| principal.name().to_owned());
         Ok(Self { restricted_user, policy: IdPolicy::of(context).await? })

@@ -85,7 +85,7 @@ fn of_list(
     let Some(proxy) = proxy else {
         return Vec::from_iter(is_expected.then(|| unchecked("no proxy is known")));
     };
-    let items = match proxy.get(&format!("/v1/{kind}")) {
+    let items = match proxy.get(&format!("/v1/{kind}?visible=true")) {
         Ok(mut response) => response[kind].take(),
         // A proxy that answers with an error can have such items.
         Err(error) if !is_expected && !has_status(&error, &[500, 503, 504]) => Value::Null,

@@ -16,7 +16,8 @@ pub(super) fn explain(proxy: &Server, findings: &mut [Finding]) {
         return;
     }
     // The check of the mirrors reports a proxy that does not answer.
-    let Ok(MirrorList { mirrors }) = proxy.get("/v1/mirrors?status=false").and_then(|it| read(&it))
+    let Ok(MirrorList { mirrors }) =
+        proxy.get("/v1/mirrors?status=false&visible=true").and_then(|it| read(&it))
     else {
         return;
     };

@@ -62,7 +62,7 @@ pub(super) fn run(server: &Server, command: ConnectionCommand) -> Result<()> {
     let is_update = matches!(command, ConnectionCommand::Update(_));
     match command {
         ConnectionCommand::List => {
-            let answer = server.get("/v1/connections")?;
+            let answer = server.get("/v1/connections?visible=true")?;
             let row = |one: &Value| {
                 [text(&one["name"]), text(&one["auth"]["type"]), time(&one["createdMs"])]
             };

@@ -490,7 +490,7 @@ fn list_rules(server: &Server, base: &str) -> Result<()> {
 
     // Rules are listed for one bus, which a new user does not expect.
     if list(&answer["rules"]).next().is_none() && server.out.format().is_for_people() {
-        let buses = server.get("/v1/buses").unwrap_or_default();
+        let buses = server.get("/v1/buses?visible=true").unwrap_or_default();
         let names = list(&buses["buses"]).map(|bus| text(&bus["name"]));
         let others = Vec::from_iter(names.filter(|name| base != format!("/v1/buses/{name}")));
         if !others.is_empty() {

@@ -51,7 +51,7 @@ pub(crate) static KINDS: [Kind; 18] = [
     Kind { name: "webhook", list: "webhooks", ..OF_BUS },
     Kind { name: "archive", list: "archives", key: Some(&["bus", "name"]), ..PROXY },
     Kind { name: "flow", list: "flows", keeps_order: true, ..RUNNING },
-    Kind { name: "mirror", list: "mirrors", permission: Some("List on Mirror:*"), ..RUNNING },
+    Kind { name: "mirror", list: "mirrors", ..RUNNING },
     Kind { name: "team", list: "teams", ..CATALOG },
     Kind { name: "service", list: "services", ..CATALOG },
     Kind { name: "channel", list: "channels", identity: &["channel"], ..CATALOG },

@@ -68,7 +68,14 @@ pub(crate) fn load(
 
 fn get(server: &Server, kind: &Kind, path: &str, purpose: Purpose) -> Result<Option<Response>> {
     let is_transfer = purpose == Purpose::Transfer;
-    match (exact::send(server, "GET", path, ""), kind.permission) {
+    let mut response = exact::send(server, "GET", path, "");
+    let is_refused = response.as_ref().is_err_and(|error| has_status(error, &[403]));
+    if is_refused && kind.place == Place::Proxy && kind.list != subjects::LIST {
+        // The member of a team may not list all resources of a kind, and works with its own.
+        let separator = if path.contains('?') { '&' } else { '?' };
+        response = exact::send(server, "GET", &format!("{path}{separator}visible=true"), "");
+    }
+    match (response, kind.permission) {
         // A proxy can run without the catalogue.
         (Err(error), _) if has_status(&error, &[404]) && kind.place == Place::Catalog => Ok(None),
         (Err(error), Some(permission)) if has_status(&error, &[403]) && is_transfer => {

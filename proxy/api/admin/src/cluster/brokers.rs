@@ -5,7 +5,7 @@ use std::sync::Arc;
 use admin::hazard::Hazard;
 use admin::replicas::{BrokerGroup, BrokerGroupState};
 use admin::settings::{BrokerSetting, SettingEffect, SettingValue, is_secret};
-use api::Permission::On;
+use api::Permission::{ForTeams, On};
 use api::guard::{ForceQuery, guard};
 use api::{
     Call, Context, Error, GET, Json, Kind, LIST, ListQuery, Missing, Page, Result, Routes, UPDATE,
@@ -19,12 +19,12 @@ use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     let on = |actions| On(Kind::Cluster, actions);
-    routes.get("/v1/brokers", "List the broker groups with their replicas", on(LIST), list);
-    routes.get("/v1/brokers/{broker}", "Show a broker group", on(GET), show);
+    routes.get("/v1/brokers", "List the broker groups with their replicas", ForTeams(LIST), list);
+    routes.get("/v1/brokers/{broker}", "Show a broker group", ForTeams(GET), show);
     routes.get(
         "/v1/brokers/{broker}/settings",
         "List the settings of a broker group",
-        on(GET),
+        ForTeams(GET),
         settings,
     );
     let summary = "Change a setting on all brokers of a group";
@@ -130,6 +130,8 @@ async fn settings(
     call: Call<SettingsQuery>,
 ) -> Result<Json<Page<BrokerSetting>>> {
     let (mut settings, silent) = context.admin()?.compare_settings(call.param("broker")).await?;
+    let sight = call.caller.sight();
+    settings.retain(|it| sight.setting(&it.key));
     settings.retain(|it| !call.query.differing || !it.others.is_empty());
     settings.retain(|it| !call.query.effective || it.effect != Some(SettingEffect::None));
     let page = call.query.list.page(settings, |it| &it.key, &[])?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use admin::clients::{ClientProtocol, ClientRow};
-use api::Permission::On;
+use api::Permission::ForTeams;
 use api::{Call, Context, GET, Json, Key, Kind, ListQuery, Page, Result, Routes, Sort};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -28,7 +28,7 @@ const SORTS: &[Sort<Row>] = &[
 ];
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
-    routes.get("/v1/clients", "List the connected clients", On(Kind::Cluster, GET), list);
+    routes.get("/v1/clients", "List the connected clients", ForTeams(GET), list);
 }
 
 /// `q` searches ids, addresses, users, groups and topics. `sort` also accepts `version`, `language`, `address` and `user`.
@@ -61,10 +61,19 @@ struct ClientVersion {
 
 async fn list(context: Arc<Context>, call: Call<ClientsQuery>) -> Result<Json<ClientsPage>> {
     let (mut clients, silent) = context.admin()?.clients().await?;
+    let sight = call.caller.sight();
+    clients.retain(|it| {
+        sight.client(
+            it.user.as_deref(),
+            it.consumer_groups.iter().chain(&it.producer_groups),
+            &it.topics,
+        )
+    });
     let versions = versions(&clients);
     let query = &call.query;
     for client in &mut clients {
         client.consumer_groups.retain(|name| call.caller.may(Kind::Group, name, api::LIST));
+        client.producer_groups.retain(|name| sight.producer_group(name, client.user.as_deref()));
         client.topics.retain(|name| call.caller.may(Kind::Topic, name, api::LIST));
     }
     let rows = clients.into_iter().filter(|it| query.selects(it));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use admin::hazard::Hazard;
 use admin::level::ClusterLevel;
-use api::Permission::On;
+use api::Permission::{ForTeams, On};
 use api::guard::{ForceQuery, guard};
 use api::{Call, Context, Json, Kind, LIST, Result, Routes, UPDATE};
 use schemars::JsonSchema;
@@ -12,7 +12,7 @@ use serde::Serialize;
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     let on = |actions| On(Kind::Cluster, actions);
-    routes.get("/v1/level", "Show the cluster level and its servers", on(LIST), show);
+    routes.get("/v1/level", "Show the cluster level and its servers", ForTeams(LIST), show);
     routes.post("/v1/level/raise", "Raise the cluster level", on(UPDATE), raise).dry_run();
 }
 

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use admin::hazard::Hazard;
 use admin::roles::{RoleChange, RolePlan, RoleSpec, RoleSummary, RoleUpdate};
-use api::Permission::{On, SuperUser};
+use api::Permission::{ForTeams, SuperUser};
 use api::guard::guard;
-use api::{Call, Caller, Context, Error, GET, Json, Kind, ListQuery, Page, Result, Routes};
+use api::{Call, Caller, Context, Error, GET, Json, ListQuery, Page, Result, Routes};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::partial::{applied, missing};
+use crate::cluster::visible;
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     let one = "/v1/roles/{role}";
-    let get = || On(Kind::Cluster, GET);
+    let get = || ForTeams(GET);
     routes.get("/v1/roles", "List the roles", get(), list).always_signed();
     routes.get(one, "Show a role with its members", get(), show).always_signed();
     routes.put(one, "Create or change a role", SuperUser, save).dry_run().always_signed();
@@ -42,6 +43,7 @@ struct RoleChangeReport {
 
 async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<RoleSummary>>> {
     let (roles, silent) = context.admin()?.roles().await?;
+    let roles = roles.into_iter().filter_map(|role| visible::role(&call.caller, role)).collect();
     Ok(Json(call.query.page(roles, |it| &it.name, &[])?.with_missing(missing(silent))))
 }
 
@@ -51,6 +53,7 @@ async fn show(context: Arc<Context>, call: Call) -> Result<Json<RoleSummary>> {
     roles
         .into_iter()
         .find(|it| it.name == name)
+        .and_then(|role| visible::role(&call.caller, role))
         .map(Json)
         .ok_or_else(|| Error::no_such("role", name))
 }

@@ -116,8 +116,10 @@ fn names(
     let groups = best(&query, groups, limit, &|name| caller.may(Kind::Group, name, LIST));
     let brokers = figures.brokers.iter().map(|it| (it.as_str(), None, false));
     let brokers = best(&query, brokers, limit, &|_| caller.may(Kind::Cluster, cluster, GET));
+    let mut topics = Vec::from_iter(topics.iter().map(|at| figures.topics[*at].clone()));
+    visible::count_own_groups(caller, &figures.groups, &mut topics);
     SearchResults {
-        topics: topics.iter().map(|at| figures.topics[*at].clone()).collect(),
+        topics,
         groups: groups
             .iter()
             .map(|at| visible::group_row(caller, figures.groups[*at].clone()))

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use admin::Admin;
 use admin::controllers::ControllerStatus;
 use admin::masters::QUERY_TIMEOUT;
-use api::Permission::On;
-use api::{Call, Context, Json, Kind, LIST, ListQuery, Page, Result, Routes};
+use api::Permission::ForTeams;
+use api::{Call, Context, Json, LIST, ListQuery, Page, Result, Routes};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::cluster::partial::missing;
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
-    let list = || On(Kind::Cluster, LIST);
+    let list = || ForTeams(LIST);
     routes.get("/v1/nameservers", "List the nameservers", list(), nameservers);
     routes.get("/v1/controllers", "List the controllers", list(), controllers);
     routes.get("/v1/proxies", "List the proxies", list(), proxies);
@@ -25,6 +25,7 @@ struct NameserverRow {
     address: String,
     /// The number of brokers that are registered with it.
     brokers: Option<usize>,
+    /// It is null for the member of a team.
     topics: Option<usize>,
     error: Option<String>,
 }
@@ -52,7 +53,7 @@ async fn nameservers(
     let rows = admin.nameservers().await.into_iter().map(|it| NameserverRow {
         address: it.address,
         brokers: it.brokers,
-        topics: it.topics,
+        topics: it.topics.filter(|_| !call.caller.sight().is_team()),
         error: it.error.map(|error| error.to_string()),
     });
     call.query.page(rows.collect(), |it| &it.address, &[]).map(Json)
@@ -69,6 +70,7 @@ async fn controllers(
 
 async fn proxies(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<ProxyRow>>> {
     let (reports, silent) = context.admin()?.proxies().await?;
+    let sight = call.caller.sight();
     let rows = reports.into_iter().map(|it| ProxyRow {
         current: it.id == context.proxy_id,
         id: it.id,
@@ -76,7 +78,10 @@ async fn proxies(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Pa
         addresses: it.addresses,
         version: it.version,
         started_ms: it.started_ms,
-        clients: it.client_count,
+        clients: match sight.is_team() {
+            true => it.clients.into_iter().filter_map(|client| sight.proxy_client(client)).count(),
+            false => it.client_count,
+        },
     });
     let page =
         call.query.page(rows.collect(), |it| &it.id, &[("clients", |it| it.clients.into())])?;

@@ -71,6 +71,7 @@ async fn list(context: Arc<Context>, call: Call<TopicFilter>) -> Result<Json<Pag
         return Err(Error::invalid_parameter("q", message));
     }
     let all = figures.clone();
+    let user = caller.clone();
     let mut page = on_blocking_thread(move || {
         let rows = all.topics.iter().filter(|it| {
             (query.system || !it.system)
@@ -78,13 +79,14 @@ async fn list(context: Arc<Context>, call: Call<TopicFilter>) -> Result<Json<Pag
                 && query.kind.is_none_or(|kind| kind == it.kind)
                 && pattern.as_ref().is_none_or(|pattern| has_pattern(it, pattern))
                 && matching_name(&query.list, &it.name, it.kafka_name.as_deref()).is_some()
-                && caller.may(Kind::Topic, &it.name, LIST)
+                && user.may(Kind::Topic, &it.name, LIST)
         });
         let unfiltered = ListQuery { q: None, ..query.list.clone() };
         Ok(unfiltered.page(rows.collect(), |it| &it.name, &sorts())?.map(TopicRow::clone))
     })
     .await?;
     admin.fill_rows(&figures, &mut page.items, &mut []).await;
+    visible::count_own_groups(&caller, &figures.groups, &mut page.items);
     Ok(Json(page.with_missing(missing(&figures.missing))))
 }
 

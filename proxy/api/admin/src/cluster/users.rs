@@ -6,7 +6,7 @@ use std::sync::Arc;
 use admin::hazard::Hazard;
 use admin::policies::{PermissionDecision, UserAccount, UserPolicyEntry, UserSpec};
 use admin::users::{self, UserList, UserPlan};
-use api::Permission::On;
+use api::Permission::{ForTeams, On};
 use api::guard::guard;
 use api::{
     Action, Call, Context, Error, GET, Json, Kind, ListQuery, Missing, Page, Result, Routes, UPDATE,
@@ -19,7 +19,7 @@ use crate::cluster::partial::{applied, missing};
 
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     // Brokers require the same permissions for their user requests.
-    let get = || On(Kind::Cluster, GET);
+    let get = || ForTeams(GET);
     let update = || On(Kind::Cluster, UPDATE);
     routes.get("/v1/users", "List the users", get(), list).always_signed();
     routes.get("/v1/users/{user}", "Show a user with its policies", get(), show).always_signed();
@@ -120,7 +120,8 @@ struct PermissionQuestion {
 
 async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<UserRow>>> {
     let UserList { users, missing: silent, .. } = context.admin()?.users().await?;
-    let rows = users.into_iter().map(|it| UserRow {
+    let sight = call.caller.sight();
+    let rows = users.into_iter().filter(|it| sight.user(&it.name)).map(|it| UserRow {
         name: it.name,
         super_user: it.admin,
         enabled: it.enabled,
@@ -130,15 +131,22 @@ async fn list(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<
     Ok(Json(page.with_missing(missing(silent))))
 }
 
+/// For the member of a team, no other user exists.
+fn visible_user<'n>(caller: &api::Caller, name: &'n str) -> Result<&'n str> {
+    if caller.sight().user(name) { Ok(name) } else { Err(Error::no_such("user", name)) }
+}
+
 async fn show(context: Arc<Context>, call: Call) -> Result<Json<UserDetail>> {
-    let user = context.admin()?.stored_user(call.param("user")).await?;
+    let user =
+        context.admin()?.stored_user(visible_user(&call.caller, call.param("user"))?).await?;
     let account = user.existing()?.clone();
     let differing = user.differing().into_iter().map(|(broker, _)| broker).collect();
     Ok(Json(UserDetail { account, differing, missing: missing(user.copies.missing) }))
 }
 
 async fn policies(context: Arc<Context>, call: Call) -> Result<Json<UserPolicies>> {
-    let user = context.admin()?.stored_user(call.param("user")).await?;
+    let user =
+        context.admin()?.stored_user(visible_user(&call.caller, call.param("user"))?).await?;
     Ok(Json(UserPolicies { policies: user.existing()?.policies.clone() }))
 }
 
@@ -221,7 +229,8 @@ async fn check(
             ),
         )
     })?;
-    let user = context.admin()?.user_or_person(call.param("user")).await?;
+    let user =
+        context.admin()?.user_or_person(visible_user(&call.caller, call.param("user"))?).await?;
     let source = source_ip.unwrap_or(call.caller.source());
     Ok(Json(user.decide(named, action, source).await?))
 }

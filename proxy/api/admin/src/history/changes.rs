@@ -122,10 +122,21 @@ async fn read(
         }
     }
     let mut changes = merge(records);
-    changes.retain(|it| {
-        caller.is_super() || named(it).iter().all(|(kind, name)| caller.may(*kind, name, GET))
-    });
+    changes.retain(|it| caller.is_super() || is_visible(caller, it));
     Ok((changes, state::missing(&answers.missing)))
+}
+
+/// Of the requests, a team sees only those about its names, without the attempts of users who were refused.
+fn is_visible(caller: &Caller, change: &Change) -> bool {
+    let resources = named(change);
+    let sight = caller.sight();
+    if sight.is_team() && matches!(change.kind, ChangeKind::Request) {
+        let is_foreign_attempt = change.outcome != ChangeRecord::DONE && !sight.user(&change.user);
+        if resources.is_empty() || is_foreign_attempt {
+            return false;
+        }
+    }
+    resources.iter().all(|(kind, name)| caller.may(*kind, name, GET))
 }
 
 /// Sorts the records, newest first, and joins those of a request that was sent to several brokers.
@@ -180,7 +191,7 @@ fn named(change: &Change) -> Vec<(Kind, String)> {
         ["topics", name, ..] => Some((Kind::Topic, decoded(name))),
         ["groups", name, ..] => Some((Kind::Group, decoded(name))),
         ["buses", bus, "rules", rule, ..] => Some((Kind::Rule, format!("{bus}/{rule}"))),
-        ["buses", name, ..] | ["dead-letters", "rules", name, ..] => {
+        ["buses", name, ..] | ["dead-letters", "rules" | "buses", name, ..] => {
             Some((Kind::Bus, name.to_owned()))
         }
         ["flows", name, ..] | ["dead-letters", "flows", name, ..] => {

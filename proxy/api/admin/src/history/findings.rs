@@ -71,8 +71,34 @@ fn may_see(caller: &Caller, cluster: &str, finding: &doctor::Finding) -> bool {
         [_, Some(flow), ..] => may(Kind::Flow, flow),
         [_, _, Some(bus), Some(rule)] => may(Kind::Rule, &format!("{bus}/{rule}")),
         [_, _, Some(bus), None] => may(Kind::Bus, bus),
-        _ => may(Kind::Cluster, cluster),
+        _ => may(Kind::Cluster, cluster) && is_for(&caller.sight(), finding),
     }
+}
+
+/// Whether a finding without a group, a flow, a bus or a mirror has only names that a user sees.
+fn is_for(sight: &auth::Sight, finding: &doctor::Finding) -> bool {
+    if !sight.is_team() {
+        return true;
+    }
+    if let Some(reader) = finding.name("reader") {
+        return sight.group(reader);
+    }
+
+    let names_only_servers = matches!(
+        finding.code,
+        Code::NameserverUnreachable
+            | Code::NameserversDisagree
+            | Code::NoBrokers
+            | Code::BrokerUnreachable
+            | Code::NoMaster
+            | Code::ReplicaOutOfSync
+            | Code::ReplicationFailing
+            | Code::BrokerDrained
+            | Code::NoWritableBroker
+            | Code::SendsRefused
+            | Code::ProxyUnreachable
+    );
+    names_only_servers || finding.name("topic").is_some()
 }
 
 /// Hides an error of a flow or a target from a caller who may not read the messages that it can quote.

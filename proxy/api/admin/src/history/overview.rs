@@ -80,7 +80,7 @@ pub(crate) async fn show(
                 .limited
                 .is_empty()
                 .then(|| dead_letters(&checkup.0, &visible_flows, caller)),
-            delayed: checkup.0.delayed.filter(|_| sees_cluster),
+            delayed: checkup.0.delayed.filter(|_| sees_cluster && !caller.sight().is_team()),
         },
         history,
         findings,

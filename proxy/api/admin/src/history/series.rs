@@ -287,7 +287,8 @@ fn restrict(selections: &mut [Selection], replies: &Replies, caller: &Caller, cl
     for selection in selections.iter_mut().filter(|it| it.names.is_none()) {
         let kind = selection.kind;
         // A total also counts the series that were too small to be stored by name.
-        if hidden.iter().any(|it| it.0 == kind) || !caller.may(Kind::Cluster, cluster, GET) {
+        let sees_total = caller.may(Kind::Cluster, cluster, GET) && !caller.sight().is_team();
+        if hidden.iter().any(|it| it.0 == kind) || !sees_total {
             let names = visible.difference(&hidden).filter(|it| it.0 == kind);
             selection.names = Some(names.map(|it| it.1.to_owned()).collect());
         }

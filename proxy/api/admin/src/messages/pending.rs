@@ -155,6 +155,9 @@ async fn transactions(
         let of_group = Selection { key: Some(group.stored()), ..selection };
         page = Box::pin(context.admin()?.transactions(of_group)).await?;
     }
+    let sight = call.caller.sight();
+    page.items
+        .retain(|it| it.kafka_state.is_none() || it.keys.iter().all(|group| sight.group(group)));
     Ok(Json(OrderedPage::new(page, &selection, call.caller.may(Kind::Topic, "", GET))))
 }
 

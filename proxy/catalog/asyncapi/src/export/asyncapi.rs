@@ -140,7 +140,8 @@ fn operations(selection: &Selection<'_>, keys: &ChannelKeys<'_>) -> Map<String, 
             .iter()
             .map(|name| Some(json!({"$ref": format!("{path}/messages/{}", type_keys[(*name)?])})))
             .collect();
-        let groups = selection.catalog.services.get(service).map(|it| &it.groups);
+        let groups =
+            selection.catalog.services.get(service).map(|it| selection.viewer.service(it).groups);
         let is_named = !matches!(selection.scope, Scope::Service(_));
         let operation = json!({
             "action": action, "channel": {"$ref": path}, "messages": messages,

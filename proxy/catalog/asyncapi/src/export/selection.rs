@@ -26,6 +26,7 @@ impl Scope {
 
 pub(super) struct Selection<'c> {
     pub(super) catalog: &'c Catalog,
+    pub(super) viewer: &'c dyn Viewer,
     pub(super) scope: &'c Scope,
     pub(super) channels: BTreeMap<&'c Channel, BTreeSet<&'c str>>,
     pub(super) services: Vec<&'c Service>,
@@ -34,7 +35,7 @@ pub(super) struct Selection<'c> {
 }
 
 impl<'c> Selection<'c> {
-    pub(super) fn new(catalog: &'c Catalog, viewer: &dyn Viewer, scope: &'c Scope) -> Self {
+    pub(super) fn new(catalog: &'c Catalog, viewer: &'c dyn Viewer, scope: &'c Scope) -> Self {
         let is_shown = |channel: &Channel| {
             !matches!(scope, Scope::Channel(only) if only != channel) && viewer.may_read(channel)
         };
@@ -71,12 +72,13 @@ impl<'c> Selection<'c> {
             }
         }
         let active: BTreeSet<&str> = edges.keys().map(|it| it.0).collect();
+        let directory = catalog::directory::Directory::new(catalog, viewer);
         let services = catalog.services.values().filter(|it| match scope {
-            Scope::All => true,
+            Scope::All => directory.has_service(&it.name),
             Scope::Service(only) => *only == it.name,
             Scope::Channel(_) => active.contains(it.name.as_str()),
         });
-        Self { catalog, scope, channels, services: services.collect(), edges }
+        Self { catalog, viewer, scope, channels, services: services.collect(), edges }
     }
 
     /// The declared teams that own a selected object.

@@ -23,7 +23,7 @@ fn table<const N: usize>(
 }
 
 pub(super) fn flows(server: &Server) -> Result<()> {
-    let response = exact::send(server, "GET", "/v1/flows", "")?;
+    let response = exact::send(server, "GET", "/v1/flows?visible=true", "")?;
     let FlowList { flows } = response.read()?;
     let head = ["FLOW", "STATE", "LAG", "BACKLOG", "READ", "WRITTEN", "DEAD", "WAITING FOR"];
     let row = |flow: Flow<Raw>| {

@@ -30,7 +30,7 @@ fn state(mirror: &Mirror) -> String {
 }
 
 pub(super) fn mirrors(server: &Server) -> Result<()> {
-    let response = server.get("/v1/mirrors")?;
+    let response = server.get("/v1/mirrors?visible=true")?;
     let head = ["MIRROR", "FROM", "TO", "STATE", "TOPICS", "LAG", "BACKLOG", "COPIED", "PROBLEM"];
     let rows = read::<MirrorList>(&response)?.mirrors.into_iter().map(|mirror| {
         let Outline { from, to, .. } = mirror.outline();
