@@ -10,6 +10,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
 use super::authorities::Authorities;
+use super::certificate::is_authority;
 use super::{Settings, TlsError, material};
 
 /// The authorities that this machine trusts, or those in `SSL_CERT_FILE`. Unreadable certificates are skipped.
@@ -39,13 +40,18 @@ pub(super) fn verifier(
     };
 
     // The acceptor reports an unreadable certificate, if the process needs it.
-    let own = settings.server.cert_path.as_deref().and_then(|it| material::certificates(it).ok());
-    let own = own.and_then(|chain| chain.into_iter().next());
+    let chain = settings.server.cert_path.as_deref().and_then(|it| material::certificates(it).ok());
+    let chain = chain.unwrap_or_default();
+    let own = chain.first().cloned();
 
     let accepts_generated = trusted.is_none();
     let authorities = trusted.unwrap_or_else(|| {
-        let algorithms = provider.signature_verification_algorithms;
-        Authorities::of_roots(system_roots(), Vec::from_iter(own.clone()), algorithms)
+        // With the issuers of its own certificate, a server also trusts the peers that have a renewed one.
+        let mut roots = system_roots();
+        for issuer in chain.iter().filter(|certificate| is_authority(certificate)) {
+            Arc::make_mut(&mut roots).add_parsable_certificates([issuer.clone()]);
+        }
+        Authorities::of_roots(roots, chain, provider.signature_verification_algorithms)
     });
     Ok(Arc::new(Verifier {
         authorities: Arc::new(authorities.with_own(own)),
@@ -174,6 +180,22 @@ mod tests {
             let shown = [&own, &renewed, &foreign];
             assert_eq!(shown.map(|it| refusal(&settings, it, "192.0.2.1").is_empty()), expected);
         }
+    }
+
+    #[test]
+    fn a_server_trusts_the_authority_in_its_own_chain() {
+        let company = Company::new();
+        company.issue("own", &["mq.example.com"]);
+        let chain = ["own", "ca"].map(|name| std::fs::read_to_string(company.path(name)).unwrap());
+        std::fs::write(company.path("chain"), chain.concat()).unwrap();
+        let mut settings = Settings::default();
+        settings.server.cert_path = Some(company.path("chain"));
+
+        let accepts =
+            |shown: CertificateDer<'_>| refusal(&settings, &shown, "192.0.2.1").is_empty();
+        assert!(accepts(company.issue("renewed", &["mq.example.com"])));
+        assert!(!accepts(company.issue("wiki", &["wiki.example.com"])));
+        assert!(!accepts(Company::new().issue("mq", &["mq.example.com"])));
     }
 
     #[test]
