@@ -106,6 +106,9 @@ pub(crate) struct ProxyRole {
     /// Additional port for Kafka clients, such as 9092; the other client ports serve them too.
     #[arg(long)]
     pub(crate) kafka_port: Option<u16>,
+    /// Directory in which the only proxy of a cluster makes its key for stored secrets, unless eventKeyFile is set.
+    #[arg(short, long, value_name = "DIR")]
+    pub(crate) data: Option<PathBuf>,
     /// Set a configuration key; this overrides the file.
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(crate) settings: Vec<String>,

@@ -551,7 +551,12 @@ pub(crate) async fn proxy(args: ProxyRole) -> Result<()> {
         over.push(("grpcServerPort".to_owned(), port.to_string()));
     }
     over.extend(args.kafka_port.map(|port| ("kafka.port".to_owned(), port.to_string())));
-    let file = Given::load_alone(args.config.as_deref(), "proxy")?;
+    let mut file = Given::load_alone(args.config.as_deref(), "proxy")?;
+    if let Some(data) = args.data.filter(|_| file.get("eventKeyFile").is_none()) {
+        let key = data.join("events.key");
+        proxy::make_event_key(&key)?;
+        file.fall_back("eventKeyFile", key.display().to_string());
+    }
     serve_proxy(&file, over, shutdown, || {}).await
 }
 
