@@ -30,7 +30,8 @@ const REMOVALS: [&str; 1] = ["ferromq cluster broker remove"];
 /// A trial is `--dry-run` or `test`.
 const TRIAL_VERBS: [&str; 6] = ["check", "preview", "dry-run", "validate", "try", "simulate"];
 /// The commands that check something that exists. RocketMQ also calls it a check to ask the producer of a transaction.
-const CHECKS: [&str; 5] = [
+const CHECKS: [&str; 6] = [
+    "ferromq cluster level check",
     "ferromq server config check",
     "ferromq user check",
     "ferromq event catalog check",

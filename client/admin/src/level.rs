@@ -10,10 +10,10 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::cluster::Cluster;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
-use crate::masters::MissingBroker;
+use crate::masters::{MissingBroker, QUERY_TIMEOUT};
 use crate::{migration, settings};
 
 /// How long the slaves may take to store a new level.
@@ -141,6 +141,24 @@ impl ClusterLevel {
 }
 
 impl Admin {
+    /// The highest level of the brokers that answer. Unlike [`Self::cluster_level`], it also works if servers are down.
+    pub async fn highest_level(&self) -> Result<Option<Level>, Error> {
+        let cluster = &self.cluster.with_timeout(QUERY_TIMEOUT);
+        let info = match cluster.info().await {
+            Err(error) if error.kind() == ErrorKind::Unreachable => return Ok(None),
+            info => info?,
+        };
+
+        let mut calls = Vec::new();
+        for group in info.broker_addr_table.values() {
+            for address in group.broker_addrs.values() {
+                calls.push(cluster.level_report(address));
+            }
+        }
+        let reports = join_all(calls).await.into_iter();
+        Ok(reports.filter_map(|report| report.ok()??.stored).max())
+    }
+
     /// Asks every server for its levels.
     pub async fn cluster_level(&self) -> Result<ClusterLevel, Error> {
         let (groups, controllers, proxies) = tokio::join!(

@@ -5,11 +5,13 @@
 //!
 //! **After a crash:** only the controllers record a removal, so a new plan continues it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::body::known_groups::KnownGroup;
 use protocol::body::scaling::Phase;
 use protocol::body::{ClusterInfo, ReplicaIdentity, ReplicasInfo};
 use protocol::header::controller::CleanControllerBrokerData;
+use protocol::wildcard;
 use remoting::clock;
 
 use super::group::Group;
@@ -17,7 +19,7 @@ use super::report::Dependent;
 use super::retire::{DEFAULT_GRACE, RetireOptions};
 use crate::cluster::Cluster;
 use crate::controllers::{controller_addresses, leader, sync_states};
-use crate::error::{Error, MissingBroker};
+use crate::error::{Error, ErrorKind, MissingBroker};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::masters::QUERY_TIMEOUT;
@@ -54,6 +56,13 @@ pub struct Removal {
     pub is_whole_group: bool,
 }
 
+/// The broker groups of a cluster, including those that have stopped.
+struct Membership {
+    controllers: Vec<String>,
+    known: BTreeMap<String, KnownGroup>,
+    states: BTreeMap<String, ReplicasInfo>,
+}
+
 impl Admin {
     /// Plans to remove the brokers that have registered with the controllers under `addresses`.
     pub async fn plan_remove_brokers(
@@ -65,11 +74,8 @@ impl Admin {
 
         let cluster = &self.cluster.with_timeout(QUERY_TIMEOUT);
         let info = cluster.info().await?;
-        let controllers = find_controllers(cluster, &info).await?;
-        // Only this list has the groups that have stopped.
-        let known = Box::pin(cluster.known_groups(&info)).await?.groups;
-        let names = Vec::from_iter(known.keys().map(String::as_str));
-        let states = sync_states(cluster, &controllers, &names).await?;
+        let Membership { controllers, known, states } =
+            Box::pin(membership(cluster, &info)).await?;
 
         let mut unknown = addresses.to_vec();
         for replica in states.values().flat_map(replicas) {
@@ -99,6 +105,30 @@ impl Admin {
             }
         }
         Ok(RemovePlan { groups, unknown, hazards, options, controllers, admin: self.clone() })
+    }
+
+    /// The addresses of the brokers that match none of the patterns `kept`. Returns `None` if no nameserver answers,
+    /// as before an installation.
+    pub async fn brokers_except(&self, kept: &[String]) -> Result<Option<Vec<String>>, Error> {
+        let cluster = &self.cluster.with_timeout(QUERY_TIMEOUT);
+        let info = match cluster.info().await {
+            Err(error) if error.kind() == ErrorKind::Unreachable => return Ok(None),
+            info => info?,
+        };
+
+        // A cluster without controllers or masters must stay repairable by a change that removes no running broker.
+        let mut addresses: BTreeSet<String> = match Box::pin(membership(cluster, &info)).await {
+            Ok(found) => {
+                let all = found.states.values().flat_map(replicas);
+                all.map(|replica| replica.broker_address.clone()).collect()
+            }
+            Err(_) => {
+                let groups = info.broker_addr_table.values();
+                groups.flat_map(|group| group.broker_addrs.values().cloned()).collect()
+            }
+        };
+        addresses.retain(|address| !kept.iter().any(|pattern| wildcard::matches(pattern, address)));
+        Ok(Some(Vec::from_iter(addresses)))
     }
 
     /// The hazard of removing a whole group. `has_left` is its entry in the list of groups.
@@ -235,6 +265,15 @@ fn require_port(address: &str) -> Result<(), Error> {
         "`{address}` is not an address; give HOST:PORT as `ferromq cluster broker replicas` \
          shows it"
     )))
+}
+
+async fn membership(cluster: &Cluster, info: &ClusterInfo) -> Result<Membership, Error> {
+    let controllers = find_controllers(cluster, info).await?;
+    // Only this list has the groups that have stopped.
+    let known = Box::pin(cluster.known_groups(info)).await?.groups;
+    let names = Vec::from_iter(known.keys().map(String::as_str));
+    let states = sync_states(cluster, &controllers, &names).await?;
+    Ok(Membership { controllers, known, states })
 }
 
 /// The controllers of all running brokers. A group that has stopped cannot name its own.

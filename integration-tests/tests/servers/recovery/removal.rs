@@ -104,6 +104,30 @@ fn a_whole_group_is_removed_only_after_its_retirement() {
 }
 
 #[test]
+fn a_change_that_names_only_the_brokers_that_stay_meets_the_same_checks() {
+    let group = Group::new();
+    let shell = shell_of(&group);
+    let _brokers = group.start_three(DEFAULT_MINIMUM);
+    let [first, second, third] = addresses(&group);
+    let (broker, other) = start_second_group(&group);
+    let keep = |kept: &str| format!("cluster broker remove --except {kept}");
+    let of_first_group = keep(&format!("{first} {second} {third}"));
+
+    shell.ok(&format!("{} --prepare --whole-groups", keep("*")), "");
+    shell.fails(&format!("{of_first_group} --prepare"), "", &["retire broker-b"]);
+    let shrinking = format!("{} --prepare --whole-groups", keep(&format!("{first} {other}")));
+    shell.fails(&shrinking, "", &["would lose its running replica"]);
+    shell.ok("cluster level check", "");
+    shell.fails("cluster level check --supported 1", "", &["supports only level 1"]);
+
+    shell.ok("cluster broker retire broker-b --wait --grace 1s --yes", "");
+    shell.ok(&format!("{of_first_group} --prepare --whole-groups"), "");
+    stop(broker);
+    let removed = shell.ok(&format!("{of_first_group} --wait"), "");
+    assert_eq!(removed, format!("removed {other} from broker-b\n"));
+}
+
+#[test]
 fn a_stopped_group_is_removed_only_after_it_is_forgotten() {
     let group = Group::new();
     let shell = shell_of(&group);

@@ -25,6 +25,12 @@ pub struct RemoveArgs {
     /// Addresses (host:port) of the brokers, as `ferromq cluster broker replicas` shows them
     #[arg(value_name = "ADDRESS", required = true)]
     addresses: Vec<String>,
+    /// Remove all brokers except those at these addresses, in which `*` stands for any characters
+    #[arg(long)]
+    except: bool,
+    /// Refuse to remove a running broker of a group that stays
+    #[arg(long, requires = "prepare")]
+    whole_groups: bool,
     /// Only check that the brokers may be stopped, and move the master to a replica that stays
     #[arg(long, conflicts_with = "wait")]
     prepare: bool,
@@ -42,10 +48,23 @@ pub(super) async fn run(
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     let admin = Admin::from(common.target.cluster()?);
-    let output = if args.wait && !common.dry_run {
-        Box::pin(remove_when_stopped(&admin, common, args)).await?
+    let addresses = if args.except {
+        Box::pin(admin.brokers_except(&args.addresses)).await?
     } else {
-        Box::pin(remove_once(&admin, common, args)).await?
+        Some(args.addresses.clone())
+    };
+
+    let output = match addresses {
+        None => Output::Unchanged("no nameserver answers, so no broker is known".to_owned()),
+        Some(addresses) if addresses.is_empty() => summary(&[]),
+        Some(addresses) => {
+            let args = &RemoveArgs { addresses, ..*args };
+            if args.wait && !common.dry_run {
+                Box::pin(remove_when_stopped(&admin, common, args)).await?
+            } else {
+                Box::pin(remove_once(&admin, common, args)).await?
+            }
+        }
     };
     Ok(common.print(&output, out)?)
 }
@@ -55,6 +74,10 @@ async fn remove_once(admin: &Admin, common: &Common, args: &RemoveArgs) -> Resul
     let plan = Box::pin(admin.plan_remove_brokers(&args.addresses, options)).await?;
     note_unknown(&plan);
     let is_applied = common.guard(None, &plan.hazards)?;
+
+    if args.whole_groups {
+        refuse_shrinking(&plan)?;
+    }
 
     let running = plan.running();
     if !args.prepare && !args.wait && !running.is_empty() {
@@ -81,6 +104,19 @@ async fn remove_once(admin: &Admin, common: &Common, args: &RemoveArgs) -> Resul
         return Ok(Output::Unchanged("the brokers can be stopped and removed".to_owned()));
     }
     Ok(summary(&steps))
+}
+
+fn refuse_shrinking(plan: &RemovePlan) -> Result<(), Failure> {
+    let partial = plan.groups.iter().filter(|removal| !removal.is_whole_group);
+    let Some(replica) = partial.flat_map(|removal| &removal.replicas).find(|replica| replica.alive)
+    else {
+        return Ok(());
+    };
+    Err(Failure::Wrong(format!(
+        "the group {} would lose its running replica {}; lower the number of replicas in a change of its own, during \
+         which the other replicas do not restart",
+        replica.broker_name, replica.broker_address
+    )))
 }
 
 /// Plans and applies in rounds, because a failover can move the master while the brokers stop.
