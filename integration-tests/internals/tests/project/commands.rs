@@ -174,7 +174,7 @@ impl Terminal {
         if mentions(":9878") {
             this.start_broker_group(mentions("FERROMQ_SECRET_KEY"));
         } else {
-            this.start_standalone();
+            this.start_standalone(mentions("--trust"));
         }
         if mentions(" ROOT") {
             this.make_store();
@@ -182,9 +182,15 @@ impl Terminal {
         this
     }
 
-    fn start_standalone(&mut self) {
+    fn start_standalone(&mut self, is_verified: bool) {
         // Pages start a `broker-a` beside it.
-        let settings = [("httpPort", "0"), ("brokerName", "standalone")];
+        let [certificate, key] =
+            ["ca.pem", "tls.key"].map(|name| self.folder.path().join(name).display().to_string());
+        let mut settings = vec![("httpPort", "0"), ("brokerName", "standalone")];
+        if is_verified {
+            settings
+                .extend([("tls.server.certPath", &*certificate), ("tls.server.keyPath", &*key)]);
+        }
         let server = Standalone::start(&self.folder.path().join("server"), &settings).unwrap();
         let http = scrape::port(&server.process).unwrap();
         self.addresses.extend([(9876, server.nameserver), (8081, server.proxy), (5557, http)]);
@@ -350,7 +356,10 @@ impl Terminal {
 /// Writes the keys and certificates that pages name, and the files that this page asks to save.
 fn write_files(folder: &Path, page: &str) {
     let shop = rcgen::generate_simple_self_signed(["shop".to_owned()]).unwrap();
+    let server = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     let secrets = [
+        ("ca.pem", server.cert.pem()),
+        ("tls.key", server.signing_key.serialize_pem()),
         ("secret", SECRET.to_owned()),
         ("events.key", BASE64_STANDARD.encode([7; 32])),
         ("shop.crt", shop.cert.pem()),

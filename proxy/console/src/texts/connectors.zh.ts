@@ -5,6 +5,7 @@ const DATA_BODY = "消息体。默认为事件的数据。";
 const HEADER = "消息的一个头部字段。";
 const START = "新数据流在 Stream 中的起始位置。";
 const TLS = "是否使用 TLS。带有 TLS 设置的连接始终使用 TLS。";
+const MYSQL_TLS = "是否要求 TLS 并验证服务器的主机名。要使用其他模式，请在 `url` 中添加选项 `ssl-mode`。";
 
 const URLS = {
   postgres: "服务器和数据库。可用的选项有 `sslmode`、`channel_binding` 和 `user`。",
@@ -93,7 +94,7 @@ const sources: Record<string, Text> = {
       start:
         "新数据流的起始位置，不读取首次快照：一组 GTID 之后、`FILE:OFFSET`、某个时间，或 binlog 的 `earliest` 或 `latest` 位置。",
       url: "服务器，形式为 `mysql://HOST:PORT/DATABASE`。数据库可以省略，它用于未指明数据库的表。",
-      tls: TLS,
+      tls: MYSQL_TLS,
     },
   },
   kafka: {
@@ -187,7 +188,7 @@ const targets: Record<string, Text> = {
     parameters: {
       ...rows,
       url: "数据库，形式为 `mysql://HOST:PORT/DATABASE`。",
-      tls: TLS,
+      tls: MYSQL_TLS,
       table: "URL 所指数据库中的表名。",
     },
   },
