@@ -29,8 +29,6 @@ pub const PATTERNS_MAX: usize = 4096;
 const ADDRESSES_MAX: usize = 16;
 /// Limit (Mirror definitions): List of the addresses of one side. Separators and spaces count too.
 const ADDRESS_LIST_BYTES_MAX: usize = 4608;
-/// The longest name in the DNS.
-const HOST_BYTES_MAX: usize = 253;
 /// Limit (Mirror definitions): `trust`.
 const TRUST_BYTES_MAX: usize = 32 * 1024;
 /// Limit (Mirror definitions): One entry in `users`.
