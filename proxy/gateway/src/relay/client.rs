@@ -216,7 +216,7 @@ impl Client {
         let Some(servers) = servers else { return Err(Refusal::unsupported(request.code)) };
         let step = direct::decide(gateway, &**servers, &request, self.peer.remote.ip()).await?;
         let (address, server) = match step {
-            Step::Reply(reply) => return Ok(reply),
+            Step::Reply(reply) => return Ok(*reply),
             Step::Connect(address, server) => (address, server),
         };
 

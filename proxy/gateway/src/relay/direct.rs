@@ -49,7 +49,7 @@ pub struct ClusterServer {
 /// The first step for a request of [`Server::Proxy`].
 #[derive(Debug)]
 pub(super) enum Step {
-    Reply(Command<'static>),
+    Reply(Box<Command<'static>>),
     Connect(String, ClusterServer),
 }
 
@@ -62,10 +62,10 @@ pub(super) async fn decide(
 ) -> Result<Step, Refusal> {
     if request.code == RequestCode::DescribeRelay.to_wire() {
         access::admit_remoting(gateway, request, source, &[]).await?;
-        return Ok(Step::Reply(Command::reply(&servers.describe().await)));
+        return Ok(Step::Reply(Box::new(Command::reply(&servers.describe().await))));
     }
     let Some(address) = request.fields.read::<OpenRelay>()?.server else {
-        return Ok(Step::Reply(Command::reply(&Empty {})));
+        return Ok(Step::Reply(Box::new(Command::reply(&Empty {}))));
     };
 
     access::admit_remoting(gateway, request, source, &[]).await?;
