@@ -70,6 +70,8 @@ pub struct Config {
     pub event_retry_bytes_max: u64,
     /// The key with which credentials of targets are sealed; the same for all proxies of a cluster.
     pub event_key_file: Option<PathBuf>,
+    /// Where a proxy in the process of its broker keeps a key, if it has no other.
+    pub own_key_file: Option<PathBuf>,
     pub flows: flow_api::Settings,
     /// Whether this proxy runs tasks of mirrors.
     pub runs_mirrors: bool,
@@ -117,6 +119,7 @@ impl Default for Config {
             event_files: None,
             event_retry_bytes_max: 1 << 30,
             event_key_file: None,
+            own_key_file: None,
             flows: flow_api::Settings::default(),
             runs_mirrors: true,
             change_log_level: None,

@@ -104,6 +104,8 @@ pub fn start_local(
         );
     }
     let broker = work.broker.config.load();
+    let config =
+        Config { own_key_file: Some(broker.store_root.join("config/events.key")), ..config };
     let admin =
         Admin::new(&broker.nameservers, broker.members.clone(), Connector::new(&broker.tls)?);
     let managed = managed(&gateway, &broker.cluster, broker.members.clone(), admin);
@@ -164,7 +166,7 @@ fn serve(
         serving.spawn(crate::known_groups::record(admin, shutdown.clone()).boxed());
     }
     let servers = cluster.context.admin.as_ref().ok().map(|it| Directory::shared(it.cluster()));
-    let proxy = proxy_of(config, gateway.clone(), remote)?;
+    let proxy = proxy_of(config, gateway.clone(), remote, cluster.members.as_ref())?;
     let events = proxy.bridge.clone().map(|bridge| events_of(&proxy, bridge));
     let kafka = kafka_of(&proxy, &cluster.context, &mut serving);
     let metrics = Metrics { kafka: kafka.clone(), ..metrics_of(&proxy, events.as_deref()) };
@@ -237,8 +239,10 @@ fn proxy_of(
     config: Config,
     gateway: Arc<Gateway>,
     remote: Option<Admin>,
+    members: Option<&Credentials>,
 ) -> anyhow::Result<Arc<Proxy>> {
-    let bridge = config.event_bridge.then(|| bridge_of(&config, &gateway, remote)).transpose()?;
+    let bridge =
+        config.event_bridge.then(|| bridge_of(&config, &gateway, remote, members)).transpose()?;
     let client_metrics = ClientMetrics::default();
     let health = Health::new(gateway.ending.clone());
     Ok(Arc::new(Proxy { config, gateway, health, bridge, client_metrics, changes: Arc::default() }))
@@ -248,8 +252,12 @@ fn bridge_of(
     config: &Config,
     gateway: &Gateway,
     remote: Option<Admin>,
+    members: Option<&Credentials>,
 ) -> anyhow::Result<Arc<Bridge>> {
-    let vault = Vault::open(config.event_key_file.as_deref())?;
+    let mut vault = Vault::new(config.event_key_file.as_deref(), members)?;
+    if let Some(path) = &config.own_key_file {
+        vault = vault.with_own_key(path)?;
+    }
     let settings = config.event_settings(remote.map(|it| it.cluster().clone()));
     let backend = gateway.backend.clone();
     let ending = gateway.ending.clone();
@@ -299,7 +307,7 @@ fn url_of(config: &Config, address: &str) -> String {
 
 /// Reads `eventKeyFile` as a starting proxy does.
 pub fn check_event_key(config: &Config) -> anyhow::Result<()> {
-    Vault::open(config.event_key_file.as_deref().filter(|_| config.event_bridge)).map(drop)
+    Vault::new(config.event_key_file.as_deref().filter(|_| config.event_bridge), None).map(drop)
 }
 
 /// Encrypted and plain connections; with a certificate of our own if none is given.

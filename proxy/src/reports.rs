@@ -154,6 +154,11 @@ impl Reporter {
             has_changed = failing != self.report.failing_targets;
             self.report.failing_targets = failing;
         }
+        if let Some(events) = &self.events {
+            let secrets = events.bridge.secrets();
+            has_changed |= secrets != self.report.secrets;
+            self.report.secrets = secrets;
+        }
         if is_due || self.report.clients.len() <= CLIENTS_PROMPT_MAX {
             let (count, clients) = clients(&self.proxy, self.kafka.as_deref());
             has_changed |= clients != self.report.clients;

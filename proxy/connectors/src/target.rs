@@ -4,12 +4,14 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use auth::KeyId;
 use bytes::Bytes;
 use events::encoding::Place;
 use events::event::message::HOPS;
 use events::event::{Event, REPLAY};
 use events::pattern::Dialect;
 use events::rule::{Batch, DEFAULT_TIMEOUT_MS, Invalid, Order, Parameter, Rule, Target, rule_arn};
+use events::secrets::HasSecrets as _;
 use events::transform::edit::Edits;
 use events::transform::{Context, Output, Segment, Transform};
 
@@ -40,6 +42,8 @@ pub struct CompiledTarget {
     parameters: Vec<(String, Transform)>,
     /// The parameter that sets the content type of a message, such as `header.Content-Type`.
     content_type_key: Option<String>,
+    /// The key of a secret in the parameters that this proxy could not open.
+    missing_key: Option<KeyId>,
 }
 
 impl CompiledTarget {
@@ -92,6 +96,7 @@ impl CompiledTarget {
             edits: Edits::parse(&target.edits).map_err(|why| Invalid::new("edits", why))?,
             rule_arn: rule_arn(&rule.bus, &rule.name),
             content_type_key: target.config.keys().rfind(|key| is_content_type(key)).cloned(),
+            missing_key: target.secrets().iter().find_map(|(_, secret)| KeyId::of_sealed(secret)),
             target,
             parameters,
         })
@@ -160,6 +165,12 @@ impl CompiledTarget {
     /// The event that the receiver gets: the target's edits are applied, and a replayed event is
     /// marked.
     pub fn outgoing<'e>(&self, delivery: &Delivery<'e>) -> Result<Cow<'e, Event>, SinkError> {
+        if let Some(key) = &self.missing_key {
+            return Err(SinkError::retryable(format!(
+                "a secret of the target is sealed with the key {key}, which this proxy does not have; give every \
+                 proxy the same `eventKeyFile` and cluster credentials, or save the target again with its secrets"
+            )));
+        }
         let mut event = self.edits.apply(delivery.event).map_err(SinkError::refused)?;
         if let Some(replay) = delivery.replay {
             event.to_mut().set(REPLAY, replay).map_err(SinkError::refused)?;

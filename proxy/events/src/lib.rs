@@ -15,6 +15,7 @@ pub mod review;
 pub mod rule;
 pub mod schedule;
 pub mod schema;
+pub mod secrets;
 pub mod sql;
 pub mod standby;
 pub mod transform;

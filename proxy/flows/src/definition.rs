@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use events::secrets::{Change, HasSecrets};
 use json::node::{Node, Value};
 use json::yaml;
 use serde::{Deserialize, Serialize, Serializer};
@@ -117,6 +118,12 @@ impl Definition {
     /// line of its closest parent.
     pub fn locate(&self, field: &str, reason: impl ToString) -> DefinitionError {
         DefinitionError::new(field, line_of(&self.root, field), reason).in_flow(&self.name)
+    }
+}
+
+impl HasSecrets for Definition {
+    fn change_secrets(&mut self, change: &mut Change<'_>) {
+        self.root.change_secrets(change);
     }
 }
 

@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::bridge::Bridge;
 use crate::control::IfExists;
 use crate::control::waiting::IfWaiting;
+use crate::plan::secret_fields;
 
 /// A kind of resource that a mirror can copy.
 pub trait Adopter: fmt::Debug + Send + Sync {
@@ -21,15 +22,15 @@ impl Adopter for Bridge {
     fn adopt<'a>(&'a self, key: &'a str, record: Option<Exact>) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             self.catch_up().await;
+            let record = record.map(|it| self.configuration.sealing.open(key, it));
             let control = &self.control;
             let replace = IfExists::Replace;
             // The other cluster has asked its user.
             let confirmed = IfWaiting::Drop;
             match (&key.split('/').collect::<Vec<_>>()[..], record) {
                 (["bus", _], Some(it)) => control.save_bus(read(&it)?, replace).await.map(drop),
-                (["connection", name], Some(it)) => {
-                    let vault = self.configuration.plan().vault();
-                    let decrypted = vault.decrypt(name, it.rounded);
+                (["connection", _], Some(it)) => {
+                    let decrypted = secret_fields::connection(it.rounded);
                     let decrypted = decrypted.map_err(|it| Error::conflict(format!("{it:#}")))?;
                     control.save_connection(decrypted, replace).await.map(drop)
                 }

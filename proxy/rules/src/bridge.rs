@@ -183,6 +183,9 @@ impl Bridge {
             tokio::join!(
                 shutdown.run_until_cancelled(configuration.follow()),
                 shutdown.run_until_cancelled(configuration.records.renew_periodically()),
+                shutdown.run_until_cancelled(Box::pin(
+                    configuration.sealing.reseal_periodically(&configuration.records)
+                )),
                 shutdown.run_until_cancelled(Box::pin(maintain_marker(
                     configuration,
                     buses.cluster.as_ref()

@@ -18,17 +18,19 @@ use admin::text::counted;
 use api::{Error, Result};
 use backend::Backend;
 use events::rule::{Bus, Connection, DEFAULT_BUS, Destination, Replay, topic_name};
+use events::secrets::HasSecrets as _;
 use protocol::naming::Name;
 use remoting::clock;
 use serde_json::Value;
-use tracing::warn;
 use worker::topics;
 
 use crate::bus::Buses;
 use crate::names::QUEUES;
 use crate::plan::Configuration;
 use crate::plan::keys::{key, replay_details};
+use crate::plan::secret_fields;
 use references::References;
+use trial::Trial;
 
 /// The effect of saving a resource that already exists.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -151,13 +153,6 @@ impl Control {
         connection: Connection,
         if_exists: IfExists,
     ) -> Result<Connection> {
-        let vault = self.configuration.plan().vault();
-        if vault.is_disabled() {
-            warn!(
-                connection = connection.name,
-                "the connection's credentials are stored unencrypted; set `eventKeyFile` on every proxy to encrypt them"
-            );
-        }
         let now_ms = clock::now_ms();
         let name = connection.name.clone();
         self.configuration
@@ -165,14 +160,13 @@ impl Control {
                 if_exists.check(before.is_some(), "connection", &name)?;
                 let mut after = Connection { created_ms: now_ms, ..connection.clone() };
                 // If the stored connection cannot be decrypted, it is replaced completely.
-                let before = before.and_then(|before| vault.decrypt(&name, before).ok());
+                let before = before.and_then(|before| secret_fields::connection(before).ok());
                 if let Some(mut before) = before {
                     after.keep_secrets(&mut before);
                     after.created_ms = before.created_ms;
                 }
                 connector::check_connection(&after)?;
-                let encrypted = vault.encrypt(&after);
-                encrypted.map(Some).map_err(|error| Error::internal(error.to_string()))
+                Ok(Some(secret_fields::connection_record(&after)))
             })
             .await?;
         self.configuration.connection(&name)
@@ -187,12 +181,27 @@ impl Control {
             .await
     }
 
+    /// Checks an API destination, and gives it the stored secrets that the user left masked.
+    pub(crate) fn try_destination(
+        &self,
+        mut after: Destination,
+        references: &References<'_>,
+    ) -> Result<Trial<Destination>> {
+        let before = self.configuration.destination(&after.name).ok();
+        after.keep_secrets(before.as_ref())?;
+        references.check_destination(&after)?;
+        self.configuration.check_secrets(&key("destination", &[&after.name]), &after)?;
+        Ok(Trial { before, after })
+    }
+
+    /// Returns the API destination with its secrets masked.
     pub(crate) async fn save_destination(
         &self,
         destination: Destination,
         if_exists: IfExists,
     ) -> Result<Destination> {
-        References::stored(&self.configuration).check_destination(&destination)?;
+        let destination =
+            self.try_destination(destination, &References::stored(&self.configuration))?.after;
         let modified_ms = clock::now_ms();
         let record = key("destination", &[&destination.name]);
         self.configuration
@@ -202,10 +211,10 @@ impl Control {
                 Ok(Some(Destination { created_ms, modified_ms, ..destination.clone() }))
             })
             .await?;
-        self.configuration.destination(&destination.name)
+        self.configuration.destination(&destination.name).map(|saved| saved.masked())
     }
 
-    /// Returns the API destination if it could be deleted now.
+    /// Returns the API destination, with its secrets masked, if it could be deleted now.
     pub(crate) fn try_delete_destination(&self, name: &str) -> Result<Destination> {
         let destination = self.configuration.destination(name)?;
         let rules = self.configuration.plan().rules_using(name);
@@ -216,7 +225,7 @@ impl Control {
             );
             return Err(Error::conflict(message));
         }
-        Ok(destination)
+        Ok(destination.masked())
     }
 
     pub(crate) async fn delete_destination(&self, name: &str) -> Result<()> {

@@ -2,13 +2,18 @@
 
 use std::sync::atomic::Ordering;
 
-use protocol::body::history::{FailingTarget, SeriesKey, SeriesKind};
+use protocol::body::history::{FailingTarget, SecretsReport, SeriesKey, SeriesKind};
 use remoting::clock;
 
 use crate::bridge::Bridge;
 use crate::delivery::backlog;
 
 impl Bridge {
+    /// The key of this proxy, and the definitions whose secrets are not sealed with it.
+    pub fn secrets(&self) -> SecretsReport {
+        self.configuration.sealing.report()
+    }
+
     /// The names of all rules, as `BUS/RULE`.
     pub fn rule_names(&self) -> Vec<String> {
         let plan = self.configuration.plan();

@@ -4,6 +4,8 @@
 pub(crate) mod compiled;
 pub(crate) mod configuration;
 pub(crate) mod keys;
+pub(crate) mod sealing;
+pub(crate) mod secret_fields;
 pub(crate) mod standby;
 pub(crate) mod tokens;
 pub(crate) mod validator;
@@ -33,13 +35,11 @@ use crate::plan::compiled::CompiledRule;
 use crate::plan::keys::{ADDED_TARGETS, ARCHIVE, AddedTargets, CLAIM, read};
 use crate::plan::standby::Standby;
 use crate::plan::tokens::SourceTokens;
-use crate::plan::vault::Vault;
 
 /// The whole configuration in compiled form. It is updated one record at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     connectors: &'static [Connector],
-    vault: Arc<Vault>,
     buses: BTreeMap<String, BusEntry>,
     /// The decrypted connections by name, or an error message for a connection that cannot be
     /// decrypted or parsed.
@@ -108,13 +108,8 @@ impl BusEntry {
 }
 
 impl Plan {
-    pub(crate) fn new(connectors: &'static [Connector], vault: Vault) -> Self {
-        Self { connectors, vault: Arc::new(vault), ..Self::default() }
-    }
-
-    /// The keys that encrypt and decrypt the credentials of connections.
-    pub(crate) fn vault(&self) -> Arc<Vault> {
-        self.vault.clone()
+    pub(crate) fn new(connectors: &'static [Connector]) -> Self {
+        Self { connectors, ..Self::default() }
     }
 
     /// Applies one changed record (`None` if it was deleted). Returns the targets that were created
@@ -182,7 +177,7 @@ impl Plan {
             self.connections.remove(name);
             return Ok(());
         };
-        let decrypted = self.vault.decrypt(name, value.rounded).map(Arc::new);
+        let decrypted = secret_fields::connection(value.rounded).map(Arc::new);
         let decrypted =
             decrypted.map_err(|error| format!("cannot load the connection `{name}`: {error:#}"));
         let outcome = decrypted.as_ref().map(|_| ()).map_err(String::clone);
@@ -541,7 +536,7 @@ mod tests {
     use crate::plan::keys::key;
 
     fn plan(rules: &[Value]) -> Plan {
-        let mut plan = Plan::new(connector::CONNECTORS, Vault::default());
+        let mut plan = Plan::new(connector::CONNECTORS);
         for rule in rules {
             let name = rule["name"].as_str().unwrap();
             plan.change(&key("rule", &["default", name]), Some(rule.clone().into()));

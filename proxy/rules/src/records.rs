@@ -44,12 +44,12 @@ impl Records {
 
     /// One record, with the revision that [`Self::replace`] expects.
     pub fn get(&self, name: &str) -> Option<Versioned> {
-        self.configuration.records.get(&self.key(name))
+        self.configuration.opened(&self.key(name))
     }
 
     /// The records whose names start with `prefix`, each with the rest of its name.
     pub fn under(&self, prefix: &str) -> Vec<(String, Exact)> {
-        self.configuration.records.entries_under(&self.key(prefix))
+        self.configuration.opened_under(&self.key(prefix))
     }
 
     pub fn count(&self, prefix: &str) -> usize {
@@ -64,6 +64,11 @@ impl Records {
         revision: Option<i64>,
     ) -> Result<bool> {
         self.configuration.replace(&self.key(name), value, revision).await
+    }
+
+    /// Fails if the secrets of a record could not be stored.
+    pub fn check_secrets(&self, name: &str, record: &Value) -> Result<()> {
+        self.configuration.check_secrets(&self.key(name), record)
     }
 
     /// Deletes a record, if it exists.

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use events::delivery::retry_after_ms;
 use events::encoding::Place;
 use events::event::{self, Event, TRACEPARENT, TRACESTATE};
-use events::rule::{Auth, AuthKind, Connection, Tls};
+use events::rule::{Auth, AuthKind, Connection, HIDDEN, Tls};
+use events::secrets::{HasSecrets as _, is_secret_header, masked_url};
 use futures_util::future::BoxFuture;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, USER_AGENT};
 use http::{HeaderMap, Method};
@@ -78,6 +79,8 @@ const ATTEMPT: HeaderName = HeaderName::from_static("eb-attempt");
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("ferromq/", env!("CARGO_PKG_VERSION")));
 /// The number of bytes of an error response that are quoted in the error message.
 const QUOTED_BYTES_MAX: usize = 500;
+/// A shorter secret is not removed from a quoted response, because it would match ordinary words.
+const SECRET_BYTES_MIN: usize = 6;
 
 struct HttpSink {
     target: Arc<CompiledTarget>,
@@ -127,10 +130,12 @@ impl Sink for HttpSink {
         let Request { method, endpoint, headers, body } =
             self.request(&[*delivery], connection.as_deref())?;
         let headers = headers.iter().map(|(name, value)| {
-            (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned())
+            let is_secret = is_secret_header(name.as_str()) && !name.as_str().starts_with("ce-");
+            let value = if is_secret { HIDDEN.as_bytes() } else { value.as_bytes() };
+            (name.to_string(), String::from_utf8_lossy(value).into_owned())
         });
         Ok(Outgoing {
-            head: format!("{method} {}", endpoint.url),
+            head: format!("{method} {}", masked_url(endpoint.url.as_str())),
             headers: headers.collect(),
             body,
         })
@@ -354,6 +359,13 @@ impl HttpSink {
         };
         if let Some(connection) = connection {
             body = invocation::without_secrets(&connection.invocation, body);
+        }
+        // Some servers quote the request in an error. The last word is a token without its scheme.
+        for (_, secret) in self.target.target.secrets() {
+            let token = secret.rsplit(' ').next().filter(|token| token.len() >= SECRET_BYTES_MIN);
+            if let Some(token) = token {
+                body = body.replace(token, HIDDEN);
+            }
         }
         let quoted = String::from_utf8_lossy(&body.as_bytes()[..body.len().min(QUOTED_BYTES_MAX)]);
         let hint = if status.is_redirection() { "; redirects are not followed" } else { "" };

@@ -346,6 +346,9 @@ impl Auth {
         match (self, before) {
             (Self::Azure { account, .. }, Self::Azure { account: old, .. }) => account == old,
             (Self::Url { url, .. }, Self::Url { url: old, .. }) => url == HIDDEN || url == old,
+            (Self::Oauth { endpoint, .. }, Self::Oauth { endpoint: old, .. }) => {
+                endpoint.split('/').take(3).eq(old.split('/').take(3))
+            }
             _ => self.kind() == before.kind(),
         }
     }

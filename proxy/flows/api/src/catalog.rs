@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::{Error, Result};
+use events::secrets::HasSecrets as _;
 use flow::Plan;
 use flow_runner::{Flow, Runner};
 use parking_lot::Mutex;
@@ -154,7 +155,15 @@ impl Catalog {
     }
 
     async fn compile(&self, record: &Record) -> Result<Plan> {
-        self.compiler.compile(&record.parse()?).await
+        let definition = record.parse()?;
+        let sealed = definition.secrets().iter().find_map(|(_, it)| auth::KeyId::of_sealed(it));
+        if let Some(key) = sealed {
+            return Err(Error::conflict(format!(
+                "a secret is sealed with the key {key}, which it does not have; give every proxy the same \
+                 `eventKeyFile` and cluster credentials, or save the flow again with its secrets"
+            )));
+        }
+        self.compiler.compile(&definition).await
     }
 }
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use api::Result;
 use connector::SnapshotRequest;
-use flow::{AddedField, Definition, Plan};
+use events::secrets::HasSecrets as _;
+use flow::{AddedField, Definition, Node, Plan};
 use flow_runner::{Identity, Skip};
 use rules::{ATTEMPTS_MAX, Bridge, Records, Slot};
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,12 @@ impl Record {
         definition.bus_topics.clone_from(&self.bus_topics);
         definition.has_literal_keys = !self.plain_keys;
         Ok(definition)
+    }
+
+    /// The definition for answers, as JSON text.
+    pub(crate) fn masked_definition(&self) -> String {
+        Node::from_json(&self.definition)
+            .map_or_else(|_| "{}".to_owned(), |it| it.masked().to_json())
     }
 
     /// This record with the next revision.

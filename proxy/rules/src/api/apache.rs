@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use api::Permission::SuperUser;
 use api::{Call, Error, Result};
 use events::rule::{Bus, Parameter, Rule, State, Target, check_name};
+use events::secrets::HasSecrets as _;
 use json::Exact;
 use remoting::http::{Method, Reply, Request, StatusCode};
 use serde_json::{Map, Value, json};
@@ -383,6 +384,7 @@ fn parameter_in(name: &str, value: &Value) -> Value {
 }
 
 fn target_out(target: &Target) -> Value {
+    let target = &target.masked();
     let class = match &target.destination {
         Some(_) => DESTINATION,
         None => CLASSES

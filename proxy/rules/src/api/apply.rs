@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::{Error, List, Manifest, Plan, Resource, Result};
 use events::rule::{Bus, Connection, Destination, Rule};
 use events::schema::{Saving, Schema, precision_warning};
+use events::secrets::HasSecrets as _;
 use events::webhook::Source;
 use futures_util::future::try_join_all;
 use registry::{Document, Merge, Operation};
@@ -110,9 +111,9 @@ async fn plan_destinations(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Resu
     let mut plan = Plan::default();
     for after in entries::<Destination>(&manifest, DESTINATIONS)? {
         let name = after.name.clone();
-        references.check_destination(&after).map_err(|it| it.of("destination", &name))?;
-        let trial = Trial { before: configuration.destination(&name).ok(), after };
-        plan.changes.push(trial.change("destination", name, Destination::clone));
+        let trial = bridge.control.try_destination(after, &references);
+        let trial = trial.map_err(|it| it.of("destination", &name))?;
+        plan.changes.push(trial.change("destination", name, Destination::masked));
     }
     Ok(plan)
 }

@@ -6,6 +6,7 @@ use api::Permission::{self, On};
 use api::{Call, DELETE, Deleted, GET, Json, Kind, LIST, Result, SAVE};
 use connector::catalog::Catalog;
 use events::rule::{Connection, Destination};
+use events::secrets::HasSecrets as _;
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -55,18 +56,20 @@ async fn connector_types(bridge: Arc<Bridge>, _: Call) -> Answer<Catalog> {
 async fn destinations(bridge: Arc<Bridge>, call: Call<VisibleQuery>) -> Answer<DestinationList> {
     let mut destinations = bridge.configuration.plan().destinations();
     destinations.retain(|it| call.caller.may(Kind::Destination, &it.name, LIST));
-    Ok(Json(DestinationList { destinations }))
+    Ok(Json(DestinationList {
+        destinations: destinations.iter().map(Destination::masked).collect(),
+    }))
 }
 
 async fn destination(bridge: Arc<Bridge>, call: Call) -> Answer<Destination> {
-    bridge.configuration.destination(call.param("destination")).map(Json)
+    bridge.configuration.destination(call.param("destination")).map(|it| Json(it.masked()))
 }
 
 async fn save_destination(bridge: Arc<Bridge>, call: Call) -> Answer<Destination> {
     let destination = named(&call.request, &[("name", call.param("destination"))])?;
     if call.dry_run {
-        References::stored(&bridge.configuration).check_destination(&destination)?;
-        return Ok(Json(destination));
+        let references = References::stored(&bridge.configuration);
+        return Ok(Json(bridge.control.try_destination(destination, &references)?.after.masked()));
     }
     bridge.control.save_destination(destination, IfExists::Replace).await.map(Json)
 }

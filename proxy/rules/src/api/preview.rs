@@ -10,7 +10,8 @@ use connector::RequestPreview;
 use events::event::Event;
 use events::pattern::Explanation;
 use events::review::Sample;
-use events::rule::Rule;
+use events::rule::{HIDDEN, Rule};
+use events::secrets::HasSecrets as _;
 use protocol::record::Record;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
@@ -178,9 +179,11 @@ fn compile(bridge: &Bridge, bus: &str, draft: &RawValue) -> Result<CompiledRule>
     if fields.get("name").is_none_or(|name| **name == "") {
         fields.insert("name".to_owned(), Value::from("preview").into());
     }
-    let rule = bridge.configuration.interpreted(from_fields(&fields)?)?;
+    let mut rule = bridge.configuration.interpreted(from_fields(&fields)?)?;
+    let stored = bridge.configuration.plan().rule(bus, &rule.name);
+    // A preview sends nothing and shows no secret. The asterisks of a mask would count as wildcards of a URL.
+    rule.change_secrets(&mut |_, secret| (secret == HIDDEN).then(|| "hidden".to_owned()));
     let mut rule = CompiledRule::new(bridge.configuration.connectors, rule)?;
-    let stored = bridge.configuration.plan().rule(bus, &rule.rule.name);
     for (at, target) in rule.rule.targets.iter().enumerate() {
         let old = stored.iter().flat_map(|it| &it.rule.targets).find(|old| old.name == target.name);
         connector::check_changes(bridge.configuration.connectors, target, old)

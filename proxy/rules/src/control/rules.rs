@@ -6,6 +6,7 @@ use api::{Error, Result};
 use backend::Failed;
 use connector::Connector;
 use events::rule::{Bus, Progress, Replay, Rule, Start, State};
+use events::secrets::HasSecrets as _;
 use remoting::clock;
 use worker::offsets;
 use worker::topics::{self, Queue};
@@ -81,6 +82,7 @@ impl Control {
                 clock::now_ms(),
             )?;
             References::stored(&self.configuration).check_rule(&after)?;
+            self.configuration.check_secrets(&record, &after)?;
             let table = self.configuration.connectors;
             let old = match before.map(|rule| CompiledRule::new(table, rule)) {
                 // A stored rule that this release cannot run can still be disabled.
@@ -128,10 +130,12 @@ impl Control {
     /// Checks that a rule could be saved now. The bus need not exist yet.
     pub(crate) fn try_rule(&self, rule: &Rule, references: &References<'_>) -> Result<Trial<Rule>> {
         check(self.configuration.connectors, rule)?;
-        references.check_rule(rule)?;
-        let before = self.configuration.get(&key("rule", &[&rule.bus, &rule.name]))?.0;
+        let record = key("rule", &[&rule.bus, &rule.name]);
+        let before = self.configuration.get(&record)?.0;
         let after =
             successor(self.configuration.connectors, before.as_ref(), rule, clock::now_ms())?;
+        references.check_rule(&after)?;
+        self.configuration.check_secrets(&record, &after)?;
         Ok(Trial { before, after })
     }
 
@@ -331,6 +335,7 @@ fn check(table: &'static [Connector], rule: &Rule) -> Result<()> {
 /// Builds the rule to store from the requested rule and the stored version, if there is one.
 fn successor(table: &[Connector], before: Option<&Rule>, rule: &Rule, now_ms: i64) -> Result<Rule> {
     let mut after = rule.clone();
+    after.keep_secrets(before)?;
     after.modified_ms = now_ms;
     after.created_ms = before.map_or(now_ms, |before| before.created_ms);
     // A rule that has its own bus reader keeps that reader, which may lag behind the reader that other rules share.

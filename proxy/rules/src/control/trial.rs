@@ -10,6 +10,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::Control;
+use crate::plan::keys::key;
+use crate::plan::secret_fields::connection_record;
 
 /// The fields that the proxy maintains. They do not count as a difference.
 const MAINTAINED: [&str; 7] =
@@ -75,7 +77,7 @@ pub(super) fn check_same_topic(before: Option<&Bus>, after: &Bus) -> Result<()> 
 
 impl Control {
     pub(crate) fn try_bus(&self, bus: &Bus) -> Result<Trial<Bus>> {
-        let stored = self.configuration.get(&crate::plan::keys::key("bus", &[&bus.name]))?.0;
+        let stored = self.configuration.get(&key("bus", &[&bus.name]))?.0;
         let after = completed_bus(bus.clone(), stored.as_ref())?;
         check_same_topic(stored.as_ref(), &after)?;
         Ok(Trial { before: self.configuration.bus(&bus.name).ok(), after })
@@ -89,6 +91,8 @@ impl Control {
             after.keep_secrets(&mut before.clone());
         }
         connector::check_connection(&after)?;
+        let record = connection_record(&after);
+        self.configuration.check_secrets(&key("connection", &[&after.name]), &record)?;
         Ok(Trial { before, after })
     }
 }

@@ -3,14 +3,13 @@
 use api::{Error, Result};
 use events::webhook::{Rotation, Source};
 use remoting::clock;
-use serde_json::Value;
-use tracing::warn;
+use serde_json::{Value, json};
 
 use super::Control;
 use super::trial::Trial;
 use crate::migration;
 use crate::plan::keys::key;
-use crate::plan::vault::Vault;
+use crate::plan::secret_fields;
 
 const KIND: &str = "webhook";
 
@@ -28,14 +27,14 @@ impl Control {
 
     /// A source with its secrets masked.
     pub(crate) fn webhook(&self, bus: &str, name: &str) -> Result<Source> {
-        Vault::masked_source(self.webhook_record(bus, name)?).map_err(|it| unavailable(name, &it))
+        secret_fields::masked_source(self.webhook_record(bus, name)?)
+            .map_err(|it| unavailable(name, &it))
     }
 
     /// A source with its secrets.
     pub(crate) fn webhook_with_secrets(&self, bus: &str, name: &str) -> Result<Source> {
         let record = self.webhook_record(bus, name)?;
-        let vault = self.configuration.plan().vault();
-        vault.decrypt_source(&key(KIND, &[bus, name]), record).map_err(|it| unavailable(name, &it))
+        secret_fields::source(record).map_err(|it| unavailable(name, &it))
     }
 
     /// Checks that a source could be saved now. The bus need not exist yet.
@@ -43,6 +42,7 @@ impl Control {
         let before = self.webhook_with_secrets(&source.bus, &source.name).ok();
         let after = completed(source, before.as_ref())?;
         after.check()?;
+        self.configuration.check_secrets(&key(KIND, &[&after.bus, &after.name]), &after)?;
         Ok(Trial { before, after })
     }
 
@@ -87,33 +87,24 @@ impl Control {
     ) -> Result<Source> {
         self.configuration.bus(bus)?;
         let key = key(KIND, &[bus, name]);
-        let vault = self.configuration.plan().vault();
         let update = |before: Option<Value>| {
-            let decrypt = |it| vault.decrypt_source(&key, it).map_err(|it| unavailable(name, &it));
+            let decrypt = |it| secret_fields::source(it).map_err(|it| unavailable(name, &it));
             let after = change(before.ok_or_else(|| missing(bus, name)).and_then(decrypt))?;
             after.check()?;
-            vault.encrypt_source(&key, &after).map(Some).map_err(|it| unavailable(name, &it))
+            Ok(Some(json!(after)))
         };
         self.configuration.update(&key, update).await?;
-        let saved = self.webhook(bus, name)?;
-        if vault.is_disabled() && saved.verify.secret.is_some() {
-            warn!(
-                bus,
-                webhook = name,
-                "the secrets of the webhook source are stored unencrypted; set `eventKeyFile` on every proxy to encrypt them"
-            );
-        }
-        Ok(saved)
+        self.webhook(bus, name)
     }
 
     fn webhook_record(&self, bus: &str, name: &str) -> Result<Value> {
-        let record = self.configuration.records.get(&key(KIND, &[bus, name]));
+        let record = self.configuration.opened(&key(KIND, &[bus, name]));
         record.map(|record| record.value.rounded).ok_or_else(|| missing(bus, name))
     }
 
     fn masked_webhooks(&self, prefix: &str) -> Vec<Source> {
         let records = self.configuration.records.under(prefix).into_iter();
-        records.filter_map(|record| Vault::masked_source(record.rounded).ok()).collect()
+        records.filter_map(|record| secret_fields::masked_source(record.rounded).ok()).collect()
     }
 }
 

@@ -11,6 +11,7 @@ use api::{Error, Result, owners};
 use backend::{Backend, Failed};
 use connector::{CompiledTarget, Connector, written};
 use events::rule::{Bus, Connection, Destination, Progress, Replay, Rule, Target};
+use events::secrets::HasSecrets as _;
 use events::standby::{self, Handover};
 use json::Exact;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -21,7 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
 use tracing::{debug, warn};
-use worker::{ConfigStore, PutError};
+use worker::{ConfigStore, PutError, Versioned};
 
 use crate::archives::definition::CompiledArchive;
 use crate::migration;
@@ -29,6 +30,7 @@ use crate::names::CONFIG;
 use crate::plan::Plan;
 use crate::plan::compiled::CompiledRule;
 use crate::plan::keys::{CLAIM, key};
+use crate::plan::sealing::Sealing;
 use crate::plan::standby::Sources;
 use crate::plan::validator::SchemaValidator;
 use crate::plan::vault::Vault;
@@ -78,7 +80,9 @@ pub(crate) trait FormatSource: Send + Sync {
 pub(crate) struct Configuration {
     /// The target types that rules may use.
     pub(crate) connectors: &'static [Connector],
+    /// The records as they are stored, with sealed secrets.
     pub(crate) records: ConfigStore,
+    pub(crate) sealing: Sealing,
     pub(crate) backend: Arc<Backend>,
     enforces_topics: AtomicU8,
     /// The number of refused messages for each topic with an enforced subject.
@@ -115,10 +119,11 @@ impl Configuration {
         Self {
             connectors,
             records: ConfigStore::new(backend.clone(), CONFIG),
+            sealing: Sealing::new(vault, backend.clone()),
             backend,
             enforces_topics: AtomicU8::new(UNKNOWN),
             rejections: Mutex::default(),
-            plan: RwLock::new(Plan::new(connectors, vault)),
+            plan: RwLock::new(Plan::new(connectors)),
             observer,
             format_source: OnceLock::new(),
             changed: Notify::new(),
@@ -208,9 +213,9 @@ impl Configuration {
         Ok(())
     }
 
-    /// A stored rule as users write it.
+    /// A stored rule as users write it, with its secrets masked.
     pub(crate) fn as_written(&self, rule: &Rule) -> Rule {
-        let mut rule = rule.clone();
+        let mut rule = rule.masked();
         for target in &mut rule.targets {
             written::as_written(self.connectors, target);
         }
@@ -265,7 +270,7 @@ impl Configuration {
 
     pub(crate) fn watch(&self, kind: &'static str) -> watch::Receiver<Snapshot> {
         let known = || {
-            let records = self.records.entries_under(&key(kind, &[])).into_iter();
+            let records = self.opened_under(&key(kind, &[])).into_iter();
             watch::Sender::new(
                 records.map(|(name, value)| (name, Arc::new(value.rounded))).collect(),
             )
@@ -273,17 +278,39 @@ impl Configuration {
         self.other_kinds.lock().entry(kind).or_default().get_or_insert_with(known).subscribe()
     }
 
+    /// A record with its secrets opened.
+    pub(crate) fn opened(&self, key: &str) -> Option<Versioned> {
+        let mut record = self.records.get(key)?;
+        record.value = self.sealing.open(key, record.value);
+        Some(record)
+    }
+
+    /// The opened records whose keys start with `prefix`, each with the rest of its key.
+    pub(crate) fn opened_under(&self, prefix: &str) -> Vec<(String, Exact)> {
+        let open = |(rest, value): (String, Exact)| {
+            let value = self.sealing.open(&format!("{prefix}{rest}"), value);
+            (rest, value)
+        };
+        self.records.entries_under(prefix).into_iter().map(open).collect()
+    }
+
+    /// Fails if the secrets of a record could not be stored.
+    pub(crate) fn check_secrets(&self, key: &str, value: &impl Serialize) -> Result<()> {
+        let value = Exact::of(value).map_err(|error| malformed(key, &error))?;
+        self.sealing.check(&self.records, key, value)
+    }
+
     /// The value of a record and its revision.
     pub(crate) fn get<T: DeserializeOwned>(&self, key: &str) -> Result<(Option<T>, Option<i64>)> {
-        let Some(record) = self.records.get(key) else { return Ok((None, None)) };
+        let Some(record) = self.opened(key) else { return Ok((None, None)) };
         let value = record.value.read().map_err(|error| malformed(key, &error))?;
         Ok((Some(value), Some(record.revision)))
     }
 
     /// The values of all records whose keys start with `prefix`. Malformed records are skipped.
     pub(crate) fn list<T: DeserializeOwned>(&self, prefix: &str) -> Vec<T> {
-        let values = self.records.under(prefix).into_iter();
-        values.filter_map(|value| value.read().ok()).collect()
+        let values = self.opened_under(prefix).into_iter();
+        values.filter_map(|(_, value)| value.read().ok()).collect()
     }
 
     /// Writes a record (`None` deletes it) if its revision is still `revision`. Returns false on a
@@ -308,6 +335,10 @@ impl Configuration {
             return Err(owners::refusal(kind, name, &cluster));
         }
 
+        let value = match value {
+            Some(value) => Some(Box::pin(self.sealing.seal(&self.records, key, value)).await?),
+            None => None,
+        };
         let cluster = self.backend.own_cluster().filter(|_| is_owned);
         let outcome = self.records.put_for(cluster, key, value, revision).await;
         self.apply_changes();
@@ -486,6 +517,7 @@ impl Configuration {
         for (key, value) in self.records.changes() {
             let (kind, name) = key.split_once('/').unwrap_or((&key, ""));
             self.changes.fetch_add(u64::from(kind != CLAIM), Ordering::Relaxed);
+            let value = self.sealing.open_change(&key, value);
 
             if Registry::has_key(&key) {
                 if let Err(error) = Arc::make_mut(&mut plan.registry).change(&key, value.as_ref()) {

@@ -1,154 +1,209 @@
-//! Encrypts the credentials of stored connections and webhook sources. Each proxy reads the key
-//! from a file; brokers never see it.
+//! The keys of a proxy, with which it seals the secrets of a record before it is stored, and opens them when it is read.
+//! Brokers never get the key of a file.
 
 use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
-use auth::{Seal, Secret};
+use anyhow::{Context as _, Result};
+use auth::{Credentials, Key, KeyId, Seal};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use events::rule::Connection;
-use events::webhook::Source;
+use json::Exact;
 use machine::atomic_file::write_secret;
-use serde_json::Value;
+use protocol::level::{Feature, Level};
 
-/// Maximum number of keys in the key file.
-const KEYS_MAX: usize = 16;
-/// The field of a stored connection that replaces `auth` and holds the encrypted credentials.
-const ENCRYPTED: &str = "sealed";
-/// The fields of a connection that are stored inside `auth`, so that they are encrypted.
-const INSIDE_AUTH: [&str; 2] = ["invocation", "tls"];
+use super::secret_fields::{self, Stored};
 
-/// The encryption keys. The first key encrypts and every key can decrypt, which allows key
-/// rotation. Without keys, credentials are stored in plain text.
+/// The first key seals, and every key opens.
 #[derive(Debug, Default)]
-pub struct Vault(Vec<Seal>);
+pub struct Vault {
+    keys: Vec<Key>,
+    /// The file of the first key; empty if that is derived from the cluster credentials.
+    file: String,
+    /// Whether that file is `eventKeyFile`, the only key that a cluster of level 1 uses.
+    is_configured: bool,
+}
+
+/// What a proxy has found when it opened the secrets of a record.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Condition {
+    pub(crate) is_plain: bool,
+    pub(crate) is_unreadable: bool,
+    pub(crate) has_old_key: bool,
+    /// A secret does not name its key.
+    pub(crate) is_unnamed: bool,
+}
+
+/// The reason why a record cannot be stored.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum SealingError {
+    #[error(
+        "the definition contains a secret, but the proxy has no key to seal it; create a key with `openssl rand \
+         -base64 32 > events.key` and set `eventKeyFile` on every proxy, or give them \
+         `innerClientAuthenticationCredentials`"
+    )]
+    NoKey,
+    #[error(
+        "a secret is sealed with a key that this proxy does not have; give the proxies of both clusters the same \
+         `eventKeyFile`, or provide the secret itself"
+    )]
+    ForeignKey,
+    #[error("the operating system's random number generator failed")]
+    NoRandomness,
+}
+
+impl From<SealingError> for api::Error {
+    fn from(error: SealingError) -> Self {
+        match error {
+            SealingError::NoKey | SealingError::ForeignKey => Self::conflict(error.to_string()),
+            SealingError::NoRandomness => Self::internal(error.to_string()),
+        }
+    }
+}
 
 impl Vault {
-    /// Loads the file that the setting `eventKeyFile` names, if it is set.
-    pub fn open(file: Option<&Path>) -> Result<Self> {
-        let Some(path) = file else { return Ok(Self::default()) };
+    /// Takes the keys of `file`, which is the setting `eventKeyFile`, and then those of the cluster credentials.
+    pub fn new(file: Option<&Path>, cluster: Option<&Credentials>) -> Result<Self> {
+        let mut vault = Self::default();
+        if let Some(path) = file {
+            vault.add_file(path).context("`eventKeyFile`")?;
+            vault.is_configured = true;
+        }
+
+        let secrets =
+            cluster.filter(|it| it.is_lasting()).into_iter().flat_map(Credentials::secrets);
+        vault.keys.extend(secrets.map(Key::of_cluster));
+        Ok(vault)
+    }
+
+    /// Adds the key of a proxy that shares its process with its only broker. It is created if there is no other key.
+    pub fn with_own_key(mut self, path: &Path) -> Result<Self> {
+        if self.keys.is_empty() {
+            make_key(path)?;
+        }
+        if path.exists() {
+            self.add_file(path)?;
+        }
+        Ok(self)
+    }
+
+    fn add_file(&mut self, path: &Path) -> Result<()> {
         let shown = path.display();
         let bytes = std::fs::read(path).with_context(|| {
             format!(
-                "`eventKeyFile`: cannot read {shown}; create it once with `openssl rand -base64 32 \
-                 > {shown}` and copy it to every proxy"
+                "cannot read {shown}; create it once with `openssl rand -base64 32 > {shown}` and copy it to every proxy"
             )
         })?;
-        let setting = || format!("`eventKeyFile`: {shown}");
-        Self::read(&protocol::text::decode(&bytes).with_context(setting)?).with_context(setting)
+        let text = protocol::text::decode(&bytes).with_context(|| shown.to_string())?;
+
+        if self.keys.is_empty() {
+            self.file = std::path::absolute(path)?.display().to_string();
+        }
+        self.keys.extend(Key::read_lines(&text).with_context(|| shown.to_string())?);
+        Ok(())
     }
 
-    /// Parses a key file, which has one Base64 key on each line.
-    fn read(text: &str) -> Result<Self> {
-        let lines = text.lines().map(str::trim).enumerate().filter(|(_, line)| !line.is_empty());
-        let key = |(at, line): (usize, &str)| {
-            let key: Option<[u8; Seal::KEY_BYTES]> =
-                BASE64.decode(line).ok().and_then(|key| key.try_into().ok());
-            let wrong =
-                || format!("line {} must be a key of {} bytes in Base64", at + 1, Seal::KEY_BYTES);
-            key.map(|key| Seal::new(&key)).with_context(wrong)
+    /// The key that seals, and its file.
+    pub(crate) fn current(&self) -> Option<(&KeyId, &str)> {
+        self.keys.first().map(|key| (&key.id, self.file.as_str()))
+    }
+
+    /// The value of a record with its secrets in plain text. A secret that no key opens stays sealed.
+    pub(crate) fn open(&self, key: &str, value: Exact) -> (Exact, Condition) {
+        let mut condition = Condition::default();
+        let opened = secret_fields::change(key, value, &mut |purpose, stored| {
+            let Stored::Sealed(sealed) = stored else {
+                condition.is_plain = true;
+                return None;
+            };
+            let Some((at, text)) = self.open_one(purpose, sealed) else {
+                condition.is_unreadable = true;
+                return None;
+            };
+            condition.has_old_key |= at > 0;
+            condition.is_unnamed |= KeyId::of_sealed(sealed).is_none();
+            Some(Stored::Plain(text))
+        });
+        (opened, condition)
+    }
+
+    /// The value to store in place of `before`, in a cluster of this level. An unchanged secret keeps its sealed text,
+    /// so that a mirror sees no change.
+    pub(crate) fn seal(
+        &self,
+        key: &str,
+        value: Exact,
+        before: Option<Exact>,
+        level: Level,
+    ) -> Result<Exact, SealingError> {
+        let before = before.map(|before| secret_fields::all(key, before)).unwrap_or_default();
+        let is_whole = secret_fields::is_sealed_whole(key);
+        let mut failure = None;
+        let sealed = secret_fields::change(key, value, &mut |purpose, given| {
+            let known = before.iter().filter(|(known, _)| known == purpose);
+            let known = Vec::from_iter(known.map(|(_, stored)| stored));
+            match self.seal_one(purpose, given, &known, is_whole, level) {
+                Ok(stored) => Some(stored).filter(|stored| stored != given),
+                Err(error) => {
+                    failure = Some(error);
+                    None
+                }
+            }
+        });
+        failure.map_or(Ok(sealed), Err)
+    }
+
+    fn seal_one(
+        &self,
+        purpose: &str,
+        given: &Stored,
+        known: &[&Stored],
+        is_whole: bool,
+        level: Level,
+    ) -> Result<Stored, SealingError> {
+        let text = match given {
+            Stored::Plain(text) => text.clone(),
+            Stored::Sealed(sealed) => match self.open_one(purpose, sealed) {
+                Some((_, text)) => text,
+                None if known.contains(&given) => return Ok(given.clone()),
+                None => return Err(SealingError::ForeignKey),
+            },
+        };
+        let Some(key) = self.keys.first() else {
+            return if known.contains(&given) {
+                Ok(given.clone())
+            } else {
+                Err(SealingError::NoKey)
+            };
         };
 
-        let seals = lines.map(key).collect::<Result<Vec<_>>>()?;
-        ensure!(
-            (1..=KEYS_MAX).contains(&seals.len()),
-            "the file must contain 1 to {KEYS_MAX} keys"
-        );
-        Ok(Self(seals))
-    }
-
-    /// Serializes a connection for storage, with its credentials encrypted if there is a key.
-    pub(crate) fn encrypt(&self, connection: &Connection) -> Result<Value> {
-        let mut value = serde_json::to_value(connection)?;
-        for field in INSIDE_AUTH {
-            if let Some(moved) = remove(&mut value, field) {
-                value["auth"][field] = moved;
+        let names_key = level.allows(Feature::SealedDefinitions);
+        let is_reusable = |sealed: &str| {
+            (!names_key || KeyId::of_sealed(sealed).as_ref() == Some(&key.id))
+                && key.open(purpose, sealed).is_ok_and(|opened| opened.reveal() == text)
+        };
+        for stored in known {
+            if let Stored::Sealed(sealed) = stored
+                && is_reusable(sealed)
+            {
+                return Ok(Stored::Sealed(sealed.clone()));
             }
         }
 
-        let Some(seal) = self.0.first() else { return Ok(value) };
-        let fields = value.as_object_mut().context("a connection must be a JSON object")?;
-        let auth = fields.remove("auth").unwrap_or_default();
-        let sealed =
-            seal.close(&associated_data(&connection.name), &Secret::new(auth.to_string()))?;
-        fields.insert(ENCRYPTED.to_owned(), sealed.into());
-        Ok(value)
-    }
-
-    /// Deserializes a stored connection. Connections that were saved without a key are accepted
-    /// too.
-    pub(crate) fn decrypt(&self, name: &str, mut value: Value) -> Result<Connection> {
-        let fields = value.as_object_mut().context("a connection must be a JSON object")?;
-
-        if let Some(sealed) = fields.remove(ENCRYPTED) {
-            let sealed = sealed.as_str().unwrap_or_default();
-            let opened =
-                self.0.iter().find_map(|seal| seal.open(&associated_data(name), sealed).ok());
-            let opened = opened.context(
-                "the credentials are encrypted with a key that this proxy does not have: give \
-                 every proxy the same `eventKeyFile`, or save the connection again with its \
-                 credentials",
-            )?;
-            fields.insert("auth".to_owned(), serde_json::from_str(opened.reveal())?);
-        }
-
-        for field in INSIDE_AUTH {
-            if let Some(moved) = fields.get_mut("auth").and_then(|auth| remove(auth, field)) {
-                fields.insert(field.to_owned(), moved);
-            }
-        }
-        Ok(serde_json::from_value(value)?)
-    }
-
-    /// Serializes a webhook source for the record `key`. If there is an encryption key, the secrets
-    /// are masked and an encrypted copy of `verify` is added, so that a proxy without the key can
-    /// still list the source.
-    pub(crate) fn encrypt_source(&self, key: &str, source: &Source) -> Result<Value> {
-        let shown = source.shown();
-        let Some(seal) = self.0.first().filter(|_| shown != *source) else {
-            return Ok(serde_json::to_value(source)?);
+        let sealed = if names_key {
+            key.seal(purpose, &text)
+        } else if is_whole && self.is_configured {
+            key.seal_unnamed(purpose, &text)
+        } else {
+            return Ok(Stored::Plain(text));
         };
-
-        let mut value = serde_json::to_value(shown)?;
-        let verify = Secret::new(serde_json::to_string(&source.verify)?);
-        value[ENCRYPTED] = seal.close(key, &verify)?.into();
-        Ok(value)
+        sealed.map(Stored::Sealed).map_err(|_| SealingError::NoRandomness)
     }
 
-    /// Deserializes a stored webhook source with its secrets.
-    pub(crate) fn decrypt_source(&self, key: &str, mut value: Value) -> Result<Source> {
-        if let Some(sealed) = remove(&mut value, ENCRYPTED) {
-            let sealed = sealed.as_str().unwrap_or_default();
-            let opened = self.0.iter().find_map(|seal| seal.open(key, sealed).ok()).context(
-                "the secrets are encrypted with a key that this proxy does not have: give every \
-                 proxy the same `eventKeyFile`, or save the source again with its secrets",
-            )?;
-            value["verify"] = serde_json::from_str(opened.reveal())?;
-        }
-        Ok(crate::migration::webhook_source(value)?)
+    /// The position of the key that opens a secret, and the secret.
+    fn open_one(&self, purpose: &str, sealed: &str) -> Option<(usize, String)> {
+        let mut keys = self.keys.iter().enumerate();
+        keys.find_map(|(at, key)| Some((at, key.open(purpose, sealed).ok()?.reveal().to_owned())))
     }
-
-    /// Deserializes a stored webhook source with its secrets masked, which needs no key.
-    pub(crate) fn masked_source(mut value: Value) -> Result<Source> {
-        remove(&mut value, ENCRYPTED);
-        Ok(crate::migration::webhook_source(value)?.shown())
-    }
-
-    /// Whether there is no key, so that credentials are stored in plain text.
-    pub(crate) fn is_disabled(&self) -> bool {
-        self.0.is_empty()
-    }
-}
-
-fn remove(object: &mut Value, name: &str) -> Option<Value> {
-    object.as_object_mut()?.remove(name)
-}
-
-/// Binds the ciphertext to the connection's name, so that it cannot be copied to another
-/// connection.
-fn associated_data(name: &str) -> String {
-    format!("connection/{name}")
 }
 
 /// Creates a key file with a random key, unless the file already exists.
@@ -167,63 +222,92 @@ mod tests {
 
     use super::*;
 
-    fn connection() -> Connection {
-        let auth = json!({"type": "basic", "username": "ann", "password": "s3cret"});
-        serde_json::from_value(json!({"name": "crm", "auth": auth})).unwrap()
+    fn records() -> Vec<(&'static str, Exact)> {
+        let config = json!({"url": "http://shop:hunter2@host/", "header.Authorization": "hunter2"});
+        let targets = json!([{"name": "t", "type": "http", "config": config}]);
+        let flow = json!({"name": "f", "targets": targets}).to_string();
+        let source = json!({"Token": "hunter2", "PublicWebHookUrl": ["http://a/b?token=hunter2"]});
+        let all = [
+            (
+                "connection/crm",
+                json!({"name": "crm", "auth": {"type": "bearer", "token": "hunter2"}}),
+            ),
+            (
+                "webhook/b/w",
+                json!({"name": "w", "verify": {"type": "github", "secret": "hunter2"}}),
+            ),
+            ("destination/d", json!({"name": "d", "url": "https://host/?token=hunter2"})),
+            ("rule/b/r", json!({"name": "r", "targets": targets})),
+            ("flow/f", json!({"revision": 1, "definition": flow})),
+            ("source/b/s", json!({"className": "HttpEvent", "config": source})),
+        ];
+        all.into_iter().map(|(key, value)| (key, Exact::from(value))).collect()
+    }
+
+    fn of_cluster(secrets: &str) -> Vault {
+        let text = format!(r#"{{"accessKey":"cluster",{secrets}}}"#);
+        Vault::new(None, Credentials::read(&text).as_ref()).unwrap()
     }
 
     #[test]
-    fn records_hold_no_credentials_and_old_ones_still_count() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("new/events.key");
-        assert!(format!("{:#}", Vault::open(Some(&path)).unwrap_err()).contains("openssl rand"));
-        make_key(&path).unwrap();
-        let vault = Vault::open(Some(&path)).unwrap();
-        let kept = vault.encrypt(&connection()).unwrap();
-        let text = kept.to_string();
-        assert!(
-            !text.contains("s3cret") && !text.contains("ann") && text.contains("crm"),
-            "{text}"
-        );
-        make_key(&path).unwrap();
-        let same = Vault::open(Some(&path)).unwrap();
-        assert_eq!(same.decrypt("crm", kept.clone()).unwrap(), connection());
-        assert!(same.decrypt("other", kept.clone()).is_err(), "it was copied to another name");
+    fn every_kind_of_record_is_sealed_and_survives_a_rotation() {
+        let old = of_cluster(r#""secretKey":"old""#);
+        let both = of_cluster(r#""secretKey":"new","secondSecretKey":"old""#);
+        let new = of_cluster(r#""secretKey":"new""#);
+        for (key, plain) in records() {
+            let seal = |vault: &Vault, value: &Exact, before: Option<&Exact>| {
+                vault.seal(key, value.clone(), before.cloned(), Level::NEWEST)
+            };
+            let first = seal(&old, &plain, None).unwrap();
+            assert!(!first.to_string().contains("hunter2"), "{first}");
+            assert_eq!(old.open(key, first.clone()), (plain.clone(), Condition::default()));
+            assert_eq!(seal(&old, &plain, Some(&first)).as_ref(), Ok(&first), "{key}");
+            assert!(old.open(&format!("{key}2"), first.clone()).1.is_unreadable, "{key}");
 
-        let plain = Vault::default().encrypt(&connection()).unwrap();
-        assert_eq!(vault.decrypt("crm", plain).unwrap(), connection());
-        let without = Vault::default().decrypt("crm", kept).unwrap_err().to_string();
-        assert!(without.contains("eventKeyFile"), "{without}");
-    }
+            assert!(new.open(key, first.clone()).1.is_unreadable, "{key}");
+            assert_eq!(seal(&new, &first, None), Err(SealingError::ForeignKey));
+            assert_eq!(seal(&new, &first, Some(&first)).as_ref(), Ok(&first), "{key}");
 
-    #[test]
-    fn a_key_is_replaced_by_a_line_above_it() {
-        let old = BASE64.encode([1; 32]);
-        let new = BASE64.encode([2; 32]);
-        let before = Vault::read(&old).unwrap();
-        let after = Vault::read(&format!("{new}\n\n{old}\n")).unwrap();
-        let kept = before.encrypt(&connection()).unwrap();
-        assert_eq!(after.decrypt("crm", kept).unwrap(), connection());
-        let kept = after.encrypt(&connection()).unwrap();
-        assert!(before.decrypt("crm", kept).is_err());
-        for bad in ["", "AAAA", &format!("{old}\nkey")] {
-            assert!(Vault::read(bad).is_err(), "{bad}");
+            assert!(both.open(key, first.clone()).1.has_old_key, "{key}");
+            let second = seal(&both, &first, Some(&first)).unwrap();
+            assert_eq!(new.open(key, second), (plain, Condition::default()));
         }
     }
 
     #[test]
-    fn parameters_and_tls_settings_are_stored_with_the_credentials() {
-        let invocation = json!({"query": [{"name": "k", "value": "open-sesame", "secret": true}]});
-        let invocation = serde_json::from_value(invocation).unwrap();
-        let tls = serde_json::from_value(json!({"privateKey": "key-text"})).unwrap();
-        let connection = Connection { invocation, tls, ..connection() };
-        for vault in [Vault::default(), Vault::read(&BASE64.encode([1; 32])).unwrap()] {
-            let kept = vault.encrypt(&connection).unwrap();
-            let is_hidden = INSIDE_AUTH.iter().all(|field| kept.get(field).is_none());
-            assert!(is_hidden, "{kept}");
-            assert_eq!(kept.to_string().contains("key-text"), vault.is_disabled());
-            assert_eq!(kept.to_string().contains("open-sesame"), vault.is_disabled());
-            assert_eq!(vault.decrypt("crm", kept).unwrap(), connection);
+    fn a_proxy_without_a_key_refuses_only_new_secrets() {
+        let of_one_run = Credentials::new(auth::OF_ONE_RUN, "secret");
+        let vault = Vault::new(None, Some(&of_one_run)).unwrap();
+        for (key, plain) in records() {
+            let seal = |before| vault.seal(key, plain.clone(), before, Level::NEWEST);
+            assert_eq!(seal(None), Err(SealingError::NoKey), "{key}");
+            assert_eq!(seal(Some(plain.clone())).as_ref(), Ok(&plain), "{key}");
+        }
+
+        let public = Exact::from(json!({"name": "tls", "auth": {"type": "none"}}));
+        assert_eq!(vault.seal("connection/tls", public.clone(), None, Level::NEWEST), Ok(public));
+    }
+
+    #[test]
+    fn level_one_seals_only_connections_and_webhooks_with_the_key_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("new/events.key");
+        assert!(
+            format!("{:#}", Vault::new(Some(&path), None).unwrap_err()).contains("openssl rand")
+        );
+        let own = Vault::default().with_own_key(&path).unwrap();
+        let configured = Vault::new(Some(&path), None).unwrap();
+
+        for (key, plain) in records() {
+            let stored =
+                |vault: &Vault| vault.seal(key, plain.clone(), None, Level::FIRST).unwrap();
+            assert_eq!(stored(&own), plain);
+            assert_eq!(stored(&of_cluster(r#""secretKey":"one""#)), plain);
+
+            let (opened, condition) = own.open(key, stored(&configured));
+            let is_whole = secret_fields::is_sealed_whole(key);
+            assert_eq!(opened, plain);
+            assert_eq!((condition.is_unnamed, condition.is_plain), (is_whole, !is_whole), "{key}");
         }
     }
 }

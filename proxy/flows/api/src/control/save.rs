@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use api::{Error, Result};
 use connector::SnapshotRequest;
+use events::secrets::HasSecrets as _;
 use flow::{AddedField, Definition, Plan, SourceKind};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::naming::Name;
@@ -113,6 +114,16 @@ impl Control {
         Ok(outcomes)
     }
 
+    /// A definition with the stored secrets that the user left masked.
+    pub(crate) fn with_stored_secrets(&self, definition: &Definition) -> Result<Definition> {
+        let stored =
+            self.store.read(&definition.name).ok().and_then(|slot| slot.record?.parse().ok());
+        let mut complete = definition.clone();
+        let kept = complete.keep_secrets(stored.as_ref());
+        kept.map_err(|invalid| Error::from(invalid).of("flow", &definition.name))?;
+        Ok(complete)
+    }
+
     /// Compiles a definition that is not stored, and verifies that its permissions were checked completely.
     /// The returned definition has its [`Definition::bus_topics`].
     pub(crate) async fn compile_draft(
@@ -145,6 +156,9 @@ impl Control {
             if !names.insert(definition.name.as_str()) {
                 return Err(invalid_field(definition, "name", "an earlier flow has the same name"));
             }
+            let definition = &self.with_stored_secrets(definition)?;
+            let record = serde_json::json!({"definition": definition.to_json()});
+            self.store.records.check_secrets(&definition.name, &record)?;
             let (resolved, plan) = self.compile_draft(definition).await?;
             let (plan, added_fields) =
                 self.extension(&resolved).await?.unwrap_or((plan, Vec::new()));

@@ -51,7 +51,10 @@ struct Sample {
 /// The plan of the draft in the body, or of the saved flow if the body has none.
 async fn plan(flows: &Flows, request: &Request) -> Result<Plan> {
     match request::draft(request)? {
-        Some(draft) => Ok(flows.control.compile_draft(&draft).await?.1),
+        Some(draft) => {
+            let draft = flows.control.with_stored_secrets(&draft)?;
+            Ok(flows.control.compile_draft(&draft).await?.1)
+        }
         None => Ok(flows.catalog.entry(request.param("flow"))?.flow()?.plan.clone()),
     }
 }

@@ -96,7 +96,7 @@ fn shown(caller: &Caller, name: &str, entry: &Entry, mut status: Option<FlowStat
         status.waiting.truncate(1);
         status.waiting.iter_mut().chain(of_tasks).for_each(|it| *it = Caller::HIDDEN_REASON.into());
     }
-    let definition = Raw(entry.record.definition.clone());
+    let definition = Raw(entry.record.masked_definition());
     Flow { summary: summary(name, &entry.record), status, definition }
 }
 

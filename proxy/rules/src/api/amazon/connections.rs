@@ -7,6 +7,7 @@ use api::{Error, Result};
 use events::rule::{
     Auth, ClientIn, Connection, Destination, HIDDEN, HttpParameter, Invocation, Tls, arn,
 };
+use events::secrets::masked_url;
 use serde_json::{Value, json};
 
 use super::input::{Input, if_exists, page, seconds};
@@ -20,7 +21,7 @@ const METHODS: [&str; 7] = ["POST", "GET", "HEAD", "OPTIONS", "PUT", "PATCH", "D
 fn destination_out(destination: &Destination) -> Value {
     let mut out = json!({"Name": destination.name, "HttpMethod": destination.method,
         "ApiDestinationArn": arn("api-destination", &destination.name), "ApiDestinationState": "ACTIVE",
-        "InvocationEndpoint": destination.url, "Description": destination.description,
+        "InvocationEndpoint": masked_url(&destination.url), "Description": destination.description,
         "CreationTime": seconds(destination.created_ms), "LastModifiedTime": seconds(destination.modified_ms)});
     if let Some(connection) = &destination.connection {
         out["ConnectionArn"] = arn("connection", connection).into();

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use api::{Error, Result};
 use events::pattern::Dialect;
 use events::rule::{ACCOUNT, Parameter, REGION, Rule, Target, arn};
+use events::secrets::{HasSecrets as _, masked_url};
 use events::transform::{self, Form, Transform};
 use serde_json::{Value, json};
 
@@ -197,7 +198,7 @@ pub(super) fn target_arn(target: &Target) -> String {
     };
     match (target.kind.as_str(), &target.destination) {
         (_, Some(destination)) => arn("api-destination", destination),
-        ("http", _) => text("url"),
+        ("http", _) => masked_url(&text("url")),
         ("rocketmq", _) => {
             let queue = text("topic").replace(FIFO_TOPIC, FIFO_QUEUE);
             format!("arn:aws:sqs:{REGION}:{ACCOUNT}:{queue}")
@@ -208,6 +209,7 @@ pub(super) fn target_arn(target: &Target) -> String {
 }
 
 pub(super) fn shown(target: &Target) -> Value {
+    let target = &target.masked();
     let mut out = json!({"Id": target.name, "Arn": target_arn(target)});
     if let Some(group) = target.config.get("group").and_then(parameter_out) {
         out["SqsParameters"] = json!({"MessageGroupId": group});

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::Error;
 use events::rule::{Auth, ClientIn, Connection, Destination, Invocation, Tls, check_name};
+use events::secrets::masked_url;
 use remoting::http::StatusCode;
 use serde_json::{Value, json};
 
@@ -255,6 +256,6 @@ fn destination_in(
 fn destination_out(destination: &Destination) -> Value {
     json!({"apiDestinationName": destination.name, "connectionName": destination.connection,
         "description": destination.description, "gmtCreate": destination.created_ms,
-        "httpApiParameters": {"endpoint": destination.url, "method": destination.method},
+        "httpApiParameters": {"endpoint": masked_url(&destination.url), "method": destination.method},
         "invocationRateLimitPerSecond": destination.rate_per_second})
 }
