@@ -64,7 +64,7 @@ pub struct Encryption {
     pub tls_key_password: Option<auth::Secret>,
 }
 
-impl Encryption {
+impl Target {
     /// The proxy at `host:port` or at a URL, with the credentials from the context, or else from the environment.
     pub(crate) fn endpoint<'a>(
         &self,
@@ -72,31 +72,43 @@ impl Encryption {
         context: &Context,
         inherited: &Inherited,
     ) -> Result<Endpoint<'a>, Failure> {
-        let address = proxy.trim_start_matches("http://").trim_start_matches("https://");
-        let address = address.trim_end_matches('/');
+        let address = without_scheme(proxy);
         if address.is_empty() {
             return Err(Failure::Wrong(
                 "the address of the proxy is empty; give it as HOST:PORT".to_owned(),
             ));
         }
 
-        let encryption = Self { tls: self.tls || proxy.starts_with("https://"), ..self.clone() };
+        let mut target = self.clone();
+        target.encryption.tls |= proxy.starts_with("https://");
         let of_context = context.access_key.clone().zip(context.secret_key.clone());
         let user = of_context.or_else(|| set("FERROMQ_ACCESS_KEY").zip(set("FERROMQ_SECRET_KEY")));
-        Ok(Endpoint { address, tls: encryption.connector(address, context, inherited)?, user })
+        Ok(Endpoint { address, tls: target.connector(address, context, inherited)?, user })
     }
 
-    /// The TLS connector for the cluster at `addresses`, if TLS is enabled.
+    /// The TLS connector for the servers at `addresses`, if TLS is enabled. The host names that the user has given count
+    /// for all servers, because the others are discovered by their IP addresses.
     fn connector(
         &self,
         addresses: &str,
         context: &Context,
         inherited: &Inherited,
     ) -> Result<Option<tls::Connector>, Failure> {
-        let settings = self.settings(context, inherited)?.for_cluster(addresses.split([';', ',']));
+        let nameservers = self.given().unwrap_or_else(|| context.namesrv.clone());
+        let proxy = self.proxy.as_deref().or(context.proxy.as_deref()).unwrap_or_default();
+        let lists = [addresses, nameservers.as_str(), without_scheme(proxy)];
+        let named = lists.into_iter().flat_map(|list| list.split([';', ',']));
+
+        let settings = self.encryption.settings(context, inherited)?.for_cluster(named);
         tls::Connector::new(&settings).map_err(|error| Failure::Wrong(error.to_string()))
     }
+}
 
+fn without_scheme(proxy: &str) -> &str {
+    proxy.trim_start_matches("http://").trim_start_matches("https://").trim_end_matches('/')
+}
+
+impl Encryption {
     /// Flags override the environment, which overrides the context. A broker's settings come last.
     fn settings(&self, context: &Context, inherited: &Inherited) -> Result<tls::Settings, Failure> {
         let file =
@@ -210,7 +222,7 @@ impl Target {
             return Ok(());
         }
 
-        let endpoint = self.encryption.endpoint(proxy, &context, &Inherited::default())?;
+        let endpoint = self.endpoint(proxy, &context, &Inherited::default())?;
         discovery::require_same_cluster(&endpoint, || self.cluster_of_nameservers())
     }
 
@@ -252,11 +264,11 @@ impl Target {
         }
         let inherited = self.inherited()?;
         let with_tls = |list: String| {
-            let tls = self.encryption.connector(&list, context, &inherited);
+            let tls = self.connector(&list, context, &inherited);
             tls.map(|tls| Addresses { list, tls })
         };
         // An invalid address of a proxy is reported where the command needs that proxy.
-        let endpoint = proxy.and_then(|it| self.encryption.endpoint(it, context, &inherited).ok());
+        let endpoint = proxy.and_then(|it| self.endpoint(it, context, &inherited).ok());
         let named = Named {
             nameservers: nameservers.map(with_tls).transpose()?,
             proxy: endpoint.map(|it| Addresses {
@@ -279,7 +291,7 @@ impl Target {
 
     fn connect(&self, nameservers: &str, context: &Context) -> Result<Cluster, Failure> {
         let inherited = self.inherited()?;
-        let tls = self.encryption.connector(nameservers, context, &inherited)?;
+        let tls = self.connector(nameservers, context, &inherited)?;
         let cluster = Cluster::new(nameservers, credentials(context, &inherited), tls)?;
         Ok(cluster.with_scope(self.scope(context)))
     }
@@ -300,7 +312,7 @@ impl Target {
     }
 
     fn nameservers_of(&self, proxy: &str, context: &Context) -> Result<String, Failure> {
-        let endpoint = self.encryption.endpoint(proxy, context, &Inherited::default())?;
+        let endpoint = self.endpoint(proxy, context, &Inherited::default())?;
         discovery::nameservers(&endpoint, |found| self.connect(found, context)).map_err(|error| {
             let (reason, exit) = failure::describe(&error);
             let said = format!(

@@ -523,7 +523,7 @@ impl Server {
         let target = &self.common.target;
         let is_default = target.proxy.is_none() && context.proxy.is_none();
         let inherited = Inherited::read_if(self.is_of_own_cluster || is_default)?;
-        let mut endpoint = target.encryption.endpoint(address, &context, &inherited)?;
+        let mut endpoint = target.endpoint(address, &context, &inherited)?;
 
         let as_user = |keys: auth::Credentials| (keys.access_key, keys.secret.reveal().to_owned());
         endpoint.user = if self.is_reported {
