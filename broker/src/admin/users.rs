@@ -110,9 +110,7 @@ fn keep_last_administrator(context: &Context<'_>, user: &str) -> Result<(), Refu
     let broker = context.broker;
     if broker.config.load().authenticates && broker.state.users.access().is_last_administrator(user)
     {
-        return Err(invalid(format_args!(
-            "`{user}` is the last administrator, and cannot be disabled, demoted or deleted; make another user an administrator first"
-        )));
+        return Err(invalid(auth::last_administrator(user)));
     }
     Ok(())
 }
@@ -253,14 +251,16 @@ pub fn delete_user(context: &Context<'_>) -> Outcome {
 /// Only other processes of the cluster get the secret, and sealed, as they have to know who signs.
 fn shown(context: &Context<'_>, access: &Access, user: &User) -> UserInfo {
     let is_member = context.principal.is_some_and(Principal::is_member);
-    let members = context.broker.config.load().members.clone().filter(|_| is_member);
-    let seal = |secret: &Secret| members.as_ref()?.seal(&user.name, secret).ok();
+    let config = context.broker.config.load();
+    let members = config.members.as_ref().filter(|_| is_member);
+    let seal = |secret: &Secret| members?.seal(&user.name, secret).ok();
     UserInfo {
         username: user.name.clone(),
         password: seal(&user.secret),
         old_password: user.old_secret.as_ref().and_then(seal),
         has_old_password: user.old_secret.is_some(),
-        is_first: user.name == first_user::name(&context.broker.config.load()),
+        is_first: user.name == first_user::name(&config),
+        is_last_administrator: config.authenticates && access.is_last_administrator(&user.name),
         user_type: Some(user.kind.name().to_owned()),
         user_status: Some(user.status.name().to_owned()),
         roles: access.roles_of_user(&user.name),

@@ -22,6 +22,15 @@ pub struct User {
     pub username: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
+    /// In a change, `true` keeps the replaced password valid, and `false` ends the old password.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_old_password: Option<bool>,
+    #[serde(skip_serializing)]
+    pub has_old_password: bool,
+    #[serde(skip_serializing)]
+    pub is_first: bool,
+    #[serde(skip_serializing)]
+    pub is_last_administrator: bool,
     /// The user type: `Super` or `Normal`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user_type: Option<String>,

@@ -198,10 +198,9 @@ impl<'a> Writer<'a> {
         let address = self.address;
         let user = User {
             username: name.to_owned(),
-            password: None,
             user_type: Some(if it.admin { "Super" } else { "Normal" }.to_owned()),
             user_status: Some(if it.enabled { "enable" } else { "disable" }.to_owned()),
-            roles: Vec::new(),
+            ..User::default()
         };
         cluster.put_user(address, &user, false).await?;
         let subject = format!("User:{name}");

@@ -1,8 +1,9 @@
 //! Compares a [`Setup`] with a cluster, and plans the changes that make the cluster match it.
 
+mod kept_users;
 mod retention;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -120,6 +121,7 @@ impl Admin {
             *action != Action::Delete
                 || !(*kind == Kind::Topic && is_own(name) || keeps(*kind, name))
         });
+        Box::pin(plan.keep_administrators(&masters)).await?;
         let [deleted, groups] = [Kind::Topic, Kind::Group].map(|kind| {
             let all =
                 plan.changes.iter().filter(|it| (it.kind, it.action) == (kind, Action::Delete));
@@ -206,6 +208,21 @@ impl ImportPlan {
         outcome
     }
 
+    /// Takes the first user and the last administrators out of the deletions.
+    async fn keep_administrators(&mut self, masters: &[Master]) -> Result<(), Error> {
+        let is_deletion = |it: &Change| (it.kind, it.action) == (Kind::User, Action::Delete);
+        let deletions = self.changes.iter().filter(|it| is_deletion(it));
+        let deleted = BTreeSet::from_iter(deletions.map(|it| it.name.as_str()));
+        let setups = (&self.desired, &self.current);
+        let kept = kept_users::find(&self.cluster, masters, setups, &deleted).await?;
+
+        self.changes.retain(|it| !is_deletion(it) || !kept.contains_key(&it.name));
+        for (name, reason) in kept {
+            self.warnings.push(format!("--prune keeps the user `{name}`, because {reason}"));
+        }
+        Ok(())
+    }
+
     fn is_static(&self, topic: &str) -> bool {
         self.desired.topics.get(topic).is_some_and(|it| !it.static_queues.is_empty())
     }
@@ -225,6 +242,9 @@ impl ImportPlan {
         let kind = changes[0].kind;
         let action = changes[0].action;
         let masters = self.cluster.masters().await?;
+        let is_shared =
+            matches!(kind, Kind::User | Kind::Role) && self.cluster.require_reach().await?;
+        let mut is_passed_on = false;
         let is_static = |it: &Change| {
             kind == Kind::Topic && action != Action::Delete && self.is_static(&it.name)
         };
@@ -247,11 +267,14 @@ impl ImportPlan {
             if names.is_empty() {
                 continue;
             }
-            let writer =
-                Writer::new(&self.cluster, &master.address, kind, &self.desired, count).await?;
-            match (kind, action) {
-                (Kind::Role, _) => writer.replace_roles(&names).await?,
-                (_, Action::Delete) => writer.delete(&names).await?,
+            let writer = Writer::new(&self.cluster, &master.address, kind, &self.desired, count);
+            let writer = match writer.await {
+                Err(_) if is_passed_on => continue,
+                writer => writer?,
+            };
+            let result = match (kind, action) {
+                (Kind::Role, _) => writer.replace_roles(&names).await,
+                (_, Action::Delete) => writer.delete(&names).await,
                 (Kind::Topic, _) => {
                     let (copies, others): (Vec<&str>, Vec<&str>) =
                         names.into_iter().partition(|name| self.retention.copies.contains(*name));
@@ -261,10 +284,16 @@ impl ImportPlan {
                             writer.put_topics(&names, &self.current, &edits, is_copy).await?;
                         outcome.warnings.extend(warnings);
                     }
+                    Ok(())
                 }
-                (Kind::Group, _) => writer.put_groups(&names).await?,
-                _ => writer.change_users(&names).await?,
+                (Kind::Group, _) => writer.put_groups(&names).await,
+                _ => writer.change_users(&names).await,
+            };
+            // A later master refuses a caller who has just given up its own permissions.
+            if !is_passed_on {
+                result?;
             }
+            is_passed_on = is_shared;
             outcome.record(&master.address, Ok(()));
         }
         if (kind, action) == (Kind::Topic, Action::Delete) {
@@ -513,7 +542,10 @@ impl ImportPlan {
 fn changes(desired: &Setup, current: &Setup, prune: bool) -> Vec<Change> {
     let mut all = compare(Kind::Topic, &desired.topics, &current.topics, prune);
     all.extend(compare(Kind::Group, &desired.groups, &current.groups, prune));
-    all.extend(compare(Kind::User, &desired.users, &current.users, prune));
+    let mut users = compare(Kind::User, &desired.users, &current.users, prune);
+    // An administrator must have a successor before it is demoted.
+    users.sort_by_key(|it| desired.users.get(&it.name).is_none_or(|it| !it.admin || !it.enabled));
+    all.extend(users);
     let mut roles = compare(Kind::Role, &desired.roles, &current.roles, prune);
     // The caller may lose this role, and with it the permission for further changes.
     roles.sort_by_key(|it| it.name == auth::role::ADMIN);

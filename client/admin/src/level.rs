@@ -106,7 +106,7 @@ impl ServerLevel {
 }
 
 impl Cluster {
-    async fn level_report(&self, address: &str) -> Result<Option<LevelReport>, Error> {
+    pub(crate) async fn level_report(&self, address: &str) -> Result<Option<LevelReport>, Error> {
         self.optional_request(address, RequestCode::GetLevel, Vec::new()).await
     }
 }

@@ -54,6 +54,7 @@ pub mod send;
 pub mod servers;
 pub mod settings;
 pub mod setup;
+mod sharing;
 mod silence;
 pub mod static_topics;
 pub mod status;

@@ -69,16 +69,26 @@ impl PasswordPlan {
     /// Creates the missing users as `desired` describes them, and sets the passwords of the others.
     /// The caller's own password is left to [`Self::apply_own`].
     pub async fn apply(&self, desired: &Setup) -> Result<(), Error> {
-        for edit in self.edits.iter().filter(|edit| !self.is_own(edit)) {
-            self.save(edit, desired).await?;
-        }
-        Ok(())
+        Box::pin(self.save_all(false, desired)).await
     }
 
     /// Sets the caller's own password. Its later requests fail if the password has changed.
     pub async fn apply_own(&self, desired: &Setup) -> Result<(), Error> {
-        for edit in self.edits.iter().filter(|edit| self.is_own(edit)) {
-            self.save(edit, desired).await?;
+        Box::pin(self.save_all(true, desired)).await
+    }
+
+    async fn save_all(&self, are_own: bool, desired: &Setup) -> Result<(), Error> {
+        let edits = Vec::from_iter(self.edits.iter().filter(|edit| self.is_own(edit) == are_own));
+        if edits.is_empty() {
+            return Ok(());
+        }
+        let is_shared = self.admin.cluster.require_reach().await?;
+        let mut saved = None;
+        for edit in edits {
+            let result = self.save(edit, desired).await;
+            if !is_shared || saved.replace(&edit.user) != Some(&edit.user) {
+                result?;
+            }
         }
         Ok(())
     }

@@ -89,6 +89,9 @@ pub struct UserAccount {
     /// A super user may do everything, whatever the policies say.
     pub super_user: bool,
     pub enabled: bool,
+    /// Whether the password before a rotation is still valid. The field is absent if not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_old_password: bool,
     pub policies: Vec<UserPolicyEntry>,
     /// The roles of the user. The field is absent if there are none.
     #[serde(serialize_with = "role_names", skip_serializing_if = "Vec::is_empty")]
@@ -165,6 +168,9 @@ impl UserAccount {
 pub struct UserSpec {
     /// A new user needs a password.
     pub password: Option<Secret>,
+    /// `true` keeps the password that `password` replaces valid, and `false` ends that old password. A new password
+    /// ends it by default.
+    pub keep_old_password: Option<bool>,
     pub super_user: Option<bool>,
     pub enabled: Option<bool>,
     /// Replaces all entries.
@@ -176,12 +182,22 @@ pub struct UserSpec {
 }
 
 impl UserSpec {
+    /// What becomes of the old password, if the change concerns it.
+    pub(crate) fn keeps_old_password(&self) -> Option<bool> {
+        self.keep_old_password.or_else(|| self.password.is_some().then_some(false))
+    }
+
     pub(crate) fn changes_entries(&self) -> bool {
         self.policies.is_some() || !self.granted.is_empty() || !self.revoked.is_empty()
     }
 
     /// Checks the entries. `old` are those of the user on all masters.
     pub(crate) fn check(&self, name: &str, old: &[UserPolicyEntry]) -> Result<(), Error> {
+        if self.keep_old_password == Some(true) && self.password.is_none() {
+            return Err(Error::Invalid(
+                "`keepOldPassword: true` needs a new `password`".to_owned(),
+            ));
+        }
         let policies = self.policies.as_deref().unwrap_or_default();
         let count = policies.len() + self.granted.len();
         if count > ENTRIES_MAX {
@@ -203,6 +219,8 @@ impl UserSpec {
             name: name.to_owned(),
             super_user: self.super_user.or_else(|| before.map(|it| it.super_user)).unwrap_or(false),
             enabled: self.enabled.or_else(|| before.map(|it| it.enabled)).unwrap_or(true),
+            has_old_password: before
+                .is_some_and(|it| self.keeps_old_password().unwrap_or(it.has_old_password)),
             policies,
             roles: before.map(|it| it.roles.clone()).unwrap_or_default(),
         }

@@ -1,4 +1,4 @@
-//! Reads and changes roles. Like users, they are stored by each broker group.
+//! Reads and changes roles. As with users, each broker group has a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -94,6 +94,7 @@ pub struct RolePlan {
     pub after: Option<RoleSpec>,
     pub hazards: Vec<Hazard>,
     missing: Vec<MissingBroker>,
+    is_shared: bool,
     requests: Vec<(Master, Replacement)>,
     admin: Admin,
 }
@@ -248,12 +249,13 @@ impl Admin {
             Box::pin(update.check_members(self, &stored)).await?;
         }
         let after = changed(None);
-        let hazards = Vec::from_iter(Hazard::of_missing(&copies.missing));
+        let hazards = copies.hazards();
         Ok(RolePlan {
             before,
             after,
             hazards,
             missing: copies.missing,
+            is_shared: copies.is_shared,
             requests,
             admin: self.clone(),
         })
@@ -265,13 +267,12 @@ async fn read_roles(cluster: Cluster, master: Master) -> Result<BTreeMap<String,
 }
 
 impl RolePlan {
-    /// Changes every master that answered. Each other broker group is an error, because it keeps the old permissions.
+    /// Changes every master that answered.
     pub async fn apply(&self) -> Outcome {
         let mut outcome = Outcome::default();
         for (Master { address, .. }, request) in &self.requests {
             outcome.record(address, self.admin.cluster.replace_role(address, request).await);
         }
-        outcome.errors.extend(self.missing.iter().cloned().map(Error::from));
-        outcome
+        outcome.judged(self.is_shared, &self.missing)
     }
 }

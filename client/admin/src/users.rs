@@ -1,4 +1,4 @@
-//! Reads and changes users. Each broker group stores its own users, so the groups can differ.
+//! Reads and changes users. Each broker group has a copy; see `sharing.rs` for when the copies can differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,6 +8,7 @@ use auth::temporary::PERSON_PREFIX;
 use auth::{Action, Kind, Named};
 use protocol::header::auth::{DeleteAcl, GetAcl, UpdateAcl};
 use protocol::json::{self, Dialect};
+use protocol::level::Feature;
 use protocol::naming::Name;
 use protocol::reply::ReplyCode;
 use serde::Serialize;
@@ -40,6 +41,8 @@ pub struct Copies<T> {
     pub missing: Vec<MissingBroker>,
     /// The masters that could not be read.
     failed: Vec<(Master, Error)>,
+    /// Whether the masters pass a change on to the missing groups.
+    pub is_shared: bool,
 }
 
 /// The users of all masters.
@@ -143,7 +146,7 @@ impl Admin {
     ) -> Result<UserPlan, Error> {
         self.cluster.require_one_cluster(None).await?;
         let mut user = self.read_user(name).await?;
-        let Copies { found, missing, failed } = &mut user.copies;
+        let Copies { found, missing, failed, .. } = &mut user.copies;
         let is_denied = failed.iter().all(|(_, it)| it.kind() == ErrorKind::PermissionDenied);
         // Only a change of entries needs the permission to read users. The brokers check the other changes themselves.
         if found.is_empty() && is_denied && !change.spec().is_some_and(UserSpec::changes_entries) {
@@ -173,7 +176,12 @@ impl Admin {
             let reply = read(cluster, master);
             async { Ok(reply.await) }
         };
-        Ok(Copies::new(self.ask_masters(ask).await?))
+        let mut copies = Copies::new(self.ask_masters(ask).await?);
+        let denied = copies.failed.iter().filter(|it| it.1.kind() == ErrorKind::PermissionDenied);
+        let answering = copies.found.iter().map(|it| &it.0).chain(denied.map(|it| &it.0));
+        let masters = Vec::from_iter(answering.cloned());
+        copies.is_shared = Box::pin(self.cluster.shares_records(&masters)).await;
+        Ok(copies)
     }
 }
 
@@ -191,7 +199,12 @@ impl<T> Copies<T> {
                 }
             }
         }
-        Self { found, missing, failed }
+        Self { found, missing, failed, is_shared: false }
+    }
+
+    /// The warning for a change that some groups will not get.
+    pub(crate) fn hazards(&self) -> Vec<Hazard> {
+        Vec::from_iter(Hazard::of_missing(&self.missing).filter(|_| !self.is_shared))
     }
 
     fn error(&self) -> Option<Error> {
@@ -227,7 +240,8 @@ async fn read_account(
     }
     let super_user = user.is_admin();
     let enabled = user.is_enabled();
-    Ok(Some(UserAccount { name: user.username, super_user, enabled, policies, roles: user.roles }))
+    let User { username: name, has_old_password, roles, .. } = user;
+    Ok(Some(UserAccount { name, super_user, enabled, has_old_password, policies, roles }))
 }
 
 async fn read_person(cluster: &Cluster, address: &str, name: &str) -> Result<UserAccount, Error> {
@@ -239,6 +253,7 @@ async fn read_person(cluster: &Cluster, address: &str, name: &str) -> Result<Use
         name: name.to_owned(),
         super_user: false,
         enabled,
+        has_old_password: false,
         policies: Vec::new(),
         roles,
     })
@@ -323,6 +338,9 @@ impl StoredUser {
             UserChange::Create(UserSpec { password: None, .. }) => {
                 return Err(Error::Invalid(format!("the new user `{name}` needs a `password`")));
             }
+            UserChange::Create(_) if self.copies.is_shared && self.accounts().next().is_some() => {
+                return Err(exists(name));
+            }
             UserChange::Create(_) => None,
             _ => Some(self.existing()?),
         };
@@ -330,9 +348,11 @@ impl StoredUser {
             spec.check(name, &Vec::from_iter(self.accounts().flat_map(|it| it.policies.clone())))?;
         }
         let after = change.spec().map(|spec| spec.applied_to(name, before));
-        let changed = found.iter().filter(|(_, copy)| copy.is_some() || after.is_some());
+        // A master that shares its users and lacks this one has deleted it, or is about to get it.
+        let creates = after.is_some() && (before.is_none() || !self.copies.is_shared);
+        let changed = found.iter().filter(|(_, copy)| copy.is_some() || creates);
         let masters = changed.map(|(master, _)| master.clone()).collect();
-        let hazards = Vec::from_iter(Hazard::of_missing(&self.copies.missing));
+        let hazards = self.copies.hazards();
         Ok(UserPlan { user: self, after, masters, hazards, change })
     }
 }
@@ -361,10 +381,12 @@ impl UserPlan {
     /// Fails where a master would refuse the change. A dry run calls this instead of [`Self::apply`].
     pub async fn validate(&self) -> Result<(), Error> {
         let StoredUser { name, admin, .. } = &self.user;
+        Box::pin(self.check_level()).await?;
         for Master { address, .. } in &self.masters {
             match (&self.change, admin.cluster.user(address, name).await?) {
-                (UserChange::Create(_), Some(_)) => {
-                    return Err(validate::refusal(format!("User:{name} already exists")));
+                (UserChange::Create(_), Some(_)) => return Err(exists(name)),
+                (_, Some(user)) if user.is_last_administrator && !self.leaves_administrator() => {
+                    return Err(validate::refusal(auth::last_administrator(name)));
                 }
                 (UserChange::Update(UserSpec { password: None, .. }), None) => {
                     return Err(missing_on(address));
@@ -375,13 +397,41 @@ impl UserPlan {
         Ok(())
     }
 
+    fn leaves_administrator(&self) -> bool {
+        let has_role =
+            |user: &UserAccount| user.roles.iter().any(|it| it.name == auth::role::ADMIN);
+        self.after.as_ref().is_some_and(|user| user.enabled && (user.super_user || has_role(user)))
+    }
+
+    /// A broker without two passwords would not refuse the request, but end the old one.
+    async fn check_level(&self) -> Result<(), Error> {
+        if self.change.spec().is_none_or(|spec| spec.keep_old_password != Some(true)) {
+            return Ok(());
+        }
+        for Master { address, .. } in &self.masters {
+            let report = self.user.admin.cluster.level_report(address).await?;
+            let level = report.and_then(|report| report.stored).unwrap_or_default();
+            level.require(Feature::SecondSecret).map_err(|it| Error::Invalid(it.to_string()))?;
+        }
+        Ok(())
+    }
+
     /// Sends the change to every master that answered. It continues after an error, so that a broker that is down or
     /// lacks the user does not block the others.
     pub async fn apply(self) -> Outcome {
         let StoredUser { name, copies, admin } = &self.user;
         let cluster = &*admin.cluster;
         let mut outcome = Outcome::default();
-        for (Master { address, .. }, copy) in &copies.found {
+        if let Err(error) = Box::pin(self.check_level()).await {
+            outcome.errors.push(error);
+            return outcome;
+        }
+        for (master, copy) in &copies.found {
+            let address = &master.address;
+            let is_refused = outcome.errors.iter().any(|it| it.is(ReplyCode::InvalidParameter));
+            if copies.is_shared && (is_refused || !self.masters.contains(master)) {
+                continue;
+            }
             let (spec, before, base) = match (&self.change, copy.as_ref()) {
                 (UserChange::Delete, None) => continue,
                 (UserChange::Delete, Some(_)) => {
@@ -395,9 +445,12 @@ impl UserPlan {
             let after = spec.applied_to(name, base);
             outcome.record(address, save(cluster, address, spec, before, &after).await);
         }
-        outcome.errors.extend(copies.failed.iter().map(|(_, error)| error.clone()));
-        outcome
+        outcome.judged(copies.is_shared, &copies.missing)
     }
+}
+
+fn exists(user: &str) -> Error {
+    validate::refusal(format!("User:{user} already exists"))
 }
 
 fn missing_on(address: &str) -> Error {
@@ -416,7 +469,8 @@ async fn save(
     if is_new && spec.password.is_none() {
         return Err(missing_on(address));
     }
-    if spec.password.is_some() || spec.super_user.is_some() || spec.enabled.is_some() {
+    let keep_old_password = spec.keeps_old_password();
+    if keep_old_password.is_some() || spec.super_user.is_some() || spec.enabled.is_some() {
         let super_user = if is_new { Some(after.super_user) } else { spec.super_user };
         let disabled = (is_new && !after.enabled).then_some(false);
         let enabled = spec.enabled.or(disabled);
@@ -425,7 +479,8 @@ async fn save(
             password: spec.password.as_ref().map(|it| it.reveal().to_owned()),
             user_type: super_user.map(|it| if it { "Super" } else { "Normal" }.to_owned()),
             user_status: enabled.map(|it| if it { "enable" } else { "disable" }.to_owned()),
-            roles: Vec::new(),
+            keep_old_password,
+            ..User::default()
         };
         cluster.put_user(address, &user, is_new).await?;
     }

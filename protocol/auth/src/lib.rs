@@ -46,5 +46,8 @@ pub use settings::{Asks, MODE, Mode, ONE_SWITCH, Refused, Settings};
 pub use sight::Sight;
 pub use signature::{Claim, Wrong};
 pub use spelling::stored_name;
-pub use user::{FIRST_USER, NAME_BYTES_MAX, SECRET_BYTES, User, UserInfo, UserStatus, UserType};
+pub use user::{
+    FIRST_USER, NAME_BYTES_MAX, SECRET_BYTES, User, UserInfo, UserStatus, UserType,
+    last_administrator,
+};
 pub use whitelist::Whitelist;

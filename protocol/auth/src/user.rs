@@ -35,6 +35,13 @@ impl User {
     }
 }
 
+/// The reason why a change of this user is refused.
+pub fn last_administrator(user: &str) -> String {
+    format!(
+        "`{user}` is the last administrator, and cannot be disabled, demoted or deleted; make another user an administrator first"
+    )
+}
+
 /// A user as tools and other processes send and show them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -54,6 +61,9 @@ pub struct UserInfo {
     /// Whether this is the user that the broker's configuration names.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_first: bool,
+    /// Whether the broker would refuse to disable, demote or delete this user.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_last_administrator: bool,
     pub user_type: Option<String>,
     pub user_status: Option<String>,
     /// The roles of the user, without their other members. Brokers ignore this field in requests.

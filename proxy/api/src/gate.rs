@@ -233,9 +233,8 @@ impl Gate {
 
     fn verify(&self, cookie: &Cookie, access: &Access) -> Result<Principal, Wrong> {
         let members = self.settings.members.as_ref().filter(|it| it.access_key == cookie.user);
-        let own = access.credentials_of(&cookie.user);
-        let mut secrets =
-            [members, own.as_ref()].into_iter().flatten().flat_map(Credentials::secrets);
+        let own = access.secrets_of(&cookie.user);
+        let mut secrets = members.into_iter().flat_map(Credentials::secrets).chain(&own);
         // During a rotation, another proxy may have signed the cookie with the cluster's second secret.
         let of_cluster = || self.settings.members.iter().flat_map(Credentials::secrets);
         let fits = |secret: &&Secret| {

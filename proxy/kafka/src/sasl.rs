@@ -148,17 +148,19 @@ async fn verify(
     // Before version 2.6.1, librdkafka repeats its own part of the nonce.
     field(last, "r=").filter(|nonce| nonce.ends_with(&state.nonce)).ok_or_else(malformed)?;
 
-    let enabled = |access: &Access| {
-        access.credentials_of(user).filter(|found| access.log_in(user, &found.secret).is_ok())
+    let valid = |access: &Access| {
+        let mut secrets = access.secrets_of(user);
+        secrets.retain(|secret| access.log_in(user, secret).is_ok());
+        secrets
     };
-    let secret = server.backend.user(user, enabled).await?.ok_or_else(|| wrong(user))?.secret;
-    let keys = server.scram_keys.get(state, &secret).await.ok_or_else(|| wrong(user))?;
-
-    let (expected, own) = keys.proofs(&format!("{},{last}", state.transcript));
-    if !Secret::new(expected).is_same(&Secret::new(proof)) {
-        return Err(wrong(user));
+    for (place, secret) in server.backend.user(user, valid).await?.into_iter().enumerate() {
+        let keys = server.scram_keys.get(state, place, &secret).await.ok_or_else(|| wrong(user))?;
+        let (expected, own) = keys.proofs(&format!("{},{last}", state.transcript));
+        if Secret::new(expected).is_same(&Secret::new(proof)) {
+            return Ok((Some(Credentials::of(user.clone(), secret)), format!("v={own}")));
+        }
     }
-    Ok((Some(Credentials::of(user.clone(), secret)), format!("v={own}")))
+    Err(wrong(user))
 }
 
 fn field<'a>(message: &'a str, prefix: &str) -> Option<&'a str> {

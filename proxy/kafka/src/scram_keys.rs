@@ -14,12 +14,13 @@ use ring::hmac;
 pub(crate) const SCRAM_ROUNDS: NonZeroU32 = NonZeroU32::new(4096).expect("it is not zero");
 const CACHED_KEYS_MAX: usize = 10_000;
 
-type KeysByMechanismAndUser = HashMap<(&'static str, String), (Secret, ScramKeys)>;
+/// By mechanism, user, and the place of the secret among those of the user.
+type Keys = HashMap<(&'static str, String, usize), (Secret, ScramKeys)>;
 
 #[derive(Debug)]
 pub(crate) struct KeyCache {
     salts: hmac::Key,
-    keys: Mutex<KeysByMechanismAndUser>,
+    keys: Mutex<Keys>,
 }
 
 impl KeyCache {
@@ -33,9 +34,14 @@ impl KeyCache {
         hmac::sign(&self.salts, user.as_bytes())
     }
 
-    pub(crate) async fn get(&self, of: &Challenge, secret: &Secret) -> Option<ScramKeys> {
+    pub(crate) async fn get(
+        &self,
+        of: &Challenge,
+        place: usize,
+        secret: &Secret,
+    ) -> Option<ScramKeys> {
         let mechanism = of.mechanism;
-        let key = (of.mechanism.name(), of.user.clone());
+        let key = (of.mechanism.name(), of.user.clone(), place);
         if let Some((_, keys)) = self.keys.lock().get(&key).filter(|(cached, _)| cached == secret) {
             return Some(keys.clone());
         }

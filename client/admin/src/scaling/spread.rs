@@ -18,7 +18,7 @@ use super::Progress;
 use super::group::Group;
 use crate::access::{Acl, User};
 use crate::batch::Writer;
-use crate::cluster::body;
+use crate::cluster::{Master, body};
 use crate::error::Error;
 use crate::mirrors::{self, NO_TOPIC};
 use crate::query::is_internal;
@@ -103,6 +103,12 @@ impl Spread {
 
     async fn plan_users(&mut self, from: &[Group], to: &Group) -> Result<(), Error> {
         let cluster = &to.cluster;
+        let master = |it: &Group| Master { name: it.name.clone(), address: it.address.clone() };
+        let masters = Vec::from_iter(from.iter().chain([to]).map(master));
+        if Box::pin(cluster.shares_records(&masters)).await {
+            return Ok(());
+        }
+
         let users = cluster.users(&to.address, None).await?;
         let users: BTreeSet<_> = users.into_iter().map(|it| it.username).collect();
         let acls = cluster.acls(&to.address, None, None).await?;

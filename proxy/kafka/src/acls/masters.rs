@@ -1,4 +1,4 @@
-//! Reads and changes the policies of users on the masters. Each broker group stores its own.
+//! Reads and changes the policies of users on the masters. Each broker group has a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,6 @@ use admin::access::{Acl, PolicyEntry};
 use admin::cluster::{Cluster, Master};
 use admin::masters::MissingBroker;
 use auth::{Amendment, Decision, Entry, PolicyType};
-use futures_util::future::join_all;
 use kafka_core::error::Refusal;
 use kafka_protocol::error::ResponseError;
 use protocol::header::auth::UpdateAcl;
@@ -22,6 +21,7 @@ use crate::server::Server;
 pub(super) struct Policies {
     /// For each user, the masters that have it.
     pub(super) users: BTreeMap<String, Vec<Replica>>,
+    masters: Vec<Master>,
     missing: Vec<MissingBroker>,
 }
 
@@ -50,6 +50,7 @@ impl Policies {
             return Err(unavailable(answers.missing.first()));
         }
 
+        let masters = Vec::from_iter(answers.found.iter().map(|(master, _)| master.clone()));
         let mut users = BTreeMap::<String, Vec<Replica>>::new();
         for (master, accounts) in answers.found {
             for (user, account) in accounts {
@@ -60,7 +61,7 @@ impl Policies {
                 }
             }
         }
-        Ok(Self { users, missing: answers.missing })
+        Ok(Self { users, masters, missing: answers.missing })
     }
 
     /// Like [`Self::read`], but fails unless each broker group would get a change. A group that
@@ -71,18 +72,22 @@ impl Policies {
     ) -> Result<Self, Refusal> {
         Box::pin(server.admin.cluster().require_one_cluster(None)).await?;
         let policies = Self::read(server, principals).await?;
-        match policies.missing.first() {
-            None => Ok(policies),
-            missing => Err(unavailable(missing)),
+        if policies.missing.is_empty() || are_shared(server, &policies.masters).await {
+            return Ok(policies);
         }
+        Err(unavailable(policies.missing.first()))
     }
+}
+
+async fn are_shared(server: &Server, masters: &[Master]) -> bool {
+    Box::pin(server.admin.cluster().shares_records(masters)).await
 }
 
 fn unavailable(missing: Option<&MissingBroker>) -> Refusal {
     let message = match missing {
         Some(MissingBroker { broker, error }) => format!(
             "the broker group {broker} is not available: {error}; nothing was changed, so repeat \
-             the request when it is back, or use `ferromq user` for the other groups"
+             the request when it is back"
         ),
         None => "no broker is registered".to_owned(),
     };
@@ -118,18 +123,25 @@ fn entry(PolicyEntry { resource, actions, source_ips, decision }: PolicyEntry) -
 }
 
 /// Sends each master its change of a user's policy. A master applies the whole change or nothing.
+///
+/// They are asked in turn, so that the first one orders concurrent changes of the same entry.
 pub(super) async fn amend(
     server: &Server,
     user: &str,
     changes: Vec<(Master, Amendment)>,
 ) -> Result<(), Refusal> {
-    let mut requests = Vec::new();
+    let mut changed = Vec::new();
+    let mut outcome = Ok(());
     for (master, amendment) in changes {
-        if !amendment.is_empty() {
-            requests.push(Box::pin(amend_one(server, user, master, amendment)));
+        if amendment.is_empty() {
+            continue;
+        }
+        match Box::pin(amend_one(server, user, master.clone(), amendment)).await {
+            Ok(()) => changed.push(master),
+            failure => outcome = outcome.and(failure),
         }
     }
-    join_all(requests).await.into_iter().collect()
+    if outcome.is_err() && are_shared(server, &changed).await { Ok(()) } else { outcome }
 }
 
 async fn amend_one(

@@ -182,8 +182,11 @@ impl Copier {
                 continue;
             }
             let has_secret = new.secret.is_none() || self.written.get(&key) == new.secret.as_ref();
-            if !has_secret || old.is_none_or(|old| (old.kind, old.status) != (new.kind, new.status))
-            {
+            let differs = |old: &Account| {
+                (old.kind, old.status) != (new.kind, new.status)
+                    || old.is_rotating && !new.is_rotating
+            };
+            if !has_secret || old.is_none_or(differs) {
                 broker.put_user(name, new, old.is_none()).await?;
                 self.written.extend(new.secret.clone().map(|secret| (key, secret)));
             }

@@ -44,7 +44,16 @@ pub enum UserCommand {
         admin: bool,
     },
     /// Change the password of a user; it is read from the first line of standard input
-    Password(UserName),
+    Password {
+        #[command(flatten)]
+        name: UserName,
+        /// Keep the replaced password valid until --end-old, so that clients can change over one by one
+        #[arg(long)]
+        keep_old: bool,
+        /// End the old password that --keep-old has kept; no password is read
+        #[arg(long, conflicts_with = "keep_old")]
+        end_old: bool,
+    },
     /// Enable or disable a user, or change whether the user is an administrator
     #[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
     Update {
@@ -131,10 +140,11 @@ pub async fn run(
 
 async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> Result<(), Failure> {
     let password = match &command {
-        UserCommand::Create { .. } | UserCommand::Password(_) if common.dry_run => {
+        UserCommand::Password { end_old: true, .. } => None,
+        UserCommand::Create { .. } | UserCommand::Password { .. } if common.dry_run => {
             Some(Secret::new(""))
         }
-        UserCommand::Create { name, .. } | UserCommand::Password(name) => {
+        UserCommand::Create { name, .. } | UserCommand::Password { name, .. } => {
             Some(Secret::new(secret::read(Some(&name.user))?))
         }
         _ => None,
@@ -153,8 +163,10 @@ async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> R
                 let spec = UserSpec { super_user: Some(*admin), ..spec };
                 (user, UserChange::Create(spec), format!("created the user {user}"))
             }
-            UserCommand::Password(UserName { user }) => {
-                (user, UserChange::Update(spec), format!("changed the password of {user}"))
+            UserCommand::Password { name: UserName { user }, keep_old, end_old } => {
+                let spec = UserSpec { keep_old_password: Some(*keep_old), ..spec };
+                let verb = if *end_old { "ended the old" } else { "changed the" };
+                (user, UserChange::Update(spec), format!("{verb} password of {user}"))
             }
             UserCommand::Update { name: UserName { user }, enabled, admin } => {
                 let spec = UserSpec { enabled: *enabled, super_user: *admin, ..spec };
@@ -177,14 +189,7 @@ async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> R
             plan.validate().await?;
             return Ok(Output::dry_run(&format!("would have {text}"), &plan.hazards));
         }
-        let skipped = plan.user.copies.missing.clone();
-        let mut outcome = plan.apply().await;
-        // The user would keep the old access on a skipped broker group.
-        let restricts = matches!(command, UserCommand::Update { .. } | UserCommand::Revoke { .. });
-        if restricts && outcome.errors.is_empty() {
-            outcome.errors.extend(skipped.into_iter().map(admin::Error::from));
-        }
-        report(outcome)?;
+        report(plan.apply().await)?;
         Ok(Output::Change(text))
     };
     common.run(out, execute).await
@@ -232,6 +237,11 @@ async fn show(admin: &Admin, user: &str) -> Result<Output, Failure> {
         table.row([json!(it.resource), json!(it.actions), json!(decision), json!(from)]);
     }
     let mut warnings = unread(&stored.copies.missing);
+    warnings.extend(stored.existing()?.has_old_password.then(|| {
+        format!(
+            "the old password is still valid; end it with `ferromq user password {user} --end-old`"
+        )
+    }));
     warnings.extend(stored.existing()?.roles.iter().map(|it| {
         format!("the user also has the role `{0}`; see `ferromq user role show {0}`", it.name)
     }));

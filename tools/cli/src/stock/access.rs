@@ -40,11 +40,11 @@ async fn sources(call: &mut Call<'_>) -> Result<Option<Vec<String>>, Failure> {
 
 fn user(call: &Call<'_>) -> User {
     User {
-        roles: Vec::new(),
         username: call.need("u"),
         password: call.get("p"),
         user_type: call.get("t"),
         user_status: call.get("s"),
+        ..User::default()
     }
 }
 

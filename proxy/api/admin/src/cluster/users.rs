@@ -69,6 +69,8 @@ struct UserDetail {
 struct UserBody {
     /// The secret key, of 3 to 1,024 bytes. A new user needs one.
     password: Option<String>,
+    /// With `true`, the password that `password` replaces stays valid too. `false`, or another new password, ends it.
+    keep_old_password: Option<bool>,
     /// Only a super user may create, change or delete a super user.
     super_user: Option<bool>,
     enabled: Option<bool>,
@@ -101,7 +103,7 @@ struct UserChange {
     after: Option<UserAccount>,
     /// Whether the user is the caller, who may lose access by the change.
     is_caller: bool,
-    /// The broker groups that do not get the change. A request with such groups fails after it has changed the others.
+    /// The broker groups that get the change only when they return. At cluster level 1, the request fails instead.
     missing: Vec<Missing>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hazards: Vec<Hazard>,
@@ -159,10 +161,11 @@ async fn save(
     if call.query.create && exists {
         return Err(admin::Error::AlreadyExists { kind: "user", name: user.name }.into());
     }
-    let UserBody { password, super_user, enabled, policies } = &call.body;
+    let UserBody { password, keep_old_password, super_user, enabled, policies } = &call.body;
     let password = password.as_deref().map(Secret::new);
     let spec = UserSpec {
         password,
+        keep_old_password: *keep_old_password,
         super_user: *super_user,
         enabled: *enabled,
         policies: policies.clone(),
@@ -199,10 +202,7 @@ async fn change(caller: &api::Caller, dry_run: bool, plan: UserPlan) -> Result<J
     if dry_run {
         plan.validate().await?;
     } else {
-        let mut outcome = plan.apply().await;
-        // A program must repeat the request, so a skipped broker group is an error too.
-        outcome.errors.extend(skipped.iter().cloned().map(admin::Error::from));
-        applied(outcome)?;
+        applied(plan.apply().await)?;
     }
     Ok(Json(UserChange { dry_run, before, after, is_caller, missing: missing(skipped), hazards }))
 }

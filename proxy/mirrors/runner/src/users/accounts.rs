@@ -21,6 +21,8 @@ pub(super) struct Account {
     pub(super) status: UserStatus,
     /// `None` unless the broker shows it to the mirror's credentials.
     pub(super) secret: Option<Secret>,
+    /// Whether the secret before the last one is valid too.
+    pub(super) is_rotating: bool,
     pub(super) acl: Acl,
 }
 
@@ -51,6 +53,7 @@ impl Broker<'_> {
                     .unwrap_or(UserStatus::Disable),
                 secret: (user.password.as_deref().filter(|it| !it.is_empty()))
                     .and_then(|text| signer.as_ref()?.open(name, text).ok()),
+                is_rotating: user.has_old_password,
                 acl: acls.remove(&subject).unwrap_or_default(),
             };
             // The target has its own roles, so the copy gets the permissions of the source's roles as entries.
@@ -79,6 +82,7 @@ impl Broker<'_> {
             password: it.secret.as_ref().map(|it| it.reveal().to_owned()),
             user_type: Some(it.kind.name().to_owned()),
             user_status: Some(it.status.name().to_owned()),
+            keep_old_password: Some(it.is_rotating),
             ..UserInfo::default()
         };
         let username = Some(name.to_owned());
