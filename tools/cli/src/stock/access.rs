@@ -124,6 +124,13 @@ pub(super) async fn copy_users(call: &mut Call<'_>) -> Result<(), Failure> {
     };
     for user in users {
         let new = call.cluster.user(&to, &user.username).await?.is_none();
+        if new && user.password.is_none() {
+            return Err(Failure::Wrong(format!(
+                "{to} lacks the user `{}`, and brokers show secret keys to no user; the broker groups of a cluster at \
+                 level 2 share their users by themselves, and any other copy needs the cluster credentials",
+                user.username
+            )));
+        }
         call.cluster.put_user(&to, &user, new).await?;
         writeln!(call.out, "copy user of {} from {from} to {to} success.", user.username)?;
     }
