@@ -5,6 +5,7 @@ mod events;
 mod numbers;
 mod permissions;
 mod sign_in;
+mod teams;
 
 use std::io::Write as _;
 use std::net::SocketAddr;

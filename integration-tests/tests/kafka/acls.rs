@@ -3,6 +3,7 @@
 mod groups;
 mod model;
 mod requests;
+mod teams;
 mod tools;
 
 use std::fmt::Debug;
