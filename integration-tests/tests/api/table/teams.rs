@@ -33,7 +33,10 @@ enum Outcome {
 /// The rows of a table, each with its class.
 fn rows(table: &'static str) -> Vec<(&'static str, &'static str)> {
     let lines = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
-    lines.map(|line| line.split_once(' ').unwrap()).map(|(class, row)| (class, row.trim())).collect()
+    lines
+        .map(|line| line.split_once(' ').unwrap())
+        .map(|(class, row)| (class, row.trim()))
+        .collect()
 }
 
 /// The faults of all calls, so that one run reports them together.
@@ -62,7 +65,9 @@ impl Faults {
         } else if !is_expected {
             self.0.push(format!("{row} is not `{class}`: {outcome:?}: {text:.400}"));
         } else if class == "list" && !of_root().text.contains(FOREIGN) {
-            self.0.push(format!("{row} proves nothing, because it has no foreign name for a super user"));
+            self.0.push(format!(
+                "{row} proves nothing, because it has no foreign name for a super user"
+            ));
         }
     }
 
@@ -125,14 +130,19 @@ fn no_route_shows_a_team_the_names_of_another() {
     let document: Value = serde_json::from_str(&call(&root, "GET /v1/openapi.json").text).unwrap();
     for (pattern, methods) in document["paths"].as_object().unwrap() {
         let methods = methods.as_object().unwrap().iter();
-        let reading = methods.filter(|(_, it)| it["x-effect"] == "read" && it["x-permission"] != "none");
+        let reading =
+            methods.filter(|(_, it)| it["x-effect"] == "read" && it["x-permission"] != "none");
         for (method, operation) in reading {
             let method = method.to_uppercase();
             let body = if operation["requestBody"].is_null() { "" } else { "{}" };
-            let [own, foreign] = [OWN, FOREIGN].map(|team| format!("{method} {} {body}", path_of(pattern, team)));
+            let [own, foreign] =
+                [OWN, FOREIGN].map(|team| format!("{method} {} {body}", path_of(pattern, team)));
             if own == foreign {
                 let route = format!("{method} {}", path_of(pattern, OWN));
-                let is_row = |row: &str| row.strip_prefix(&route).is_some_and(|rest| rest.is_empty() || rest.starts_with(['?', ' ']));
+                let is_row = |row: &str| {
+                    row.strip_prefix(&route)
+                        .is_some_and(|rest| rest.is_empty() || rest.starts_with(['?', ' ']))
+                };
                 faults.require_row(table.iter().any(|(_, row)| is_row(row)), &route, "routes.txt");
                 continue;
             }
@@ -177,7 +187,9 @@ fn no_command_shows_a_team_the_names_of_another_and_the_everyday_commands_work()
     let commands = include_str!("../../../../tools/src/help/commands.txt").lines();
     for entry in commands.filter(|line| line.contains("--watch") && !line.starts_with(['#', ' '])) {
         let name = entry.split(" --").next().unwrap();
-        let is_row = |line: &str| line.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '));
+        let is_row = |line: &str| {
+            line.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
+        };
         faults.require_row(table.iter().any(|(_, line)| is_row(line)), name, "commands.txt");
     }
     faults.assert_none();
@@ -194,7 +206,8 @@ fn send(address: SocketAddr, user: &str, code: RequestCode) -> Answer {
         ("producerGroup", "shared-producers"),
         ("username", OWN),
     ];
-    let bodies = [json!({"max": 100}), json!({"topic": topic, "group": group, "max": 100, "limit": 100})];
+    let bodies =
+        [json!({"max": 100}), json!({"topic": topic, "group": group, "max": 100, "limit": 100})];
 
     let mut wire = cluster::connect(address, user);
     let mut answer = Answer { outcome: Outcome::Refusal, text: String::new() };
@@ -202,7 +215,8 @@ fn send(address: SocketAddr, user: &str, code: RequestCode) -> Answer {
         let pairs = common.iter().chain(names);
         let fields = pairs.fold(Fields::default(), |all, (name, value)| all.with(name, value));
         // A broker would read a body as changed settings.
-        let body = if code == RequestCode::GetBrokerConfig { String::new() } else { body.to_string() };
+        let body =
+            if code == RequestCode::GetBrokerConfig { String::new() } else { body.to_string() };
         let request = Command { fields, ..Command::request(code.to_wire(), &Empty {}) };
         let reply = wire.call(request.with_body(body)).unwrap();
 
@@ -240,9 +254,37 @@ fn no_remoting_request_shows_a_team_the_names_of_another() {
         // A reader changes nothing, whatever it sends.
         for address in addresses {
             let answer = send(address, cluster::READER, code);
-            faults.check(row.map_or("any", |it| it.0), &name, &answer, || send(address, "root", code));
+            faults.check(row.map_or("any", |it| it.0), &name, &answer, || {
+                send(address, "root", code)
+            });
         }
     }
     faults.0.extend(unknown.iter().map(|name| format!("{name} is no request")));
     faults.assert_none();
+}
+
+#[test]
+fn the_file_of_the_manual_separates_two_teams() {
+    let manual = include_str!("../../../../docs/operate/teams.md");
+    let (_, rest) = manual.split_once("```yaml\n").unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("teams.yaml");
+    std::fs::write(&file, rest.split_once("```").unwrap().0).unwrap();
+    for team in ["ads", "shop"] {
+        std::fs::write(folder.path().join(format!("{team}.password")), "sesame").unwrap();
+    }
+
+    let (_server, root) = cluster::secured();
+    root.ok(&format!("apply -f {}", file.display()), "");
+    let [ads, shop] = ["ads", "shop"].map(|team| Shell { user: Some((team, "sesame")), ..root });
+
+    for line in ["topic list", "quota list", "user role list", "export"] {
+        let shown = ads.ok(line, "");
+        assert!(shown.contains("ads") && !shown.contains("shop"), "{line}: {shown}");
+    }
+    ads.ok("pub ads-clicks click", "");
+    ads.fails("pub shop-orders order", "", &["no permission"]);
+    ads.fails("quota delete Team:ads", "", &[]);
+    ads.fails("topic create ads-wide --queues 100", "", &["the queue quota of Team:ads"]);
+    shop.ok("topic create shop-wide --queues 100", "");
 }

@@ -1,8 +1,8 @@
 //! The listings that the member of a team gets.
 
 use kafka_protocol::messages::{
-    DescribeLogDirsRequest, ListConfigResourcesRequest, ListGroupsRequest,
-    ListTransactionsRequest, MetadataRequest, OffsetCommitRequest,
+    DescribeLogDirsRequest, ListConfigResourcesRequest, ListGroupsRequest, ListTransactionsRequest,
+    MetadataRequest, OffsetCommitRequest,
     offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic},
 };
 
@@ -33,7 +33,10 @@ fn no_listing_shows_a_team_the_names_of_another() {
     let proxy = site.shell.proxy;
     let mut root = sign_in(proxy, "root");
     let _producers = ["adverts", "payroll"].map(|team| {
-        site.shell.ok(&format!("user role create {team} --base admin --names {team}.* --user {team}"), "");
+        site.shell.ok(
+            &format!("user role create {team} --base admin --names {team}.* --user {team}"),
+            "",
+        );
         root.grant(&[format!("{team} Allow Read Group:{team}-more").as_str()]);
 
         let topic = format!("{team}.orders");

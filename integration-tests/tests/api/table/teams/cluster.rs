@@ -56,11 +56,16 @@ pub(super) fn connect(address: SocketAddr, user: &str) -> Wire {
     Wire::connect(address).unwrap().signing_as(Some(Credentials::new(user, SECRET)))
 }
 
+/// An empty server with access control, and its super user.
+pub(super) fn secured() -> ((Standalone, TempDir), Shell) {
+    let first = ("initAuthenticationUser", r#"{"username":"root","password":"sesame"}"#);
+    let (server, anonymous) = shell::start(&[("auth.enabled", "true"), first]);
+    (server, anonymous.signed_in("root", SECRET))
+}
+
 impl Teams {
     pub(super) fn start() -> Self {
-        let first = ("initAuthenticationUser", r#"{"username":"root","password":"sesame"}"#);
-        let (server, anonymous) = shell::start(&[("auth.enabled", "true"), first]);
-        let root = anonymous.signed_in("root", SECRET);
+        let (server, root) = secured();
         let broker = server.0.broker;
         wait_until("the event bridge", || root.run("event bus list", "").status.success());
         let clients = [OWN, FOREIGN].map(|team| fill(root, broker, team));
@@ -82,7 +87,9 @@ impl Teams {
             ("/v1/changes?limit=1000".to_owned(), format!("DELETE /v1/topics/{OWN}-orders")),
             ("/v1/catalog/types".to_owned(), format!("{FOREIGN}-orders")),
         ] {
-            wait_until(&path, || api.open("GET", &path, "", Vec::new()).text().unwrap().contains(&text));
+            wait_until(&path, || {
+                api.open("GET", &path, "", Vec::new()).text().unwrap().contains(&text)
+            });
         }
 
         let member = Shell { user: Some((OWN, SECRET)), ..root };
@@ -101,7 +108,11 @@ fn fill(root: Shell, broker: SocketAddr, team: &str) -> Wire {
     let schema = json!({"schema": json!({"type": "fixed", "size": 1, "name": team}).to_string()});
     let path = format!("/v1/schema-registry/subjects/{team}-out-value/versions");
     let api = Api::new(root.proxy).as_user("root", SECRET);
-    assert!(api.open("POST", &path, "application/json", schema.to_string().into()).status().is_success());
+    assert!(
+        api.open("POST", &path, "application/json", schema.to_string().into())
+            .status()
+            .is_success()
+    );
 
     let mut wire = connect(broker, team);
     let [topic, group] = ["orders", "billing"].map(|name| format!("{team}-{name}"));
@@ -110,7 +121,8 @@ fn fill(root: Shell, broker: SocketAddr, team: &str) -> Wire {
         "producerDataSet": [{"groupName": format!("{team}-producers")}, {"groupName": "shared-producers"}],
         "consumerDataSet": [{"groupName": group, "subscriptionDataSet": [{"topic": topic, "subString": "*"}]}],
     });
-    let heartbeat = Command::request(RequestCode::Heartbeat.to_wire(), &Empty {}).with_body(heartbeat.to_string());
+    let heartbeat = Command::request(RequestCode::Heartbeat.to_wire(), &Empty {})
+        .with_body(heartbeat.to_string());
     let mut client = connect(broker, team);
     assert_eq!(client.call(heartbeat).unwrap().code, 0);
 
