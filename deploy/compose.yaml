@@ -1,11 +1,13 @@
 # A small cluster on one machine: docker build -t ferromq:0.6.0 FOLDER (see README.md), then docker compose up
+# The ports are published on loopback, because the cluster is open (auth.enabled=false in open.env) until FERROMQ_SECRETS
+# names a folder of deploy/secrets. Add secrets before you publish them on another address.
 services:
   nameserver:
     image: ferromq:0.6.0
     command: [server, nameserver, --set, bindAddress=0.0.0.0]
-    ports: ["9876:9876"]
-    # What deploy/secrets has made, if FERROMQ_SECRETS names its folder.
-    env_file: &secret [{path: "${FERROMQ_SECRETS:-.}/settings.env", required: false}]
+    ports: ["127.0.0.1:9876:9876"]
+    # A later file overrides an earlier one.
+    env_file: &secret [open.env, {path: "${FERROMQ_SECRETS:-.}/settings.env", required: false}]
     volumes: ["${FERROMQ_SECRETS:-secrets}${FERROMQ_SECRETS:+/files}:/run/secrets/ferromq:ro"]
   broker-a: &broker
     image: ferromq:0.6.0
@@ -29,11 +31,12 @@ services:
   # Clients outside Docker come in here: it tells them the address that they dialled.
   proxy:
     image: ferromq:0.6.0
-    command: [server, proxy, -n, "nameserver:9876", --set, bindAddress=0.0.0.0, --kafka-port, "9092"]
+    command: [server, proxy, -n, "nameserver:9876", --set, bindAddress=0.0.0.0, --kafka-port, "9092", --data, /var/lib/ferromq]
     # A Kafka request has no host name, so clients on other machines need this machine's name here. Other containers use proxy:8081.
     environment: {FERROMQ_PROXY__KAFKA_ADVERTISE: "127.0.0.1:9092"}
-    ports: ["8080:8080", "8081:8081", "9092:9092"]
+    ports: ["127.0.0.1:8080:8080", "127.0.0.1:8081:8081", "127.0.0.1:9092:9092"]
     env_file: *secret
-    volumes: ["${FERROMQ_SECRETS:-secrets}${FERROMQ_SECRETS:+/files}:/run/secrets/ferromq:ro"]
+    # The volume has the key of stored secrets, unless FERROMQ_SECRETS provides one.
+    volumes: ["proxy:/var/lib/ferromq", "${FERROMQ_SECRETS:-secrets}${FERROMQ_SECRETS:+/files}:/run/secrets/ferromq:ro"]
     depends_on: {nameserver: {condition: service_started}}
-volumes: {store-a: {}, store-b: {}, secrets: {}}
+volumes: {store-a: {}, store-b: {}, proxy: {}, secrets: {}}

@@ -305,12 +305,14 @@ fn config_map<'o>(objects: &'o [Value], name: &str) -> Option<&'o serde_json::Ma
     map?["data"].as_object()
 }
 
-/// The variables in a folder that `deploy/secrets` has made.
+/// The variables in a folder that `deploy/secrets` has made, after those of an open cluster.
 fn settings(folder: Option<&Path>) -> Result<Vec<(String, String)>> {
-    let Some(folder) = folder else { return Ok(Vec::new()) };
-    let here = folder.join("files").display().to_string();
-    let written = fs::read_to_string(folder.join("settings.env"))?.replace(SECRETS, &here);
-    let pairs = written.lines().filter_map(|line| line.split_once('='));
+    let mut written = fs::read_to_string(workspace().join("deploy/open.env"))?;
+    if let Some(folder) = folder {
+        let here = folder.join("files").display().to_string();
+        written += &fs::read_to_string(folder.join("settings.env"))?.replace(SECRETS, &here);
+    }
+    let pairs = written.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='));
     Ok(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 

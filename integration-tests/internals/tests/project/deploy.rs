@@ -71,6 +71,16 @@ fn serves(ferromq: impl Fn() -> Command, brokers: usize, namesrv: &str) {
 fn the_compose_file_starts_a_cluster() {
     let services = Pods::compose(None).unwrap();
     serves(cluster::ferromq, 2, &services.addresses("nameserver", 9876));
+
+    // The proxy has a key for secrets without any setting.
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, r#"{"type": "bearer", "token": "t0ken"}"#).unwrap();
+    let proxy = services.addresses("proxy", 8081);
+    cluster::wait_until("a stored connection", || {
+        let mut save = cluster::ferromq();
+        save.args(["connector", "connection", "create", "crm", "--proxy", &proxy]);
+        save.stdin(token.reopen().unwrap()).output().unwrap().status.success()
+    });
 }
 
 #[test]
@@ -89,7 +99,9 @@ fn secrets_switch_on_users_and_encryption_and_seal_what_events_need() {
     let as_admin = || {
         let mut command = cluster::ferromq();
         command.env("FERROMQ_ACCESS_KEY", "admin").env("FERROMQ_SECRET_KEY", &secret);
-        command.env("FERROMQ_TLS", "true");
+        // The pods of this test have addresses that no certificate names.
+        command.env("FERROMQ_TRUST", secrets.join("files/ca.crt"));
+        command.env("FERROMQ_TLS_SERVER_NAME", "proxy.ferromq.svc");
         command
     };
     for (pods, brokers) in [(Pods::compose(Some(&secrets)), 2), (Pods::start(Some(&secrets)), 3)] {
