@@ -5,6 +5,7 @@ imagePullSecrets: [{name: given-registry}]
 commonLabels: {team: given-team}
 priorityClassName: given-priority
 podSecurityContext: {runAsUser: null, fsGroup: null}
+auth: {enabled: false}
 secrets: {settings: given-settings, files: given-files, certificate: given-certificate}
 external:
   address: given-external.example.com:443

@@ -10,6 +10,7 @@ import shutil
 import sys
 import tempfile
 import time
+from base64 import b64decode
 from pathlib import Path
 
 from support import (
@@ -31,6 +32,7 @@ PREVIOUS_COMMIT = "cb7948be"
 EXTERNAL = f"{NODE_ADDRESS}:30081"
 MAIN = Release("events", "mq")
 SECOND = Release("copy", "mq", prefix="copy-")
+FIRST = Release("ferromq", "first")
 PLAIN = Release("", "ferromq")
 ROLES = ["nameserver", "controller", "broker", "proxy"]
 
@@ -63,10 +65,11 @@ class Scenario:
 
     def create_the_secrets_for_users_and_tls(self) -> None:
         made = self.folder / "made"
-        self.admin_password = run(ROOT / "deploy/secrets", made).split()[-1]
-        run(ROOT / "deploy/secrets", self.folder / "renewed")
-        certificates = [path.read_text() for path in self.folder.glob("*/files/tls.crt")]
-        (self.folder / "trusted.pem").write_text("".join(certificates))
+        script = [ROOT / "deploy/secrets", "--namespace", MAIN.namespace]
+        self.admin_password = run(*script, made, NODE_ADDRESS).split()[-1]
+        shutil.copy(made / "files/ca.crt", self.folder / "trusted.pem")
+        shutil.copytree(made, self.folder / "renewed")
+        run(*script, "--renew", self.folder / "renewed", NODE_ADDRESS)
 
         node("kubectl", "create", "namespace", MAIN.namespace)
         level = "pod-security.kubernetes.io/enforce=restricted"
@@ -104,7 +107,7 @@ class Scenario:
     def administer(self, *arguments: str) -> str:
         """Runs a command on the node, which resolves names as a pod of another namespace does."""
         user = ["FERROMQ_ACCESS_KEY=admin", f"FERROMQ_SECRET_KEY={self.admin_password}"]
-        cluster = ["--tls", f"--namesrv=nameserver.{MAIN.namespace}:9876"]
+        cluster = [f"--trust={self.folder}/trusted.pem", f"--namesrv=nameserver.{MAIN.namespace}:9876"]
         return node("env", *user, self.program, *arguments, *cluster)
 
     def start_load(self, place: str, arguments: list[str]) -> None:
@@ -226,13 +229,18 @@ class Scenario:
         assert "broker retire broker-b" in error, error
         assert len(MAIN.pods("broker")) == 6
 
+        error = MAIN.helm("rollback", MAIN.name, "1", fails=True)
+        assert "broker retire broker-b" in error, error
+        assert len(MAIN.pods("broker")) == 6
+
         MAIN.ferromq("cluster", "broker", "retire", "broker-b", "--wait", "--yes", "--grace=35s")
         MAIN.upgrade("--set=broker.groups={broker-a}")
         MAIN.await_replicas(3)
         self.loads.settle(may_fail=True)
 
     def serve_the_renewed_certificate(self) -> None:
-        renewed = (self.folder / "renewed/files/tls.crt").read_text()
+        chain = (self.folder / "renewed/files/tls.crt").read_text()
+        renewed = chain.split("-----END")[0]
         for address in [EXTERNAL, f"broker-a-0-internal.{MAIN.namespace}:10911"]:
             connect = ["openssl", "s_client", "-connect", address]
             until(f"the certificate of {address}", lambda: renewed in node(*connect))  # noqa: B023
@@ -260,11 +268,29 @@ class Scenario:
 
         self.loads.settle(may_fail=True)
 
-    def start_the_plain_manifests(self) -> None:
+    def install_without_secrets(self) -> None:
         self.loads.stop()
         MAIN.helm("uninstall", MAIN.name, "--wait")
 
+        small = ["-f", str(CHART / "values-small.yaml")]
+        FIRST.helm("install", FIRST.name, CHART, *small, "--create-namespace", "--wait")
+        FIRST.helm("test", FIRST.name)
+        FIRST.ferromq("pub", "demo", "hello")
+        assert FIRST.ferromq("sub", "demo", "--no-follow") == "hello\n"
+
+        authority = self.folder / "authority.pem"
+        authority.write_bytes(b64decode(FIRST.get("secret/ferromq-certificate")["data"]["ca.crt"]))
+        password = b64decode(FIRST.get("secret/ferromq")["data"]["ADMIN_PASSWORD"]).decode()
+        topics = f"https://proxy.{FIRST.namespace}.svc:8081/v1/topics"
+        curl = ["curl", "--silent", "--fail", "--cacert", str(authority), topics]
+        node(*curl, fails=True)
+        assert "demo" in node(*curl, "--user", f"admin:{password}")
+        FIRST.helm("uninstall", FIRST.name, "--wait")
+
+    def start_the_plain_manifests(self) -> None:
         node("kubectl", "apply", "-k", ROOT / "deploy/kubernetes/base")
+        choice = f"--from-env-file={ROOT}/deploy/open.env"
+        PLAIN.kubectl("create", "secret", "generic", "ferromq", choice)
         PLAIN.await_replicas(3)
         PLAIN.kubectl("rollout", "status", "deployment/proxy")
         PLAIN.ferromq("pub", "demo", "hello")
@@ -295,6 +321,7 @@ SCENARIOS = {
         Scenario.delete_the_master_and_its_volume,
         Scenario.delete_all_pods,
         Scenario.enlarge_the_volumes,
+        Scenario.install_without_secrets,
         Scenario.start_the_plain_manifests,
     ],
     "scaling": [

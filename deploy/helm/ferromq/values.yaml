@@ -32,14 +32,20 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities: {drop: [ALL]}
 
+# Access control is on unless you set `enabled: false`, which gives every client that reaches the pods full access.
+auth: {}
+
 # Existing Secrets, made from the output of `deploy/secrets`. A Secret that is named here must exist.
 secrets:
-  # Environment variables of all pods. The default is `ferromq` after the prefix, if that exists.
+  # Environment variables of all pods. The default is `ferromq` after the prefix, which Helm makes if it is missing.
   settings: ""
   # The files in /run/secrets/ferromq. The default is `ferromq-files` after the prefix, if that exists.
   files: ""
   # A Secret whose tls.crt and tls.key replace those of `files`, for example from cert-manager.
   certificate: ""
+
+# Further host names and IP addresses for the certificate that Helm issues if `secrets` provide none.
+certificateNames: []
 
 # Opens gRPC, remoting, Kafka's protocol and HTTP to clients outside Kubernetes, on one port.
 external:
@@ -117,6 +123,8 @@ broker:
   groups: [broker-a]
   # The brokers in each group. With fewer than three, the loss of a disk can lose messages.
   replicas: 3
+  # Argo CD lowers `replicas` only to this number. Change nothing else about the brokers in that sync.
+  shrinkTo: 0
   storage: 20Gi
   storageClass: ""
   # An upgrade replaces only the pods with this number or a higher one.

@@ -94,7 +94,7 @@ spec:
           args: ["server","controller","-d","/var/lib/ferromq","-c","/etc/ferromq/controller.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}
-            - secretRef: {name: "ferromq", optional: true}
+            - secretRef: {name: "ferromq", optional: false}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
@@ -117,7 +117,9 @@ spec:
       volumes:
         - name: secrets
           projected:
+            # A later source replaces the files of an earlier one.
             sources:
+              - secret: {name: ferromq-certificate, optional: true}
               - secret: {name: "ferromq-files", optional: true}
         - {name: config, configMap: {name: ferromq}}
   volumeClaimTemplates:

@@ -57,7 +57,7 @@ spec:
           args: ["server","proxy","-c","/etc/ferromq/ferromq.toml"]
           envFrom:
             - configMapRef: {name: ferromq-env}
-            - secretRef: {name: "ferromq", optional: true}
+            - secretRef: {name: "ferromq", optional: false}
           env:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: POD_NAMESPACE, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}
@@ -83,6 +83,8 @@ spec:
       volumes:
         - name: secrets
           projected:
+            # A later source replaces the files of an earlier one.
             sources:
+              - secret: {name: ferromq-certificate, optional: true}
               - secret: {name: "ferromq-files", optional: true}
         - {name: config, configMap: {name: ferromq}}

@@ -1,6 +1,7 @@
 {{/*
 Compares the values with the release that is running, and refuses what would harm it.
-Returns JSON with the broker groups that are `added` and the addresses that are `removed`.
+Returns JSON with the broker groups that are `added`, the addresses that are `removed`, and the `provenImage` if
+all brokers of a group run it and are ready.
 Without access to Kubernetes, as in `helm template`, all groups look new.
 */}}
 {{- define "ferromq.changes" -}}
@@ -10,6 +11,7 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
 {{- $removed := list -}}
 {{- $running := list -}}
 {{- $isRestoring := false -}}
+{{- $provenImage := "" -}}
 
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items -}}
 {{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" .) $.Release.Name -}}
@@ -36,6 +38,9 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
   {{- if eq $role "broker" -}}
     {{- $running = append $running $group -}}
     {{- range $pod.spec.initContainers }}{{ $isRestoring = or $isRestoring (eq .name "restore") }}{{ end -}}
+    {{- if eq (int .spec.replicas) (min (dig "status" "updatedReplicas" 0 .) (dig "status" "readyReplicas" 0 .) | int) -}}
+      {{- $provenImage = (first $pod.spec.containers).image -}}
+    {{- end -}}
     {{- $kept := ternary $replicas 0 $stays -}}
     {{- range untilStep $kept (int .spec.replicas) 1 -}}
       {{- $host := "" -}}
@@ -60,6 +65,16 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
   {{- fail (printf "backup.restore needs a new release without volumes, but the claim %s exists. Install with another namePrefix or in another namespace" $controllers.metadata.name) -}}
 {{- end -}}
 
+{{- /* A new installation takes over the volumes of an uninstalled release, and no server runs that could check it. */ -}}
+{{- if and .Release.IsInstall $controllers (not $running) -}}
+  {{- range include "ferromq.claimedPods" . | splitList " " | compact -}}
+    {{- $group := regexReplaceAll "-[0-9]+$" . "" -}}
+    {{- if or (not (has $group $broker.groups)) (ge (splitList "-" . | last | int) $replicas) -}}
+      {{- fail (printf "the claim store-%s%s belongs to a broker that these values lack. Install with the previous broker.groups and broker.replicas, or delete the claim if that broker was removed" $prefix .) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
+
 {{- /* The list is written after `cluster broker add` has succeeded. It is missing if the installation has failed. */ -}}
 {{- $list := lookup "v1" "ConfigMap" .Release.Namespace (print $prefix "ferromq-groups") -}}
 {{- $known := ternary (dig "data" "groups" "" $list | splitList " ") $running (not (empty $list)) -}}
@@ -67,7 +82,53 @@ Without access to Kubernetes, as in `helm template`, all groups look new.
 {{- range $broker.groups -}}
   {{- if or $.Release.IsInstall (not (has . $known)) }}{{ $added = append $added . }}{{ end -}}
 {{- end -}}
-{{- dict "added" $added "removed" $removed | toJson -}}
+{{- dict "added" $added "removed" $removed "provenImage" $provenImage | toJson -}}
+{{- end -}}
+
+{{/* The brokers with this release's prefix that have a claim, separated by spaces and without the prefix. */}}
+{{- define "ferromq.claimedPods" -}}
+{{- $prefix := include "ferromq.prefix" . -}}
+{{- $claims := (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+{{- /* The controllers' claims show the longer prefixes of other releases. */ -}}
+{{- $others := list -}}
+{{- range $claims -}}
+  {{- if regexMatch (printf "^data-%s.+controller-0$" $prefix) .metadata.name -}}
+    {{- $others = append $others (.metadata.name | trimPrefix "data-" | trimSuffix "controller-0") -}}
+  {{- end -}}
+{{- end -}}
+{{- range $claims -}}
+  {{- $isOwn := and (dig "metadata" "labels" "ferromq/group" "" .) (hasPrefix (print "store-" $prefix) .metadata.name) -}}
+  {{- $name := .metadata.name -}}
+  {{- range $others }}{{ $isOwn = and $isOwn (not (hasPrefix (print "store-" .) $name)) }}{{ end -}}
+  {{- if $isOwn }} {{ trimPrefix (print "store-" $prefix) $name }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty if the chart can read from Kubernetes. `helm template` and Argo CD cannot. */}}
+{{- define "ferromq.readsCluster" -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end -}}
+{{- end -}}
+
+{{/* Not empty if this image has the commands that check a change against the cluster. Release 0.5.0 lacks them. */}}
+{{- define "ferromq.hasChecks" -}}
+{{- if not (regexMatch ":v?0\\.5\\.[^/]*$" .) }}true{{ end -}}
+{{- end -}}
+
+{{/*
+Patterns for the addresses of the brokers that these values keep, separated by spaces.
+They fit with and without broker.externalDomain. If the operator sets the addresses, they fit all.
+*/}}
+{{- define "ferromq.keptBrokers" -}}
+{{- $broker := .Values.broker -}}
+{{- $patterns := list -}}
+{{- range $group := $broker.groups -}}
+  {{- range until (int $broker.replicas) -}}
+    {{- $pod := include "ferromq.name" (list $ (printf "%s-%d" $group .)) -}}
+    {{- $patterns = concat $patterns (list (print $pod "-internal.*") (print $pod ".*")) -}}
+  {{- end -}}
+{{- end -}}
+{{- $isSet := or ($broker.settings | default dict).brokerIP1 (contains "BROKER_IP1" (toJson $broker.env)) -}}
+{{- if $isSet }}*{{ else }}{{ join " " $patterns }}{{ end -}}
 {{- end -}}
 
 {{/* A restored broker must become the master before replicas with empty stores start. */}}

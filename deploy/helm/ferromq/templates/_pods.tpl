@@ -56,12 +56,12 @@ affinity:
 {{- end }}
 {{- end -}}
 
-{{/* A container. Also takes `name` and `args`, and optionally `env` and `mounts` as YAML text. */}}
+{{/* A container. Also takes `name` and `args`, and optionally an `image`, and `env` and `mounts` as YAML text. */}}
 {{- define "ferromq.container" -}}
 {{- $values := .root.Values -}}
 {{- $own := get $values .role -}}
 - name: {{ .name }}
-  image: {{ quote $values.image }}
+  image: {{ .image | default $values.image | quote }}
   {{- with $values.imagePullPolicy }}
   imagePullPolicy: {{ . }}
   {{- end }}
@@ -70,7 +70,8 @@ affinity:
     {{- if ne .role "jobs" }}
     - configMapRef: {name: {{ include "ferromq.name" (list .root "ferromq-env") }}}
     {{- end }}
-    - secretRef: {name: {{ include "ferromq.settingsSecret" .root | quote }}, optional: {{ include "ferromq.mayRunOpen" .root }}}
+    {{- /* Without the Secret, a server waits for it, and a Job fails with the reason. */}}
+    - secretRef: {name: {{ include "ferromq.settingsSecret" .root | quote }}, optional: {{ or (eq .role "jobs") (include "ferromq.mayLackSettings" .root) }}}
     {{- range $own.envFrom }}
     - {{ toJson . }}
     {{- end }}
@@ -111,7 +112,9 @@ livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureT
 {{- $secrets := .root.Values.secrets -}}
 - name: secrets
   projected:
+    # A later source replaces the files of an earlier one.
     sources:
+      - secret: {name: {{ include "ferromq.name" (list .root "ferromq-certificate") }}, optional: true}
       - secret: {name: {{ include "ferromq.filesSecret" .root | quote }}, optional: {{ not $secrets.files }}}
       {{- with $secrets.certificate }}
       - secret: {name: {{ quote . }}}
@@ -138,7 +141,7 @@ livenessProbe: {httpGet: {path: /livez, port: http}, periodSeconds: 10, failureT
 {{/*
 The pod of a Job, which runs commands of `ferromq` one after the other.
 Takes `root` and `commands`, a list of lists that each begin with a name for the container.
-Optional are `annotations`, `mounts` and `volumes`, and `restart` for the restart policy.
+Optional are `annotations`, `mounts` and `volumes`, `restart` for the restart policy, and `images` by container.
 With `together`, the commands run at the same time, which lets Helm show the output of each.
 */}}
 {{- define "ferromq.jobPod" -}}
@@ -157,7 +160,7 @@ restartPolicy: {{ .restart | default "Never" }}
 {{- if $commands }}
 {{ $field }}:
   {{- range $commands }}
-  {{- $container := dict "root" $.root "role" "jobs" "name" (first .) "args" (rest .) "mounts" $.mounts }}
+  {{- $container := dict "root" $.root "role" "jobs" "name" (first .) "args" (rest .) "mounts" $.mounts "image" (get ($.images | default dict) (first .)) }}
   {{- include "ferromq.container" $container | nindent 2 }}
     terminationMessagePolicy: FallbackToLogsOnError
   {{- end }}

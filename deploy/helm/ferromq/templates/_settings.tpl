@@ -1,4 +1,4 @@
-{{/* The configuration of the servers, and the Secrets that add to it. */}}
+{{/* The configuration of the servers. */}}
 
 {{/*
 The section of a role in its configuration file. Takes the root and the role.
@@ -10,7 +10,7 @@ The file is complete without them, because it is checked alone, and pods that aw
 {{- $role := last . -}}
 {{- $values := $root.Values -}}
 {{- $prefix := include "ferromq.prefix" $root -}}
-{{- $defaults := dict "httpAddress" "0.0.0.0" -}}
+{{- $defaults := dict "httpAddress" "0.0.0.0" "auth.enabled" (ne (include "ferromq.authChoice" $root) "false") -}}
 {{- if eq $role "broker" -}}
   {{- $_ := set $defaults "namesrvAddr" (printf "%snameserver-all:9876" $prefix) -}}
   {{- $_ := set $defaults "controllerAddr" (printf "%[1]s0-internal:9878;%[1]s1-internal:9878;%[1]s2-internal:9878" (print $prefix "controller-")) -}}
@@ -60,39 +60,18 @@ Takes the root, the role and the values by key.
 {{- end -}}
 {{- end -}}
 
-{{/* The name of the Secret with environment variables, and that of the Secret with files. */}}
-{{- define "ferromq.settingsSecret" -}}
-{{- .Values.secrets.settings | default (include "ferromq.name" (list . "ferromq")) -}}
-{{- end -}}
-{{- define "ferromq.filesSecret" -}}
-{{- .Values.secrets.files | default (include "ferromq.name" (list . "ferromq-files")) -}}
-{{- end -}}
-
-{{/*
-Whether pods may start without the Secret with variables, and so without access control.
-Once it exists, they wait for it.
-*/}}
-{{- define "ferromq.mayRunOpen" -}}
-{{- $name := include "ferromq.settingsSecret" . -}}
-{{- $isExpected := or .Values.secrets.settings (lookup "v1" "Secret" .Release.Namespace $name) -}}
-{{- if and (not $isExpected) (lookup "v1" "Secret" .Release.Namespace "ferromq") -}}
-  {{- fail (printf "this release would run without access control, because it reads the Secret %s instead of ferromq. Create that Secret, or name one in secrets.settings" $name) -}}
-{{- end -}}
-{{- not $isExpected -}}
-{{- end -}}
-
 {{/*
 A checksum of the values and Secrets that shape the pods of a role, so that a change replaces them.
 Servers reload certificates by themselves. Takes the root and the role.
 */}}
 {{- define "ferromq.checksum" -}}
 {{- $root := first . -}}
-{{- $settings := lookup "v1" "Secret" $root.Release.Namespace (include "ferromq.settingsSecret" $root) -}}
+{{- $settings := include "ferromq.settings" $root | fromJson -}}
 {{- $files := lookup "v1" "Secret" $root.Release.Namespace (include "ferromq.filesSecret" $root) -}}
 {{- $shared := pick $root.Values "image" "imagePullPolicy" "imagePullSecrets" "commonLabels" "clusterDomain" "logFormat" "priorityClassName" "podSecurityContext" "securityContext" "secrets" "monitoring" -}}
-{{- $own := omit (get $root.Values (last .)) "groups" "replicas" "replicasMax" "flowLagSeconds" "partition" "storage" "serviceAnnotations" -}}
+{{- $own := omit (get $root.Values (last .)) "groups" "replicas" "shrinkTo" "replicasMax" "flowLagSeconds" "partition" "storage" "serviceAnnotations" -}}
 {{- $read := list (include "ferromq.section" .) $shared $own -}}
 {{- $read = append $read ($settings.data | default dict) -}}
-{{- $read = append $read (omit ($files.data | default dict) "tls.crt" "tls.key") -}}
+{{- $read = append $read (omit ($files.data | default dict) "tls.crt" "tls.key" "ca.crt") -}}
 {{- toJson $read | sha256sum -}}
 {{- end -}}

@@ -33,6 +33,7 @@ metadata:
   annotations:
     helm.sh/hook: post-install,post-upgrade
     helm.sh/hook-output-log-policy: hook-failed
+    argocd.argoproj.io/hook: PostSync
 spec:
   backoffLimit: 5
   template:
@@ -45,7 +46,8 @@ kind: ConfigMap
 metadata:
   {{- include "ferromq.metadata" (list . "ferromq-groups") | nindent 2 }}
   annotations:
-    helm.sh/hook: post-install,post-upgrade
+    helm.sh/hook: post-install,post-upgrade,post-rollback
     helm.sh/hook-weight: "1"
+    argocd.argoproj.io/hook: Skip
 data:
   groups: {{ join " " .Values.broker.groups | quote }}

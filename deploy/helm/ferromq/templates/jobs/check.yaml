@@ -1,10 +1,9 @@
 {{- $changes := include "ferromq.changes" . | fromJson -}}
-{{- $commands := list (list "settings" "server" "config" "check" "-f" "/etc/ferromq/ferromq.toml") -}}
-{{- $commands = append $commands (list "controller-settings" "server" "config" "check" "-f" "/etc/ferromq/controller.toml") -}}
-{{- with $changes.removed -}}
-  {{- $commands = append $commands (concat (list "removal" "cluster" "broker" "remove" "--prepare") .) -}}
-{{- end -}}
-{{- /* The ConfigMap changes only after this Job, so the pod carries the new files as annotations. */ -}}
+{{- $ofFiles := list
+  (list "settings" "server" "config" "check" "-f" "/etc/ferromq/ferromq.toml")
+  (list "controller-settings" "server" "config" "check" "-f" "/etc/ferromq/controller.toml") -}}
+
+{{- /* The ConfigMap changes only after these Jobs, so their pods carry the new files as annotations. */ -}}
 {{- $files := dict "ferromq/ferromq.toml" (include "ferromq.file" .) "ferromq/controller.toml" (include "ferromq.section" (list . "controller")) -}}
 {{- $volumes := `
 - name: config
@@ -13,16 +12,50 @@
       - {path: ferromq.toml, fieldRef: {fieldPath: "metadata.annotations['ferromq/ferromq.toml']"}}
       - {path: controller.toml, fieldRef: {fieldPath: "metadata.annotations['ferromq/controller.toml']"}}` -}}
 {{- $mounts := "- {name: config, mountPath: /etc/ferromq}" -}}
-# Stops an upgrade before it changes anything, if a setting is wrong or a removed broker is needed.
+{{- $pod := dict "root" . "together" true "annotations" $files "mounts" $mounts "volumes" $volumes -}}
+
+{{- /* A rollback runs the Job of its target revision, which cannot know what has changed since. It asks the cluster. */ -}}
+{{- $upgrade := $ofFiles -}}
+{{- $rollback := $ofFiles -}}
+{{- $images := dict -}}
+{{- $level := list "level" "cluster" "level" "check" -}}
+{{- if include "ferromq.hasChecks" .Values.image -}}
+  {{- $name := ternary "removal" "restore-needs-a-new-release" (empty .Values.backup.restore) -}}
+  {{- $kept := ternary (include "ferromq.keptBrokers" . | splitList " ") (list "none") (empty .Values.backup.restore) -}}
+  {{- $removal := concat (list $name "cluster" "broker" "remove" "--prepare" "--except") $kept -}}
+  {{- $strict := append $removal "--whole-groups" -}}
+  {{- $rollback = concat $rollback (list $level $strict) -}}
+
+  {{- if not (include "ferromq.readsCluster" .) -}}
+    {{- $mayShrink := eq (int .Values.broker.shrinkTo) (int .Values.broker.replicas) -}}
+    {{- $upgrade = concat $upgrade (list $level (ternary $removal $strict $mayShrink)) -}}
+  {{- else if .Release.IsUpgrade -}}
+    {{- $upgrade = append $upgrade $level -}}
+  {{- end -}}
+{{- else if and $changes.provenImage (include "ferromq.hasChecks" $changes.provenImage) -}}
+  {{- $upgrade = append $upgrade (append $level "--supported=1") -}}
+  {{- $_ := set $images "level" $changes.provenImage -}}
+{{- end -}}
+{{- with $changes.removed -}}
+  {{- $upgrade = append $upgrade (concat (list "removal" "cluster" "broker" "remove" "--prepare") .) -}}
+{{- end -}}
+
+{{- range list
+  (dict "name" "ferromq-check" "helm" "pre-install,pre-upgrade" "argo" "PreSync" "commands" $upgrade "images" $images)
+  (dict "name" "ferromq-check-rollback" "helm" "pre-rollback" "argo" "Skip" "commands" $rollback) }}
+---
+# Stops a change before it begins, if a setting is wrong, the program is too old or a removed broker is needed.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "ferromq.metadata" (list . "ferromq-check") | nindent 2 }}
+  {{- include "ferromq.metadata" (list $ .name) | nindent 2 }}
   annotations:
-    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook: {{ .helm }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
+    argocd.argoproj.io/hook: {{ .argo }}
 spec:
   backoffLimit: 0
   template:
-    {{- include "ferromq.jobPod" (dict "root" . "commands" $commands "together" true "annotations" $files "mounts" $mounts "volumes" $volumes) | nindent 4 }}
+    {{- include "ferromq.jobPod" (merge (pick . "commands" "images") $pod) | nindent 4 }}
+{{- end }}
