@@ -88,6 +88,14 @@ fn visible(caller: &Caller, mut hazard: Hazard) -> Hazard {
         {
             *topics = vec!["topics that you may not list".to_owned()];
         }
+        Hazard::UncopiedMessages { places } | Hazard::RemovedCopies { places }
+            if caller.sight().is_team() =>
+        {
+            *places = vec!["an administrator sees the mirrors".to_owned()];
+        }
+        Hazard::OpenTransactions { ids, .. } if caller.sight().is_team() => {
+            *ids = vec![format!("{} in all", ids.len())];
+        }
         _ => {}
     }
     hazard

@@ -278,13 +278,13 @@ fn the_file_of_the_manual_separates_two_teams() {
     root.ok(&format!("apply -f {}", file.display()), "");
     let [ads, shop] = ["ads", "shop"].map(|team| Shell { user: Some((team, "sesame")), ..root });
 
-    for line in ["topic list", "quota list", "user role list", "export"] {
+    for line in ["topic list", "cluster quota list", "user role list", "export"] {
         let shown = ads.ok(line, "");
         assert!(shown.contains("ads") && !shown.contains("shop"), "{line}: {shown}");
     }
     ads.ok("pub ads-clicks click", "");
     ads.fails("pub shop-orders order", "", &["no permission"]);
-    ads.fails("quota delete Team:ads", "", &[]);
+    ads.fails("cluster quota delete Team:ads --yes", "", &[]);
     ads.fails("topic create ads-wide --queues 100", "", &["the queue quota of Team:ads"]);
     shop.ok("topic create shop-wide --queues 100", "");
 }

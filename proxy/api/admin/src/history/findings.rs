@@ -83,6 +83,9 @@ fn is_for(sight: &auth::Sight, finding: &doctor::Finding) -> bool {
     if let Some(reader) = finding.name("reader") {
         return sight.group(reader);
     }
+    if let Some(team) = finding.name("quota").and_then(|name| name.strip_prefix("Team:")) {
+        return sight.has_role(team) || team.ends_with('*') && sight.topic(team);
+    }
 
     let names_only_servers = matches!(
         finding.code,
