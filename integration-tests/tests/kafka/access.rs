@@ -213,8 +213,11 @@ fn a_connection_is_served_only_while_its_credentials_are_valid() {
 #[test]
 fn scram_checks_the_password_also_in_the_frames_of_the_first_handshake() {
     let site = secured(&[]);
+    site.shell.ok("user password root --keep-old", "newer");
     for mechanism in [Mechanism::ScramSha256, Mechanism::ScramSha512] {
-        for (user, password) in [("root", "secret"), ("root", "wrong"), ("nobody", "wrong")] {
+        for (user, password) in
+            [("root", "secret"), ("root", "newer"), ("root", "wrong"), ("nobody", "wrong")]
+        {
             let mut client = site.client();
             let scram = Scram::new(mechanism, user, "n").unwrap();
             client.call(0, &SaslHandshakeRequest::default().with_mechanism(text(mechanism.name())));
@@ -222,7 +225,7 @@ fn scram_checks_the_password_also_in_the_frames_of_the_first_handshake() {
             let challenge = String::from_utf8(client.read_frame().unwrap().into()).unwrap();
             let (proof, expected) = scram.answer(password, &challenge).unwrap();
             client.write_frame(proof.as_bytes()).unwrap();
-            if password == "secret" {
+            if password != "wrong" {
                 assert_eq!(client.read_frame().unwrap(), expected);
                 assert!(client.list().is_empty());
             } else {

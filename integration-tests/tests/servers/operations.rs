@@ -238,9 +238,15 @@ fn brokers_whose_users_differ_are_named() {
     let warned = |line: &str| {
         String::from_utf8(command(&nameserver, line).output().unwrap().stderr).unwrap()
     };
-    let (_process, second) =
-        cluster::broker(&data.path().join("b"), &nameserver, &[("brokerName", "broker-b")])
-            .unwrap();
+    // A group with other cluster credentials does not share its users.
+    let foreign =
+        ("innerClientAuthenticationCredentials", r#"{"accessKey":"b","secretKey":"foreign"}"#);
+    let (process, second) = cluster::broker(
+        &data.path().join("b"),
+        &nameserver,
+        &[("brokerName", "broker-b"), foreign],
+    )
+    .unwrap();
     cluster::until("the new broker", || ask("cluster broker list").find("broker-b")).unwrap();
     ask(&format!("tools admin createUser -b {second} -u shop -p sesame"));
     assert!(ask("user list -o csv").contains("\nshop,false,true\n"));
@@ -253,10 +259,15 @@ fn brokers_whose_users_differ_are_named() {
         "the user `shop` differs on broker-b; the output shows the version on broker-a\n"
     );
     assert_eq!(ask("user delete shop -y"), "deleted shop on 2 brokers\n");
+
+    ask(&format!("tools admin createUser -b {} -u shop -p sesame", server.broker));
+    drop(process);
+    let output = command(&nameserver, "user delete shop -y").output().unwrap();
+    assert!(!output.status.success(), "the absent group would never get this: {output:?}");
 }
 
 #[test]
-fn a_change_of_users_that_misses_a_group_without_a_master_names_it() {
+fn a_group_without_a_master_misses_new_topics_but_no_change_of_users() {
     let data = tempfile::tempdir().unwrap();
     let server = Standalone::start(data.path(), &[]).unwrap();
     let nameserver = server.nameserver.to_string();
@@ -270,7 +281,8 @@ fn a_change_of_users_that_misses_a_group_without_a_master_names_it() {
         let output = command(&nameserver, line).current_dir(data.path()).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(
-            output.status.success() && said.contains("broker-b is skipped"),
+            output.status.success()
+                && said.contains("broker-b is skipped") == line.starts_with("apply"),
             "{line}: {output:?}"
         );
     }

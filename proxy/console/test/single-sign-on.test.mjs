@@ -413,9 +413,6 @@ test("roles survive a crash and reach a new broker group, and a revocation ends 
   assert.deepEqual(await until("the restart", () => first.json(["user", "role", "list"])), roles);
   const added = await start(["broker"], await brokerKeys("broker-b"));
   const status = () => run(keys, ["tools", "admin", "brokerStatus", "-b", added.address]);
-  await until("the difference", async () => (await first.api("GET", "/v1/roles/shop")).differing.includes("broker-b"));
-  await assert.rejects(status, /has no role/);
-  await run(MEMBERS, ["cluster", "broker", "add", "broker-b", "--yes"]);
   await status();
   await first.cli(["user", "role", "revoke", "shop", "--sso-group", SHOP]);
   await assert.rejects(status, /has no role/);

@@ -56,7 +56,6 @@ const CASES: [(Step, &[Case]); 7] = [
     (add_mirror_with_copies, &[("topic delete input", "DELETE topics/input", "null", "removesCopies")]),
     (damage_definitions, &[("topic delete idle", "DELETE topics/idle", "null", "mayEmptyArchives")]),
     (add_group_without_master, &[
-        ("user delete ann", "DELETE users/ann", "null", "skipsBrokers"),
         ("topic update idle --access read", "PUT topics/idle", r#"{"access": "read"}"#, "missesMasters"),
         ("group update billing --retries 4", "PUT groups/billing", r#"{"retries": 4}"#, "missesMasters"),
         ("group reset billing -t orders --to end", "POST groups/billing/reset", r#"{"topic": "orders", "to": "end"}"#, "missesMasters"),
@@ -156,7 +155,6 @@ fn fill(shop: &Shop) -> String {
         ("topics/%25DLQ%25billing", json!({})),
         ("groups/billing", json!({})),
         ("groups/early", json!({})),
-        ("users/ann", json!({"password": "secret"})),
         ("buses/shop", json!({})),
         ("archives/whole", json!({"bus": "shop"})),
         ("flows/copy", json!({"source": source, "targets": targets})),

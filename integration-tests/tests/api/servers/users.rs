@@ -116,7 +116,7 @@ fn a_user_is_saved_with_its_policies_and_each_decision_names_its_entry() {
 }
 
 #[test]
-fn a_new_password_does_not_restore_a_permission_that_only_one_broker_has_kept() {
+fn a_permission_that_mqadmin_removes_at_one_broker_is_gone_in_the_cluster() {
     let site = Site::start_with_users(&["a", "b"]);
     create(&site, "ann", json!([{"resource": "Topic:shop", "actions": ["Pub"]}]));
     site.cli(&[
@@ -129,9 +129,8 @@ fn a_new_password_does_not_restore_a_permission_that_only_one_broker_has_kept() 
         "User:ann",
     ]);
     site.http.put("users/ann", json!({"password": "changed"}));
-    assert_eq!(site.http.get("users/ann")["differing"], json!(["b"]));
-    site.http.put("users/ann/policies", json!({"policies": []}));
-    assert_eq!(site.http.get("users/ann")["differing"], json!([]));
+    let user = site.http.get("users/ann");
+    assert_eq!((&user["policies"], &user["differing"]), (&json!([]), &json!([])), "{user}");
 }
 
 #[test]

@@ -7,13 +7,12 @@ use integration_tests::access;
 use integration_tests::cluster::{self, Process, wait_until};
 use integration_tests::shell::Shell;
 use integration_tests::wire::Wire;
-use kafka_protocol::error::ResponseError::BrokerNotAvailable;
 use protocol::frame::Command;
 use protocol::header::auth::DeleteAcl;
 use protocol::request::RequestCode;
 
 use super::requests::{EVERYTHING, set};
-use super::{assert_refused, sign_in};
+use super::sign_in;
 use crate::client::Client;
 use crate::setup::Site;
 
@@ -87,39 +86,36 @@ fn concurrent_writers_on_two_proxies_keep_the_changes_of_each_other() {
 }
 
 #[test]
-fn no_change_begins_while_a_broker_group_is_down_and_acls_survive_its_kill() {
+fn a_broker_group_that_was_down_has_the_changes_of_that_time() {
     let (mut site, _) = start();
     let mut client = as_root(&site, 0);
-    let acls = ["ann Allow Read Topic:*", "ann Deny Read Topic:pay*"];
-    client.grant(&acls);
+    let acls = ["ann Allow Read Topic:*", "ann Deny Read Topic:pay*", "ann Allow Write Topic:a"];
+    client.grant(&[acls[0], acls[2]]);
 
     site.brokers[1].kill();
-    let created = client.create_acls(&["ann Deny Write Topic:a"]).remove(0);
-    assert_refused(created, BrokerNotAvailable, "broker-1");
-    assert_refused(client.delete_acls(EVERYTHING), BrokerNotAvailable, "nothing was changed");
-    assert_eq!(client.acls(EVERYTHING), Ok(set(&acls)));
+    client.grant(&[acls[1]]);
+    assert_eq!(client.delete_acls(acls[2]), Ok(set(&acls[2..])));
 
     site.brokers[1] = start_broker(&site, 1).0;
-    wait_until("both groups", || client.delete_acls("nobody _ _ _:_ _").is_ok());
-    // The denial is listed only if both groups have it.
-    assert_eq!(client.acls(EVERYTHING), Ok(set(&acls)));
+    wait_until("both groups", || {
+        let shown = site.shell.run("user show ann", "");
+        shown.status.success() && shown.stderr.is_empty()
+    });
+    // A denial is listed only if both groups have it, and a permission if one has it.
+    assert_eq!(client.acls(EVERYTHING), Ok(set(&acls[..2])));
 }
 
 #[test]
-fn a_listing_never_shows_less_access_than_one_broker_group_gives() {
+fn a_change_at_one_master_holds_for_the_cluster() {
     let (site, second) = start();
     let mut client = as_root(&site, 0);
-    let acls = ["ann Allow Read Topic:*", "ann Deny Read Topic:pay*"];
-    client.grant(&acls);
+    client.grant(&["ann Allow Read Topic:*", "ann Deny Read Topic:pay*"]);
 
     let all = DeleteAcl { subject: Some("User:ann".to_owned()), policy_type: None, resource: None };
     let mut wire = Wire::connect(second).unwrap().signing_as(Some(root()));
     let request = Command::request(RequestCode::AuthDeleteAcl.to_wire(), &all);
     assert_eq!(wire.call(request).unwrap().code, 0);
-    assert_eq!(client.acls(EVERYTHING), Ok(set(&acls[..1])));
-
-    client.grant(&acls);
-    assert_eq!(client.acls(EVERYTHING), Ok(set(&acls)));
+    wait_until("the first master", || client.acls(EVERYTHING) == Ok(BTreeSet::new()));
 }
 
 #[test]

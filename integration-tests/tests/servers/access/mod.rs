@@ -1,5 +1,6 @@
 //! Access control as users meet it: processes that ask each other, official clients, and the stock `mqadmin`.
 
+mod accounts;
 mod audit;
 mod certificates;
 mod commands;

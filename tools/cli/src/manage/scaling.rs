@@ -81,12 +81,11 @@ pub(super) async fn add(
             notice(&format!("{kind} topics stay where they are: {}", listed(names, ", ")));
         }
     }
-    let what = format!(
-        "{}, {} and {}",
-        counted(topics.len(), "topic"),
-        counted(groups.len(), "group"),
-        counted(users.len(), "user")
-    );
+    let [topics, groups] = [counted(topics.len(), "topic"), counted(groups.len(), "group")];
+    let what = match users.len() {
+        0 => format!("{topics} and {groups}"),
+        count => format!("{topics}, {groups} and {}", counted(count, "user")),
+    };
     if !args.skip_ordered && !ordered.is_empty() {
         notice(&format!(
             "order keys will move to other queues in {}; use --skip-ordered to leave these topics alone",
