@@ -414,6 +414,9 @@ pub fn broker(
     Ok((process, address))
 }
 
+/// The key with which the proxies of tests seal secrets. The setting `eventKeyFile` replaces it, and may be empty.
+pub const EVENT_KEY_FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/events.key");
+
 /// Our proxy alone; both kinds of clients come in at its address.
 pub fn proxy(namesrv: SocketAddr, settings: &[(&str, &str)]) -> Result<(Process, SocketAddr)> {
     proxy_of(ferromq(), namesrv, settings)
@@ -437,6 +440,9 @@ fn proxy_of(
     command.args(["server", "proxy", "--namesrv", &namesrv.to_string()]);
     for port in ["grpcServerPort=0", "remotingListenPort=0"] {
         command.args(["--set", port]);
+    }
+    if settings.iter().all(|(key, _)| *key != "eventKeyFile") {
+        set(&mut command, &[("eventKeyFile", EVENT_KEY_FILE)]);
     }
     set(&mut command, settings);
     if access::user().is_some() {

@@ -1,6 +1,7 @@
 //! `ferromq backup`: parses flags and prints. The crate `backup` does the work.
 
 mod effects;
+mod keys;
 mod location;
 mod restore;
 mod terminal;
@@ -18,7 +19,7 @@ use remoting::clock;
 use serde_json::json;
 
 use location::LocationFlags;
-use terminal::{EVENT_KEY, observed, size, size_cell, with_status};
+use terminal::{observed, size, size_cell, with_status};
 
 /// Back up a running cluster, and restore its brokers.
 #[derive(Debug, clap::Args)]
@@ -56,7 +57,7 @@ struct Create {
     /// Leave out this broker group, for example because it was retired; repeat the flag for several groups
     #[arg(long = "without-broker", value_name = "GROUP")]
     without: Vec<String>,
-    /// Leave out the key that decrypts the secrets of users (the brokers' file config/auth.key)
+    /// Has no effect, because a backup never contains the key of the users' secrets
     #[arg(long)]
     without_users_key: bool,
     #[command(flatten)]
@@ -111,11 +112,7 @@ fn create(args: &Create, output: Format, out: &mut dyn Write) -> Result<()> {
     machine::run_in_background();
     let cluster = args.target.cluster()?;
     let repository = Repository::open_or_create(&args.location.location()?).map_err(with_status)?;
-    let options = CreateOptions {
-        full: args.full,
-        without: args.without.clone(),
-        without_users_key: args.without_users_key,
-    };
+    let options = CreateOptions { full: args.full, without: args.without.clone() };
     let backup = observed(|observer| ::backup::create(&cluster, &repository, &options, observer))?;
     if output.is_for_people() {
         let message = format!(
@@ -133,12 +130,7 @@ fn create(args: &Create, output: Format, out: &mut dyn Write) -> Result<()> {
         table(&all, std::slice::from_ref(&backup), output).print(output, out)?;
     }
     out.flush()?;
-    notice(&format!("note: {EVENT_KEY}; keep a copy of it in another place"));
-    if backup.groups.iter().any(::backup::Group::has_users_key) {
-        notice(
-            "note: the backup contains the secrets of users and the key that decrypts them; restrict access to it",
-        );
-    }
+    keys::announce(&backup);
     Ok(())
 }
 
@@ -170,7 +162,7 @@ fn table(all: &[Manifest], shown: &[Manifest], output: Format) -> Table {
 fn show(args: &One, output: Format, out: &mut dyn Write) -> Result<()> {
     let backup = args.location.open()?.find(args.id.as_deref()).map_err(with_status)?;
     let mut table =
-        Table::new("id cluster broker time bytes usersKey | start end parent keptBytes");
+        Table::new("id cluster broker time bytes usersKey | start end parent keptBytes keys");
     for group in &backup.groups {
         table.row([
             json!(backup.id),
@@ -183,9 +175,13 @@ fn show(args: &One, output: Format, out: &mut dyn Write) -> Result<()> {
             json!(group.end),
             json!(group.parent),
             size_cell(group.kept_bytes, output),
+            json!(Vec::from_iter(group.keys.iter().filter_map(|key| key.id.as_ref()))),
         ]);
     }
-    Ok(table.print(output, out)?)
+    table.print(output, out)?;
+    out.flush()?;
+    keys::announce(&backup);
+    Ok(())
 }
 
 fn verify(args: &One, output: Format, out: &mut dyn Write) -> Result<()> {

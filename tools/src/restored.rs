@@ -1,6 +1,6 @@
 //! The configuration of the broker whose store `ferromq server store restore` or `ferromq backup restore` writes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Result;
 use broker::config::Config;
@@ -22,6 +22,19 @@ impl RestoredBroker {
     /// The value of `--namesrv`.
     pub(crate) fn namesrv(&self) -> Option<String> {
         self.settings.namesrv.clone()
+    }
+
+    /// The data directory of a standalone server.
+    pub(crate) fn data(&self) -> Option<&Path> {
+        self.data.as_deref()
+    }
+
+    /// The value that the file or the environment has for a key of the proxies.
+    pub(crate) fn of_proxy(&self, key: &str) -> Option<String> {
+        // A stock broker.conf has no section for them.
+        let file = self.settings.config.as_deref().filter(|path| crate::config::is_toml(path));
+        let pairs = Given::load(file, "proxy").ok()?.pairs;
+        pairs.into_iter().rfind(|(name, _)| name == key).map(|(_, value)| value)
     }
 
     /// Whether the file or a flag sets a key.

@@ -14,6 +14,7 @@ mod reach;
 mod readers;
 mod replicas;
 mod retention;
+mod secrets;
 mod transactions;
 mod trust;
 mod writes;
@@ -195,7 +196,7 @@ impl Admin {
             replicas::add_lagging(broker, it, findings);
         }
         findings.extend(events::failing_targets(&health));
-        findings.extend(level::findings(&health));
+        findings.extend(level::findings(&health).into_iter().chain(secrets::findings(&health)));
         let settings = reports.iter().map(|it| (it.name.as_str(), &it.settings));
         findings.extend(open::finding(settings, &health));
         findings.extend(of_proxies.into_iter().chain(clocks::of_proxies(&health)));

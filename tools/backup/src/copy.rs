@@ -7,6 +7,7 @@ use serde::Serialize;
 use store::tier::{Archive, ArchivedObject};
 
 use crate::error::Error;
+use crate::keys::NeededKey;
 use crate::manifest::{ArchivedFile, Group, LogFile, Manifest, Object, Piece, Tier};
 use crate::objects::{Objects, Uploader, in_parallel, intact};
 use crate::observer::Meter;
@@ -154,7 +155,8 @@ impl Copier<'_> {
                 kept_files: upload_json(&kept_files, upload)?,
                 kept: parts(&kept)?,
                 offsets: parts(&offsets)?,
-                users_key: parts(&users_key)?,
+                users_key: Vec::new(),
+                keys: Vec::from_iter(NeededKey::of_users(log, &users_key)),
             })
         })
     }

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 
 use crate::copy::{Copier, Known};
 use crate::error::Error;
+use crate::keys::stored_secrets;
 use crate::lock::{Holder, Lock, with_lock};
 use crate::manifest::{Group, Manifest};
 use crate::objects::{Objects, intact, on_threads};
@@ -34,8 +35,6 @@ pub struct CreateOptions {
     pub full: bool,
     /// The broker groups to leave out.
     pub without: Vec<String>,
-    /// Leave out the key that decrypts the secrets of users.
-    pub without_users_key: bool,
 }
 
 struct Backup<'a> {
@@ -71,7 +70,8 @@ pub fn create(
             known.insert(broker, loaded.transpose()?.unwrap_or_default());
         }
         let groups = with_retries(observer, || {
-            let groups = backup.copy(&mut known)?;
+            let mut groups = backup.copy(&mut known)?;
+            backup.add_keys_of_definitions(&mut groups)?;
             // The brokers may not have answered the first check.
             let info = backup.runtime.block_on(cluster.info())?;
             backup.refuse_missing(&info, |name| known.contains_key(name))?;
@@ -198,14 +198,30 @@ impl Backup<'_> {
                 .ok_or_else(|| Error::Interrupted(format!("the broker group {name} has no master")))
         };
         let masters = known.keys().map(master).collect::<Result<Vec<_>, _>>()?;
-        let users_key = !self.options.without_users_key;
-        let begin = |master| Session::begin(self.cluster, self.runtime, master, users_key);
+        let begin = |master| Session::begin(self.cluster, self.runtime, master);
         let sessions = on_threads(masters, begin).into_iter().collect::<Result<Vec<_>, _>>()?;
         let copy = |(session, known)| {
             Copier { session, known, objects: self.objects, meter, is_full: self.options.full }
                 .run()
         };
         on_threads(sessions.into_iter().zip(known.values_mut()), copy).into_iter().collect()
+    }
+
+    fn add_keys_of_definitions(&self, groups: &mut [Group]) -> Result<(), Error> {
+        let copied = Vec::from_iter(groups.iter().map(|group| group.broker.as_str()));
+        let stored = self.runtime.block_on(Box::pin(stored_secrets(self.cluster, &copied)))?;
+        let Some(stored) = stored else { return Ok(()) };
+
+        if !stored.unsealed.is_empty() {
+            self.observer.warn(&format!(
+                "the backup has the secrets of these definitions in plain text: {}; `ferromq doctor` says how to seal them",
+                stored.unsealed.join(", ")
+            ));
+        }
+        if let Some(group) = groups.iter_mut().find(|group| group.broker == stored.broker) {
+            group.keys.extend(stored.keys);
+        }
+        Ok(())
     }
 
     /// Checks that every object is still stored. A deletion may have run if this process was suspended.

@@ -5,6 +5,8 @@ use std::fmt;
 use protocol::level::Level;
 use serde::{Deserialize, Serialize};
 
+use crate::keys::NeededKey;
+
 const MAGIC: &str = "ferromq-backup";
 
 /// The format of a backup follows the cluster level of its logs, so a release refuses a log that it would misread. Format
@@ -66,7 +68,11 @@ pub struct Group {
     pub(crate) kept: Vec<Object>,
     /// The parts of the list of queue offsets.
     pub(crate) offsets: Vec<Object>,
+    /// The key of the users' secrets. It is empty, except in a backup that has no `keys`.
     pub(crate) users_key: Vec<Object>,
+    /// The keys that a restore needs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub keys: Vec<NeededKey>,
 }
 
 fn is_zero(number: &u64) -> bool {

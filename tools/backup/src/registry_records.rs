@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use admin::cluster::{BrokerQueue, Cluster};
+use admin::pull::Pull;
 use json::Exact;
 use protocol::name::EVENT_RULES_TOPIC;
 use protocol::properties::{self, name::KEYS};
@@ -9,6 +11,27 @@ use protocol::record::Record;
 use registry::Registry;
 
 use crate::state::preserved;
+
+/// Reads the configuration topic of a running cluster to its end.
+pub(crate) async fn each_record(
+    cluster: &Cluster,
+    queue: &BrokerQueue,
+    mut visit: impl FnMut(&Record<'_>),
+) -> Result<(), admin::Error> {
+    let mut offset = 0;
+    loop {
+        let (pulled, reply) = cluster.pull_records(queue, offset, Pull::default()).await?;
+        let mut rest = &reply.body[..];
+        while let Ok((record, size)) = Record::decode(rest) {
+            visit(&record);
+            rest = &rest[size..];
+        }
+        if pulled.next <= offset {
+            return Ok(());
+        }
+        offset = pulled.next;
+    }
+}
 
 /// The offset and the body of the newest record of each key.
 #[derive(Debug, Default)]

@@ -12,6 +12,7 @@ use store::{KEPT_FOLDER, PENDING_RESTORE, Store, UNFINISHED_RESTORE};
 
 use crate::error::Error;
 use crate::image::{Image, candidates};
+use crate::keys::{GivenKeys, NeededKey, UsersKey};
 use crate::manifest::{ArchivedFile, Group, LogFile, Object, Tier};
 use crate::objects::PARALLEL;
 use crate::observer::{Meter, Observer};
@@ -30,6 +31,7 @@ pub struct Destination {
     /// Leave out the messages that were only in tiered storage.
     pub without_archive: bool,
     pub retention: Retention,
+    pub keys: GivenKeys,
 }
 
 /// A restore that has been checked.
@@ -168,9 +170,27 @@ impl RestorePlan<'_> {
         &self.destination.store.root
     }
 
-    /// Whether the restore includes the key that decrypts the secrets of users.
+    pub fn given_keys(&self) -> &GivenKeys {
+        &self.destination.keys
+    }
+
+    /// The keys that the backup needs, and that the destination lacks.
+    pub fn missing_keys(&self) -> Vec<&NeededKey> {
+        let is_included = |key: &NeededKey| key.is_of_users() && !self.users_key().is_empty();
+        self.group
+            .keys
+            .iter()
+            .filter(|key| !is_included(key) && !self.given_keys().has(key))
+            .collect()
+    }
+
+    /// Whether the restore writes the key that decrypts the secrets of users.
     pub fn has_users_key(&self) -> bool {
-        !self.users_key().is_empty()
+        !self.users_key().is_empty() || self.given_users_key().is_some()
+    }
+
+    fn given_users_key(&self) -> Option<UsersKey> {
+        self.given_keys().users_key(self.group.keys.iter().find(|key| key.is_of_users()))
     }
 
     /// The cluster may have got its first user after the base.
@@ -216,7 +236,10 @@ impl RestorePlan<'_> {
         }
         if self.has_users_key() {
             let path = root.join(USERS_KEY);
-            let key = self.image.objects.read_parts(self.users_key())?;
+            let key = match self.given_users_key().filter(|_| self.users_key().is_empty()) {
+                Some(key) => key.to_vec(),
+                None => self.image.objects.read_parts(self.users_key())?,
+            };
             write_secret(&path, &key).map_err(Error::file(&path))?;
         }
         observer.step("building the queues and the key index");
@@ -392,6 +415,7 @@ mod tests {
             tier: None,
             without_archive: false,
             retention: Retention::default(),
+            keys: GivenKeys::default(),
         };
         plan_restore(repository, "broker-a", point, destination).unwrap().apply(&Silent).unwrap();
 

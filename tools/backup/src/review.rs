@@ -54,7 +54,7 @@ pub struct Effects {
 pub struct Definition {
     /// The phase of a mirror.
     pub phase: Option<String>,
-    /// Whether it has secrets that only `events.key` decrypts.
+    /// Whether it has secrets that only a key of the proxies opens.
     pub is_encrypted: bool,
 }
 
@@ -189,7 +189,7 @@ impl Review {
             let value = &serde_json::from_slice::<Value>(record.body).unwrap_or_default()["value"];
             let definition = (!value.is_null()).then(|| Definition {
                 phase: value["phase"].as_str().map(str::to_owned),
-                is_encrypted: value["sealed"].is_string(),
+                is_encrypted: !crate::keys::keys_of_record(record.body).is_empty(),
             });
             *newest = (record.queue_offset, definition);
         }

@@ -48,11 +48,11 @@ impl Session {
         cluster: &Cluster,
         runtime: &Handle,
         master: Master,
-        users_key: bool,
     ) -> Result<Self, Error> {
         let link = Link { cluster: cluster.clone(), master, runtime: runtime.clone() };
         let sent_ms = clock::now_ms();
-        let begin = BackupBegin { users_key, kept: true, level: Level::NEWEST };
+        // A broker that does not report the id of its key sends the key, of which only the id is stored.
+        let begin = BackupBegin { users_key: true, kept: true, level: Level::NEWEST };
         let reply = link.call(RequestCode::BeginBackup, &begin, TIMEOUT)?;
         let Master { name, address } = &link.master;
         let log: BackupSession = serde_json::from_slice(&reply).map_err(|error| {

@@ -2,8 +2,6 @@
 
 use backup::{Counts, Definition, Effects, RestorePlan};
 
-use super::terminal::EVENT_KEY;
-
 /// The data that is lost, or may be.
 pub(super) fn warnings(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String> {
     let mut all = Vec::new();
@@ -74,11 +72,11 @@ pub(super) fn notes(plan: &RestorePlan<'_>, effects: &Effects) -> Vec<String> {
     if effects.has_definitions_elsewhere {
         all.push("another broker group stores the mirrors, rules and flows, and its plan names them; start no proxy before you have read that plan".to_owned());
     }
-    let encrypted = keys(&|_, it| it.is_encrypted).map(|keys| format!(". It encrypts {keys}"));
-    all.push(format!(
-        "{EVENT_KEY}; put your copy in place before you start a proxy or `ferromq server standalone`{}",
-        encrypted.unwrap_or_default()
-    ));
+    if let Some(sealed) = keys(&|_, it| it.is_encrypted) {
+        all.push(format!(
+            "these definitions have sealed secrets, so the proxies need the key file (events.key, or eventKeyFile) or the cluster credentials of the restored time: {sealed}"
+        ));
+    }
     all
 }
 

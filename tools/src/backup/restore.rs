@@ -14,7 +14,7 @@ use store::tier::{Level, SingleBroker};
 
 use super::location::LocationFlags;
 use super::terminal::{observed, size, with_status};
-use super::{effects, topic};
+use super::{effects, keys, topic};
 use crate::broker_name;
 use crate::restored::RestoredBroker;
 
@@ -32,6 +32,8 @@ pub(super) struct Args {
     /// Leave out the messages that were only in tiered storage
     #[arg(long)]
     without_archive: bool,
+    #[command(flatten)]
+    keys: keys::Flags,
     #[command(flatten)]
     topic: topic::Flags,
     /// Check the request and show the plan without changing anything
@@ -58,7 +60,9 @@ pub(super) async fn run(args: &Args, output: Format, out: &mut dyn Write) -> Res
     }
     let name = default_name(args, &repository)?;
     let config = args.broker.config(name.as_deref())?;
+    let found = args.keys.find(&args.broker, &config)?;
     let destination = Destination {
+        keys: found.keys,
         store: config.store_settings(),
         tier: tiering::remote(&config)?,
         without_archive: args.without_archive,
@@ -66,6 +70,7 @@ pub(super) async fn run(args: &Args, output: Format, out: &mut dyn Write) -> Res
     };
     let plan = backup::plan_restore(&repository, &config.name, &point, destination);
     let plan = plan.map_err(with_status)?;
+    args.keys.check(&plan)?;
     let mut action = format!(
         "{} as of {} from the backup {} into {}: {} of log",
         config.name,
@@ -87,6 +92,9 @@ pub(super) async fn run(args: &Args, output: Format, out: &mut dyn Write) -> Res
     } else {
         let effects = observed(|observer| plan.apply(observer))?;
         broker_name::Pending::of(&config).save()?;
+        if let Some((file, data)) = found.of_proxies.as_deref().zip(args.broker.data()) {
+            keys::install(file, data)?;
+        }
         output.print_change(true, &format!("restored {action}"), out).map(|()| effects)?
     };
     out.flush()?;
@@ -129,7 +137,7 @@ fn advice(plan: &RestorePlan<'_>, config: &Config) -> Vec<String> {
     if config.replicas.by_controller {
         advice.push("start this broker first, and the other members of its group with empty stores when it is the master. Controllers that know the old members elect it only with enableElectUncleanMaster=true".to_owned());
     }
-    if config.authenticates && !plan.has_users_key() {
+    if config.authenticates && !plan.has_users_key() && plan.group.keys.is_empty() {
         advice.push("the backup has no key for the secrets of users. If the cluster had users, copy config/auth.key from the original store, or keep its innerClientAuthenticationCredentials".to_owned());
     }
     advice

@@ -8,8 +8,6 @@ use cli::output::Format;
 use cli::progress::Progress;
 use serde_json::json;
 
-pub(super) const EVENT_KEY: &str = "a backup does not contain the proxies' key file (events.key, or eventKeyFile). Without that file, the credentials of event connections and webhooks must be entered again after a restore";
-
 /// Shows the progress of an operation in MiB, and its warnings.
 struct Terminal(Progress);
 

@@ -17,7 +17,7 @@ use super::terminal::{observed, size};
 #[group(id = "topic-flags")]
 pub(super) struct Flags {
     /// Copy only this topic, from all broker groups of the backup, into a running cluster
-    #[arg(short, long, help_heading = "One topic", conflicts_with_all = ["config", "settings", "data", "without_archive"])]
+    #[arg(short, long, help_heading = "One topic", conflicts_with_all = ["config", "settings", "data", "without_archive", "key_files", "without_secrets"])]
     topic: Option<String>,
     /// The name of the topic in the cluster [default: its name in the backup]
     #[arg(long = "as", value_name = "TOPIC", requires = "topic", help_heading = "One topic")]

@@ -171,6 +171,12 @@ pub enum FindingCode {
     /// `servers`, `file` (empty if unknown), `subject`, `expiresMs`, `days` (since then)
     CertificateExpired,
     RulesMissing,
+    /// `definitions`
+    SecretsUnsealed,
+    /// `definitions`
+    SecretsOfOldKey,
+    /// `definitions`
+    SecretsUnreadable,
     /// `group`, `lag`, and `topic` if the group has consumers of other topics
     GroupWithoutMembers,
     /// `group`, `topic`, `lag`, `waitMs`, `rateIn`, `rateOut`

@@ -139,8 +139,13 @@ fn messages_timers_offsets_rules_and_users_come_back_on_another_server() {
     machine.run("group reset billing --topic orders --to end --yes");
     let rule = r#"rule create big --pattern {"type":["big"]} --to-topic big-orders"#;
     machine.run(&format!("{rule} --proxy {}", old.proxy));
+    let connection = format!("connector connection create crm --proxy {}", old.proxy);
+    machine.expect(0, &connection, r#"{"type": "bearer", "token": "token-of-crm"}"#);
     let (_, notes) = machine.expect(0, "backup create backups", "");
-    assert!(notes.contains("events.key") && notes.contains("secrets of users"), "{notes}");
+    assert!(
+        notes.contains("connection/crm") && notes.contains("old/store/config/auth.key"),
+        "{notes}"
+    );
     machine.publish("orders", 80..83);
     let second = &machine.json("backup create backups")[0];
     assert!((60_000..200_000).contains(&second["newBytes"].as_u64().unwrap()), "{second}");
@@ -149,9 +154,13 @@ fn messages_timers_offsets_rules_and_users_come_back_on_another_server() {
     machine.fails(2, "backup restore backups --data old", "is not empty");
     drop(old);
 
-    machine.run("backup restore backups --data new --dry-run");
+    let restore = "backup restore backups --data new";
+    let of_users = "--key-file old/store/config/auth.key";
+    machine.fails(2, restore, "the secrets of users need the key file");
+    machine.fails(2, &format!("{restore} {of_users}"), "the secrets of connection/crm need");
+    machine.run(&format!("{restore} --without-secrets --dry-run"));
     assert!(!machine.path("new").exists());
-    machine.run("backup restore backups --data new");
+    machine.run(&format!("{restore} {of_users} --key-file old/events.key"));
     assert_eq!(machine.broker_name("new"), "broker-a");
     let new = machine.serve("new", &settings[..2]);
     sign_in(&mut machine, "root");
@@ -159,6 +168,8 @@ fn messages_timers_offsets_rules_and_users_come_back_on_another_server() {
     assert!(machine.run("user list").contains("ann"));
     wait_until("the timer", || machine.run("message timer list").contains("order-7"));
     assert!(machine.run(&format!("rule list --proxy {}", new.proxy)).contains("big"));
+    let connections = machine.run(&format!("connector connection list --proxy {}", new.proxy));
+    assert!(connections.contains("bearer"), "{connections}");
     let queues = machine.json("group lag billing");
     let lag: i64 = queues.as_array().unwrap().iter().map(|it| it["lag"].as_i64().unwrap()).sum();
     assert_eq!(lag, 3, "{queues}");

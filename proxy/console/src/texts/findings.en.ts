@@ -93,6 +93,9 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
   notChecked: (v) => [`Not checked: ${v("subject")}`, v("error")],
   tlsUnverified: (v) => ["TLS connections accept any server", `This applies to the connections from ${v("client")}.`],
   rulesMissing: () => ["The rules and flows are missing", "No running broker group stores them."],
+  secretsUnsealed: (v) => ["Secrets are stored in plain text", `This applies to ${v("definitions")}.`],
+  secretsOfOldKey: (v) => ["Secrets still need an old key", `This applies to ${v("definitions")}.`],
+  secretsUnreadable: (v) => ["A proxy cannot read stored secrets", `It lacks the key of ${v("definitions")}.`],
   groupWithoutMembers: (v, n) =>
     v("topic")
       ? [

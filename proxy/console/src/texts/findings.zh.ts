@@ -75,6 +75,9 @@ const sentences: typeof en = {
   notChecked: (v) => [`未能检查：${v("subject")}`, v("error")],
   tlsUnverified: (v) => ["TLS 连接不验证服务器", `涉及由 ${v("client")} 发起的连接。`],
   rulesMissing: () => ["规则和数据流缺失", "运行中的 Broker 组都没有保存它们。"],
+  secretsUnsealed: (v) => ["机密以明文存储", `涉及 ${v("definitions")}。`],
+  secretsOfOldKey: (v) => ["机密仍依赖旧密钥", `涉及 ${v("definitions")}。`],
+  secretsUnreadable: (v) => ["Proxy 无法读取已存储的机密", `缺少 ${v("definitions")} 的密钥。`],
   groupWithoutMembers: (v, n) =>
     v("topic")
       ? [

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use admin::cluster::{Master, queues};
-use admin::pull::Pull;
 use json::Exact;
 use protocol::append::{self, Condition, GroupEntry};
 use protocol::header::topic::CreateTopic;
@@ -21,7 +20,7 @@ use super::import::Connection;
 use super::options::{TopicOptions, TopicReport};
 use super::source::Source;
 use crate::error::Error;
-use crate::registry_records::RegistryRecords;
+use crate::registry_records::{RegistryRecords, each_record};
 
 const WITHOUT: &str = "add --without-schemas to restore only the messages";
 
@@ -88,7 +87,6 @@ async fn read(
     Connection { cluster, .. }: &Connection,
 ) -> Result<(Option<Master>, RegistryRecords), Error> {
     let mut records = RegistryRecords::default();
-    let mut offset = 0;
     let route = cluster.route_if_any(EVENT_RULES_TOPIC).await?;
     if route.is_none() && cluster.route_if_any(RULES_MARKER_TOPIC).await?.is_none() {
         return Ok((None, records));
@@ -98,21 +96,8 @@ async fn read(
         format!("the broker group that stores the schema registry is down; start it, or {WITHOUT}")
     };
     let queue = queue.ok_or_else(|| Error::Interrupted(down()))?;
-    loop {
-        let (pulled, reply) = cluster.pull_records(&queue, offset, Pull::default()).await?;
-        let mut rest = &reply.body[..];
-        while let Ok((record, size)) = Record::decode(rest) {
-            records.see(&record);
-            rest = &rest[size..];
-        }
-        if pulled.next <= offset {
-            return Ok((
-                Some(Master { name: queue.queue.broker_name, address: queue.address }),
-                records,
-            ));
-        }
-        offset = pulled.next;
-    }
+    each_record(cluster, &queue, |record| records.see(record)).await?;
+    Ok((Some(Master { name: queue.queue.broker_name, address: queue.address }), records))
 }
 
 async fn create_topics(

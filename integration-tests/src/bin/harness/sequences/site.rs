@@ -22,8 +22,6 @@ pub(crate) const LOG_FILE_BYTES: u64 = 1 << 20;
 pub(crate) const PORTS: u16 = 48;
 /// A broker also uses the ports two below and one above its own.
 const PORTS_OF_BROKER: u16 = 4;
-/// 32 bytes in Base64.
-const EVENT_KEY: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n";
 const NAMESERVER: &str = "nameserver";
 const PROXY: &str = "proxy";
 /// The second member of the group [`GROUP`].
@@ -57,7 +55,6 @@ impl Site {
     ) -> Result<Self> {
         let folder = parent.join(name);
         fs::create_dir(&folder)?;
-        fs::write(folder.join("events.key"), EVENT_KEY)?;
         let client = Client::new(address(first_port));
         let (groups, ports, generation, processes) = Default::default();
         let mut site = Self {
@@ -159,10 +156,9 @@ impl Site {
 
     pub(crate) fn start_proxy(&mut self) -> Result<()> {
         let Shell { nameserver, proxy, .. } = self.shell();
-        let key = self.folder.join("events.key");
         let grpc = proxy.port();
         let remoting = proxy.port() + 1;
-        let key = key.display();
+        let key = integration_tests::cluster::EVENT_KEY_FILE;
         let line = format!(
             "server proxy --namesrv {nameserver} --set httpPort=off --set grpcServerPort={grpc} \
              --set remotingListenPort={remoting} --set eventKeyFile={key}"

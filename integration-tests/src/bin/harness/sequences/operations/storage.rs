@@ -95,7 +95,9 @@ fn restore(world: &mut World, source: &str, mut model: Vec<Topic>) -> Result<()>
     world.site().replace_disks();
     for group in world.site().groups.clone() {
         let configuration = world.site().configuration(&group)?;
-        world.must(world.active, &format!("backup restore {source} --config {configuration}"))?;
+        let key = integration_tests::cluster::EVENT_KEY_FILE;
+        let line = format!("backup restore {source} --config {configuration} --key-file {key}");
+        world.must(world.active, &line)?;
     }
     world.target.deliveries.try_iter().for_each(drop);
     // The record of a pop may be written after the backup, so that its retry comes early.
