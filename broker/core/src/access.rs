@@ -4,6 +4,7 @@ pub mod connections;
 pub mod permit;
 pub mod quotas;
 pub mod resources;
+pub mod waiting;
 
 use std::net::IpAddr;
 

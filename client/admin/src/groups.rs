@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use protocol::attributes::KAFKA_NAME;
 use protocol::body::SubscriptionGroupConfig;
 use protocol::header::group::DeleteSubscriptionGroup;
+use protocol::kafka::group_settings::CONSUMER_HEARTBEAT_MS;
 use protocol::name;
 use protocol::naming::Name;
 use protocol::reply::ReplyCode;
@@ -226,12 +228,20 @@ impl Admin {
         mut config: SubscriptionGroupConfig,
         hazards: Vec<Hazard>,
     ) -> Result<GroupPlan, Error> {
+        let mut notice_time = Duration::ZERO;
+        if config.consume_enable && spec.enabled == Some(false) {
+            let members = self.cluster.consumer_connection(&config.group_name, None).await;
+            if members.is_ok_and(|members| members.has_partition_owners()) {
+                notice_time = time_to_notice_pause(&config);
+            }
+        }
+
         config.attributes = attribute_edits(&spec.attributes);
         config.retry_max_times = spec.retries.unwrap_or(config.retry_max_times);
         config.consume_message_orderly = spec.ordered.unwrap_or(config.consume_message_orderly);
         config.consume_enable = spec.enabled.unwrap_or(config.consume_enable);
         let masters = self.cluster.masters().await?;
-        Ok(GroupPlan { config, masters, hazards, admin: self.clone() })
+        Ok(GroupPlan { config, masters, hazards, notice_time, admin: self.clone() })
     }
 
     async fn existing_group(&self, group: &str) -> Result<SubscriptionGroupConfig, Error> {
@@ -256,6 +266,16 @@ impl Admin {
     }
 }
 
+/// Kafka's Fetch names no group, so a member stops only when its next heartbeat takes its partitions.
+fn time_to_notice_pause(config: &SubscriptionGroupConfig) -> Duration {
+    const INTERVAL_MS_DEFAULT: u64 = 5000;
+    const INTERVAL_MS_MAX: u64 = 15_000;
+    const MARGIN_MS: u64 = 1000;
+    let interval_ms = config.attributes.get(CONSUMER_HEARTBEAT_MS).and_then(|ms| ms.parse().ok());
+    let interval_ms: u64 = interval_ms.unwrap_or(0);
+    Duration::from_millis(interval_ms.clamp(INTERVAL_MS_DEFAULT, INTERVAL_MS_MAX) + MARGIN_MS)
+}
+
 fn check(spec: &GroupSpec) -> Result<Name, Error> {
     let name = Name::group(&spec.name)?;
     Error::check_range("retries", spec.retries, RETRIES)?;
@@ -269,6 +289,9 @@ pub struct GroupPlan {
     pub config: SubscriptionGroupConfig,
     pub masters: Vec<Master>,
     pub hazards: Vec<Hazard>,
+    /// The time until the Kafka members of a group that is paused have stopped fetching.
+    #[serde(skip)]
+    notice_time: Duration,
     #[serde(skip)]
     admin: Admin,
 }
@@ -289,7 +312,10 @@ impl GroupPlan {
         let mut outcome = Outcome::default();
         for Master { address, .. } in &self.masters {
             let result = put_group(&self.admin.cluster, address, &self.config).await;
-            let Some(()) = outcome.record(address, result) else { break };
+            let Some(()) = outcome.record(address, result) else { return outcome };
+        }
+        if !self.notice_time.is_zero() {
+            tokio::time::sleep(self.notice_time).await;
         }
         outcome
     }

@@ -26,6 +26,7 @@ use tracing::debug;
 
 use self::check::{Refused, check};
 use crate::access::quotas;
+use crate::access::waiting::Waiter;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::cold::{self, meters::Turn};
@@ -70,6 +71,8 @@ struct Pull {
     cold_turn: Option<Turn>,
     /// In a static topic, the end of the segment that is read; otherwise `i64::MAX`.
     segment_end: i64,
+    /// Empty until the pull begins to wait.
+    waiter: Waiter,
 }
 
 /// Codes 11 and 361.
@@ -93,7 +96,10 @@ pub fn pull(context: &Context<'_>, out: &mut Outbox) {
 
     match pull.enter_segment() {
         Ok(None) => {}
-        Ok(Some(earlier)) => return out.later(pull.read_from(earlier)),
+        Ok(Some(earlier)) => {
+            pull.waiter = Waiter::of(context);
+            return out.later(pull.read_from(earlier));
+        }
         Err(refusal) => return out.now.refuse(to, &refusal),
     }
 
@@ -101,6 +107,7 @@ pub fn pull(context: &Context<'_>, out: &mut Outbox) {
         || pull.is_limited()
     {
         pull.to = to.polling();
+        pull.waiter = Waiter::of(context);
         return out.later(pull.wait_for_turn());
     }
 
@@ -109,6 +116,7 @@ pub fn pull(context: &Context<'_>, out: &mut Outbox) {
         Ok(read) if pull.should_wait(&read) => match pull.broker.waiting_pulls.enter(pull.queue) {
             Some(ticket) => {
                 pull.to = to.polling();
+                pull.waiter = Waiter::of(context);
                 out.later(pull.wait(ticket));
             }
             // Clients try again at once after any answer without messages, but wait after a
@@ -230,6 +238,7 @@ impl Pull {
         let pulling = async {
             let _permit = self.threads.permit().await;
             quotas::turn_of_group(&self.broker, group, quotas::WAIT_MAX).await?;
+            self.waiter.check(&self.broker, group, topic)?;
             reads::pull(&self.broker, &earlier, self.segment_end, self.request.clone()).await
         };
         let pulled = match pulling.await {
@@ -394,7 +403,7 @@ impl Pull {
             let left = (started + wait_max).saturating_sub(broker.running());
             self.cold_turn = Some(cold::turn(broker, group, left).await?);
         }
-        self.is_same_topic()
+        self.may_continue()
     }
 
     /// Answers when a matching message arrives, or when the time is up.
@@ -417,7 +426,7 @@ impl Pull {
             if self.follow_reset(&mut chunk) {
                 return chunk;
             }
-            if let Err(refusal) = self.is_same_topic() {
+            if let Err(refusal) = self.may_continue() {
                 chunk.refuse(self.to, &refusal);
                 return chunk;
             }
@@ -470,9 +479,11 @@ impl Pull {
         }
     }
 
-    /// Fails if the topic was recreated, which makes the offset meaningless, or if the queue of a
-    /// static topic has moved.
-    fn is_same_topic(&self) -> Result<(), Refusal> {
+    /// Fails if the group or the user may no longer consume, if the topic was recreated, which
+    /// makes the offset meaningless, or if the queue of a static topic has moved.
+    fn may_continue(&self) -> Result<(), Refusal> {
+        self.waiter.check(&self.broker, &self.request.consumer_group, &self.request.topic)?;
+
         let now = self.broker.topic(&self.topic.name)?;
         if !Arc::ptr_eq(&now.life, &self.topic.life) {
             return Err(broker_state::error::topic_missing(&self.topic.name));

@@ -22,6 +22,7 @@ use store::{Access, Limits, QueueRef, Status};
 
 use super::readable::{self, Readable};
 use crate::access::permit::copy_check;
+use crate::access::waiting::Waiter;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::moved::reads::{self, WholeQueue};
@@ -49,7 +50,8 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         }
     }
 
-    let reader = Reader { broker, threads, request, copies: Some(copies) };
+    let waiter = Waiter::of(context);
+    let reader = Reader { broker, threads, request, waiter, copies: Some(copies) };
     out.later(async move {
         let mut chunk = Chunk::default();
         match reader.serve().await {
@@ -68,13 +70,14 @@ pub fn read_inside(
 ) -> BoxFuture<'static, Result<Vec<QueueResult>, Refusal>> {
     request.wait_ms = request.wait_ms.min(WAIT_MAX_MS);
     request.bytes_max = request.bytes_max.min(BYTES_MAX);
-    Box::pin(Reader { broker, threads, request, copies: None }.serve())
+    Box::pin(Reader { broker, threads, request, waiter: Waiter::default(), copies: None }.serve())
 }
 
 struct Reader {
     broker: Arc<Broker>,
     threads: Arc<Threads>,
     request: ReadQueues,
+    waiter: Waiter,
     /// The checks for the existing topics that can have copies of denied topics, unless the caller
     /// makes them.
     copies: Option<HashMap<String, Result<CopyCheck, Refusal>>>,
@@ -103,6 +106,9 @@ impl Reader {
     async fn serve(self) -> Result<Vec<QueueResult>, Refusal> {
         let reader = Arc::new(self);
         let round = reader.read_or_wait().await?;
+        let topics = reader.request.queues.iter().map(|read| read.topic.as_str());
+        reader.waiter.check_user(&reader.broker, None, topics)?;
+
         reader.broker.stats.flow.pulled(round.messages);
         Ok(round.results)
     }

@@ -25,6 +25,7 @@ use tracing::debug;
 use super::Rules;
 use super::bound::{group, readable_parent};
 use super::subscriptions::{self, Evicted};
+use crate::access::waiting::Waiter;
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::conversion::Reader;
@@ -46,11 +47,12 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     let to = if pop.waits() { to.polling() } else { to };
     let reader = Reader::of(context.request);
     let cancelled = cancelled(context);
+    let waiter = Waiter::of(context);
     let threads = context.threads.clone();
     out.later(async move {
         let mut chunk = Chunk::default();
         let served = async {
-            let mut reply = pop.serve(cancelled).await?;
+            let mut reply = pop.serve(waiter, cancelled).await?;
             reply.slices = Reader::converted(reader, reply.slices, 0, &threads).await?;
             reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
             Ok::<_, Refusal>(reply)

@@ -22,6 +22,7 @@ use super::batch::{Cold, PopBatch};
 use super::handle::ORDER_REVIVE_QUEUE;
 use super::take::{ANSWER_EARLIER_MS, INVISIBLE_MS, MESSAGES_MAX, Pop, WAIT_MS_MAX, count};
 use super::wait::{Availability, COLD_MAX, RETRY_PAUSE, until_due, wait_for_quota, warm};
+use crate::access::waiting::{Waiter, disabled};
 use crate::broker::Broker;
 use crate::consume::filter::{MessageFilter, Tags};
 use crate::lite::Rules;
@@ -76,7 +77,7 @@ impl LitePop {
         readable_parent(broker, topic)?;
         let group_config = group(broker, consumer_group)?;
         if !group_config.consume_enable {
-            return deny(format!("subscription group no permission, {consumer_group}"));
+            return Err(disabled(consumer_group));
         }
         Rules(&group_config).check_parent(topic)?;
         if client_id.is_empty() || client_id.len() > CLIENT_ID_BYTES_MAX {
@@ -273,7 +274,11 @@ impl LitePop {
     }
 
     /// Takes messages, or waits for them until the time is up or `gone` resolves.
-    pub async fn serve(self, gone: impl Future<Output = ()>) -> Result<LitePopReply, Refusal> {
+    pub async fn serve(
+        self,
+        waiter: Waiter,
+        gone: impl Future<Output = ()>,
+    ) -> Result<LitePopReply, Refusal> {
         let this = Arc::new(self);
         let mut gone = std::pin::pin!(gone);
         let wait_max = Duration::from_millis(u64::try_from(this.wait_ms).unwrap_or(0));
@@ -289,6 +294,10 @@ impl LitePop {
             let mut arrived = std::pin::pin!(inbox.arrived.notified());
             // Register before the attempt, so that no arrival is missed.
             arrived.as_mut().enable();
+
+            // This request may have been woken in place of one that may take the message.
+            let allowed = waiter.check(&this.broker, &this.group, &this.parent);
+            allowed.inspect_err(|_| inbox.arrived.notify_one())?;
 
             let attempt = if cold_attempts < COLD_MAX {
                 this.try_take(&inbox, Access::Cached)

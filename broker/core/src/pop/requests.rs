@@ -23,6 +23,7 @@ use super::handle::{self, Handle};
 use super::lite::LitePop;
 use super::take::{Attempt, Pop, PopReply};
 use crate::access::permit::copy_check;
+use crate::access::waiting::Waiter;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::consume::conversion::Reader;
@@ -74,9 +75,10 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
 
     let to = if pop.waits() { to.polling() } else { to };
     let cancelled = cancelled(context);
+    let waiter = Waiter::of(context);
     let threads = context.threads.clone();
     out.later(async move {
-        let served = pop.serve(cancelled).await;
+        let served = pop.serve(waiter, cancelled).await;
         match served.and_then(|reply| copies.records(&reply.slices).map(|()| reply)) {
             Ok(reply) => respond_converted(to, reader, for_client(reply), &threads).await,
             Err(refusal) => Chunk::refusal(to, &refusal),

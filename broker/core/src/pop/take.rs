@@ -22,6 +22,7 @@ use store::{Access, Limits, QueueRef, Status};
 use super::batch::{Cold, Message, OffsetInfo, PopBatch};
 use super::handle::ORDER_REVIVE_QUEUE;
 use crate::access::quotas;
+use crate::access::waiting::disabled;
 use crate::broker::Broker;
 use crate::consume::filter::MessageFilter;
 use crate::consume::readable::Readable;
@@ -133,7 +134,7 @@ impl Pop {
         name::check_group(group).map_err(invalid)?;
         let group_config = broker.group(group)?;
         if !group_config.consume_enable {
-            return deny(format!("subscription group no permission, {group}"));
+            return Err(disabled(group));
         }
 
         let kind = request.exp_type.as_deref().unwrap_or("TAG");

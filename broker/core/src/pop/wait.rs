@@ -8,7 +8,7 @@ use std::time::Duration;
 use broker_state::error::unreadable;
 use broker_state::pops::ledger::Ledger;
 use broker_state::pops::wait_queues::Ticket;
-use broker_state::pops::{Kind, PopQueue};
+use broker_state::pops::{Kind, PopQueue, PopSubscription};
 use broker_state::segments;
 use futures_util::future::BoxFuture;
 use protocol::header::pop::NotificationReply;
@@ -21,6 +21,7 @@ use store::{Access, Limits};
 use super::batch::{Cold, ColdRead};
 use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
 use crate::access::quotas;
+use crate::access::waiting::Waiter;
 use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
 use crate::consume::readable::Readable;
@@ -169,17 +170,25 @@ impl Pop {
 
     /// Takes messages, or waits for them until the time is up or `gone` resolves. Dropping this
     /// future instead would hide the messages that it has just taken.
-    pub(crate) async fn serve(self, gone: impl Future<Output = ()>) -> Result<PopReply, Refusal> {
-        Arc::new(self).wait(gone).await
+    pub(crate) async fn serve(
+        self,
+        waiter: Waiter,
+        gone: impl Future<Output = ()>,
+    ) -> Result<PopReply, Refusal> {
+        Arc::new(self).wait(waiter, gone).await
     }
 
     /// Like `serve`, for a proxy in this process. The future is boxed, so that it is compiled in
     /// this crate.
     pub fn serve_inside(self, gone: &Shutdown) -> BoxFuture<'_, Result<PopReply, Refusal>> {
-        Box::pin(self.serve(gone.cancelled()))
+        Box::pin(self.serve(Waiter::default(), gone.cancelled()))
     }
 
-    async fn wait(self: Arc<Self>, gone: impl Future<Output = ()>) -> Result<PopReply, Refusal> {
+    async fn wait(
+        self: Arc<Self>,
+        waiter: Waiter,
+        gone: impl Future<Output = ()>,
+    ) -> Result<PopReply, Refusal> {
         let mut gone = std::pin::pin!(gone);
         let wait_queue = self.wait_queue();
         let mut ticket: Option<Ticket> = None;
@@ -195,6 +204,10 @@ impl Pop {
             let mut arrived = std::pin::pin!(wait_queue.arrived.notified());
             // Register before the attempt, so that no arrival is missed.
             arrived.as_mut().enable();
+
+            let PopSubscription { group, topic, .. } = &*self.subscription;
+            // This request may have been woken in place of one that may take the message.
+            waiter.check(&self.broker, group, topic).inspect_err(|_| wait_queue.wake())?;
 
             let attempt = if cold_attempts < COLD_MAX {
                 self.try_take(Access::Cached)

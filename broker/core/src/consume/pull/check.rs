@@ -9,6 +9,7 @@ use protocol::{light, name, perm};
 
 use super::{Pull, flag};
 use crate::access::permit::copy_check;
+use crate::access::waiting::{Waiter, disabled};
 use crate::answer::Context;
 use crate::consume::conversion::Reader;
 use crate::consume::filter::MessageFilter;
@@ -64,7 +65,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
 
     let group_config = broker.group(group)?;
     if !group_config.consume_enable {
-        return deny(format!("subscription group no permission, {group}"), forbidden::GROUP);
+        return Err(Refused { refusal: disabled(group), forbidden_type: Some(forbidden::GROUP) });
     }
 
     let topic = broker.topic(topic_name)?;
@@ -147,5 +148,6 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         threads,
         cold_turn: None,
         segment_end: i64::MAX,
+        waiter: Waiter::default(),
     })
 }

@@ -12,6 +12,7 @@ use protocol::reply::Refusal;
 use remoting::clock;
 use store::Access;
 
+use crate::access::waiting::is_disabled;
 use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
 use crate::consume::start::Starter;
@@ -107,7 +108,7 @@ impl Sources {
         };
 
         // The consumers of a paused group get no messages, and no error.
-        if broker.known_group(&request.group).is_none_or(|config| config.consume_enable) {
+        if !is_disabled(broker, &request.group) {
             for topic in request.topics {
                 sources.add(&request.group, topic);
             }
@@ -229,6 +230,11 @@ impl Sources {
     /// the disk.
     pub(super) fn attempt(&mut self, access: Access) -> Attempt {
         let mut attempt = Attempt { now_ms: clock::now_ms(), ..Attempt::default() };
+        // The group may have been paused while the request waited.
+        if self.pops.first().is_some_and(|pop| is_disabled(&self.broker, &pop.subscription.group)) {
+            return attempt;
+        }
+
         for place in self.in_turn() {
             if !self.has_start(place) {
                 let is_held = self.pops[place.pop].topic.holds(place.queue_id);
