@@ -10,6 +10,7 @@ pub mod consumer;
 pub mod controllers;
 pub mod dead_letters;
 pub mod doctor;
+pub mod entries;
 mod error;
 pub mod figures;
 pub mod forget_topic;

@@ -7,6 +7,7 @@ use auth::{Action, Decision, Named, Permissions, PolicyType, Secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::entries::{self, Revocation};
 use crate::error::Error;
 
 /// Limit (HTTP API): Policy entries that one request saves.
@@ -127,6 +128,13 @@ pub enum DecisionReason {
 }
 
 impl UserAccount {
+    /// The user's own entries, followed by those of its roles.
+    pub(crate) fn all_entries(&self) -> Vec<UserPolicyEntry> {
+        let shared = self.roles.iter().flat_map(|role| &role.entries);
+        let shared = shared.map(|entry| UserPolicyEntry::new(PolicyType::Custom, entry));
+        self.policies.iter().cloned().chain(shared).collect()
+    }
+
     /// Compares users without regard to the order of their entries.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         (self.super_user, self.enabled) == (other.super_user, other.enabled)
@@ -175,10 +183,9 @@ pub struct UserSpec {
     pub enabled: Option<bool>,
     /// Replaces all entries.
     pub policies: Option<Vec<UserPolicyEntry>>,
-    /// Replace the entries for their resources, except that a denial keeps earlier denials.
+    /// Are added to the entries.
     pub granted: Vec<UserPolicyEntry>,
-    /// Removes the entries for these resources.
-    pub revoked: Vec<String>,
+    pub revoked: Revocation,
 }
 
 impl UserSpec {
@@ -188,7 +195,11 @@ impl UserSpec {
     }
 
     pub(crate) fn changes_entries(&self) -> bool {
-        self.policies.is_some() || !self.granted.is_empty() || !self.revoked.is_empty()
+        self.removes_entries() || !self.granted.is_empty()
+    }
+
+    pub(crate) fn removes_entries(&self) -> bool {
+        self.policies.is_some() || !self.revoked.resources.is_empty()
     }
 
     /// Checks the entries. `old` are those of the user on all masters.
@@ -208,13 +219,13 @@ impl UserSpec {
             entry.check(old).map_err(|why| Error::Invalid(format!("policies[{index}]: {why}")))?;
         }
         self.granted.iter().try_for_each(|entry| entry.check(old).map_err(Error::Invalid))?;
-        check_revoked(&format!("the user `{name}`"), old, &self.revoked)
+        self.revoked.check(&format!("the user `{name}`"), old)
     }
 
     pub(crate) fn applied_to(&self, name: &str, before: Option<&UserAccount>) -> UserAccount {
         let policies = self.policies.as_ref().or_else(|| before.map(|it| &it.policies));
         let policies = policies.cloned().unwrap_or_default();
-        let policies = changed_entries(policies, &self.granted, &self.revoked);
+        let policies = entries::changed(policies, &self.granted, &self.revoked);
         UserAccount {
             name: name.to_owned(),
             super_user: self.super_user.or_else(|| before.map(|it| it.super_user)).unwrap_or(false),
@@ -223,67 +234,6 @@ impl UserSpec {
                 .is_some_and(|it| self.keeps_old_password().unwrap_or(it.has_old_password)),
             policies,
             roles: before.map(|it| it.roles.clone()).unwrap_or_default(),
-        }
-    }
-}
-
-/// Fails if the `owner` of these entries has none for one of the `revoked` resources, which is probably misspelled.
-pub(crate) fn check_revoked(
-    owner: &str,
-    entries: &[UserPolicyEntry],
-    revoked: &[String],
-) -> Result<(), Error> {
-    for resource in revoked {
-        if !entries.iter().any(|entry| auth::same_resource(resource, &entry.resource)) {
-            return Err(Error::NotFound(format!("{owner} has no entry for `{resource}`")));
-        }
-    }
-    Ok(())
-}
-
-/// The entries of a user or a role after a change; see [`UserSpec`].
-pub(crate) fn changed_entries(
-    mut entries: Vec<UserPolicyEntry>,
-    granted: &[UserPolicyEntry],
-    revoked: &[String],
-) -> Vec<UserPolicyEntry> {
-    entries.retain(|old| {
-        let replaces = |new: &UserPolicyEntry| new.has_place_of(old) && (new.allow || old.allow);
-        !granted.iter().any(replaces)
-            && !revoked.iter().any(|resource| auth::same_resource(resource, &old.resource))
-    });
-    for entry in granted {
-        if !entries.contains(entry) {
-            entries.push(entry.clone());
-        }
-    }
-    entries
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_grant_replaces_the_entries_of_its_resource_but_a_denial_keeps_denials() {
-        let entry = |resource: &str, action: &str, allow| UserPolicyEntry {
-            resource: resource.to_owned(),
-            actions: vec![action.to_owned()],
-            allow,
-            source_ips: Vec::new(),
-            default: false,
-        };
-        let other = entry("Topic:b", "Pub", true);
-        let default = UserPolicyEntry { default: true, ..entry("Topic:a", "Pub", true) };
-        let denial = entry("Topic:a", "Sub", false);
-        let old =
-            vec![other.clone(), default.clone(), denial.clone(), entry("Topic:a", "Pub", true)];
-        let before = UserSpec { policies: Some(old), ..UserSpec::default() }.applied_to("u", None);
-        for (allow, kept) in [(true, vec![]), (false, vec![denial])] {
-            let granted = vec![entry("Topic:a", "Get", allow)];
-            let expected = [vec![other.clone(), default.clone()], kept, granted.clone()].concat();
-            let spec = UserSpec { granted, ..UserSpec::default() };
-            assert_eq!(spec.applied_to("u", Some(&before)).policies, expected);
         }
     }
 }

@@ -11,11 +11,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{Cluster, Master, Outcome, body};
+use crate::entries::{self, Revocation};
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::masters::MissingBroker;
-use crate::policies::{UserPolicyEntry, changed_entries, check_revoked};
+use crate::policies::UserPolicyEntry;
 
 /// The permissions and the members of a role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -61,12 +62,11 @@ pub struct RoleUpdate {
     pub grant: RoleMembers,
     /// The members to remove.
     pub revoke: RoleMembers,
-    /// Replace the entries for their resources, as for a user.
+    /// Are added to the entries.
     #[serde(skip)]
     pub granted_entries: Vec<UserPolicyEntry>,
-    /// Removes the entries for these resources.
     #[serde(skip)]
-    pub revoked_resources: Vec<String>,
+    pub revoked_entries: Revocation,
 }
 
 #[derive(Debug, Clone, Default, Deserialize, JsonSchema)]
@@ -93,6 +93,7 @@ pub struct RolePlan {
     pub before: Option<RoleSpec>,
     pub after: Option<RoleSpec>,
     pub hazards: Vec<Hazard>,
+    warnings: Vec<String>,
     missing: Vec<MissingBroker>,
     is_shared: bool,
     requests: Vec<(Master, Replacement)>,
@@ -131,7 +132,7 @@ impl RoleUpdate {
         RoleSpec {
             base: base.or(old.base).filter(|it| !it.is_empty()),
             names: names.unwrap_or(old.names),
-            policies: changed_entries(policies, &self.granted_entries, &self.revoked_resources),
+            policies: entries::changed(policies, &self.granted_entries, &self.revoked_entries),
             users: &(&users | &grant.users) - &revoke.users,
             groups: &(&old.groups | &grant.groups) - &revoke.groups,
         }
@@ -245,15 +246,20 @@ impl Admin {
         if let Some(update) = &update {
             let entries =
                 Vec::from_iter(stored.iter().flat_map(|role| RoleSpec::from(*role).policies));
-            check_revoked(&format!("the role `{name}`"), &entries, &update.revoked_resources)?;
+            update.revoked_entries.check(&format!("the role `{name}`"), &entries)?;
             Box::pin(update.check_members(self, &stored)).await?;
         }
         let after = changed(None);
+        let warnings = update
+            .as_ref()
+            .zip(after.as_ref())
+            .map(|(update, after)| entries::conflicts(&update.granted_entries, &after.policies));
         let hazards = copies.hazards();
         Ok(RolePlan {
             before,
             after,
             hazards,
+            warnings: warnings.unwrap_or_default(),
             missing: copies.missing,
             is_shared: copies.is_shared,
             requests,
@@ -269,7 +275,7 @@ async fn read_roles(cluster: Cluster, master: Master) -> Result<BTreeMap<String,
 impl RolePlan {
     /// Changes every master that answered.
     pub async fn apply(&self) -> Outcome {
-        let mut outcome = Outcome::default();
+        let mut outcome = Outcome { warnings: self.warnings.clone(), ..Outcome::default() };
         for (Master { address, .. }, request) in &self.requests {
             outcome.record(address, self.admin.cluster.replace_role(address, request).await);
         }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use auth::role::BLOCKED;
 use auth::temporary::PERSON_PREFIX;
-use auth::{Action, Kind, Named};
+use auth::{AclUpdate, Action, Kind, Named};
 use protocol::header::auth::{DeleteAcl, GetAcl, UpdateAcl};
 use protocol::json::{self, Dialect};
 use protocol::level::Feature;
@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::access::User;
 use crate::cluster::{Cluster, Master, Outcome, body};
+use crate::entries::conflicts;
 use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
@@ -445,6 +446,9 @@ impl UserPlan {
             let after = spec.applied_to(name, base);
             outcome.record(address, save(cluster, address, spec, before, &after).await);
         }
+        if let Some((spec, after)) = self.change.spec().zip(self.after.as_ref()) {
+            outcome.warnings.extend(conflicts(&spec.granted, &after.all_entries()));
+        }
         outcome.judged(copies.is_shared, &copies.missing)
     }
 }
@@ -491,9 +495,13 @@ async fn save(
     // The new entries come first, so that the user keeps the permissions that both lists have at every moment.
     let mut sent = after.policies.clone();
     if !is_new && spec.policies.is_none() {
-        sent.retain(|entry| spec.granted.iter().any(|it| it.has_place_of(entry)));
+        sent.retain(|entry| {
+            spec.revoked.names(entry) || spec.granted.iter().any(|it| it.has_place_of(entry))
+        });
+        // RocketMQ keeps only the last entry of a resource.
+        sent.sort_by_key(|entry| !entry.allow);
     }
-    let acl = acl_of(&after.name, &sent);
+    let acl = AclUpdate::new(acl_of(&after.name, &sent), spec.removes_entries());
     let subject = Some(acl.subject.clone());
     if !sent.is_empty() {
         let request = UpdateAcl { subject: subject.clone() };

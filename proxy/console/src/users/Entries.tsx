@@ -25,6 +25,16 @@ export function cleaned(entries: Entry[]): Entry[] {
   }));
 }
 
+/** Applies the edit from `old` to `edited` to the `current` entries, so that it undoes no change made meanwhile. */
+export function rebased(old: Entry[], edited: Entry[], current: Entry[]): Entry[] {
+  const has = (entries: Entry[], entry: Entry) =>
+    entries.some((other) => entryText(other) === entryText(entry) && !other.default === !entry.default);
+  return [
+    ...edited.filter((entry) => has(current, entry) || !has(old, entry)),
+    ...current.filter((entry) => !has(old, entry) && !has(edited, entry)),
+  ];
+}
+
 export const incomplete = (entries: Entry[]) =>
   entries.some(({ resource, actions }) => !resource.trim() || !actions.length);
 

@@ -12,6 +12,7 @@ import {
   Field,
   ferromq,
   format,
+  get,
   Notice,
   put,
   Select,
@@ -19,7 +20,7 @@ import {
   TextInput,
   toast,
 } from "../kit";
-import { cleaned, Entries, entryText, incomplete } from "./Entries";
+import { cleaned, Entries, entryText, incomplete, rebased } from "./Entries";
 import { t } from "./texts";
 
 export const ROLE = "/v1/roles/{role}";
@@ -95,8 +96,12 @@ export function RoleDialog({ role = NEW, onClose }: { role?: Role; onClose: () =
   if (deleting) return <DeleteRole name={name} onClose={onClose} />;
   const lists = { names: base ? items(names, ",") : [], users: items(users, "\n"), groups: items(groups, "\n") };
   const body = changes(old, { ...old, ...lists, base, policies: cleaned(entries) });
-  const call = (dryRun: boolean, signal?: AbortSignal) =>
-    put(ROLE, { path: { role: name }, query: { create, dryRun }, body, signal });
+  const call = async (dryRun: boolean, signal?: AbortSignal) => {
+    const path = { role: name };
+    const current = body.policies && !create ? (await get(ROLE, { path, signal })).policies : [];
+    const policies = body.policies && rebased(old.policies, body.policies, current);
+    return put(ROLE, { path, query: { create, dryRun }, body: { ...body, policies }, signal });
+  };
   return (
     <ActionDialog
       wide

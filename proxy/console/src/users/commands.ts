@@ -5,7 +5,7 @@ import { type Entry, entryText } from "./Entries";
 /** Returns the commands that turn the entries `before` into the entries `after`. */
 export function policyCommands(user: string, before: Entry[], after: Entry[]): string[] {
   const resources = new Set(after.map(({ resource }) => resource));
-  // `ferromq user` keeps one entry for each resource, and does not write the default policy.
+  // `ferromq user` joins the entries of a resource, and does not write the default policy.
   if (resources.size < after.length || [...before, ...after].some((entry) => entry.default)) {
     return [curl("PUT", "/v1/users/{user}/policies", { path: { user }, body: { policies: after } })];
   }

@@ -9,6 +9,7 @@ import {
   del,
   Field,
   ferromq,
+  get,
   go,
   href,
   MissingBrokers,
@@ -24,7 +25,7 @@ import {
   useGet,
 } from "../kit";
 import { policyCommands } from "./commands";
-import { allowing, cleaned, Entries, type Entry, entryText, incomplete } from "./Entries";
+import { allowing, cleaned, Entries, type Entry, entryText, incomplete, rebased } from "./Entries";
 import { ROLE } from "./RoleDialog";
 import { t } from "./texts";
 
@@ -133,35 +134,42 @@ function PasswordField({ value, onChange }: { value: string; onChange: (value: s
   );
 }
 
-/** The properties of an `ActionDialog` that saves `body` after a dry run. */
+/** The properties of an `ActionDialog` that saves `body` after a dry run. Its entries are an edit of those of `user`. */
 function saving({ user, onClose }: Props, body: Body) {
-  const options = { path: { user: user.name }, body };
+  const path = { user: user.name };
+  const call = async (dryRun: boolean, signal?: AbortSignal) => {
+    const policies =
+      body.policies && rebased(user.policies, body.policies, (await get(ROUTE, { path, signal })).policies);
+    return put(ROUTE, { path, query: { dryRun }, body: { ...body, policies }, signal });
+  };
   return {
     dryRun: {
       key: body.policies && incomplete(body.policies) ? null : body,
-      load: (signal: AbortSignal) => put(ROUTE, { ...options, query: { dryRun: true }, signal }),
+      load: (signal: AbortSignal) => call(true, signal),
       show: (change: Answer<typeof ROUTE, "put">) => <Difference change={change} />,
     },
-    run: () => put(ROUTE, options),
+    run: () => call(false),
     onDone: () => toast(t.saved(user.name)),
     onClose,
   };
 }
 
-export function PermissionsDialog(props: Props) {
-  const [entries, setEntries] = useState(props.user.policies);
-  const [superUser, setSuperUser] = useState(props.user.superUser);
-  const { name } = props.user;
-  const commands = policyCommands(name, props.user.policies, cleaned(entries));
-  if (superUser !== props.user.superUser)
-    commands.unshift(ferromq("user update", [name], { admin: String(superUser) }));
+export function PermissionsDialog({ user: shown, onClose }: Props) {
+  // The page refreshes its user, but the edit began with this one.
+  const [user] = useState(shown);
+  const [entries, setEntries] = useState(user.policies);
+  const [superUser, setSuperUser] = useState(user.superUser);
+  const { name } = user;
+  const changesType = superUser !== user.superUser;
+  const commands = policyCommands(name, user.policies, cleaned(entries));
+  if (changesType) commands.unshift(ferromq("user update", [name], { admin: String(superUser) }));
   return (
     <ActionDialog
       wide
       title={t.editTitle(name)}
       action={t.save}
       command={incomplete(entries) ? undefined : commands.join("\n")}
-      {...saving(props, { superUser, policies: cleaned(entries) })}
+      {...saving({ user, onClose }, { superUser: changesType ? superUser : undefined, policies: cleaned(entries) })}
     >
       <Checkbox label={t.superOption} value={superUser} onChange={setSuperUser} disabled={Boolean(refusal("super"))} />
       {!superUser && <Entries entries={entries} onChange={setEntries} />}

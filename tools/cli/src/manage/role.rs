@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use admin::Admin;
+use admin::entries::Revocation;
 use admin::roles::{RoleChange, RoleMembers, RoleUpdate};
 use serde_json::json;
 
@@ -47,9 +48,9 @@ pub enum Command {
         #[arg(long, group = "change", conflicts_with = "names")]
         all_names: bool,
     },
-    /// Allow actions on resources, replacing the role's existing permissions and denials for those resources
+    /// Allow actions on resources. The role's existing permissions and denials remain
     Allow(EntryArgs),
-    /// Deny actions on resources. The role loses existing permissions for those resources; existing denials remain
+    /// Deny actions on resources. A denial overrides a permission for the same resource
     Deny(EntryArgs),
     /// Give a role to users, or to persons and groups of the identity provider
     #[command(group = any_member())]
@@ -61,6 +62,9 @@ pub enum Command {
         /// Resources of earlier `allow` and `deny` commands
         #[arg(value_delimiter = ',', required_unless_present_any = ["users", "provider_groups"])]
         resources: Vec<String>,
+        /// Remove only these actions, separated by commas [default: the whole entries]
+        #[arg(long, value_delimiter = ',', requires = "resources")]
+        actions: Vec<String>,
     },
     /// Delete a role
     #[command(visible_alias = "rm")]
@@ -133,13 +137,11 @@ pub async fn run(
                     args.permissions.entries(matches!(command, Command::Allow(_)));
                 (&args.role, RoleChange::Update(RoleUpdate { granted_entries, ..same }))
             }
-            Command::Revoke { members, resources } => {
+            Command::Revoke { members, resources, actions } => {
                 let revoke = members.into();
-                let revoked_resources = resources.clone();
-                (
-                    &members.role,
-                    RoleChange::Update(RoleUpdate { revoke, revoked_resources, ..same }),
-                )
+                let revoked_entries =
+                    Revocation { resources: resources.clone(), actions: actions.clone() };
+                (&members.role, RoleChange::Update(RoleUpdate { revoke, revoked_entries, ..same }))
             }
             Command::Delete(it) => (&it.role, RoleChange::Delete),
         };

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::IpAddr;
 
 use admin::Admin;
+use admin::entries::Revocation;
 use admin::masters::MissingBroker;
 use admin::policies::UserSpec;
 use admin::text::counted;
@@ -69,9 +70,9 @@ pub enum UserCommand {
     /// Delete a user
     #[command(visible_alias = "rm")]
     Delete(UserName),
-    /// Allow actions on resources, replacing the user's existing permissions and denials for those resources
+    /// Allow actions on resources. The user's existing permissions and denials remain
     Allow(GrantArgs),
-    /// Deny actions on resources. The user loses existing permissions for those resources; existing denials remain
+    /// Deny actions on resources. A denial overrides a permission for the same resource
     Deny(GrantArgs),
     /// Remove the permissions and the denials of a user for resources
     Revoke {
@@ -80,6 +81,9 @@ pub enum UserCommand {
         /// Resources, as `ferromq user show` lists them
         #[arg(required = true, value_delimiter = ',')]
         resources: Vec<String>,
+        /// Remove only these actions, separated by commas [default: the whole entries]
+        #[arg(long, value_delimiter = ',')]
+        actions: Vec<String>,
     },
     /// Show whether a user has a permission, and which entry decides
     Check(CheckArgs),
@@ -172,8 +176,9 @@ async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> R
                 let spec = UserSpec { enabled: *enabled, super_user: *admin, ..spec };
                 (user, UserChange::Update(spec), format!("changed the user {user}"))
             }
-            UserCommand::Revoke { name: UserName { user }, resources } => {
-                let spec = UserSpec { revoked: resources.clone(), ..spec };
+            UserCommand::Revoke { name: UserName { user }, resources, actions } => {
+                let revoked = Revocation { resources: resources.clone(), actions: actions.clone() };
+                let spec = UserSpec { revoked, ..spec };
                 (user, UserChange::Update(spec), format!("changed the user {user}"))
             }
             UserCommand::Delete(UserName { user }) => {

@@ -106,7 +106,7 @@ impl Broker<'_> {
         if wanted.iter().any(|it| !present.contains(it))
             || present.iter().any(|it| !wanted.contains(it) && is_replaced(it))
         {
-            let body = json::write(new, Dialect::Fastjson);
+            let body = json::write(&auth::AclUpdate::new(new.clone(), true), Dialect::Fastjson);
             match present.is_empty() {
                 true => self.call(&CreateAcl { subject: subject() }, body).await?,
                 false => self.call(&UpdateAcl { subject: subject() }, body).await?,
