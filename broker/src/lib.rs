@@ -18,6 +18,7 @@ pub mod replica;
 pub mod requests;
 mod restore;
 pub mod scaling;
+mod sessions;
 #[cfg(test)]
 #[expect(dead_code, reason = "only the tests of broker-core use some helpers")]
 #[path = "../core/src/testing.rs"]

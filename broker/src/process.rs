@@ -292,6 +292,7 @@ pub(crate) async fn serve(
         let _ = broker.leader.set(leader);
         (end, serving)
     });
+    in_place(|| crate::admin::config::adopt(&broker));
     let is_single_copy = broker.leader.get().is_some_and(|leader| !leader.waits());
     if is_single_copy && broker.config.load().flush == FlushMode::Sync {
         serving.spawn(show_when_flushed(broker.clone()));
@@ -360,6 +361,7 @@ fn spawn_master_tasks(broker: &Arc<Broker>, serving: &mut JoinSet<()>) {
     serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());
     serving.spawn(broker_core::placement::run(broker.clone()).boxed());
     serving.spawn(crate::known_groups::run(broker.clone()).boxed());
+    serving.spawn(crate::sessions::run(broker.clone()).boxed());
     serving.spawn(replica::second_master::run(broker.clone()).boxed());
     serving.spawn(broker_core::moved::run(broker.clone()).boxed());
     serving.spawn(broker_core::consume::subscribed::run(broker.clone()).boxed());
@@ -390,7 +392,11 @@ async fn read_on(broker: Arc<Broker>) {
         let now_ms = clock::now_ms();
         broker.stats.flow.sample(now_ms, clock::utc_offset_ms(now_ms));
         let for_step = broker.clone();
-        let step = spawn_blocking(move || for_step.state.read_on());
+        let step = spawn_blocking(move || {
+            let read = for_step.state.read_on();
+            crate::admin::config::adopt(&for_step);
+            read
+        });
         match step.await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => warn!(%error, "cannot replay the master's state"),

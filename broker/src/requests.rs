@@ -324,7 +324,7 @@ pub const TABLE: &[Request] = &[
     cluster(GET, Code::GetBrokerRuntimeInfo, Blocking(runtime::info)).for_teams(),
     cluster(GET, Code::ViewBrokerStatsData, AtOnce(runtime::counter)).for_teams(),
     cluster(GET, Code::GetBrokerConfig, AtOnce(config::get)).for_teams(),
-    cluster(UPDATE, Code::UpdateBrokerConfig, Blocking(config::update)),
+    cluster(UPDATE, Code::UpdateBrokerConfig, Own(config::update)),
     cluster(UPDATE, Code::UpdateColdDataFlowCtrConfig, Blocking(cold::set_thresholds)),
     cluster(UPDATE, Code::RemoveColdDataFlowCtrConfig, AtOnce(cold::remove_threshold)),
     cluster(GET, Code::GetColdDataFlowCtrInfo, AtOnce(cold::info)),
@@ -369,6 +369,8 @@ pub const TABLE: &[Request] = &[
     users(GET, Code::ListRoles, Blocking(roles::list)).for_teams(),
     users(UPDATE, Code::ReplaceRole, Shared(roles::replace)).writes(),
     cluster(UPDATE, Code::ExchangeRecords, Blocking(records::serve)).writes_progress().routine(),
+    users(GET, Code::GetEndedSessions, Blocking(crate::sessions::get)),
+    users(UPDATE, Code::EndSessions, BlockingCommitted(crate::sessions::end)).writes().routine(),
     // The store
     topic(UPDATE, Code::ResumeCheckHalfMessage, BlockingCommitted(transaction::resume)).writes(),
     topic(GET, Code::QueryConsumeQueue, Blocking(queue::entries)),

@@ -28,7 +28,7 @@ const AGAIN: Duration = Duration::from_millis(10);
 /// How long a change of role waits for an answer that is on its way.
 const LAST_ANSWER_MAX: Duration = Duration::from_millis(200);
 /// Why one slave refuses another.
-const BOTH_SLAVES: &str = "so is the one that passed this on";
+pub const BOTH_SLAVES: &str = "so is the one that passed this on";
 /// The remark of a request that was forwarded. Signatures do not cover it, and stock clients set none.
 const MARK: &str = "passed on by a slave";
 

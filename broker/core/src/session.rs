@@ -348,6 +348,7 @@ impl Session {
         }
 
         let entry = audit::Entry::of(request, self.peer.remote.ip()).logged(authenticates);
+        let entry = entry.of_acting_user(request, self.broker.config.load().members.as_ref());
         entry.copied_to(&self.broker.history.changes).watch(request.code, out, |out| {
             self.serve_row(request, row, to, out);
             self.held.is_none()

@@ -1,22 +1,35 @@
 //! The broker's settings, read and changed while it runs.
 
-use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
 
 use broker_core::access::permit::{sight, takes_super};
-use broker_core::answer::{Context, Outcome, done};
+use broker_core::answer::{Context, Outcome, committed, done, later, until_kept};
 use broker_core::broker::Broker;
+use broker_core::forward;
 use broker_state::config::{Config, ConfigError};
-use broker_state::error::{failed, invalid};
+use broker_state::error::{defect, failed, invalid, unwritten};
+use broker_state::events::Event;
+use broker_state::settings::Changes;
 use protocol::frame::Command;
-use protocol::header::stats::{CONFIRMING_REPLICAS, GetBrokerConfigReply, REPLICAS, WITH_REPLICAS};
+use protocol::header::stats::{
+    CONFIRMING_REPLICAS, GetBrokerConfigReply, IN_GROUP_LOG, REPLICAS, WITH_REPLICAS,
+};
 use protocol::java_properties;
 use protocol::json::{self, Dialect};
+use protocol::level::Feature;
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use tracing::info;
+use remoting::outbox::Outbox;
+use remoting::pool::successful;
+use tracing::{info, warn};
 
 use crate::migration::settings;
-use crate::restore;
+use crate::{level, restore};
+
+/// Tools wait five seconds for a reply.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Code 26. Settings in the body are validated as code 25 would, but not changed. RocketMQ ignores the body.
 pub fn get(context: &Context<'_>) -> Outcome {
@@ -48,37 +61,129 @@ pub fn get(context: &Context<'_>) -> Outcome {
     Ok(remoting::tls::expiry::report(reply))
 }
 
-/// Code 25: all changes, or none. They hold over the configuration file also after a restart.
-pub fn update(context: &Context<'_>) -> Outcome {
+/// Code 25: all changes, or none. They override the configuration file, also after a restart.
+///
+/// The changes that are for the whole group go into its log, whichever replica is asked.
+pub fn update(context: &Context<'_>, out: &mut Outbox) {
+    let changes = read_changes(context);
+    let broker = context.broker.clone();
+    let request = context.request.clone().into_owned();
+    later(context, out, async move {
+        let changes = changes?;
+        let for_thread = broker.clone();
+        let changed = spawn_blocking(move || change(&for_thread, changes)).await;
+        let of_group = changed.map_err(|_| defect())??;
+        if of_group.is_empty() {
+            return Ok(done());
+        }
+
+        if broker.follows {
+            pass_to_master(&broker, request, &of_group).await?;
+        } else if let Some(committed) = committed(&broker, broker.store.appended_position(), true) {
+            until_kept(committed, true).await?;
+        }
+        let mut reply = done();
+        reply.fields = reply.fields.with(IN_GROUP_LOG, "true");
+        Ok(reply)
+    });
+}
+
+fn read_changes(context: &Context<'_>) -> Result<Changes, Refusal> {
     let text = std::str::from_utf8(&context.request.body)
         .map_err(|error| invalid(format_args!("the settings are not valid UTF-8: {error}")))?;
     let mut changes = java_properties::read(text);
-    let resumes_expiry = restore::take_setting(&mut changes)?;
-    if !changes.is_empty() {
-        change(context, changes)?;
-    }
-    if resumes_expiry {
-        restore::resume_expiry(context.broker)?;
-    }
-    Ok(done())
-}
-
-fn change(context: &Context<'_>, changes: BTreeMap<String, String>) -> Result<(), Refusal> {
-    if changes.keys().any(|key| key == auth::MODE) {
+    if changes.contains_key(auth::MODE) {
         // Who may change settings may not open the broker to everybody with it.
         takes_super(context, "auth.mode can only be changed by a super user")?;
     }
-    let broker = context.broker;
-    settings::check(broker.store.level(), &changes)?;
+
+    if forward::is_forwarded(context.request) {
+        if context.broker.follows {
+            return Err(forward::for_master(forward::BOTH_SLAVES));
+        }
+        let config = context.broker.config.load();
+        changes.retain(|key, _| config.is_of_group(key));
+    }
+    Ok(changes)
+}
+
+/// Changes the settings of this process. Returns the changes for the group's log, which a master has recorded.
+fn change(broker: &Broker, mut changes: Changes) -> Result<Changes, Refusal> {
+    let resumes_expiry = restore::take_setting(&mut changes)?;
     let _configuring = broker.configuring.lock();
     let before = broker.config.load_full();
-    let config = before.updated(changes).map_err(refusal)?;
-    config
-        .keep_changes()
-        .map_err(|error| failed(format!("cannot save the settings for the next start: {error}")))?;
-    info!(changed = ?config.changed, "settings changed");
-    put_in_force(broker, &before, config);
-    Ok(())
+    if !changes.is_empty() {
+        settings::check(broker.store.level(), &changes)?;
+        let config = before.updated(changes.clone()).map_err(refusal)?;
+        config.keep_changes().map_err(|error| {
+            failed(format!("cannot save the settings for the next start: {error}"))
+        })?;
+        info!(changed = ?config.changed, "settings changed");
+        put_in_force(broker, &before, config);
+    }
+    if resumes_expiry {
+        restore::resume_expiry(broker)?;
+    }
+
+    let has_log = level::stored(broker).is_some_and(|level| level.allows(Feature::GroupSettings));
+    changes.retain(|key, _| has_log && before.is_of_group(key));
+    if broker.follows {
+        // Tools ask the master first, so the log may already have the change.
+        broker.state.read_on().map_err(unwritten)?;
+    } else if !broker.state.settings.contains(&changes) {
+        broker.record(&[Event::Settings(changes.clone())]).map_err(only_here)?;
+        broker.state.settings.mark_adopted(&changes);
+    }
+    Ok(changes)
+}
+
+async fn pass_to_master(
+    broker: &Broker,
+    request: Command<'static>,
+    of_group: &Changes,
+) -> Result<(), Refusal> {
+    if broker.state.settings.contains(of_group) {
+        return Ok(());
+    }
+    let master = broker.master.borrow().as_ref().and_then(|master| master.clients.clone());
+    let master = master.ok_or_else(|| only_here("its master is unknown"))?;
+
+    let asking = forward::ask(&broker.pool, &master, request, false);
+    let reply = tokio::time::timeout(MASTER_TIMEOUT, asking).await;
+    let reply = reply.map_err(|_| only_here("its master is not responding"))?.map_err(only_here)?;
+    reply.map(successful).transpose().map(drop).map_err(only_here)
+}
+
+fn only_here(reason: impl Display) -> Refusal {
+    let remark =
+        format!("only this broker has the change; repeat it for the whole group: {reason}");
+    Refusal::new(ReplyCode::ServiceNotAvailable, remark)
+}
+
+/// Takes over the changes that have come with the group's log. It blocks.
+pub(crate) fn adopt(broker: &Broker) {
+    let _configuring = broker.configuring.lock();
+    let pending = broker.state.settings.pending();
+    if pending.is_empty() {
+        return;
+    }
+
+    let before = broker.config.load_full();
+    let mut config = Config::clone(&before);
+    for (key, value) in &pending {
+        match config.updated([(key.clone(), value.clone())]) {
+            Ok(updated) => config = updated,
+            Err(error) => warn!(%error, "cannot adopt a setting of this broker group"),
+        }
+    }
+    if config.changed != before.changed {
+        if let Err(error) = config.keep_changes() {
+            warn!(%error, "cannot save the settings; the next start reads them from the log again");
+        }
+        info!(changed = ?config.changed, "settings changed by the group's log");
+        put_in_force(broker, &before, config);
+    }
+    broker.state.settings.mark_adopted(&pending);
 }
 
 fn refusal(error: ConfigError) -> Refusal {
@@ -98,9 +203,9 @@ pub fn reload(
 ) -> Result<Vec<String>, ConfigError> {
     let _configuring = broker.configuring.lock();
     let before = broker.config.load_full();
-    let (config, later) = before.reloaded(changes)?;
+    let (config, at_next_start) = before.reloaded(changes)?;
     put_in_force(broker, &before, config);
-    Ok(later)
+    Ok(at_next_start)
 }
 
 fn put_in_force(broker: &Broker, before: &Config, mut config: Config) {

@@ -10,6 +10,7 @@ use protocol::body::history::FailingTarget;
 use protocol::json::{self, Dialect};
 
 use crate::records::{self, Change, Content};
+use crate::sessions;
 
 /// Limit (Sign-in): Roles.
 const ROLES_MAX: usize = 1000;
@@ -54,6 +55,10 @@ pub fn replace(context: &Context<'_>) -> Outcome {
         )));
     }
     drop(access);
+    if name == BLOCKED {
+        let [old, new] = [&before, &after].map(|role| role.clone().unwrap_or_default().users);
+        sessions::end_all(context.broker, old.symmetric_difference(&new).map(String::as_str))?;
+    }
     let change = Change::new(RecordKind::Role, &name, after.map(Content::of_role));
     records::record(context.broker, vec![change])?;
     Ok(done())

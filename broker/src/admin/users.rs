@@ -1,8 +1,8 @@
 //! Admin requests for users and ACLs (codes 3001 to 3010). Secrets are accepted but never returned.
 
 use auth::{
-    Access, Acl, Amendment, NAME_BYTES_MAX, PolicyType, Principal, SECRET_BYTES, Secret, User,
-    UserInfo, UserStatus, UserType, is_sealed,
+    Access, Acl, AclUpdate, Amendment, NAME_BYTES_MAX, PolicyType, Principal, SECRET_BYTES, Secret,
+    User, UserInfo, UserStatus, UserType, is_sealed,
 };
 use broker_core::access::permit::{sight, takes_super};
 use broker_core::answer::{Context, Outcome};
@@ -26,6 +26,7 @@ use tracing::warn;
 use crate::admin::listing;
 use crate::admin::once::once;
 use crate::records::{self, Change, Content, SECRET, STATUS, TYPE, first_user};
+use crate::sessions;
 
 /// Users a broker may have.
 const USERS_MAX: usize = 100_000;
@@ -118,6 +119,7 @@ fn keep_last_administrator(context: &Context<'_>, user: &str) -> Result<(), Refu
 /// Stores a user. `named` are the parts that the request sets.
 fn put(context: &Context<'_>, user: User, named: Vec<&'static str>) -> Outcome {
     let name = user.name.clone();
+    sessions::end_for_change(context.broker, &name, Some(&user))?;
     let content = Content::of_user(&context.broker.state, user);
     let change = Change { named, ..Change::new(Kind::User, &name, Some(content)) };
     records::record(context.broker, vec![change])?;
@@ -232,6 +234,7 @@ pub fn delete_user(context: &Context<'_>) -> Outcome {
             Some(_) => may_touch_super(context)?,
         }
         keep_last_administrator(context, &name)?;
+        sessions::end_for_change(context.broker, &name, None)?;
 
         // The roles get new versions too, so that no copy of them keeps the member.
         let access = context.broker.state.users.access();
@@ -299,9 +302,11 @@ fn subject(context: &Context<'_>, text: Option<String>) -> Result<String, Refusa
     if is_known { Ok(name.to_owned()) } else { Err(missing(name)) }
 }
 
-/// Codes 3006 and 3007: entries are added, or replace those of the same resource.
+/// Codes 3006 and 3007: entries are added, or replace those of the same resource. Denials stay, unless the sender has
+/// read them and asks for their removal.
 fn merge(context: &Context<'_>, subject: String) -> Outcome {
-    let new = context.body::<Acl>()?.tidied();
+    let AclUpdate { policies, removes_denials, .. } = context.body()?;
+    let mut new = Acl { policies, ..Acl::default() }.tidied();
     new.check().map_err(invalid)?;
     // Stock takes these too, so scripts and exported files may have them.
     let entries = new.policies.iter().flat_map(|policy| &policy.entries);
@@ -316,6 +321,9 @@ fn merge(context: &Context<'_>, subject: String) -> Outcome {
         let known = context.broker.state.users.access().acl(&subject).cloned();
         let mut acl = known.unwrap_or_default();
         acl.subject = format!("User:{subject}");
+        if !removes_denials {
+            new.keep_denials_of(&acl).map_err(invalid)?;
+        }
         acl.merge(&new);
         put_policies(context, &subject, acl)
     })

@@ -83,13 +83,14 @@ impl Owner for CurrentBroker {
         // The log of a RocketMQ master has no state; its slave copies the tables.
         let is_read =
             state.journal_end() == 0 || state.read_on().is_ok() && state.has_read_beyond(0);
-        may_expire && is_read
+        may_expire && is_read && !state.settings.has_pending()
     }
 
     fn reserved_ms(&self, topic: &str) -> Option<i64> {
         // The role may end while the store looks for what has expired. The default time could be the shorter one.
         let Some(broker) = self.broker() else { return Some(i64::MAX) };
-        if broker.store.is_expiry_suspended() {
+        // A pending setting may be a longer retention.
+        if broker.store.is_expiry_suspended() || broker.state.settings.has_pending() {
             return Some(i64::MAX);
         }
         let topic = broker.state.topics.made(topic)?;

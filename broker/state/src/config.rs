@@ -32,8 +32,8 @@ pub use durability::FlushMode;
 pub use error::ConfigError;
 use reader::{Reader, TRUE_OR_FALSE, addresses};
 use replicas::{BrokerRole, Replicas};
+use table::{CONFIGURED, KEPT_PROMISES, PROMISES, PROTECTED, is_old, known};
 pub use table::{Effect, Key, OUR_DEFAULTS, SECRETS, keys};
-use table::{KEPT_PROMISES, PROMISES, PROTECTED, is_old, known};
 
 /// The smallest `mappedFileSizeCommitLog`.
 pub const LOG_FILE_BYTES_MIN: u64 = 64 * 1024;
@@ -44,6 +44,8 @@ pub struct Config {
     pub values: BTreeMap<String, String>,
     /// Those that were changed while running.
     pub changed: BTreeMap<String, String>,
+    /// The values that the changed keys would have without their change.
+    pub overridden: BTreeMap<String, String>,
     /// The keys that the file, the flags or the environment have set.
     pub given_keys: BTreeSet<String>,
     /// Counts the changes while running.
@@ -293,6 +295,11 @@ impl Config {
         }
     }
 
+    /// Whether a change of this key is for all replicas of the group, and not only for this process.
+    pub fn is_of_group(&self, key: &str) -> bool {
+        known(&self.values, key).is_ok_and(|key| table::is_of_group(&key))
+    }
+
     /// Refuses a mode that does nothing, to whoever asks for it.
     fn not_idle(self) -> Result<Self, ConfigError> {
         if self.mode == Mode::Permissive && !self.authenticates {
@@ -309,10 +316,16 @@ impl Config {
     ) -> Result<Self, ConfigError> {
         let mut values = self.values.clone();
         let mut changed = self.changed.clone();
+        let mut overridden = self.overridden.clone();
         for (key, value) in changes {
             let key = known(&values, &key)?;
             if PROTECTED.contains(&key.as_str()) {
                 return Err(ConfigError::Blacklisted(key));
+            }
+            if value.trim() == CONFIGURED {
+                changed.remove(&key);
+                values.extend(overridden.remove_entry(&key));
+                continue;
             }
             if key == nameservers::KEY && !at_start {
                 if addresses(&value) == self.nameservers {
@@ -328,12 +341,14 @@ impl Config {
                 }
                 return Err(ConfigError::StartOnly(key));
             }
+            overridden.entry(key.clone()).or_insert_with(|| values[&key].clone());
             changed.insert(key.clone(), value.trim().to_owned());
             values.insert(key, value.trim().to_owned());
         }
         let typed = Self::typed(values, self.advertised_ip)?;
         Ok(Self {
             changed,
+            overridden,
             given_keys: self.given_keys.clone(),
             configured_nameservers: self.configured_nameservers.clone(),
             version: self.version,
@@ -356,6 +371,7 @@ impl Config {
         changes: impl IntoIterator<Item = (String, String)>,
     ) -> Result<(Self, Vec<String>), ConfigError> {
         let mut values = self.values.clone();
+        let mut overridden = self.overridden.clone();
         let mut later = Vec::new();
         let mut given_keys = self.given_keys.clone();
         for (key, value) in changes {
@@ -367,19 +383,22 @@ impl Config {
             // A flag or the environment may override the file's nameservers.
             if table::is_start_only(&key) || key == nameservers::KEY {
                 later.push(key);
-            } else if !self.changed.contains_key(&key) {
+            } else {
                 // A key that was removed from the file arrives with its default.
                 if keys().any(|known| known.name == key && known.default == value.trim()) {
                     given_keys.remove(&key);
                 } else {
                     given_keys.insert(key.clone());
                 }
-                values.insert(key, value.trim().to_owned());
+                let is_changed = self.changed.contains_key(&key);
+                let target = if is_changed { &mut overridden } else { &mut values };
+                target.insert(key, value.trim().to_owned());
             }
         }
         let typed = Self::typed(values, self.advertised_ip)?;
         let config = Self {
             changed: self.changed.clone(),
+            overridden,
             given_keys,
             configured_nameservers: self.configured_nameservers.clone(),
             version: self.version,
@@ -641,6 +660,7 @@ impl Config {
             replicas,
             values,
             changed: BTreeMap::new(),
+            overridden: BTreeMap::new(),
             given_keys: BTreeSet::new(),
             version: DataVersion::default(),
             passed_over: Vec::new(),

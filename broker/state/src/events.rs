@@ -2,10 +2,12 @@
 //!
 //! The tables of topics, groups and offsets are built by replaying these events; see [`journal`](crate::journal).
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use auth::Acl;
 use auth::role::Role;
+use auth::sessions::EndedSessions;
 use protocol::body::known_groups::KnownGroups;
 use protocol::body::mirrors::Registration;
 use protocol::body::scaling::{GroupStatus, ImportCursor};
@@ -91,6 +93,10 @@ pub enum Event {
     RoleDeleted(String),
     /// The version of a record of the whole cluster.
     Record(Box<Stored>),
+    /// Entries to merge into the table of ended sessions.
+    SessionsEnded(EndedSessions),
+    /// Settings that were changed for all replicas.
+    Settings(BTreeMap<String, String>),
     /// How a group consumes a topic.
     RequestMode(SetMessageRequestModeRequestBody),
     /// How far a delay level has been delivered.
@@ -146,6 +152,8 @@ impl Event {
             Self::Role(role) => return json_line(out, "role", role),
             Self::Record(stored) => return json_line(out, "record", stored),
             Self::RoleDeleted(name) => format!("role-deleted {name}\n"),
+            Self::SessionsEnded(ended) => return json_line(out, "sessions-ended", ended),
+            Self::Settings(changes) => return json_line(out, "settings", changes),
             Self::Locked(held) => return json_line(out, "locked", held),
             Self::Unlocked(held) => return json_line(out, "unlocked", held),
             Self::GroupStatus(status) => return json_line(out, "group-status", status),
@@ -215,6 +223,8 @@ impl Event {
             "role" => Self::Role(json::read(rest.as_bytes()).ok()?),
             "record" => Self::Record(json::read(rest.as_bytes()).ok()?),
             "role-deleted" => Self::RoleDeleted(word()?),
+            "sessions-ended" => Self::SessionsEnded(json::read(rest.as_bytes()).ok()?),
+            "settings" => Self::Settings(json::read(rest.as_bytes()).ok()?),
             "locked" => Self::Locked(json::read(rest.as_bytes()).ok()?),
             "unlocked" => Self::Unlocked(json::read(rest.as_bytes()).ok()?),
             "group-status" => Self::GroupStatus(json::read(rest.as_bytes()).ok()?),

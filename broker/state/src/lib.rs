@@ -33,6 +33,7 @@ pub mod repeats;
 pub mod request_modes;
 pub mod scaling;
 pub mod segments;
+pub mod settings;
 pub mod small_map;
 pub mod stats;
 pub mod subscriptions;
@@ -96,6 +97,7 @@ pub struct State {
     pub pops: Pops,
     pub users: Users,
     pub records: records::Records,
+    pub settings: settings::GroupSettings,
     pub locks: Locks,
     pub dead_letters: dead_letters::Settled,
     pub scaling: scaling::Scaling,
@@ -134,6 +136,7 @@ impl State {
             floors: Floors::default(),
             readers: readers::Readers::default(),
             request_modes: RequestModes::default(),
+            settings: settings::GroupSettings::default(),
             locks: Locks::default(),
             dead_letters: dead_letters::Settled::default(),
             scaling: scaling::Scaling::default(),
@@ -509,6 +512,8 @@ impl State {
                 let user = acl.subject.strip_prefix("User:").unwrap_or(&acl.subject);
                 self.users.put_acl(user, acl.clone());
             }
+            Event::SessionsEnded(ended) => self.users.end_sessions(ended, now_ms),
+            Event::Settings(changes) => self.settings.apply(changes),
             Event::RequestMode(mode) => {
                 self.expiring_groups.remove(&mode.consumer_group);
                 self.request_modes.set(mode.clone());
@@ -652,6 +657,8 @@ impl State {
             .chain(self.expiring_groups.events())
             .chain(forbidden)
             .chain(delayed)
+            .chain(self.users.ended_sessions())
+            .chain(self.settings.event())
             .chain(self.dead_letters.events())
             .chain(self.scaling.events())
             .chain(self.mirrors.events())

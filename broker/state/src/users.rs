@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use auth::role::Role;
+use auth::sessions::EndedSessions;
 use auth::{Access, Acl, Credentials, Seal, Secret, User, UserStatus, UserType};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -237,6 +238,17 @@ impl Users {
 
     pub fn remove_role(&self, name: &str) {
         self.access.write().remove_role(name);
+    }
+
+    pub fn end_sessions(&self, ended: &EndedSessions, now_ms: i64) {
+        self.access.write().ended_sessions.merge(ended, now_ms);
+    }
+
+    /// The table of ended sessions, for a snapshot.
+    pub fn ended_sessions(&self) -> Option<Event> {
+        let mut ended = self.access().ended_sessions.clone();
+        ended.forget_expired(remoting::clock::now_ms());
+        (!ended.is_empty()).then_some(Event::SessionsEnded(ended))
     }
 
     pub fn put_acl(&self, user: &str, acl: Acl) {

@@ -65,6 +65,13 @@ impl Cluster {
         Ok(self.with_missing(self.info().await?).await)
     }
 
+    /// The groups of the cluster `name` that have no master, including the missing ones.
+    pub async fn groups_without_master(&self, name: &str) -> Result<Vec<MissingBroker>, Error> {
+        let mut info = Box::pin(self.known_info()).await?;
+        info.broker_addr_table.retain(|_, group| group.cluster == name);
+        Ok(crate::masters::split(&info).1)
+    }
+
     /// Adds each missing group to `info`, as a group without brokers.
     pub(crate) async fn with_missing(&self, mut info: ClusterInfo) -> ClusterInfo {
         let lists = Box::pin(self.lists(&info)).await;

@@ -5,15 +5,17 @@ use std::collections::BTreeMap;
 use futures_util::future::{join, join_all};
 use protocol::body::scaling::{GroupStatus, Phase};
 use protocol::header::route::{AddWritePermOfBroker, WipeWritePermOfBroker};
+use protocol::header::stats::IN_GROUP_LOG;
+use protocol::java_properties;
 use protocol::request::RequestCode;
 use serde::Serialize;
 
 use crate::cluster::{Outcome, address_of};
-use crate::error::{Error, MissingBroker};
+use crate::error::{Error, ErrorKind, MissingBroker};
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::query::broker_at;
-use crate::replicas::BrokerGroupState;
+use crate::replicas::{BrokerGroupState, Replica};
 use crate::scaling::group::Group;
 use crate::scope::Scope;
 use crate::settings::{Key, SettingEffect};
@@ -159,8 +161,8 @@ impl Admin {
             .await
     }
 
-    /// Plans a change of one setting. The name of a broker group selects its replicas too, because each has its own settings
-    /// and may become the master.
+    /// Plans a change of one setting. The name of a broker group selects its replicas too, because each may become the
+    /// master.
     pub async fn plan_broker_setting(
         &self,
         broker: &str,
@@ -177,6 +179,7 @@ impl Admin {
         {
             hazards.push(Hazard::IgnoredSetting { key: key.to_owned() });
         }
+        let name = group.as_ref().map(|it| it.broker_name.clone());
         let addresses =
             group.map_or_else(|| vec![address], |it| it.broker_addrs.into_values().collect());
         if key == "brokerPermission" {
@@ -187,6 +190,7 @@ impl Admin {
             key: key.to_owned(),
             value: value.to_owned(),
             addresses,
+            group: name,
             admin: self.clone(),
         })
     }
@@ -248,8 +252,12 @@ impl Admin {
 pub struct SettingPlan {
     pub key: String,
     pub value: String,
+    /// The master comes first.
     pub addresses: Vec<String>,
     pub hazards: Vec<Hazard>,
+    /// The name of the broker group, unless the plan is for one address.
+    #[serde(skip)]
+    group: Option<String>,
     #[serde(skip)]
     admin: Admin,
 }
@@ -266,13 +274,32 @@ impl SettingPlan {
         Ok(())
     }
 
-    /// Sends the change to each broker, and stops at the first error.
+    /// Sends the change to each broker. A replica that misses it is an error, unless the group's log has the change.
     pub async fn apply(self) -> Outcome {
-        let code = RequestCode::UpdateBrokerConfig;
+        let text = java_properties::write([(self.key.as_str(), self.value.as_str())]);
         let mut outcome = Outcome::default();
+        let mut is_in_log = false;
         for address in &self.addresses {
-            let result = self.admin.cluster.set(address, code, &self.key, &self.value).await;
-            let Some(()) = outcome.record(address, result) else { break };
+            let code = RequestCode::UpdateBrokerConfig;
+            let reply = self.admin.cluster.plain(address, code, text.clone().into_bytes()).await;
+            if is_in_log && reply.as_ref().is_err_and(|it| it.kind() == ErrorKind::Unreachable) {
+                continue;
+            }
+            let Some(reply) = outcome.record(address, reply) else { return outcome };
+            is_in_log |= reply.fields.get(IN_GROUP_LOG).is_some();
+        }
+
+        if let Some(group) = self.group.as_ref().filter(|_| !is_in_log) {
+            // A user who may change the settings need not have the permission to list the replicas.
+            let groups = Box::pin(self.admin.broker_groups()).await.unwrap_or_default();
+            let replicas =
+                groups.into_iter().filter(|it| it.name == *group).flat_map(|it| it.replicas);
+            for Replica { address, .. } in replicas.filter(|it| it.error.is_some()) {
+                outcome.errors.push(Error::Unavailable(format!(
+                    "the replica {address} of {group} is absent and keeps its old `{}`; repeat the change when it is back",
+                    self.key
+                )));
+            }
         }
         outcome
     }

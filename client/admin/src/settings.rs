@@ -128,7 +128,7 @@ impl Admin {
         Ok((keys.into_iter().map(setting).collect(), missing))
     }
 
-    /// The value of one setting on each broker of a group.
+    /// The value of one setting on each broker of a group that answers. It fails if none does.
     pub async fn setting_values(
         &self,
         broker: &str,
@@ -136,7 +136,7 @@ impl Admin {
     ) -> Result<Vec<SettingValue>, Error> {
         let (cluster, info) = &self.for_query().await?;
         let (all, mut missing) = read(cluster, vec![broker_group(info, broker)?]).await;
-        match missing.pop() {
+        match missing.pop().filter(|_| all.is_empty()) {
             Some(missing) => Err(missing.into()),
             None => Ok(all.iter().map(|it| it.value_of(key)).collect()),
         }

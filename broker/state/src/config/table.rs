@@ -155,6 +155,14 @@ pub(super) fn is_start_only(key: &str) -> bool {
     key.starts_with("objectStore") || keys().any(|it| it.name == key && it.effect == Effect::Start)
 }
 
+/// The value that withdraws a change at run time, so that the configured value applies again.
+pub(super) const CONFIGURED: &str = "(configured)";
+
+/// Whether a change of a key goes into the group's log. Each process has its own way to the nameservers.
+pub(super) fn is_of_group(key: &str) -> bool {
+    !is_start_only(key) && !key.starts_with("namesrv") && !SECRETS.contains(&key)
+}
+
 /// Keys that brokers had long ago: they are in many a file, and do nothing in a stock broker either.
 pub(super) fn is_old(key: &str) -> bool {
     const OLD: [&str; 5] = [

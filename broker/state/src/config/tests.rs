@@ -245,3 +245,16 @@ fn there_is_at_least_one_delay_level() {
     assert!(config(&[("messageDelayLevel", " ")]).is_err());
     assert_eq!(config(&[("messageDelayLevel", "2d")]).unwrap().delay_levels_ms, [172_800_000]);
 }
+
+#[test]
+fn a_change_overrides_later_edits_of_the_file_until_it_is_withdrawn() {
+    let hours = |value: &str| [("fileReservedTime".to_owned(), value.to_owned())];
+    let changed = Config::new(hours("10")).unwrap().updated(hours("20")).unwrap();
+    let (edited, _) = changed.reloaded(hours("30")).unwrap();
+    let withdrawn = edited.updated(hours("(configured)")).unwrap();
+    assert_eq!([changed, edited, withdrawn.clone()].map(|it| it.reserved_hours), [20, 20, 30]);
+    assert!(withdrawn.changed.is_empty());
+
+    let keys = ["fileReservedTime", "namesrvAddr", "listenPort", "unknown"];
+    assert_eq!(keys.map(|key| withdrawn.is_of_group(key)), [true, false, false, false]);
+}

@@ -18,14 +18,24 @@ pub(super) async fn set(call: &mut Call<'_>) -> Result<(), Failure> {
         cluster.set(address, RequestCode::UpdateBrokerConfig, &key, &value).await
     };
     let said = |address: &str| format!("update broker config success, {address}");
-    if call.has("a")
-        && !call.has("b")
-        && let Some(cluster) = call.get("c")
-    {
-        let members = call.members(&cluster).await?;
-        return call.each(members, act, said).await;
+    let Some(cluster) = call.get("c").filter(|_| !call.has("b")) else {
+        return call.each_master(act, said).await;
+    };
+
+    // RocketMQ's tool only prints an error here, so a script would take a partial change for a success.
+    let absent = call.cluster.groups_without_master(&cluster).await?;
+    let mut errors = Vec::from_iter(absent.into_iter().map(admin::Error::from));
+    let addresses =
+        if call.has("a") { call.members(&cluster).await? } else { call.masters(&cluster).await? };
+    for address in addresses {
+        match act(&call.cluster, &address).await {
+            Ok(()) => writeln!(call.out, "{}", said(&address))?,
+            Err(error) => errors.push(error),
+        }
     }
-    call.each_master(act, said).await
+    let Some(last) = errors.pop() else { return Ok(()) };
+    errors.into_iter().try_for_each(|error| call.complain(error))?;
+    Err(last.into())
 }
 
 pub(super) async fn settings(call: &mut Call<'_>) -> Result<(), Failure> {

@@ -158,7 +158,6 @@ async fn set(
             return Err(error.code("invalidBody").with("field", "value"));
         }
     };
-    // This fails if a replica does not answer, which would otherwise keep the old value.
     let mut before = admin.setting_values(broker, key).await?;
     if is_secret(key) {
         before.clear();
