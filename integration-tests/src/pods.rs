@@ -312,7 +312,10 @@ fn settings(folder: Option<&Path>) -> Result<Vec<(String, String)>> {
         let here = folder.join("files").display().to_string();
         written += &fs::read_to_string(folder.join("settings.env"))?.replace(SECRETS, &here);
     }
-    let pairs = written.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once('='));
+    let pairs = written
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.split_once('='));
     Ok(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use auth::copies::{self, Denials, Lineage};
+use auth::sessions::Session;
 use auth::{Access, Action, CopyCheck, Kind, Named, Permissions, Principal, Sight};
 use remoting::http::StatusCode;
 
@@ -37,6 +38,7 @@ pub struct Readable {
 #[derive(Debug)]
 struct User {
     principal: Principal,
+    session: Session,
     permissions: Permissions,
     roles: Vec<String>,
     sight: Sight,
@@ -70,7 +72,9 @@ impl Caller {
         known: &Access,
         cluster: &str,
         authorizes: bool,
+        begun_ms: i64,
     ) -> Self {
+        let session = known.begin(principal.clone(), begun_ms);
         let permissions = known.permissions(&principal);
         let roles = known.role_names(&principal);
         let sight = if authorizes {
@@ -79,7 +83,14 @@ impl Caller {
             Sight::default()
         };
         Self {
-            user: Some(Arc::new(User { principal, permissions, roles, sight, authorizes })),
+            user: Some(Arc::new(User {
+                principal,
+                session,
+                permissions,
+                roles,
+                sight,
+                authorizes,
+            })),
             ..Self::unrestricted(source)
         }
     }
@@ -91,6 +102,11 @@ impl Caller {
 
     pub fn principal(&self) -> Option<&Principal> {
         self.user.as_ref().map(|user| &user.principal)
+    }
+
+    /// The sign-in of a cookie, or else the request itself.
+    pub fn session(&self) -> Option<&Session> {
+        self.user.as_ref().map(|user| &user.session)
     }
 
     pub(crate) fn roles(&self) -> &[String] {

@@ -1,4 +1,5 @@
-//! The cookie of a sign-in. Every proxy of a cluster can check it, so no proxy stores sessions.
+//! The cookie of a sign-in. Every proxy of a cluster can check it, so no proxy stores sessions. The
+//! brokers know those that have ended; see [`auth::sessions`].
 //!
 //! A browser sends a cookie to all ports of a host, so another console there overwrites it. Each sign-in therefore
 //! also sets a copy whose name has the port, and that copy takes precedence.
@@ -42,6 +43,11 @@ impl Cookie {
             expires_ms: expires_ms.parse().ok()?,
             code: URL_SAFE_NO_PAD.decode(code).ok()?,
         })
+    }
+
+    /// The time of a sign-in with a password. Temporary keys have their own.
+    pub(crate) fn begun_ms(&self) -> i64 {
+        self.expires_ms.saturating_sub(LIFETIME_SECONDS * 1000)
     }
 
     pub(crate) fn is_valid(&self, secret: &Secret, cluster: &Secret, now_ms: i64) -> bool {

@@ -6,14 +6,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use auth::copies::Lineage;
+use auth::sessions::Session;
 use auth::signature::{self, AMAZON, Posted};
-use auth::temporary::PERSON_PREFIX;
+use auth::temporary::{PERSON_PREFIX, is_of_person};
 use auth::{Access, Asks, Claim, Credentials, Principal, Secret, Wrong};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use remoting::audit::PendingChanges;
+use remoting::audit::{self, PendingChanges};
 use remoting::clock;
 use remoting::http::{Method, Request, StatusCode};
 use remoting::process::Shutdown;
@@ -42,6 +43,9 @@ pub trait Users: Send + Sync {
         name: &'a str,
         visit: &'a mut (dyn FnMut(&Access) + Send),
     ) -> BoxFuture<'a, Result<()>>;
+
+    /// Ends the session of `name` that began at this time, for all servers.
+    fn end_session<'a>(&'a self, name: &'a str, begun_ms: i64) -> BoxFuture<'a, Result<()>>;
 }
 
 impl fmt::Debug for dyn Users + '_ {
@@ -70,6 +74,10 @@ impl Users for NoUsers {
         _: &'a str,
         _: &'a mut (dyn FnMut(&Access) + Send),
     ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn end_session<'a>(&'a self, _: &'a str, _: i64) -> BoxFuture<'a, Result<()>> {
         Box::pin(std::future::ready(Ok(())))
     }
 }
@@ -169,7 +177,8 @@ impl Gate {
             let keys = access.issue_marked(&person.name, &person.groups, expires_ms, person.marks);
             issued = keys.and_then(|keys| {
                 let principal = access.log_in(&keys.access_key, &keys.secret)?;
-                Ok((keys, Caller::user(source, principal, access, &self.settings.cluster, true)))
+                let cluster = &self.settings.cluster;
+                Ok((keys, Caller::user(source, principal, access, cluster, true, clock::now_ms())))
             });
         };
         self.users.look_up(PERSON_PREFIX, &mut visit).await?;
@@ -196,13 +205,15 @@ impl Gate {
             Proof::Amazon(claim) => {
                 let claim = claim.map_err(wrong_credentials)?;
                 let prove = |access: &Access| access.authenticate(&claim);
-                return self.prove(claim.user, source, &prove).await;
+                return self.prove(claim.user, source, clock::now_ms(), &prove).await;
             }
             Proof::Cookie(cookie) => {
                 let prove = |access: &Access| self.verify(&cookie, access);
-                match self.prove(&cookie.user, source, &prove).await {
+                let has_keys = is_of_person(&cookie.user);
+                let begun_ms = if has_keys { clock::now_ms() } else { cookie.begun_ms() };
+                match self.prove(&cookie.user, source, begun_ms, &prove).await {
                     Err(error) if error.status == StatusCode::UNAUTHORIZED => {
-                        "the sign-in has expired, or the user was changed; sign in again"
+                        "the sign-in has expired or ended, or the user was changed; sign in again"
                     }
                     result => return result,
                 }
@@ -228,10 +239,49 @@ impl Gate {
         secret: &Secret,
         source: IpAddr,
     ) -> Result<Caller> {
-        self.prove(name, source, &|access| access.log_in(name, secret)).await
+        self.prove(name, source, clock::now_ms(), &|access| access.log_in(name, secret)).await
+    }
+
+    /// Fails if a session has ended since its request began.
+    pub(crate) async fn resume(&self, session: &Session) -> Result<()> {
+        let mut resumed = Ok(());
+        let mut visit = |access: &Access| {
+            resumed = match access.resume(session) {
+                // The keys for a bearer token may expire before the token does.
+                Ok(_) | Err(Wrong::Expired) => Ok(()),
+                Err(wrong) => Err(Error::new(StatusCode::UNAUTHORIZED, wrong.to_string())),
+            };
+        };
+        self.users.look_up(session.name(), &mut visit).await?;
+        resumed
+    }
+
+    /// Ends the session of a request's cookie or temporary keys, and so of all their copies.
+    pub(crate) async fn sign_out(&self, request: &Request) -> Result<()> {
+        let cookie_ms = match Proof::of(request, true) {
+            Proof::Cookie(cookie) => Some(cookie.begun_ms()),
+            Proof::Password(name, _) if is_of_person(&name) => None,
+            _ => return Ok(()),
+        };
+        let caller = match self.caller(request, true).await {
+            Err(error) if error.status.is_client_error() => return Ok(()),
+            caller => caller?,
+        };
+        let Some(principal) = caller.principal() else { return Ok(()) };
+        let Some(begun_ms) = principal.begun_ms().or(cookie_ms) else { return Ok(()) };
+
+        self.users.end_session(principal.name(), begun_ms).await?;
+        let source = caller.source();
+        tracing::info!(target: audit::TARGET, user = principal.name(), %source, "a user signed out");
+        Ok(())
     }
 
     fn verify(&self, cookie: &Cookie, access: &Access) -> Result<Principal, Wrong> {
+        if access.ended_sessions.contains(&cookie.user, cookie.begun_ms())
+            && !is_of_person(&cookie.user)
+        {
+            return Err(Wrong::Ended);
+        }
         let members = self.settings.members.as_ref().filter(|it| it.access_key == cookie.user);
         let own = access.secrets_of(&cookie.user);
         let mut secrets = members.into_iter().flat_map(Credentials::secrets).chain(&own);
@@ -249,13 +299,21 @@ impl Gate {
         &self,
         name: &str,
         source: IpAddr,
+        begun_ms: i64,
         prove: &(dyn Fn(&Access) -> Result<Principal, Wrong> + Sync),
     ) -> Result<Caller> {
         let authorizes = self.users.asks() == Asks::Whether;
         let mut caller = Err(Wrong::Unfitting(String::new()));
         let mut visit = |access: &Access| {
             caller = prove(access).map(|principal| {
-                Caller::user(source, principal, access, &self.settings.cluster, authorizes)
+                Caller::user(
+                    source,
+                    principal,
+                    access,
+                    &self.settings.cluster,
+                    authorizes,
+                    begun_ms,
+                )
             });
         };
         self.users.look_up(name, &mut visit).await?;

@@ -1,18 +1,21 @@
 //! Serves the table. A request passes the origin check, authentication, the translation of its names, the route's
 //! permission and the read-only mode, and a change is written to the audit log.
 
+use std::future::poll_fn;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use auth::Asks;
+use auth::sessions::Session;
 use bytes::Bytes;
 use protocol::level::{self, Level};
-use remoting::audit;
 use remoting::blocking::spawn_blocking;
 use remoting::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use remoting::http::{Method, Reply, Request, Router, StatusCode};
+use remoting::{acting, audit, clock};
 use serde_json::{Value, json};
 
 use crate::call::Call;
@@ -29,6 +32,8 @@ use crate::{body, openapi, origin, query, sign_in, single_sign_on};
 
 /// The interval at which the permission of an open stream is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// The age beyond which a check is repeated before more data is sent.
+const CHECK_AGE_MAX: Duration = Duration::from_millis(50);
 
 /// The fields of a body that the audit log records. Other fields may hold secrets.
 const AUDITED_FIELDS: [&str; 6] =
@@ -153,7 +158,19 @@ impl Endpoint {
     }
 
     async fn answer(&self, input: Input, names: &Translations) -> Reply {
-        let answer = owners::as_request((self.route.handler)(input)).await;
+        let caller = input.caller.clone();
+        let effect = self.route.effect(&input.request);
+        let started = clock::instant();
+        let handling = owners::as_request((self.route.handler)(input));
+        let mut answer = match caller.name().filter(|_| effect == Effect::Change) {
+            Some(user) => acting::scope(user, caller.source(), handling).await,
+            None => handling.await,
+        };
+
+        let is_late = effect == Effect::Read && started.elapsed() > CHECK_AGE_MAX;
+        if let Some(session) = caller.session().filter(|_| is_late) {
+            answer = self.gate.resume(session).await.and(answer);
+        }
         let mut reply = answer.unwrap_or_else(|error| names.restore(error).into());
         if reply.status == StatusCode::OK {
             reply.status = self.route.status.unwrap_or(StatusCode::OK);
@@ -193,7 +210,9 @@ impl Endpoint {
             true => Value::Null,
             false => query::read(route.parameters(), &request.query)?,
         };
-        let revoked = signed.map(|it| Box::pin(self.clone().revoked(it, request.clone())) as _);
+        let revoked = signed.map(|signed| {
+            Box::pin(self.clone().revoked(signed, request.clone(), caller.session().cloned())) as _
+        });
         Ok(Input { request, caller, query, dry_run, revoked })
     }
 
@@ -241,16 +260,30 @@ impl Endpoint {
         needs.iter().try_for_each(|(kind, name, _)| neighbours.check_resource(*kind, name))
     }
 
-    /// Resolves when the caller of a stream has lost the permission, or when the proxy shuts down.
-    async fn revoked(self: Arc<Self>, signed: Request, request: Request) -> Error {
+    /// Resolves when the caller of a stream has lost the session or the permission, or when the proxy shuts down.
+    async fn revoked(
+        self: Arc<Self>,
+        signed: Request,
+        request: Request,
+        session: Option<Session>,
+    ) -> Error {
+        let check = || async {
+            let caller = self.authenticate(&signed).await?;
+            if let Some(session) = &session {
+                self.gate.resume(session).await?;
+            }
+            self.authorize(&request, caller).await
+        };
         let checking = async {
             loop {
-                tokio::time::sleep(RECHECK_INTERVAL).await;
-                let checked = match self.authenticate(&signed).await {
-                    Ok(caller) => self.authorize(&request, caller).await,
-                    refused => refused,
-                };
-                if let Err(error) = checked {
+                // The stream polls this future before each of its lines.
+                let checked = clock::instant();
+                let is_due = poll_fn(|_| match checked.elapsed() > CHECK_AGE_MAX {
+                    true => Poll::Ready(()),
+                    false => Poll::Pending,
+                });
+                let _ = tokio::time::timeout(RECHECK_INTERVAL, is_due).await;
+                if let Err(error) = check().await {
                     return error;
                 }
             }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use auth::{Asks, Decision, Permissions, PolicyType, Secret};
+use auth::{Access, Asks, Decision, Permissions, PolicyType, Secret};
 use remoting::http::header::RETRY_AFTER;
 use remoting::http::{Reply, Request, StatusCode};
 use remoting::{audit, clock};
@@ -85,7 +85,12 @@ pub(crate) fn routes(gate: &Arc<Gate>, port: Port) -> Routes<State> {
         .body_bytes_max(BODY_BYTES_MAX)
         .answers::<Session>(StatusCode::OK);
     routes
-        .delete(PATH, "Sign out by removing the cookie", Public, sign_out)
+        .delete(
+            PATH,
+            "Sign out, which ends the cookie or the temporary keys of the request",
+            Public,
+            sign_out,
+        )
         .reads()
         .answers_empty(StatusCode::NO_CONTENT);
     routes
@@ -122,13 +127,18 @@ async fn sign_in(state: Arc<State>, call: Call<(), SignIn>) -> Result<Reply> {
     })?;
     tracing::info!(target: audit::TARGET, user = caller.name(), %source, "a user signed in");
     let now_ms = clock::now_ms();
-    let cookie = Cookie::new(user, &secret, &gate.cookie_secret, now_ms);
+    let mut begun_ms = now_ms;
+    let mut visit = |access: &Access| begun_ms = access.ended_sessions.next_start(user, now_ms);
+    gate.users.look_up(user, &mut visit).await?;
+    let cookie = Cookie::new(user, &secret, &gate.cookie_secret, begun_ms);
     let reply = Reply::json(StatusCode::OK, &session(gate, Some(&caller)));
     Ok(cookie.store(reply, &call.request.headers, state.is_secure(&call.request), now_ms))
 }
 
 async fn sign_out(state: Arc<State>, call: Call) -> Result<Reply> {
-    let reply = Reply::empty(StatusCode::NO_CONTENT);
+    // This browser loses its cookie even if the copies cannot be ended now.
+    let ended = state.gate.sign_out(&call.request).await;
+    let reply = ended.map_or_else(Reply::from, |()| Reply::empty(StatusCode::NO_CONTENT));
     Ok(cookie::remove(reply, &call.request.headers, state.is_secure(&call.request)))
 }
 

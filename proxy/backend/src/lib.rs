@@ -19,6 +19,7 @@ pub mod overdue;
 mod partition_table;
 pub mod partitions;
 pub mod route;
+mod sessions;
 pub mod waiting;
 
 use std::collections::BTreeSet;

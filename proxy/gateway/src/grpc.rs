@@ -7,6 +7,7 @@ pub mod context;
 pub mod direct;
 mod framing;
 pub mod namespaces;
+pub mod sessions;
 pub mod status;
 pub mod time;
 

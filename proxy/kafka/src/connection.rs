@@ -16,6 +16,7 @@ use kafka_core::topics::Target;
 use kafka_protocol::messages::ApiKey;
 use kafka_wire::Reader;
 use parking_lot::Mutex;
+use remoting::acting;
 use remoting::process::Shutdown;
 
 use crate::context::{Context, Endpoint};
@@ -95,8 +96,16 @@ impl Handlers for Dispatcher {
         body: Reader,
         correlation: i32,
     ) -> BoxFuture<'static, kafka_wire::Result<Frame>> {
+        let remote = context.remote.ip();
+        let user = context.caller.as_ref().filter(|_| is_administrative(key));
+        let user = user.map(|(_, principal)| principal.name().to_owned());
+
         let context = self.extend(context);
-        Box::pin(async move { (apis::row(key).serve)(&context, body, correlation).await })
+        let serving = async move { (apis::row(key).serve)(&context, body, correlation).await };
+        match user {
+            Some(user) => Box::pin(acting::scope(&user, remote, serving)),
+            None => Box::pin(serving),
+        }
     }
 
     fn authenticate(
@@ -117,4 +126,23 @@ impl Handlers for Dispatcher {
         let context = self.extend(context);
         Box::pin(async move { transactions::stage(&context, target, batch).await })
     }
+}
+
+/// Whether a request causes changes that brokers write to their audit log.
+fn is_administrative(key: ApiKey) -> bool {
+    matches!(
+        key,
+        ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::CreatePartitions
+            | ApiKey::DeleteRecords
+            | ApiKey::AlterConfigs
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls
+            | ApiKey::DeleteGroups
+            | ApiKey::OffsetDelete
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
+    )
 }

@@ -97,10 +97,14 @@ pub(crate) async fn step(context: &Context, token: &[u8]) -> Result<String, Refu
     }
 
     let (credentials, answer) = outcome?;
-    let mut login = context.session.login.lock();
-    login.stage = Stage::Complete;
-    login.is_bare = false;
-    login.credentials = credentials;
+    {
+        let mut login = context.session.login.lock();
+        login.stage = Stage::Complete;
+        login.is_bare = false;
+        login.credentials = credentials;
+    }
+    // This begins the session. If it fails, so does the next request.
+    let _ = kafka_core::login::verify(&context.server.backend, &context.session).await;
     Ok(answer)
 }
 

@@ -55,6 +55,15 @@ impl api::Users for Users {
             found.map_err(|failed| api::Error::unavailable(failed.to_string()))
         })
     }
+
+    fn end_session<'a>(&'a self, name: &'a str, begun_ms: i64) -> BoxFuture<'a, api::Result<()>> {
+        Box::pin(async move {
+            let ended = self.0.gateway.backend.end_session(name, begun_ms).await;
+            ended.map_err(|failed| {
+                api::Error::unavailable(format!("cannot end the session: {failed}"))
+            })
+        })
+    }
 }
 
 impl api::Topics for Proxy {

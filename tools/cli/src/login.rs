@@ -117,8 +117,13 @@ pub async fn login(args: Login, out: &mut dyn Write) -> Result<()> {
 pub fn logout(Logout { context }: Logout) -> Result<()> {
     let key = Contexts::load()?.find(context.as_deref())?.and_then(|it| it.access_key.clone());
     if key.is_some_and(|it| is_of_person(&it)) {
+        let server = Server::with_target(Target { context: context.clone(), ..Target::default() });
+        let ended = server.ask("DELETE", "/v1/sign-in", JSON, "");
         save(context, None)?;
-        notice("removed the temporary keys from the context");
+        ended.context(
+            "removed the temporary keys from the context, but cannot end them, so a copy works until they expire",
+        )?;
+        notice("ended the temporary keys, and removed them from the context");
     } else {
         notice("the context has no temporary keys, so nothing was changed");
     }

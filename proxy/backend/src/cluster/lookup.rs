@@ -373,6 +373,13 @@ impl Cluster {
         users.of(name, brokers).await
     }
 
+    /// Makes the next lookup of a user ask a broker.
+    pub(crate) fn doubt_user(&self, name: &str) {
+        if let Some(users) = &self.users {
+            users.doubt(name);
+        }
+    }
+
     /// Returns the version of the broker at an address. The version determines which requests it
     /// supports.
     pub(crate) async fn version(&self, address: &str) -> i32 {

@@ -77,7 +77,7 @@ export default function Changes() {
 function Description({ change: { kind, operation, object, parts } }: { change: Change }) {
   return (
     <>
-      {kind === "request" ? changeLabel(operation) : t.kinds[kind]}{" "}
+      {kind === "request" ? changeLabel(operation, [{ operation, object }, ...parts]) : t.kinds[kind]}{" "}
       <code class="muted">
         {kind === "request" ? `${shownOperation(operation)} ${withShownNames(object)}` : object}
       </code>

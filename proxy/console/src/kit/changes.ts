@@ -29,6 +29,19 @@ const OPERATIONS: [RegExp, keyof typeof t.operations][] = [
   [/^POST \/v1\/mirrors\/[^/]+\/skip-gap$/, "gapSkipped"],
 ];
 
-export function changeLabel(operation: string): string {
+/** The parts of a user that a request to a broker changes, by its operation and its details. */
+const USER_PARTS: [RegExp, keyof typeof t.operations][] = [
+  [/^AuthCreateUser /, "userCreated"],
+  [/^AuthUpdateUser .*password=/, "password"],
+  [/^AuthUpdateUser .*userStatus=disable/, "userDisabled"],
+  [/^AuthUpdateUser .*userStatus=enable/, "userEnabled"],
+  [/^AuthUpdateUser .*userType=/, "userType"],
+  [/^Auth(Create|Update|Delete)Acl /, "permissions"],
+];
+
+/** `requests` are the requests to brokers of which the change consists. */
+export function changeLabel(operation: string, requests: { operation: string; object: string }[] = []): string {
+  const parts = USER_PARTS.filter(([pattern]) => requests.some((it) => pattern.test(`${it.operation} ${it.object}`)));
+  if (parts.length > 0) return parts.map(([, part]) => t.operations[part]).join(" · ");
   return t.operations[OPERATIONS.find(([pattern]) => pattern.test(operation))?.[1] ?? "other"];
 }

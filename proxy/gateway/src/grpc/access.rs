@@ -14,6 +14,7 @@ use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 
 use super::context::Context;
+use super::sessions::Consumer;
 use super::status::Failure;
 use crate::clients::Publisher;
 use crate::gateway::Gateway;
@@ -28,6 +29,11 @@ pub(super) trait Asked {
     /// Messages that are sent, and their bytes.
     fn sent(&self) -> (u64, u64) {
         (0, 0)
+    }
+
+    /// Whether the call may wait for messages.
+    fn waits(&self) -> bool {
+        false
     }
 }
 
@@ -46,10 +52,15 @@ pub(super) async fn admit(
     }
     let source = context.connection.remote.ip();
     let (messages, bytes) = request.sent();
+    let waits = request.waits();
     let may = |access: &Access, principal: &Principal| -> Result<(), Failure> {
         if messages > 0 {
             context.user = Some(principal.name().to_owned());
             count_sent(gateway, principal.name(), messages, bytes)?;
+        }
+        if waits {
+            let session = access.begin(principal.clone(), clock::now_ms());
+            context.consumer = Some(Consumer { session, source });
         }
         if asks < Asks::Whether || principal.is_super() {
             return Ok(());
@@ -297,6 +308,10 @@ fn queue(queue: &Option<MessageQueue>, check: &mut Check<'_>) -> Result<(), Fail
 }
 
 impl Asked for ReceiveMessageRequest {
+    fn waits(&self) -> bool {
+        true
+    }
+
     fn each(&self, check: &mut Check<'_>) -> Result<(), Failure> {
         check(Kind::Group, &self.group, SUB)?;
         queue(&self.message_queue, check)
@@ -304,6 +319,10 @@ impl Asked for ReceiveMessageRequest {
 }
 
 impl Asked for PullMessageRequest {
+    fn waits(&self) -> bool {
+        true
+    }
+
     fn each(&self, check: &mut Check<'_>) -> Result<(), Failure> {
         check(Kind::Group, &self.group, SUB)?;
         queue(&self.message_queue, check)

@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use protocol::grpc::{Code, Endpoints, RECEIVE_ID_HEADER};
 
+use super::sessions::Consumer;
 use super::status::Failure;
 
 /// The connection a request came in on.
@@ -36,6 +37,8 @@ pub struct Context {
     pub namespace: String,
     /// The authenticated user of a send.
     pub user: Option<String>,
+    /// The authenticated user of a call that waits for messages.
+    pub consumer: Option<Consumer>,
     /// The check for the messages that the call returns.
     pub copies: auth::CopyCheck,
     /// Whether a received Kafka record also has [`crate::message::STORED_PROPERTIES`].
@@ -61,6 +64,7 @@ impl Context {
             version: String::new(),
             namespace: String::new(),
             user: None,
+            consumer: None,
             timeout: None,
             copies: auth::CopyCheck::default(),
             places_key: false,

@@ -116,6 +116,9 @@ async fn pull(
             ]);
         }
     };
+    if let Some(consumer) = &context.consumer {
+        consumer.check(gateway, group, topic).await?;
+    }
     context.copies.records(&[&records]).map_err(|it| Failure::new(Code::Forbidden, it.remark))?;
     let topic = queue.and_then(|queue| queue.topic.clone()).unwrap_or_default();
     let mut answers = vec![content(Content::Status(ok()))];

@@ -25,6 +25,7 @@ use remoting::process::Shutdown;
 use super::call::{Parts, message_bytes};
 use super::context::Context;
 use super::framing::Unsent;
+use super::sessions::Consumer;
 use super::status::{Failure, ok};
 use super::{check, settings, time};
 use crate::gateway::{Gateway, Return};
@@ -58,6 +59,7 @@ struct ReceiveRequest {
     attempt_id: Option<String>,
     /// Present if the call has an attempt id and its receipts are renewed.
     attempt: Option<Attempt>,
+    consumer: Option<Consumer>,
     copies: auth::CopyCheck,
     wants_stored_properties: bool,
 }
@@ -243,6 +245,7 @@ async fn validate(
         topic: queue.and_then(|queue| queue.topic.clone()).unwrap_or_default(),
         attempt_id: request.attempt_id,
         attempt,
+        consumer: context.consumer.clone(),
         copies: context.copies.clone(),
         wants_stored_properties: context.wants_stored_properties,
     })
@@ -394,9 +397,14 @@ async fn pop_and_filter(
         )
     };
 
-    if let Err(refusal) = request.copies.records(&popped.records) {
+    let copies = request.copies.records(&popped.records);
+    let mut allowed = copies.map_err(|refusal| Failure::new(Code::Forbidden, refusal.remark));
+    if let Some(consumer) = request.consumer.as_ref().filter(|_| allowed.is_ok()) {
+        allowed = consumer.check(&gateway, &request.group, &request.topic.name).await;
+    }
+    if let Err(failure) = allowed {
         give_back(&gateway, &request, taken.into_iter().map(|taken| taken.handle));
-        return Err(Failure::new(Code::Forbidden, refusal.remark));
+        return Err(failure);
     }
 
     let mut wrong_tag = Vec::new();

@@ -24,7 +24,7 @@ use tracing::debug;
 use super::context::{Connection, Context};
 use super::settings::{merged, metric};
 use super::status::{Failure, ok};
-use super::{access, check, namespaces};
+use super::{access, check, namespaces, sessions};
 use crate::clients::{CLIENTS_MAX, COMMANDS_MAX, Commands, Told};
 use crate::codec::Lean;
 use crate::gateway::Gateway;
@@ -63,6 +63,7 @@ async fn serve(
     mut commands: Streaming<TelemetryCommand>,
     out: Commands,
 ) {
+    let mut ended = Box::pin(sessions::ended(&gateway, principal.clone()));
     let Some(stream) = gateway.clients.attach(&context, principal, out.clone(), clock::instant())
     else {
         let _ = out.send(Err(Status::resource_exhausted(too_many_clients().message))).await;
@@ -73,6 +74,10 @@ async fn serve(
         let command = tokio::select! {
             command = commands.message() => command,
             () = out.closed() => break,
+            reason = &mut ended => {
+                let _ = out.try_send(Err(Status::permission_denied(reason)));
+                break;
+            }
             () = gateway.ending.cancelled() => {
                 // Whoever does not read its stream learns of the end from its connection.
                 let _ = out.try_send(Ok(Box::new(elsewhere())));

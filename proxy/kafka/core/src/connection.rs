@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use auth::{Access, Asks, Credentials, Principal};
+use auth::{Asks, Credentials, Principal};
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
@@ -26,9 +26,9 @@ use tracing::{debug, warn};
 
 use crate::context::{Context, Frame, concurrently};
 use crate::handlers::{Handlers, Request};
-use crate::pipeline;
 use crate::server::Core;
 use crate::session::{Login, Session, Stage};
+use crate::{login, pipeline};
 
 /// Limit (Kafka): Size of a request.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
@@ -43,6 +43,8 @@ const TRANSFER_MAX: Duration = Duration::from_secs(120);
 const RECOGNITION_MAX: Duration = Duration::from_secs(10);
 /// The time that a request gets when the proxy stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
+/// After a longer wait for records, the user and its permissions are checked again.
+const UNCHECKED_WAIT_MAX: Duration = Duration::from_millis(5);
 const READ_BYTES: usize = 32 << 10;
 /// The input that is read behind a large request, so that the next requests can be served with it.
 const AHEAD_BYTES: usize = 128 << 10;
@@ -109,8 +111,13 @@ pub fn serve(
             shutdown.cancelled().await;
             tokio::time::sleep(DRAIN_MAX).await;
         };
+        let backend = connection.server.backend.clone();
+        let session = connection.session.clone();
         tokio::select! {
             () = drained => {}
+            wrong = login::ended(&backend, &session), if backend.asks() != Asks::Nothing => {
+                warn!(%remote, error = %wrong, "closing the connection of a Kafka client");
+            }
             ended = connection.run() => match ended {
                 Err(error) if error.kind() == io::ErrorKind::Other => {
                     warn!(%remote, %error, "closing the connection of a Kafka client");
@@ -290,6 +297,7 @@ impl Connection {
             version,
             client_id,
             caller: None,
+            consumed: Mutex::default(),
             error: AtomicI16::new(0),
             is_silent: AtomicBool::new(false),
         }
@@ -354,6 +362,10 @@ impl Connection {
             () = shutdown.cancelled(), if is_poll => return Err(io::ErrorKind::Interrupted.into()),
         };
 
+        let has_records = matches!(key, Fetch | ApiKey::ShareFetch);
+        if has_records && context.caller.is_some() && started.elapsed() > UNCHECKED_WAIT_MAX {
+            Box::pin(login::check_after_wait(&context)).await?;
+        }
         conclude(&context, name, started, response)
     }
 }
@@ -394,20 +406,17 @@ async fn identify(context: &Context, request: &str) -> io::Result<Option<(String
         return Ok(None);
     }
 
-    let credentials = context.session.login.lock().credentials.clone();
-    let Some(Credentials { access_key, secret, .. }) = credentials else {
+    let verdict = login::verify(backend, &context.session).await.map_err(io::Error::other)?;
+    let caller = verdict.map_err(io::Error::other)?;
+    if caller.is_none() {
         if !backend.is_permissive() {
             return Err(io::Error::other(
                 "the client has not authenticated; configure SASL for it",
             ));
         }
         context.server.host.count_unsigned(context.remote.ip(), request);
-        return Ok(None);
-    };
-
-    let found =
-        backend.user(&access_key, |access: &Access| access.log_in(&access_key, &secret)).await;
-    Ok(Some((access_key, found.map_err(io::Error::other)?.map_err(io::Error::other)?)))
+    }
+    Ok(caller)
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ use futures_util::{StreamExt as _, stream};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::{Encodable, HeaderVersion};
 use kafka_wire::{Error, Reader};
+use parking_lot::Mutex;
 use tracing::debug;
 
 use crate::error::Refusal;
@@ -69,6 +70,8 @@ pub struct Context {
     /// The access key and its user; `None` if the cluster serves this client without
     /// authentication.
     pub caller: Option<(String, Principal)>,
+    /// The topics and groups for which the request has used the permission `Sub`.
+    pub(crate) consumed: Mutex<Vec<(Kind, String)>>,
     /// The last error code in the response.
     pub(crate) error: AtomicI16,
     pub(crate) is_silent: AtomicBool,
@@ -92,7 +95,15 @@ impl Context {
             |access: &Access| access.authorize(principal, Named { kind, name }, any, source);
         Box::pin(backend.user(key, check))
             .await?
-            .map_err(|denied| Refusal::new(code, denied.with_kafka_name()))
+            .map_err(|denied| Refusal::new(code, denied.with_kafka_name()))?;
+
+        if any == [Action::Sub] {
+            let mut consumed = self.consumed.lock();
+            if consumed.last().is_none_or(|last| last.0 != kind || last.1 != name) {
+                consumed.push((kind, name.to_owned()));
+            }
+        }
+        Ok(())
     }
 
     /// The names that the caller sees in a response about the cluster.

@@ -12,6 +12,7 @@ pub mod fetch;
 mod forecast;
 mod gaps;
 pub mod handlers;
+pub mod login;
 mod metrics;
 pub mod outages;
 mod pipeline;

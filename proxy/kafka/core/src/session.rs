@@ -28,6 +28,8 @@ pub struct Login {
     /// Each request checks these again, because the user can be changed and a temporary key
     /// expires.
     pub credentials: Option<Credentials>,
+    /// The start of the user's session; see [`auth::sessions`].
+    pub(crate) begun_ms: Option<i64>,
 }
 
 /// The progress of the SASL exchange.

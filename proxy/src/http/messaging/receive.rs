@@ -18,6 +18,7 @@ use protocol::grpc::{
 use protocol::kafka::records::Body;
 use protocol::record::sys_flag;
 use proxy_gateway::grpc::direct::receive_message;
+use proxy_gateway::grpc::sessions::Consumer;
 use proxy_gateway::grpc::status::Failure;
 use proxy_gateway::grpc::{check, time};
 use proxy_gateway::lite;
@@ -282,6 +283,8 @@ async fn pop(
     request.message_queue.get_or_insert_default().broker = Some(broker);
     request.long_polling_timeout = Some(time::duration(wait.as_millis() as i64));
     let mut context = context(&call.request, Some(wait + GRACE));
+    let source = call.caller.source();
+    context.consumer = call.caller.session().cloned().map(|session| Consumer { session, source });
     context.copies = call.caller.copy_check(&call.query.topic);
     context.wants_stored_properties = true;
     let mut answers = receive_message(&proxy.gateway, &context, request).await;

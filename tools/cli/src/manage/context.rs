@@ -28,7 +28,7 @@ enum Command {
     Saved(Saved),
     /// Sign in through the identity provider, and save temporary keys
     Login(login::Login),
-    /// Remove the temporary keys from a context
+    /// End the temporary keys of a context, including all copies, and remove them
     Logout(login::Logout),
 }
 
