@@ -341,6 +341,7 @@ fn describe(id: &str, client: &Client) -> GrpcClient {
             .into_iter()
             .flat_map(published)
             .take(TOPICS_PER_CLIENT_MAX)
+            .map(|topic| topic.name.as_str())
             .map(short)
             .collect(),
         subscriptions,

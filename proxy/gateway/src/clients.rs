@@ -363,7 +363,7 @@ fn group_of(settings: &Settings) -> Option<&str> {
     }
 }
 
-fn published(settings: &Settings) -> impl Iterator<Item = &Resource> {
+pub fn published(settings: &Settings) -> impl Iterator<Item = &Resource> {
     use protocol::grpc::settings::PubSub;
     let topics = match &settings.pub_sub {
         Some(PubSub::Publishing(publishing)) => publishing.topics.as_slice(),
