@@ -10,6 +10,7 @@ mod guards;
 mod http;
 mod one_address;
 mod roles;
+mod rotation;
 mod sdk;
 mod secrets;
 mod transactions;

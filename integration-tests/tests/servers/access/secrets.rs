@@ -67,6 +67,28 @@ impl Search {
         }
     }
 
+    fn plant_definitions(&mut self, roles: &Roles) {
+        let [password, token, header] = [(); 3].map(|()| self.secret());
+        let url = format!("http://shop:{password}@{}/hook?token={token}", roles.proxy);
+        let config = json!({"url": url, "header.Authorization": format!("Bearer {header}")});
+        let targets = json!([{"name": "t", "type": "http", "config": config}]);
+        let source = json!({"type": "rocketmq", "config": {"topic": "orders"}});
+        for (path, body) in [
+            ("destinations/d", json!({"url": url})),
+            ("buses/default/rules/r", json!({"targets": targets})),
+            ("flows/f", json!({"source": source, "targets": targets})),
+        ] {
+            let saved = roles.http(&format!("PUT /v1/{path}"), &body.to_string());
+            assert!(saved.starts_with("HTTP/1.1 20"), "{saved}");
+            self.saw(path, saved);
+            self.saw(path, roles.http(&format!("GET /v1/{path}"), ""));
+        }
+
+        let sample = json!({"sample": [{"data": 1}]}).to_string();
+        self.saw("a preview", roles.http("POST /v1/flows/f/preview", &sample));
+        self.saw("the changes", roles.http("GET /v1/changes", ""));
+    }
+
     /// Settings that are refused, or only looked at.
     fn plant_settings(&mut self, roles: &Roles) {
         let folder = tempfile::tempdir().unwrap();
@@ -115,6 +137,9 @@ impl Search {
             "user list -o json",
             "context list -o json",
             "connector connection list",
+            "rule list -o json",
+            "flow list -o json",
+            "sub EVENTBRIDGE_RULES --since start --no-follow",
         ] {
             self.saw(line, roles.run(line, ""));
         }
@@ -135,6 +160,7 @@ fn no_marked_secret_is_in_any_answer_log_metric_or_file() {
     let mut roles = Roles::start(&More { all, broker, proxy: &[("tlsKeyPassword", &own)] });
     search.plant_users(&roles);
     search.plant_connections(&roles);
+    search.plant_definitions(&roles);
     search.plant_settings(&roles);
     assert!(search.planted >= 50);
     search.ask_everything(&roles);

@@ -131,7 +131,8 @@ fn credentials_lie_sealed_in_the_brokers_and_every_proxy_with_the_key_opens_them
     let key = data.path().join("events.key").display().to_string();
     let (_one, with) =
         cluster::proxy(server.nameserver, &[quiet, ("eventKeyFile", &*key)]).unwrap();
-    let (_two, without) = cluster::proxy(server.nameserver, &[quiet]).unwrap();
+    let (_two, without) =
+        cluster::proxy(server.nameserver, &[quiet, ("eventKeyFile", "")]).unwrap();
     wait_until("the connection at another proxy", || {
         let (status, shown) = try_ask(with, "GET", "/v1/connections/crm", &Value::Null).ok()?;
         (status == 200).then(|| assert_eq!(shown["auth"]["username"], "ann"))
@@ -140,6 +141,38 @@ fn credentials_lie_sealed_in_the_brokers_and_every_proxy_with_the_key_opens_them
         let (_, said) = try_ask(without, "GET", "/v1/connections/crm", &Value::Null).ok()?;
         said["error"].as_str().filter(|said| said.contains("eventKeyFile")).map(|_| ())
     });
+    let (status, said) =
+        try_ask(without, "PUT", "/v1/connections/new", &json!({"auth": auth})).unwrap();
+    assert!(status == 409 && said["error"].to_string().contains("openssl rand"), "{said}");
+}
+
+#[test]
+fn a_secret_inside_a_target_is_kept_through_its_mask_but_only_for_the_same_server() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Standalone::start(data.path(), &[]).unwrap();
+    let target = Target::start(TAKES);
+    let config = json!({"url": format!("http://ann:open-sesame@{}/", target.address), "header.X-Api-Key": "key-text"});
+    rule(server.proxy, "r", &json!({"name": "t", "type": "http", "config": config}));
+    assert!(!holds(data.path(), "open-sesame") && !holds(data.path(), "key-text"));
+
+    let path = "/v1/buses/default/rules/r";
+    let mut shown = ask(server.proxy, "GET", path, &Value::Null);
+    assert_eq!(shown["targets"][0]["config"]["header.X-Api-Key"], "********");
+    let applied = ask(server.proxy, "POST", "/v1/apply", &json!({"rules": [shown]}));
+    assert_eq!(applied["changes"][0]["change"], "none", "{applied}");
+
+    put(&server, 1);
+    let got = target.wait_for(1);
+    assert_eq!(got[0].headers["x-api-key"], "key-text");
+    assert_eq!(
+        got[0].headers["authorization"],
+        format!("Basic {}", STANDARD.encode("ann:open-sesame"))
+    );
+
+    let other = Target::start(TAKES);
+    shown["targets"][0]["config"]["url"] = other.url().into();
+    let (status, said) = try_ask(server.proxy, "PUT", path, &shown).unwrap();
+    assert!(status == 400 && said["error"].to_string().contains("provide the secret"), "{said}");
 }
 
 #[test]
