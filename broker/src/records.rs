@@ -11,7 +11,7 @@ pub(crate) mod first_user;
 mod rounds;
 
 pub use change::set_value;
-pub(crate) use change::{Change, is_from_other_group, record, seed};
+pub(crate) use change::{Change, is_from_other_group, record, record_unlogged, seed};
 pub(crate) use content::{Content, SECRET, STATUS, TYPE};
 pub(crate) use exchange::serve;
 pub(crate) use rounds::{are_shared, begin, run};

@@ -53,6 +53,9 @@ pub fn load(
     crate::migration::timers::take_over(&broker).map_err(std::io::Error::other)?;
     pops::replay::load(&broker.state, &broker.store, replaced.offsets, clock::now_ms())?;
     commits::load(&broker);
+    if let Err(error) = crate::records::record_unlogged(&broker) {
+        warn!(%error, "cannot record the users that this broker has learned as a slave; the next snapshot of the state has them");
+    }
     let old_access = broker.config.load().old_access.clone();
     old_access.map_or(Ok(()), |conf| plain_acl::take_over(&broker, &conf))?;
     if broker.config.load().authenticates {

@@ -69,6 +69,22 @@ pub(crate) fn seed(broker: &Broker, name: &str, user: Content) -> Result<(), Jou
     broker.state.record(&events.map_err(std::io::Error::other)?).map(drop)
 }
 
+/// Runs when a slave becomes the master. No other group would offer it these records again.
+pub(crate) fn record_unlogged(broker: &Broker) -> Result<(), JournalError> {
+    let state = &broker.state;
+    let mut events = Vec::new();
+    let keys = std::mem::take(&mut *state.records.unlogged.lock());
+    for key in keys {
+        let version = state.records.version(&key);
+        let content = Content::read(state, &key);
+        if content.is_some() || version.is_deleted() {
+            let stored = content::events(state, key, content, Some(version));
+            events.extend(stored.map_err(std::io::Error::other)?);
+        }
+    }
+    if events.is_empty() { Ok(()) } else { state.record(&events).map(drop) }
+}
+
 /// Whether the last change of a user came from another group. Tools send a change to each master in turn, so a request
 /// that finds its work done is then no mistake.
 pub(crate) fn is_from_other_group(broker: &Broker, user: &str) -> bool {

@@ -127,6 +127,7 @@ pub(crate) fn serve(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let config = broker.config.load_full();
     let mut request = Message::read(&config, &context.request.body)?;
+    broker.state.records.progress.outsiders.lock().remove(&request.group);
     take(broker, &mut request)?;
 
     let answer = match request.bucket {
@@ -165,6 +166,9 @@ fn take(broker: &Broker, message: &mut Message) -> Result<(), Refusal> {
     let mut count = 0usize;
     for (key, record) in records {
         if let Some((version, content)) = merge(broker, record) {
+            if broker.follows {
+                state.records.unlogged.lock().insert(key.clone());
+            }
             events.extend(content::events(state, key, content, Some(version)).map_err(failed)?);
             count += 1;
         }

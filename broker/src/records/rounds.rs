@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use broker_core::broker::Broker;
 use futures_util::future::join_all;
+use remoting::clock;
 use tracing::{debug, warn};
 
 use super::change::have_versions;
@@ -13,6 +14,8 @@ use super::exchange::{Unfinished, reconcile};
 use crate::known_groups::registered;
 
 const PERIOD: Duration = Duration::from_secs(2);
+/// A broker of RocketMQ logs each request that it does not know.
+const OUTSIDER_PERIOD: Duration = Duration::from_secs(30);
 const CATCH_UP_PERIOD: Duration = Duration::from_millis(100);
 /// Limit (Sign-in): Wait of a starting broker for the users of the other broker groups.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
@@ -26,7 +29,7 @@ fn takes_part(broker: &Broker) -> bool {
 /// Whether a change at this broker reaches the other groups, also those that are absent now.
 pub(crate) fn are_shared(broker: &Broker) -> bool {
     let outsiders = broker.state.records.progress.outsiders.lock().clone();
-    takes_part(broker) && outsiders.is_disjoint(&other_groups(broker))
+    takes_part(broker) && other_groups(broker).iter().all(|group| !outsiders.contains_key(group))
 }
 
 /// The groups of this cluster that have not left it, whether or not they run.
@@ -96,7 +99,9 @@ async fn round(broker: &Arc<Broker>) -> Vec<(String, Result<bool, Unfinished>)> 
 
     let mut masters = Vec::new();
     for (name, mut group) in registered(&broker.pool, &config.nameservers).await.broker_addr_table {
-        if group.cluster == config.cluster && (name != config.name || broker.follows) {
+        let refused = records.progress.outsiders.lock().get(&name).copied();
+        let is_due = refused.is_none_or(|at| at.elapsed() >= OUTSIDER_PERIOD);
+        if is_due && group.cluster == config.cluster && (name != config.name || broker.follows) {
             masters.extend(group.broker_addrs.remove(&0).map(|address| (name, address)));
         }
     }
@@ -113,7 +118,7 @@ async fn round(broker: &Arc<Broker>) -> Vec<(String, Result<bool, Unfinished>)> 
             }
             Err(Unfinished::Failed(reason)) => debug!(group, reason, "cannot reconcile records"),
             Err(Unfinished::Outsider(reason)) => {
-                if outsiders.insert(group.clone()) {
+                if outsiders.insert(group.clone(), clock::instant()).is_none() {
                     warn!(
                         group,
                         reason, "this broker group does not share users, roles and quotas"

@@ -1,10 +1,12 @@
 //! The tables of a follower, handed to its next role, so that a failover does not read them from the log again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::events::Event;
 use super::journal::Reading;
 use super::offsets::Offsets;
+use super::records::Key;
 use super::topics::Topics;
 use crate::stats::Stats;
 
@@ -20,4 +22,5 @@ pub struct FollowerTables {
     /// The small tables, as a snapshot has them.
     pub(super) others: Vec<Event>,
     pub(super) reading: Reading,
+    pub(super) unlogged: BTreeSet<Key>,
 }

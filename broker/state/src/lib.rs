@@ -151,7 +151,10 @@ impl State {
         // The store outlives a role, and a purge may have been truncated from the log since then.
         purges::forget_all(store);
         let was_follower = follower_tables.is_some();
-        if let Some(FollowerTables { topics, offsets, others, reading, .. }) = follower_tables {
+        if let Some(FollowerTables { topics, offsets, others, reading, unlogged, .. }) =
+            follower_tables
+        {
+            *state.records.unlogged.get_mut() = unlogged;
             (state.topics, state.offsets, state.reading) = (topics, offsets, reading.into());
             let now_ms = clock::now_ms();
             others.iter().for_each(|event| state.apply(event, now_ms));
@@ -200,6 +203,7 @@ impl State {
             offsets: self.offsets.clone(),
             others: self.events_of_small_tables().chain([level]).collect(),
             reading: std::mem::take(&mut self.reading.lock()),
+            unlogged: self.records.unlogged.lock().clone(),
         }
     }
 

@@ -6,7 +6,7 @@
 mod progress;
 mod version;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
@@ -62,6 +62,8 @@ pub struct Records {
     table: Mutex<Table>,
     generation: AtomicU64,
     pub progress: Progress,
+    /// The records that a slave has taken from a master directly, so that its log may lack them.
+    pub unlogged: Mutex<BTreeSet<Key>>,
 }
 
 #[derive(Debug, Default)]

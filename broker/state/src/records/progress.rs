@@ -1,8 +1,8 @@
 //! How far this broker has come in its exchange of records with the other broker groups.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -18,8 +18,8 @@ pub struct Progress {
     spread: watch::Sender<u64>,
     /// Starts the next round at once.
     pub urge: Notify,
-    /// The groups that cannot take records, such as those of RocketMQ.
-    pub outsiders: Mutex<BTreeSet<String>>,
+    /// The groups that cannot take records, such as those of RocketMQ, with the time of their last refusal.
+    pub outsiders: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Default for Progress {
