@@ -1,10 +1,14 @@
 {{- $ingress := .Values.ingress -}}
 {{- if $ingress.host }}
+{{- $annotations := deepCopy ($ingress.annotations | default dict) }}
+{{- if eq (get (include "ferromq.settings" . | fromJson).data "FERROMQ_PROXY__TLS_SERVER_MODE" | b64dec) "enforcing" }}
+  {{- $_ := merge $annotations (dict "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS") }}
+{{- end }}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   {{- include "ferromq.metadata" (list . "console") | nindent 2 }}
-  {{- with $ingress.annotations }}
+  {{- with $annotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
