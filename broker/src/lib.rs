@@ -12,6 +12,7 @@ mod level;
 pub mod migration;
 pub mod monitoring;
 pub mod process;
+mod quotas;
 mod readers;
 pub mod records;
 pub mod replica;

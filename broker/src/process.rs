@@ -357,6 +357,8 @@ fn spawn_master_tasks(broker: &Arc<Broker>, serving: &mut JoinSet<()>) {
     serving.spawn(crate::expiry::run(broker.clone()).boxed());
     serving.spawn(crate::readers::run(broker.clone()).boxed());
     serving.spawn(crate::work::run(broker.clone()).boxed());
+    serving.spawn(crate::quotas::storage::run(broker.clone()).boxed());
+    serving.spawn(broker_core::access::quotas::exchange::run(broker.clone()).boxed());
     serving.spawn(crate::kafka_groups::run(broker.clone()).boxed());
     serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());
     serving.spawn(broker_core::placement::run(broker.clone()).boxed());

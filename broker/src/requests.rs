@@ -37,6 +37,7 @@ use crate::history::requests as history;
 use crate::kafka_groups;
 use crate::known_groups;
 use crate::level;
+use crate::quotas;
 use crate::records;
 use crate::replica::{commits, epochs, log_range};
 use crate::scaling;
@@ -371,6 +372,9 @@ pub const TABLE: &[Request] = &[
     cluster(UPDATE, Code::ExchangeRecords, Blocking(records::serve)).writes_progress().routine(),
     users(GET, Code::GetEndedSessions, Blocking(crate::sessions::get)),
     users(UPDATE, Code::EndSessions, BlockingCommitted(crate::sessions::end)).writes().routine(),
+    // Quotas. Every user may read those that concern it.
+    cluster(GET, Code::GetQuotas, Blocking(quotas::get)).master_only().names(Later),
+    users(UPDATE, Code::SetQuota, Shared(quotas::set)).writes(),
     // The store
     topic(UPDATE, Code::ResumeCheckHalfMessage, BlockingCommitted(transaction::resume)).writes(),
     topic(GET, Code::QueryConsumeQueue, Blocking(queue::entries)),

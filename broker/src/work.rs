@@ -17,7 +17,7 @@ use protocol::internal::{EVENT_RETRY_TOPIC, WORK_GROUPS, work_group};
 use protocol::reply::Refusal;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
-use store::{Boundary, QueueRef, Store};
+use store::{Boundary, QueueRef, Store, Stretch};
 use timer::Entry;
 use tracing::{error, warn};
 
@@ -150,7 +150,7 @@ pub(crate) fn bytes(broker: &Broker, topic: &Topic) -> io::Result<u64> {
     let mut bytes = 0;
     for (queue_id, queue) in broker.store.queues_of(&topic.name) {
         let mark = broker.state.offsets.committed(group, &topic.name, queue_id).unwrap_or(0);
-        bytes += bytes_from(&broker.store, queue, mark)?;
+        bytes += stretches(&broker.store, queue, mark)?.iter().map(|it| it.bytes).sum::<u64>();
     }
     if &*topic.name == EVENT_RETRY_TOPIC {
         bytes += delayed_retry_bytes(broker)?;
@@ -158,12 +158,13 @@ pub(crate) fn bytes(broker: &Broker, topic: &Topic) -> io::Result<u64> {
     Ok(bytes)
 }
 
-fn bytes_from(store: &Store, queue: QueueRef, offset: i64) -> io::Result<u64> {
+/// The sizes of a queue's messages from an offset on. Those of a long queue are estimated.
+pub(crate) fn stretches(store: &Store, queue: QueueRef, offset: i64) -> io::Result<Vec<Stretch>> {
     let mut start = offset.max(store.min_offset(queue));
     let max = store.max_offset(queue);
     let step = SAMPLE.max((max - start) / PLACES);
 
-    let mut bytes = 0;
+    let mut stretches = Vec::new();
     while start < max {
         let sample = store.sizes(queue, start, 0)?;
         let Some(last) = sample.last().filter(|last| last.end > start) else { break };
@@ -171,10 +172,10 @@ fn bytes_from(store: &Store, queue: QueueRef, offset: i64) -> io::Result<u64> {
 
         let end = (start + step).min(max).max(last.end);
         let scaled = sample_bytes.saturating_mul(end.abs_diff(start));
-        bytes += scaled / last.end.abs_diff(start);
+        stretches.push(Stretch { end, bytes: scaled / last.end.abs_diff(start) });
         start = end;
     }
-    Ok(bytes)
+    Ok(stretches)
 }
 
 fn delayed_retry_bytes(broker: &Broker) -> io::Result<u64> {
@@ -182,6 +183,18 @@ fn delayed_retry_bytes(broker: &Broker) -> io::Result<u64> {
     let until_ms = broker.timers.now_ms() + RETRY_DELAY_MAX_MS;
 
     let mut bytes = 0;
+    each_delayed(broker, until_ms, |entry| {
+        bytes += if entry.topic == topic { u64::from(entry.size) } else { 0 };
+    })?;
+    Ok(bytes)
+}
+
+/// Visits the delayed messages that are due up to a time. Reads the disk.
+pub(crate) fn each_delayed(
+    broker: &Broker,
+    until_ms: i64,
+    mut see: impl FnMut(Entry),
+) -> io::Result<()> {
     let mut next = Some(Entry::first_at(i64::MIN));
     for _ in 0..TIMER_STEPS_MAX {
         let Some(from) = next.take() else { break };
@@ -192,14 +205,14 @@ fn delayed_retry_bytes(broker: &Broker) -> io::Result<u64> {
                 return false;
             }
             room -= 1;
-            bytes += if entry.topic == topic { u64::from(entry.size) } else { 0 };
+            see(entry);
             true
         };
 
         let progress = broker.state.timers.lock().clone();
         broker.timers.pending.lock().index.each(from, &progress, add)?;
     }
-    Ok(bytes)
+    Ok(())
 }
 
 #[cfg(test)]

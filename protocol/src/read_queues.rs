@@ -13,6 +13,8 @@ use crate::header::Empty;
 use crate::reply::ReplyCode;
 use crate::request::RequestCode;
 
+/// The header field with [`ReadQueues::consumer`].
+pub const CONSUMER_FIELD: &str = "quotaGroup";
 /// The maximum number of queues in a request.
 pub const QUEUES_MAX: usize = 100_000;
 /// Limit (Kafka): Records that one Fetch reads from one broker group. A single record may be
@@ -28,6 +30,8 @@ pub struct ReadQueues {
     /// The limit for all records. The first record of the response is returned even if it exceeds a limit.
     pub bytes_max: u32,
     pub queues: Vec<QueueRead>,
+    /// Set if the records go to a consumer, whose quota then applies. It is the consumer's group, or empty.
+    pub consumer: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +70,12 @@ impl ReadQueues {
             body.extend_from_slice(&it.offset.to_be_bytes());
             body.extend_from_slice(&it.bytes_max.to_be_bytes());
         }
-        Command::request(RequestCode::ReadQueues.to_wire(), &Empty {}).with_body(body)
+
+        let mut command = Command::request(RequestCode::ReadQueues.to_wire(), &Empty {});
+        if let Some(group) = &self.consumer {
+            command.fields = command.fields.with(CONSUMER_FIELD, group);
+        }
+        command.with_body(body)
     }
 
     /// Returns `None` if the body is malformed, or has more than [`QUEUES_MAX`] queues.
@@ -84,7 +93,7 @@ impl ReadQueues {
                 bytes_max: u32::from_be_bytes(take(rest)?),
             });
         }
-        rest.is_empty().then_some(Self { wait_ms, bytes_max, queues })
+        rest.is_empty().then_some(Self { wait_ms, bytes_max, queues, consumer: None })
     }
 }
 

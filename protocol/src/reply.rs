@@ -100,6 +100,7 @@ reply_codes! {
     42800  PreconditionFailed;
     42801  NotEnoughReplicas;
     42802  DiskFull;
+    42803  QuotaExceeded;
 }
 
 impl ReplyCode {

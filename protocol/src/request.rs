@@ -309,6 +309,8 @@ requests! {
     300231  EndSessions:                       Empty                            => Empty,                     Broker;
     300250  OpenRelay:                         OpenRelay                        => Empty,                     Proxy;
     300251  DescribeRelay:                     Empty                            => DescribeRelayReply,        Proxy;
+    300260  GetQuotas:                         Empty                            => Empty,                     Broker;
+    300261  SetQuota:                          Empty                            => Empty,                     Broker;
 }
 
 impl RequestCode {

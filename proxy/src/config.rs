@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin::topics::QUEUES;
-use auth::quota::{Quotas, WrongQuota};
+use auth::quota::{InvalidQuota, Quota, Rules};
 use events::address::{IpNet, parse_network};
 use proxy_gateway::grpc::namespaces::Ignored;
 use remoting::http;
@@ -141,7 +141,7 @@ pub enum ConfigError {
     #[error(transparent)]
     SingleSignOn(#[from] api::oidc::InvalidSetting),
     #[error("`quotas`: {0}")]
-    Quotas(#[from] WrongQuota),
+    Quotas(#[from] InvalidQuota),
     #[error(transparent)]
     Http(#[from] http::BadBinding),
     #[error("`{key}` cannot be `{value}`: {reason}")]
@@ -208,12 +208,12 @@ impl Config {
             tls.server.key_password = Some(auth::Secret::new(password));
         }
         let access = auth::Settings::take(&mut values)?;
-        let quotas = Arc::new(Quotas::read(&values.remove("quotas").unwrap_or_default())?);
+        let quotas = Quota::read_all(&values.remove("quotas").unwrap_or_default())?;
         let without_effect = known(&values)?;
         let values = Values(values);
         values.check_unsupported(&access)?;
         let mut config = values.with_kafka(values.config()?)?;
-        config.gateway.quotas = quotas;
+        config.gateway.quotas = Arc::new(Rules::new(quotas, |_| Vec::new()));
         Ok((Config { tls, access, ..config }, without_effect))
     }
 }

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use admin::Admin;
+use auth::quota::Sender;
 use backend::append::CopyEntry;
 use backend::{Failed, refused};
 use futures_util::future::BoxFuture;
 use protocol::kafka::is_tombstone;
 use protocol::reply::ReplyCode;
-use proxy_gateway::grpc::access;
 use rules::Rejection;
 
 use crate::config::Listener;
@@ -57,8 +57,8 @@ impl kafka::Host for Proxy {
         })
     }
 
-    fn charge(&self, user: &str, messages: u64, bytes: u64) -> bool {
-        access::count_sent(&self.gateway, user, messages, bytes).is_ok()
+    fn sender(&self, user: &str) -> Sender {
+        Sender::new(user, &self.gateway.config.quotas)
     }
 
     fn count_unsigned(&self, source: IpAddr, request: &str) {

@@ -10,7 +10,6 @@ use backend::local::{Local, LocalBroker, failed};
 use backend::message_types::{self, MessageTypes};
 use backend::route::{Holder, Route};
 use backend::{Backend, Failed, PoppedMessages, refused};
-use broker_core::access::quotas;
 use broker_core::broker::Broker;
 use broker_core::consume::read_queues;
 use broker_core::pop::{self, ack, take};
@@ -92,10 +91,6 @@ impl LocalBroker for Direct {
         if progress.is_catching_up() { Some(Box::pin(progress.until_caught_up())) } else { None }
     }
 
-    fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed> {
-        quotas::user_sends(&self.broker, user, messages, bytes).map_err(failed)
-    }
-
     fn route(&self, topic: &str) -> Option<Arc<Route>> {
         let config = &self.broker.state.topics.get(topic)?.config;
         let ours = self.broker.config.load();
@@ -160,8 +155,9 @@ impl LocalBroker for Direct {
     ) -> BoxFuture<'a, Option<Result<Appended, AppendError>>> {
         let failure = |refused: Refused| append::appended(refused.into_reply(), copies.len());
         Box::pin(async move {
+            let sender = remoting::sender::current();
             let Stored { key_offset, placements, commit } =
-                match group::append_inside(&self.broker, condition, copies)? {
+                match group::append_inside(&self.broker, condition, copies, sender.as_deref())? {
                     Ok(stored) => stored,
                     Err(refused) => return Some(failure(refused)),
                 };

@@ -221,13 +221,14 @@ async fn whoever_sends_too_fast_has_to_wait(stage: Stage) {
     stage.admin(Command::request(25, &Empty {}).with_body(quotas)).await;
     let mut admin = stage.caller("admin").await;
     admin.user = Some(Credentials::new("admin", SECRET));
-    let too_many = Code::TooManyRequests as i32;
-    let mut found = Vec::new();
-    while !found.contains(&too_many) {
-        found.extend(codes([admin.send(vec![message("slow", "x")]).await.status]));
-        assert_eq!(codes([admin.send(vec![message("fast", "x")]).await.status]), [OK]);
+    let started = clock::instant();
+    for _ in 0..5 {
+        for topic in ["slow", "fast"] {
+            assert_eq!(codes([admin.send(vec![message(topic, "x")]).await.status]), [OK]);
+        }
     }
-    assert!(found.iter().all(|code| *code == OK || *code == too_many), "{found:?}");
+    let took = started.elapsed();
+    assert!(took.as_millis() >= 590, "5 messages over gRPC took {took:?}");
 
     // A remoting client is slowed down, and nothing of it is refused.
     let send = Fields::default()

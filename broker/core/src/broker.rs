@@ -43,6 +43,7 @@ use tokio::sync::{Semaphore, watch};
 use tracing::{debug, info};
 
 use crate::access::connections::Connections;
+use crate::access::quotas::ledger::Quotas;
 use crate::capacity;
 use crate::commit::flush_waiters::FlushWaiters;
 use crate::consume::cold::meters::Meters;
@@ -127,6 +128,7 @@ pub struct Broker {
     started: Instant,
     /// How many connections each user has.
     pub connections: Arc<Connections>,
+    pub quotas: Quotas,
     /// Who is served without being known.
     pub unsigned: Unsigned,
     /// Held while a change of topics, groups or settings is decided and recorded, so that two are not
@@ -202,6 +204,7 @@ impl Broker {
             started_ms: clock::now_ms(),
             started: clock::instant(),
             connections: Arc::default(),
+            quotas: Quotas::default(),
             unsigned: Unsigned::default(),
             deciding: Mutex::new(()),
             configuring: Mutex::new(()),

@@ -28,6 +28,8 @@ use tokio::sync::mpsc;
 use tracing::error;
 
 use crate::access::connections::ConnectionPermit;
+use crate::access::quotas::exchange;
+use crate::access::quotas::sends::{Account, Exceeded, Load};
 use crate::access::{Guard, quotas};
 use crate::answer::Context;
 use crate::broker::Broker;
@@ -204,7 +206,7 @@ impl Session {
     /// Counts this connection against the user's limit of connections.
     fn take_permit(&mut self, principal: &Principal) -> Result<(), Refusal> {
         if self.permit.as_ref().is_none_or(|permit| !permit.is_of(principal.name())) {
-            let max = self.broker.config.load().quotas.connections(principal.name());
+            let max = quotas::connections_max(&self.broker, principal);
             self.permit =
                 Some(ConnectionPermit::take(&self.broker.connections, principal.name(), max)?);
         }
@@ -219,24 +221,27 @@ impl Session {
         principal: Option<&Principal>,
         out: &mut Outbox,
     ) -> Result<(), Refusal> {
-        if self.broker.config.load().quotas.is_empty() {
+        let Some(account) = Account::of(&self.broker, &self.peer, principal, request) else {
             return self.add(request, principal, out).map(drop);
-        }
+        };
 
-        let send: Send<'_> = request.fields.read()?;
-        if let Err(spent) = quotas::send_may_pass(&self.broker, principal, &send) {
+        let load = [Load::of_send(request)?];
+        if let Err(exceeded) = account.check(&self.broker, &load) {
             let since = *self.throttled_since.get_or_insert_with(clock::instant);
-            // The other clients of a proxy must not wait for this one, and an unsigned request may
-            // come from a proxy.
-            let is_user = principal.is_some_and(|principal| !principal.is_member());
-            if !is_user || since.elapsed() >= quotas::WAIT_MAX {
-                self.throttled_since = None;
-                return Err(quotas::too_fast(&spent));
-            }
+            let left = quotas::WAIT_MAX.saturating_sub(since.elapsed());
+            // The other clients of a proxy must not wait for this one.
+            let may_wait = account.has_own_connection() && !left.is_zero();
+            let pause = match &exceeded {
+                Exceeded::Rate(spent) if may_wait => spent.wait.min(left),
+                _ => {
+                    self.throttled_since = None;
+                    return Err(account.refusal(exceeded));
+                }
+            };
 
             self.sends.commit(&self.broker, out);
             if !out.is_paused() {
-                out.pause(tokio::time::sleep(spent.wait.min(quotas::WAIT_MAX)));
+                out.pause(tokio::time::sleep(pause));
             }
             self.held = Some(request.clone().into_owned());
             return Ok(());
@@ -244,7 +249,7 @@ impl Session {
 
         self.throttled_since = None;
         if self.add(request, principal, out)? == Added::Yes {
-            quotas::sent(&self.broker, principal, &send, request);
+            account.charge(&self.broker, &load);
         }
         Ok(())
     }
@@ -263,9 +268,10 @@ impl Session {
             return Ok(added);
         }
 
-        let plain = vec![request.fields.read::<Send<'_>>()?.topic.to_owned()];
-        let new = NewTopics { plain, ..NewTopics::default() };
-        let Some(check) = placement::before_creation(&self.broker, new) else {
+        let topic = request.fields.read::<Send<'_>>()?.topic;
+        let new = NewTopics { plain: vec![topic.to_owned()], ..NewTopics::default() };
+        let check = placement::before_creation(&self.broker, new);
+        let Some(check) = exchange::before_change(&self.broker, [topic].into_iter(), check) else {
             return self.sends.add(&self.broker, &self.peer, request, user, true, out);
         };
 

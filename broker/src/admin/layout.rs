@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use broker_core::access::quotas::exchange;
 use broker_core::broker::Broker;
 use broker_core::placement::{self, Check, NewTopics};
 use protocol::body::{CreateTopicListRequestBody, TopicConfig};
@@ -45,9 +46,11 @@ fn creation(broker: &Arc<Broker>, wanted: Vec<TopicConfig>) -> Option<Check> {
             new.plain.push(config.topic_name.clone());
         }
     }
+    let names = Vec::from_iter(wanted.iter().map(|config| config.topic_name.clone()));
     // A request that the handler will refuse must not leave a claim.
     if !new.compacted.is_empty() && topics::changes(broker, wanted, false).is_err() {
         return None;
     }
-    placement::before_creation(broker, new)
+    let check = placement::before_creation(broker, new);
+    exchange::before_change(broker, names.iter().map(String::as_str), check)
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use broker_core::access::quotas::queues;
 use broker_core::answer::caught_up;
 use broker_core::answer::{Context, Outcome, body, committed, done, later, until_kept};
 use broker_core::broker::Broker;
@@ -100,6 +101,9 @@ impl Update {
         let mut merged = self.merged(known.as_deref())?;
         let mut events = topics::changes(broker, vec![self.wanted.clone()], self.is_copy)?;
         check_keys_stay(known.as_deref(), &events, &merged)?;
+        // A move does not change the number of a team's queues.
+        let first = merged.led_queues().filter(|(queue, _)| merged.hosted_queues[queue].len() == 1);
+        queues::check(broker, &[(topic.as_str(), first.count() as u64)])?;
         let taken: Vec<i32> =
             takeovers(known.as_deref(), &merged).iter().map(|(_, it)| it.queue_id).collect();
         let mut created = BTreeSet::new();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_core::access::quotas::queues;
 use broker_core::answer::{Context, Outcome, body, done, reply};
 use broker_core::broker::Broker;
 use broker_core::capacity;
@@ -141,6 +142,11 @@ pub(super) fn changes(
         }
     }
     capacity::check(&broker.state, 0, new_of_users)?;
+    let queues_of = events.iter().filter_map(|event| match event {
+        Event::Topic(config) => Some((config.topic_name.as_str(), queues::of_config(config))),
+        _ => None,
+    });
+    queues::check(broker, &Vec::from_iter(queues_of))?;
     if broker.state.topics.len() + new > TOPICS_MAX {
         let remark = format!("a broker can have at most {TOPICS_MAX} topics; delete some first");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));

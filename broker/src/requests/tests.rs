@@ -82,7 +82,8 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
         Code::ReadQueues => {
             use protocol::read_queues::{QueueRead, ReadQueues};
             let read = QueueRead { topic: topic.to_owned(), queue_id: 0, offset: 0, bytes_max: 0 };
-            return ReadQueues { wait_ms: 0, bytes_max: 0, queues: vec![read] }.command();
+            return ReadQueues { wait_ms: 0, bytes_max: 0, queues: vec![read], consumer: None }
+                .command();
         }
         Code::ConsumerSendMsgBack => {
             (fields(&[("group", group), ("originTopic", topic)]), String::new())
@@ -153,7 +154,7 @@ fn signed(mut request: Command<'static>, user: &str, secret: &str) -> Command<'s
 /// What is looked at when it is known which message is meant, or when it is used, and what every user may read.
 fn is_checked_later(code: Code) -> bool {
     matches!(code, Code::CheckClientConfig | Code::ViewMessageById | Code::EndTransaction)
-        || matches!(code, Code::GetKnownGroups | Code::GetLevel)
+        || matches!(code, Code::GetKnownGroups | Code::GetLevel | Code::GetQuotas)
 }
 
 /// What a request needs, in the words of policies.

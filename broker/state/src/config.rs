@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::quota::Quotas;
+use auth::quota::Quota;
 use auth::{Credentials, MODE, Mode, ONE_SWITCH, Whitelist};
 use machine::atomic_file;
 use remoting::settings;
@@ -169,7 +169,7 @@ pub struct Config {
     /// What the processes of this cluster sign with among themselves.
     pub members: Option<Credentials>,
     /// How much users, topics and groups may do.
-    pub quotas: Arc<Quotas>,
+    pub quotas: Arc<Vec<Quota>>,
     /// Where RocketMQ 4.x has the files of its access control, if they are to be taken over.
     pub old_access: Option<PathBuf>,
     pub replicas: Replicas,
@@ -358,7 +358,6 @@ impl Config {
             follows: self.follows,
             role_is_written: self.role_is_written,
             state_version: self.state_version,
-            quotas: self.kept_quotas(&typed),
             ..typed
         })
     }
@@ -408,16 +407,9 @@ impl Config {
             follows: self.follows,
             role_is_written: self.role_is_written,
             state_version: self.state_version,
-            quotas: self.kept_quotas(&typed),
             ..typed
         };
         Ok((config, later))
-    }
-
-    /// What was used of a quota counts on when something else changes.
-    fn kept_quotas(&self, new: &Self) -> Arc<Quotas> {
-        let is_same = self.values["quotas"] == new.values["quotas"];
-        if is_same { self.quotas.clone() } else { new.quotas.clone() }
     }
 
     /// Writes down what was changed while running, for the next start.

@@ -44,6 +44,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use protocol::body::SubscriptionGroupConfig;
@@ -96,6 +97,8 @@ pub struct State {
     pub timers: Mutex<timer::Progress>,
     pub pops: Pops,
     pub users: Users,
+    /// Grows after each change of a record or a role, from which brokers compile their quotas.
+    pub quota_changes: AtomicU64,
     pub records: records::Records,
     pub settings: settings::GroupSettings,
     pub locks: Locks,
@@ -137,6 +140,7 @@ impl State {
             readers: readers::Readers::default(),
             request_modes: RequestModes::default(),
             settings: settings::GroupSettings::default(),
+            quota_changes: AtomicU64::new(0),
             locks: Locks::default(),
             dead_letters: dead_letters::Settled::default(),
             scaling: scaling::Scaling::default(),
@@ -508,10 +512,10 @@ impl State {
             Event::Reader(activity) => self.readers.set(activity),
             Event::User(user) => self.users.put(user),
             Event::UserDeleted(name) => self.users.remove(name),
-            Event::Record(stored) => self.records.put(stored),
             Event::UsersKey(sealed) => self.users.take_key(sealed),
-            Event::Role(role) => self.users.put_role(role),
-            Event::RoleDeleted(name) => self.users.remove_role(name),
+            Event::Record(stored) => self.change_quotas(|| self.records.put(stored)),
+            Event::Role(role) => self.change_quotas(|| self.users.put_role(role)),
+            Event::RoleDeleted(name) => self.change_quotas(|| self.users.remove_role(name)),
             Event::Acl(acl) => {
                 let user = acl.subject.strip_prefix("User:").unwrap_or(&acl.subject);
                 self.users.put_acl(user, acl.clone());
@@ -542,6 +546,12 @@ impl State {
             }
         }
         self.records.follow(event);
+    }
+
+    /// Makes a change after which the quotas have to be compiled again.
+    fn change_quotas(&self, change: impl FnOnce()) {
+        change();
+        self.quota_changes.fetch_add(1, Ordering::Release);
     }
 
     /// The store lacks the level only if its log was copied without it, as by a master from its slaves.

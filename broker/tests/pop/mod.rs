@@ -176,7 +176,7 @@ async fn a_pop_that_is_cancelled_while_it_waits_for_its_quota_takes_nothing() {
     }
     let quota = [("quotas".to_owned(), format!("Group:{GROUP} messages=1"))];
     stage.broker.config.store(stage.broker.config.load().updated(quota).unwrap().into());
-    assert_eq!(stage.pop(&pop_request()).await.len(), 32);
+    assert_eq!(stage.pop(&pop_request()).await.len(), 1, "a low rate comes one by one");
     let mut pop = Command::request(200_050, &PopMessage { poll_time: 50_000, ..pop_request() });
     pop.fields = pop.fields.with(POLL_ID_FIELD, "7");
     let cancel = CancelPop { consumer_group: GROUP.into(), topic: TOPIC.into(), poll_id: 7 };

@@ -72,7 +72,11 @@ impl Cluster {
             if header.batch { RequestCode::SendBatchMessage } else { RequestCode::SendMessageV2 };
         let mut request = Command::request(code.to_wire(), &Empty {}).with_body(body);
         request.fields = fields;
-        let mut reply = self.call(&to.address, request).await?;
+        let mut reply = self.call(&to.address, remoting::sender::named(request)).await?;
+        // The cluster's own credentials get this code for a spent rate, and users get the other.
+        if reply.code == ReplyCode::FlowControl.to_wire() {
+            reply.code = ReplyCode::SystemBusy.to_wire();
+        }
         let status = match ReplyCode::from_wire(reply.code) {
             Some(ReplyCode::FlushDiskTimeout) => "FLUSH_DISK_TIMEOUT",
             Some(ReplyCode::FlushSlaveTimeout) => "FLUSH_SLAVE_TIMEOUT",

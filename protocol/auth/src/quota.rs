@@ -1,256 +1,214 @@
-//! Per-second rate quotas of users, topics and groups. `now` is the time since any fixed moment.
+//! A quota as operators write it: the limits of a user, a topic, a group or a team.
 
-use std::cmp::Reverse;
-use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+mod rules;
+mod sender;
+mod usage;
 
-use crate::need::Kind;
-use crate::person;
-use crate::policy::Pattern;
-use crate::spelling::{Reach, Spellings};
+use serde::{Deserialize, Serialize};
 
-/// Whose quota it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+use crate::role::{self, InvalidRole};
+pub(crate) use rules::is_user;
+pub use rules::{Part, Rules, Team, TooManyQueues};
+pub use sender::{Sender, Staged};
+pub use usage::{Demand, Metered, Report, Usage};
+
+/// The kind of subject that a quota limits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Of {
-    /// What they send.
     User,
-    /// What is sent to it.
     Topic,
-    /// What it is given.
     Group,
+    Team,
 }
 
-/// Limits of each second, and of connections.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Limits {
-    messages: Option<u64>,
-    bytes: Option<u64>,
-    connections: Option<u64>,
+/// The limits of one subject. Rates are per second, and for the whole cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Quota {
+    /// `User:NAME`, `Topic:NAME`, `Group:NAME` or `Team:ROLE`. A name that ends with `*` is a prefix.
+    pub name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub messages: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delivered_messages: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delivered_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queues: Option<u64>,
 }
 
-/// `Topic:orders* messages=1000; User:* bytes=1048576 connections=100`: each name that fits has a quota of its own.
-#[derive(Debug, Default)]
-pub struct Quotas {
-    rules: Vec<Rule>,
-    used: Mutex<HashMap<(Of, Box<str>), Used>>,
+/// The body of `SetQuota`. Without a quota, it deletes the one with this name.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Change {
+    pub name: String,
+    pub quota: Option<Quota>,
 }
 
-#[derive(Debug)]
-struct Rule {
-    of: Of,
-    /// A name, or a prefix that ends with `*`.
-    written: String,
-    spellings: Spellings,
-    limits: Limits,
-}
-
-/// Until when what was taken is paid off.
-#[derive(Debug, Clone, Copy)]
-struct Used {
-    messages: Duration,
-    bytes: Duration,
-}
-
-/// Somebody has to wait.
+/// The reason why a quota is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the quota of {of:?}:{name} is used up; try again in {} ms", wait.as_millis())]
-pub struct Spent {
-    of: Of,
-    name: String,
-    pub wait: Duration,
+pub enum InvalidQuota {
+    #[error(
+        "invalid quota `{0}`; expected User:NAME, Topic:NAME or Group:NAME, followed by messages=N, bytes=N or \
+         connections=N. A name that ends in * matches a prefix. Set the quota of a team with `ferromq quota set`"
+    )]
+    Setting(String),
+    #[error(
+        "the name of a quota must be Team:ROLE, User:NAME, Topic:NAME or Group:NAME, with at most \
+         {NAME_BYTES_MAX} bytes and no blanks. A name that ends in * matches a prefix"
+    )]
+    Name,
+    #[error("the quota has no limit; set `messages`, `bytes` or another one, or delete the quota")]
+    Empty,
+    #[error("`{0}` must be a number from 1 to {max}; omit it for no limit", max = i64::MAX)]
+    Range(&'static str),
+    #[error("`{0}` applies only to a quota whose name begins with `{1:?}:`")]
+    Misplaced(&'static str, Of),
+    #[error(
+        "the prefix also matches internal names; use a longer one, such as Team:shop-*, or the name of a role"
+    )]
+    Reserved,
 }
 
-/// Quotas that cannot be meant so.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "invalid quota `{0}`; expected User:NAME, Topic:NAME or Group:NAME, followed by messages=N, bytes=N or \
-     connections=N. A name that ends in * matches a prefix"
-)]
-pub struct WrongQuota(String);
+/// Limit (Sign-in): Name of a quota.
+const NAME_BYTES_MAX: usize = 300;
 
-/// What may be taken at once, in the time in which it is paid off.
-const BURST: Duration = Duration::from_millis(200);
-/// Names whose use is remembered. Whoever has been idle is forgotten first.
-const NAMES_MAX: usize = 100_000;
+impl Quota {
+    /// Reads the key `quotas`, such as `Topic:orders* messages=1000; User:* bytes=1048576`.
+    pub fn read_all(text: &str) -> Result<Vec<Self>, InvalidQuota> {
+        let wrong = |rule: &str| InvalidQuota::Setting(rule.chars().take(200).collect());
+        let rules = text.split(';').map(str::trim).filter(|rule| !rule.is_empty());
+        rules.map(|rule| Self::read(rule).ok_or_else(|| wrong(rule))).collect()
+    }
 
-impl Quotas {
-    pub fn read(text: &str) -> Result<Self, WrongQuota> {
-        let rules = text.split(';').map(str::trim).filter(|rule| !rule.is_empty()).map(|rule| {
-            let wrong = || WrongQuota(rule.chars().take(200).collect());
-            let mut words = rule.split_whitespace();
-            let (kind, name) = words.next().and_then(|it| it.split_once(':')).ok_or_else(wrong)?;
-            let of = match kind.to_ascii_lowercase().as_str() {
-                "user" => Of::User,
-                "topic" => Of::Topic,
-                "group" => Of::Group,
-                _ => return Err(wrong()),
+    fn read(rule: &str) -> Option<Self> {
+        let mut words = rule.split_whitespace();
+        let (of, name) = subject(words.next()?).filter(|(of, _)| *of != Of::Team)?;
+        let mut quota = Self { name: format!("{of:?}:{name}"), ..Self::default() };
+
+        for word in words {
+            let (what, number) = word.split_once('=')?;
+            let slot = match what {
+                "messages" => &mut quota.messages,
+                "bytes" => &mut quota.bytes,
+                "connections" if of == Of::User => &mut quota.connections,
+                _ => return None,
             };
-            let mut limits = Limits::default();
-            for word in words {
-                let (what, number) = word.split_once('=').ok_or_else(wrong)?;
-                let number = number.parse().ok().filter(|number| *number > 0).ok_or_else(wrong)?;
-                let slot = match what {
-                    "messages" => &mut limits.messages,
-                    "bytes" => &mut limits.bytes,
-                    "connections" if of == Of::User => &mut limits.connections,
-                    _ => return Err(wrong()),
-                };
-                *slot = Some(number);
+            *slot = Some(number.parse().ok().filter(|number| *number > 0)?);
+        }
+        (!quota.is_empty()).then_some(quota)
+    }
+
+    /// The kind of its subject, and the name or prefix.
+    pub fn subject(&self) -> Option<(Of, &str)> {
+        subject(&self.name)
+    }
+
+    /// The role whose `names` this quota covers.
+    pub fn role(&self) -> Option<&str> {
+        let (of, name) = self.subject()?;
+        (of == Of::Team && !name.ends_with('*')).then_some(name)
+    }
+
+    /// Each limit with its field, and the only kind of subject that can have it.
+    fn limits(&self) -> [(&'static str, Option<u64>, Option<Of>); 7] {
+        [
+            ("messages", self.messages, None),
+            ("bytes", self.bytes, None),
+            ("connections", self.connections, Some(Of::User)),
+            ("deliveredMessages", self.delivered_messages, Some(Of::Team)),
+            ("deliveredBytes", self.delivered_bytes, Some(Of::Team)),
+            ("storage", self.storage, Some(Of::Team)),
+            ("queues", self.queues, Some(Of::Team)),
+        ]
+    }
+
+    fn is_empty(&self) -> bool {
+        self.limits().iter().all(|(_, limit, _)| limit.is_none())
+    }
+
+    /// Checks a quota that is to be stored.
+    pub fn check(&self) -> Result<(), InvalidQuota> {
+        let (of, name) = self.subject().ok_or(InvalidQuota::Name)?;
+        let stem = name.strip_suffix('*').unwrap_or(name);
+        let is_odd = |letter: char| letter == '*' || letter.is_whitespace() || letter.is_control();
+        if self.name.len() > NAME_BYTES_MAX
+            || self.name != format!("{of:?}:{name}")
+            || stem.contains(is_odd)
+        {
+            return Err(InvalidQuota::Name);
+        }
+        if of == Of::Team && stem != name {
+            role::check_pattern(name).map_err(|error| match error {
+                InvalidRole::Reserved(..) => InvalidQuota::Reserved,
+                _ => InvalidQuota::Name,
+            })?;
+        }
+
+        for (field, limit, only) in self.limits() {
+            let Some(limit) = limit else { continue };
+            if let Some(only) = only.filter(|only| *only != of) {
+                return Err(InvalidQuota::Misplaced(field, only));
             }
-            if name.is_empty() || limits == Limits::default() {
-                return Err(wrong());
+            if limit == 0 || i64::try_from(limit).is_err() {
+                return Err(InvalidQuota::Range(field));
             }
-
-            let spellings = match of {
-                Of::User => Spellings::literal(name),
-                Of::Topic => Spellings::new(Kind::Topic, name, Reach::Certain),
-                Of::Group => Spellings::new(Kind::Group, name, Reach::Certain),
-            };
-            Ok(Rule { of, written: name.to_owned(), spellings, limits })
-        });
-        Ok(Self { rules: rules.collect::<Result<_, _>>()?, used: Mutex::default() })
-    }
-
-    /// Whether nobody has one, so that nothing need be counted.
-    pub fn is_empty(&self) -> bool {
-        self.rules.is_empty()
-    }
-
-    /// What the most exact rule says.
-    fn limits(&self, of: Of, name: &str) -> Option<Limits> {
-        let address = (of == Of::User && person::is_address(name)).then(|| person::lowercase(name));
-        let fitting =
-            self.rules.iter().filter(|rule| rule.of == of).filter(|rule| match &address {
-                Some(address) => pattern(&person::lowercase(&rule.written)).matches(address),
-                None => rule.spellings.matches(name),
-            });
-        fitting.min_by_key(|rule| pattern(&rule.written)).map(|rule| rule.limits)
-    }
-
-    /// Connections a user may have.
-    pub fn connections(&self, user: &str) -> Option<u64> {
-        self.limits(Of::User, user)?.connections
-    }
-
-    /// Whether this one may take more now.
-    pub fn check(&self, of: Of, name: &str, now: Duration) -> Result<(), Spent> {
-        if self.limits(of, name).is_none() {
-            return Ok(());
         }
-        let used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let free = used.get(&(of, name.into())).map(|used| used.messages.max(used.bytes));
-        let wait = free.map_or(Duration::ZERO, |free| free.saturating_sub(now));
-        match wait.checked_sub(BURST) {
-            Some(wait) if !wait.is_zero() => Err(Spent { of, name: name.to_owned(), wait }),
-            _ => Ok(()),
-        }
-    }
-
-    /// Counts what was taken. It may be more than there was left; then there is nothing more for a while.
-    pub fn take(&self, of: Of, name: &str, messages: u64, bytes: u64, now: Duration) {
-        let Some(limits) = self.limits(of, name) else { return };
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        if used.len() >= NAMES_MAX {
-            used.retain(|_, used| used.messages.max(used.bytes) > now);
-        }
-        let used = used.entry((of, name.into())).or_insert(Used { messages: now, bytes: now });
-        let paid = |free: &mut Duration, count: u64, limit: Option<u64>| {
-            let Some(limit) = limit else { return };
-            let time = Duration::from_secs_f64(count as f64 / limit as f64);
-            *free = (*free).max(now) + time.min(WAIT_MAX);
-        };
-        paid(&mut used.messages, messages, limits.messages);
-        paid(&mut used.bytes, bytes, limits.bytes);
+        if self.is_empty() { Err(InvalidQuota::Empty) } else { Ok(()) }
     }
 }
 
-fn pattern(text: &str) -> Pattern<'_> {
-    match text.strip_suffix('*') {
-        Some("") => Pattern::Any,
-        Some(prefix) => Pattern::Prefix(Reverse(prefix.len()), prefix),
-        None => Pattern::Exact(text),
-    }
-}
+pub(crate) fn subject(text: &str) -> Option<(Of, &str)> {
+    const KINDS: [(&str, Of); 4] =
+        [("User", Of::User), ("Topic", Of::Topic), ("Group", Of::Group), ("Team", Of::Team)];
 
-/// What one step may cost, however large it was.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+    let (kind, name) = text.split_once(':').filter(|(_, name)| !name.is_empty())?;
+    let (_, of) = KINDS.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(kind))?;
+    Some((of, name))
+}
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn more_than_the_quota_has_to_wait_and_comes_in_time() {
-        let quotas =
-            Quotas::read("Topic:orders* messages=100 bytes=10000; Topic:orders-vip messages=1000");
-        let quotas = quotas.unwrap();
-        let begin = Duration::ZERO;
-        for (name, size, rate) in
-            [("orders-1", 1, 100), ("orders-2", 1000, 10), ("orders-vip", 1, 1000)]
-        {
-            let mut taken = 0;
-            for ms in 0..10_000 {
-                let now = begin + Duration::from_millis(ms);
-                // It tries again and again, five times as often as it may.
-                for _ in 0..rate * 5 / 1000 + 1 {
-                    if quotas.check(Of::Topic, name, now).is_ok() {
-                        quotas.take(Of::Topic, name, 1, size, now);
-                        taken += 1;
-                    }
-                }
-            }
-            let expected = rate * 10;
-            assert!((expected..=expected + rate / 2 + 1).contains(&taken), "{name}: {taken}");
-        }
-        assert_eq!(quotas.check(Of::Topic, "other", begin), Ok(()));
-        assert_eq!(quotas.check(Of::Group, "orders-1", begin), Ok(()));
-        let spent = quotas.check(Of::Topic, "orders-1", begin).unwrap_err().to_string();
-        assert!(
-            spent.starts_with("the quota of Topic:orders-1 is used up; try again in "),
-            "{spent}"
-        );
-    }
+    fn an_invalid_rule_of_the_key_is_named() {
+        assert_eq!(Quota::read_all(" ; "), Ok(Vec::new()));
+        assert_eq!(Quota::read_all("user:a bytes=1").unwrap()[0].name, "User:a");
 
-    #[test]
-    fn the_quota_of_an_address_applies_in_any_letter_case() {
-        let rules = "User:sso:ann@Example.com connections=1; User:sso:Bo* connections=2";
-        let quotas = Quotas::read(rules).unwrap();
-        let names = ["sso:Ann@example.com", "sso:bob@example.com", "sso:Bob", "sso:bob"];
-        assert_eq!(names.map(|name| quotas.connections(name)), [Some(1), Some(2), Some(2), None]);
-    }
-
-    #[test]
-    fn a_quota_applies_to_the_stored_names_of_a_kafka_name() {
-        let rules = "Topic:shop.* messages=1; Topic:shop.orders messages=2; Group:app:v1 messages=3; \
-                     User:a.b messages=4";
-        let quotas = Quotas::read(rules).unwrap();
-
-        for (of, name, expected) in [
-            (Of::Topic, "shop%carts", Some(1)),
-            (Of::Topic, "shop%orders", Some(2)),
-            (Of::Topic, "shop|orders", Some(2)),
-            (Of::Topic, "shopping", None),
-            (Of::Group, &protocol::kafka::stored_group("app:v1"), Some(3)),
-            (Of::User, "a.b", Some(4)),
-            (Of::User, "a%b", None),
+        for text in [
+            "x",
+            "User:a",
+            "User:a messages",
+            "User:a messages=0",
+            "Topic:a connections=1",
+            "Team:a messages=1",
         ] {
-            assert_eq!(
-                quotas.limits(of, name).and_then(|limits| limits.messages),
-                expected,
-                "{name}"
-            );
+            assert_eq!(Quota::read_all(text), Err(InvalidQuota::Setting(text.to_owned())));
         }
     }
 
     #[test]
-    fn what_is_no_quota_is_named() {
-        assert!(Quotas::read("").unwrap().is_empty());
-        let users = Quotas::read("User:* connections=3; User:ann connections=30").unwrap();
-        assert_eq!(["ann", "bob"].map(|name| users.connections(name)), [Some(30), Some(3)]);
-        for text in ["x", "User:a", "User:a messages", "User:a messages=0", "Topic:a connections=1"]
-        {
-            assert_eq!(Quotas::read(text).unwrap_err(), WrongQuota(text.to_owned()));
+    fn a_stored_quota_has_a_subject_and_limits_that_fit_it() {
+        for (name, storage, expected) in [
+            ("Team:ads", Some(1), Ok(())),
+            ("Team:ads-*", Some(1), Ok(())),
+            ("Team:*", Some(1), Err(InvalidQuota::Reserved)),
+            ("Team:a*b", Some(1), Err(InvalidQuota::Name)),
+            ("team:ads", Some(1), Err(InvalidQuota::Name)),
+            ("ads", Some(1), Err(InvalidQuota::Name)),
+            ("Team:ads", Some(0), Err(InvalidQuota::Range("storage"))),
+            ("Team:ads", None, Err(InvalidQuota::Empty)),
+            ("Topic:ads", Some(1), Err(InvalidQuota::Misplaced("storage", Of::Team))),
+        ] {
+            let quota = Quota { name: name.to_owned(), storage, ..Quota::default() };
+            assert_eq!(quota.check(), expected, "{name}");
         }
     }
 }

@@ -223,7 +223,7 @@ pub(crate) fn is_name(text: &str) -> bool {
         && !text.contains(char::is_control)
 }
 
-fn check_pattern(pattern: &str) -> Result<(), InvalidRole> {
+pub(crate) fn check_pattern(pattern: &str) -> Result<(), InvalidRole> {
     let stem = pattern.strip_suffix('*').unwrap_or(pattern);
     if stem.contains(['*', ' ', ',', ':']) {
         return Err(InvalidRole::Pattern(pattern.to_owned()));

@@ -17,7 +17,9 @@ use crate::need::{Action, Kind, Named, Operation};
 use crate::permissions::{CompiledEntry, Permissions};
 use crate::policy::Decision;
 use crate::principal::Principal;
+use crate::quota::{self, Of};
 use crate::role::Role;
+use crate::spelling::stored_name;
 
 const ANY_USE: &[Action] = &[Action::List, Action::Get, Action::Pub, Action::Sub];
 /// The permissions on the cluster that show everything. `Sub` keeps `View` from counting as `Get` or `List`.
@@ -156,6 +158,20 @@ impl Sight {
         match self.team() {
             Some(limits) => self.has_role(&role.name).then(|| role.of_user(&limits.user)),
             None => Some(role.clone()),
+        }
+    }
+
+    /// A team sees the quotas of its user and of its names. `names` are those of a team's quota.
+    pub fn quota(&self, name: &str, names: &[String]) -> bool {
+        let Some(limits) = self.team() else { return true };
+        let topic = |name: &str| self.topic(&stored_name(Kind::Topic, name));
+        match quota::subject(name) {
+            Some((Of::User, name)) => quota::is_user(name, &limits.user),
+            Some((Of::Topic | Of::Group, "*")) => true,
+            Some((Of::Topic, name)) => topic(name),
+            Some((Of::Group, name)) => self.group(&stored_name(Kind::Group, name)),
+            Some((Of::Team, _)) => !names.is_empty() && names.iter().all(|name| topic(name)),
+            None => false,
         }
     }
 

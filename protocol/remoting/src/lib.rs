@@ -24,6 +24,7 @@ pub mod process;
 mod rare_event;
 pub mod reject;
 pub mod relay;
+pub mod sender;
 pub mod server;
 pub mod settings;
 pub mod thread_key;

@@ -115,6 +115,9 @@ impl From<Invalid> for Error {
 
 impl From<Failed> for Error {
     fn from(failed: Failed) -> Self {
+        if failed.has_code(protocol::reply::ReplyCode::QuotaExceeded) {
+            return Self::new(StatusCode::FORBIDDEN, failed.to_string());
+        }
         Self::unavailable(format!("a request to the brokers failed; try again later: {failed}"))
     }
 }
@@ -122,7 +125,7 @@ impl From<Failed> for Error {
 impl From<admin::Error> for Error {
     fn from(error: admin::Error) -> Self {
         use protocol::reply::ReplyCode::{
-            InvalidParameter, MessageIllegal, RequestCodeNotSupported,
+            InvalidParameter, MessageIllegal, QuotaExceeded, RequestCodeNotSupported,
         };
         let error = error.without_route_remark();
         let message = error.to_string();
@@ -136,6 +139,7 @@ impl From<admin::Error> for Error {
             return Self::unavailable(message).with("broker", broker);
         }
         match error.kind() {
+            _ if error.is(QuotaExceeded) => Self::new(StatusCode::FORBIDDEN, message),
             ErrorKind::Invalid => Self::invalid(message),
             ErrorKind::AlreadyExists => Self::conflict(message),
             ErrorKind::NotFound => match error {

@@ -15,6 +15,7 @@ use remoting::http::header::{
     CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, WWW_AUTHENTICATE, X_CONTENT_TYPE_OPTIONS,
 };
 use remoting::http::{Method, Reply, Request, Router, StatusCode};
+use remoting::sender::{self, Sender};
 use remoting::{acting, audit, clock};
 use serde_json::{Value, json};
 
@@ -161,7 +162,10 @@ impl Endpoint {
         let caller = input.caller.clone();
         let effect = self.route.effect(&input.request);
         let started = clock::instant();
+        let client =
+            caller.name().map(|user| Sender { user: user.to_owned(), ..Sender::default() });
         let handling = owners::as_request((self.route.handler)(input));
+        let handling = sender::scope(client.map(Arc::new), handling);
         let mut answer = match caller.name().filter(|_| effect == Effect::Change) {
             Some(user) => acting::scope(user, caller.source(), handling).await,
             None => handling.await,

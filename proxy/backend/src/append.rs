@@ -12,6 +12,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::Request as _;
 use remoting::clock;
 use remoting::pool::{Failed, successful};
+use remoting::sender;
 
 use crate::calls::refused;
 
@@ -89,7 +90,9 @@ pub(crate) fn append_command(
     messages: &[GroupEntry<'_>],
 ) -> Result<Command<'static>, Failed> {
     let command = protocol::append::request(broker, condition, messages, clock::now_ms());
-    command.map_err(|error| refused(ReplyCode::MessageIllegal, error.to_string()))
+    command
+        .map(sender::named)
+        .map_err(|error| refused(ReplyCode::MessageIllegal, error.to_string()))
 }
 
 pub(crate) fn copies_command(
@@ -98,7 +101,9 @@ pub(crate) fn copies_command(
     copies: &[CopyEntry<'_>],
 ) -> Result<Command<'static>, Failed> {
     let command = protocol::copies::request(broker, condition, copies, clock::now_ms());
-    command.map_err(|error| refused(ReplyCode::MessageIllegal, error.to_string()))
+    command
+        .map(sender::named)
+        .map_err(|error| refused(ReplyCode::MessageIllegal, error.to_string()))
 }
 
 pub(crate) fn read_command(broker: &str, topic: &str, key: &str) -> Command<'static> {

@@ -15,6 +15,7 @@ use protocol::message::{BATCH_ENTRY_OVERHEAD, BatchEntry};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::pool::{Failed, successful};
+use remoting::sender;
 
 use super::calls::{
     Entry, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
@@ -51,7 +52,7 @@ pub(super) fn send_command(
     if !client.is_empty() {
         command.fields.put(CLIENT_FIELD, client.as_bytes());
     }
-    Ok(command)
+    Ok(sender::named(command))
 }
 
 /// Encodes the body of a batch.

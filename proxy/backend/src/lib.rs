@@ -16,6 +16,7 @@ pub mod local;
 mod membership;
 pub mod message_types;
 pub mod overdue;
+pub mod pace;
 mod partition_table;
 pub mod partitions;
 pub mod route;
@@ -410,15 +411,6 @@ impl Backend {
             Self::Local(local) => local.broker.mode(),
         };
         mode == Mode::Permissive
-    }
-
-    /// Charges a send to a user's quota, and fails if the quota is exceeded. Remote brokers apply
-    /// only topic quotas.
-    pub fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed> {
-        match self {
-            Self::Cluster(_) => Ok(()),
-            Self::Local(local) => local.broker.count_sent(user, messages, bytes),
-        }
     }
 
     /// Calls `question` with access data that includes the user `name`. A lock may be held, so keep

@@ -55,8 +55,6 @@ pub trait LocalBroker: Send + Sync {
     fn access(&self) -> RwLockReadGuard<'_, Access>;
     /// The wait until a broker that has just started has the current users of its cluster, if it has not.
     fn catching_up(&self) -> Option<BoxFuture<'_, ()>>;
-    /// Charges a send to a user's quota.
-    fn count_sent(&self, user: &str, messages: u64, bytes: u64) -> Result<(), Failed>;
     fn route(&self, topic: &str) -> Option<Arc<Route>>;
     fn topic(&self, topic: &str) -> Option<Arc<TopicConfig>>;
     fn message_types(&self, topic: &str) -> Option<MessageTypes>;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::quota::Quotas;
+use auth::quota::Rules;
 
 use crate::grpc::namespaces::Ignored;
 
@@ -45,8 +45,8 @@ pub struct Config {
     pub request_bytes_max: usize,
     /// How long a stopping proxy waits for answers that are still to come.
     pub drain_max: Duration,
-    /// What users may send over gRPC. Brokers elsewhere cannot count that: they are asked in the name of the cluster.
-    pub quotas: Arc<Quotas>,
+    /// The rates of users from the key `quotas`, which the proxy passes on with each send.
+    pub quotas: Arc<Rules>,
     /// Pauses of the delay levels, when delays are to be rounded up to one of them.
     pub delay_levels_ms: Option<Vec<i64>>,
     /// How often brokers are told that producers are here.

@@ -126,7 +126,7 @@ static KEYS: &[Setting] = &[
     Setting::new("proxyName", Text, "")
         .help("The name of this proxy; the default is the host name"),
     Setting::new("quotas", Text, "")
-        .help("Rate limits for the gRPC sends of each user"),
+        .help("Rates of users, which brokers apply to the clients of this proxy unless they have a quota for the user"),
     Setting::new("remotingAccessAddr", Text, "")
         .help("The host name or address, without a port, that the proxy advertises to remoting clients"),
     Setting::new("remotingListenPort", Int, "8080")

@@ -547,9 +547,16 @@ async fn send_batch(
         let broker = &route.brokers[holder].broker;
         let born_ms = own_born_ms.unwrap_or_else(clock::now_ms);
         let send = |broker: String| async move {
-            let outgoing = SendRequest { topic, queue_id, sys_flag, born_ms, messages: entries };
-            let results = backend.send(&broker, outgoing).await?;
-            Ok(StoredBatch { broker, queue_id, results })
+            let mut pace = backend::pace::Pace::default();
+            loop {
+                let outgoing =
+                    SendRequest { topic, queue_id, sys_flag, born_ms, messages: entries };
+                let pause = match backend.send(&broker, outgoing).await {
+                    Ok(results) => return Ok(StoredBatch { broker, queue_id, results }),
+                    Err(failed) => pace.pause(&failed, None).ok_or(failed)?,
+                };
+                tokio::time::sleep(pause).await;
+            }
         };
         match backend.at_leader((topic, queue_id), broker, send).await {
             Ok(placed) => return Ok(placed),

@@ -25,7 +25,7 @@ use store::{Access, Limits, QueueRef, Read, Status};
 use tracing::debug;
 
 use self::check::{Refused, check};
-use crate::access::quotas;
+use crate::access::quotas::{self, deliveries};
 use crate::access::waiting::Waiter;
 use crate::answer::Context;
 use crate::broker::Broker;
@@ -103,9 +103,8 @@ pub fn pull(context: &Context<'_>, out: &mut Outbox) {
         Err(refusal) => return out.now.refuse(to, &refusal),
     }
 
-    if quotas::group_waits(&pull.broker, &pull.request.consumer_group).is_some()
-        || pull.is_limited()
-    {
+    let PullMessage { consumer_group: group, topic, .. } = &pull.request;
+    if deliveries::spent(&pull.broker, group, topic).is_some() || pull.is_limited() {
         pull.to = to.polling();
         pull.waiter = Waiter::of(context);
         return out.later(pull.wait_for_turn());
@@ -237,9 +236,12 @@ impl Pull {
         let PullMessage { consumer_group: group, topic, .. } = &self.request;
         let pulling = async {
             let _permit = self.threads.permit().await;
-            quotas::turn_of_group(&self.broker, group, quotas::WAIT_MAX).await?;
+            deliveries::turn_within(&self.broker, group, topic, quotas::WAIT_MAX).await?;
             self.waiter.check(&self.broker, group, topic)?;
-            reads::pull(&self.broker, &earlier, self.segment_end, self.request.clone()).await
+            let mut request = self.request.clone();
+            let portion = deliveries::portion(&self.broker, group, topic).messages;
+            request.max_msg_nums = request.max_msg_nums.min(portion.try_into().unwrap_or(i32::MAX));
+            reads::pull(&self.broker, &earlier, self.segment_end, request).await
         };
         let pulled = match pulling.await {
             Ok(pulled) => pulled,
@@ -266,7 +268,7 @@ impl Pull {
         self.record(next, (messages > 0).then(clock::now_ms));
         if messages > 0 {
             self.broker.stats.given(group, topic, messages, bytes);
-            quotas::given(&self.broker, group, messages, bytes);
+            deliveries::given(&self.broker, group, topic, messages, bytes);
         }
 
         let reply = PullMessageReply {
@@ -302,10 +304,12 @@ impl Pull {
         let asked = usize::try_from(self.request.max_msg_nums).unwrap_or(0);
         let bytes = self.request.max_msg_bytes.and_then(|bytes| usize::try_from(bytes).ok());
         let of_turn = self.cold_turn.map_or(usize::MAX, |turn| turn.bytes_max);
-        let bytes = bytes.unwrap_or(usize::MAX).min(of_turn);
+        let portion =
+            deliveries::portion(&self.broker, &self.request.consumer_group, &self.request.topic);
+        let bytes = bytes.unwrap_or(usize::MAX).min(of_turn).min(portion.bytes);
         let in_segment = usize::try_from(self.segment_end.saturating_sub(offset)).unwrap_or(0);
         let limits = Limits {
-            messages: asked.min(config.pull_messages_max).max(1),
+            messages: asked.min(config.pull_messages_max).min(portion.messages).max(1),
             bytes: bytes.clamp(100, config.pull_bytes_max.max(100)),
             scan: in_segment.clamp(1, SCAN_MAX),
         };
@@ -393,7 +397,7 @@ impl Pull {
         let asked = Duration::from_millis(self.request.suspend_timeout_millis.unsigned_abs());
         let wait_max = asked.clamp(quotas::WAIT_MAX, WAIT_MAX);
         let started = broker.running();
-        quotas::turn_of_group(broker, group, wait_max).await?;
+        deliveries::turn_within(broker, group, &self.request.topic, wait_max).await?;
 
         if self.is_limited() {
             // Java clients send a suspend time even if they do not wait that long. A turn after
@@ -418,6 +422,18 @@ impl Pull {
         let shutdown = self.broker.shutdown.clone();
         let mut chunk = Chunk::default();
         loop {
+            // The group may have used up its quota while this pull waited.
+            let PullMessage { consumer_group: group, topic, .. } = &self.request;
+            tokio::select! {
+                biased;
+                () = deliveries::turn(&self.broker, group, topic) => {}
+                () = &mut time_up => {
+                    let reply = PullMessageReply { next_begin_offset: offset, ..self.positions() };
+                    chunk.reply_with_code(self.to, ReplyCode::PullRetryImmediately, &reply, &[]);
+                    return chunk;
+                }
+            }
+
             let arrived = ticket.arrived.notified();
             let mut arrived = std::pin::pin!(arrived);
             // Register before the read, so that no arrival is missed.
@@ -540,7 +556,7 @@ impl Pull {
             let PullMessage { consumer_group: group, topic, .. } = &self.request;
             self.broker.stats.given(group, topic, read.entries.len(), read.bytes);
             traces::received(group, &read.slices);
-            quotas::given(&self.broker, group, read.entries.len(), read.bytes);
+            deliveries::given(&self.broker, group, topic, read.entries.len(), read.bytes);
         }
     }
 

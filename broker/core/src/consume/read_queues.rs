@@ -1,6 +1,6 @@
 //! Code 300160: reads many queues without a group, and waits for the first arrival in any of them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,13 +15,17 @@ use protocol::body::scaling::Phase;
 use protocol::header::Empty;
 use protocol::header::pull::PullMessage;
 use protocol::perm;
-use protocol::read_queues::{BYTES_MAX, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS};
+use protocol::read_queues::{
+    BYTES_MAX, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS,
+};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::outbox::{Chunk, Outbox};
 use store::{Access, Limits, QueueRef, Status};
 
 use super::readable::{self, Readable};
 use crate::access::permit::copy_check;
+use crate::access::quotas;
+use crate::access::quotas::deliveries::{self, Portion};
 use crate::access::waiting::Waiter;
 use crate::answer::Context;
 use crate::broker::Broker;
@@ -36,8 +40,13 @@ const INLINE_QUEUES_MAX: usize = 1024;
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 
 pub fn read(context: &Context<'_>, out: &mut Outbox) {
-    let Some(request) = ReadQueues::decode(&context.request.body) else {
+    let Some(mut request) = ReadQueues::decode(&context.request.body) else {
         return out.now.refuse(context.to, &invalid(ReadQueues::MALFORMED));
+    };
+    request.consumer = if quotas::may_name_client(context.broker, context.peer, context.principal) {
+        context.request.fields.get(CONSUMER_FIELD).map(str::to_owned)
+    } else {
+        Some(String::new())
     };
 
     let to = if request.wait_ms > 0 { context.to.polling() } else { context.to };
@@ -89,6 +98,10 @@ struct Round {
     results: Vec<QueueResult>,
     bytes: usize,
     messages: usize,
+    /// The messages that the consumer's quota allows.
+    messages_max: usize,
+    /// The index of each queue with records, and their messages and bytes.
+    given: Vec<(usize, usize, usize)>,
     /// The queues that were read at their end.
     idle: Vec<QueueRef>,
     /// The groups with earlier segments that have failed, so that the round waits for each only
@@ -110,13 +123,20 @@ impl Reader {
         reader.waiter.check_user(&reader.broker, None, topics)?;
 
         reader.broker.stats.flow.pulled(round.messages);
+        if let Some(group) = reader.limited_consumer() {
+            for &(index, messages, bytes) in &round.given {
+                let topic = &reader.request.queues[index].topic;
+                deliveries::given(&reader.broker, group, topic, messages, bytes);
+            }
+        }
         Ok(round.results)
     }
 
     async fn read_or_wait(self: &Arc<Self>) -> Result<Round, Refusal> {
         let is_idle = |round: &Round| round.idle.len() == self.request.queues.len().max(1);
-        let round = self.round().await?;
         let wait = Duration::from_millis(self.request.wait_ms.into());
+        let mut time_up = pin!(tokio::time::sleep(wait));
+        let round = self.round(self.turn(&mut time_up).await).await?;
         if wait.is_zero() || !is_idle(&round) {
             return Ok(round);
         }
@@ -125,15 +145,15 @@ impl Reader {
             round.idle.iter().map(|queue| self.broker.waiting_pulls.enter(*queue)).collect();
         let Some(tickets) = tickets else {
             tokio::time::sleep(wait.min(SHORT_WAIT)).await;
-            return self.round().await;
+            return self.round(self.turn(&mut time_up).await).await;
         };
 
-        let mut time_up = pin!(tokio::time::sleep(wait));
         loop {
+            let portion = self.turn(&mut time_up).await;
             // These futures notice every arrival after their creation.
             let arrived =
                 select_all(tickets.iter().map(|ticket| Box::pin(ticket.arrived.notified())));
-            let round = self.round().await?;
+            let round = self.round(portion).await?;
             if !is_idle(&round) {
                 return Ok(round);
             }
@@ -145,15 +165,41 @@ impl Reader {
         }
     }
 
-    async fn round(self: &Arc<Self>) -> Result<Round, Refusal> {
+    /// The group of the consumer, if a quota can apply to it.
+    fn limited_consumer(&self) -> Option<&str> {
+        self.request.consumer.as_deref().filter(|_| quotas::rules(&self.broker).is_some())
+    }
+
+    /// Waits until the consumer's quota allows more records, and returns how many. It allows none
+    /// if the time is up first.
+    async fn turn(&self, time_up: impl Future<Output = ()>) -> Portion {
+        let Some(group) = self.limited_consumer() else { return Portion::UNLIMITED };
+        let topics = BTreeSet::from_iter(self.request.queues.iter().map(|it| it.topic.as_str()));
+        let waiting = async {
+            let mut portion = Portion::UNLIMITED;
+            for topic in topics {
+                deliveries::turn(&self.broker, group, topic).await;
+                portion = portion.within(deliveries::portion(&self.broker, group, topic));
+            }
+            portion
+        };
+
+        tokio::select! {
+            biased;
+            portion = waiting => portion,
+            () = time_up => Portion { messages: 0, bytes: 0 },
+        }
+    }
+
+    async fn round(self: &Arc<Self>, portion: Portion) -> Result<Round, Refusal> {
         if self.request.queues.len() <= INLINE_QUEUES_MAX
-            && let Some(round) = self.read_all(Access::Cached)
+            && let Some(round) = self.read_all(Access::Cached, portion)
         {
             return Ok(round);
         }
 
         let this = self.clone();
-        let read = move || this.read_all(Access::Blocking).ok_or_else(defect);
+        let read = move || this.read_all(Access::Blocking, portion).ok_or_else(defect);
         self.threads.run(self.expected_bytes(), read, |round| round.bytes).await
     }
 
@@ -164,10 +210,11 @@ impl Reader {
     }
 
     /// Returns `None` if a queue needs a thread that may block.
-    fn read_all(&self, access: Access) -> Option<Round> {
-        let mut round = Round::default();
-        for wanted in &self.request.queues {
-            let room = (self.request.bytes_max as usize).saturating_sub(round.bytes);
+    fn read_all(&self, access: Access, portion: Portion) -> Option<Round> {
+        let mut round = Round { messages_max: portion.messages, ..Round::default() };
+        let bytes_max = portion.bytes.min(self.request.bytes_max as usize);
+        for (index, wanted) in self.request.queues.iter().enumerate() {
+            let room = bytes_max.saturating_sub(round.bytes);
             let room = room.min(wanted.bytes_max as usize);
             let outcome = self.read_one(wanted, room, access, &mut round);
             let Part { mut result, messages } = match outcome {
@@ -192,6 +239,9 @@ impl Reader {
             } else {
                 round.bytes += bytes;
                 round.messages += messages;
+                if bytes > 0 {
+                    round.given.push((index, messages, bytes));
+                }
             }
             round.results.push(result);
         }
@@ -242,7 +292,7 @@ impl Reader {
             // After a failover, a reader can be ahead of the messages that the replicas have
             // confirmed to this master. After a restore, it can have the offset of a lost message.
             round.idle.push(queue);
-        } else if room == 0 && round.bytes > 0 {
+        } else if room == 0 && round.bytes > 0 || round.messages >= round.messages_max {
             return Ok(Some(part));
         } else if let Some(segment) = segment.filter(|segment| !topic.is_own(segment)) {
             if access == Access::Cached {
@@ -252,7 +302,8 @@ impl Reader {
         } else {
             let (from, end) = segment
                 .map_or((*offset, i64::MAX), |segment| (segment.start.max(*offset), segment.end));
-            let limits = Limits { messages: SCAN_MAX, bytes: room.max(1), scan: SCAN_MAX };
+            let messages = SCAN_MAX.min(round.messages_max - round.messages);
+            let limits = Limits { messages, bytes: room.max(1), scan: SCAN_MAX };
             let mut read = readable.read(from, limits, access, store::All).map_err(unreadable)?;
             readable::cut(&mut read, end);
             match read.status {
@@ -292,8 +343,8 @@ impl Reader {
         }
 
         let from = wanted.offset.max(segment.start);
-        let pull =
-            PullMessage::everything("", &wanted.topic, wanted.queue_id, from, SCAN_MAX as i32);
+        let messages = SCAN_MAX.min(round.messages_max - round.messages) as i32;
+        let pull = PullMessage::everything("", &wanted.topic, wanted.queue_id, from, messages);
         let pull = PullMessage { max_msg_bytes: Some(room as i32), ..pull };
         let pulling = reads::pull(&self.broker, segment.broker, segment.end, pull);
         let pulled =

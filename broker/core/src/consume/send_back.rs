@@ -22,6 +22,7 @@ use store::{Access, Batch, NewMessage};
 
 use super::find::is_in_its_queue;
 use crate::access::permit::Permit;
+use crate::access::quotas::sends;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
 use crate::produce::destination::delayed;
@@ -70,6 +71,7 @@ fn retry_or_dead_letter(context: &Context<'_>) -> Outcome {
     let max = max.unwrap_or(config.retry_max_times);
     let dead = message.reconsume_times >= max || request.delay_level < 0;
     let mut topic = destination(broker, group, &config, dead, request.unit_mode)?;
+    sends::check_copy(broker, &topic.name)?;
     let mut queue_id = match topic.config.write_queue_nums {
         // Tools look for dead letters in the first queue, where RocketMQ puts them.
         queues if dead || queues <= 1 => 0,

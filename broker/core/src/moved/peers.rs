@@ -24,32 +24,59 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the addresses are used before they are read again. A failed request also discards them.
 const ADDRESSES_AGE_MAX: Duration = Duration::from_secs(5);
 
+type Groups = BTreeMap<String, BrokerData>;
+
 /// The broker groups of the cluster, as a nameserver last listed them.
 #[derive(Debug, Default)]
-pub struct Addresses(Mutex<Option<(Instant, BTreeMap<String, BrokerData>)>>);
+pub struct Addresses(Mutex<Option<(Instant, Groups)>>);
 
 impl Addresses {
-    /// The master of a group, or a replica if it has no master.
-    fn of(&self, group: &str) -> Option<String> {
+    fn find<T>(&self, find: impl Fn(&Groups) -> Option<T>) -> Option<T> {
         let known = self.0.lock();
         let (_, groups) = known.as_ref().filter(|(at, _)| at.elapsed() < ADDRESSES_AGE_MAX)?;
-        groups.get(group)?.broker_addrs.values().next().cloned()
+        find(groups)
     }
 }
 
+/// The master of a group, or a replica if it has no master.
 async fn address(broker: &Broker, group: &str) -> Option<String> {
-    if let Some(address) = broker.other_brokers.of(group) {
-        return Some(address);
+    look_up(broker, TIMEOUT, |groups| groups.get(group)?.broker_addrs.values().next().cloned())
+        .await
+}
+
+/// The other broker groups of this cluster, each with its master. Returns `None` if no nameserver
+/// lists this group.
+pub(crate) async fn other_masters(
+    broker: &Broker,
+    timeout: Duration,
+) -> Option<Vec<(String, Option<String>)>> {
+    let own = broker.config.load().name.clone();
+    let others = |groups: &Groups| {
+        let cluster = &groups.get(&own)?.cluster;
+        let others = groups.iter().filter(|(name, it)| **name != own && it.cluster == *cluster);
+        Some(others.map(|(name, it)| (name.clone(), it.broker_addrs.get(&0).cloned())).collect())
+    };
+    look_up(broker, timeout, others).await
+}
+
+/// Asks the nameservers in turn, until `find` has a result for the groups that one of them lists.
+async fn look_up<T>(
+    broker: &Broker,
+    timeout: Duration,
+    find: impl Fn(&Groups) -> Option<T>,
+) -> Option<T> {
+    if let Some(found) = broker.other_brokers.find(&find) {
+        return Some(found);
     }
     for nameserver in &broker.config.load_full().nameservers {
         let code = RequestCode::GetBrokerClusterInfo;
-        let reply = broker.pool.ask_plain(nameserver, code, Vec::new(), TIMEOUT).await;
+        let reply = broker.pool.ask_plain(nameserver, code, Vec::new(), timeout).await;
         let Some(info) = reply.ok().and_then(|it| json::read::<ClusterInfo>(&it.body).ok()) else {
             continue;
         };
         *broker.other_brokers.0.lock() = Some((clock::instant(), info.broker_addr_table));
-        if let Some(address) = broker.other_brokers.of(group) {
-            return Some(address);
+        if let Some(found) = broker.other_brokers.find(&find) {
+            return Some(found);
         }
     }
     None

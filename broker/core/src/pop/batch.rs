@@ -12,6 +12,7 @@ use smallvec::SmallVec;
 use store::{Access, QueueRef, Read};
 
 use super::handle::retry_flag;
+use crate::access::quotas::deliveries;
 use crate::broker::Broker;
 
 /// One message that was taken.
@@ -41,6 +42,8 @@ pub struct ColdRead {
 pub(super) struct PopBatch {
     pub(super) access: Access,
     pub(super) now_ms: i64,
+    /// The limit of the group's quota. The request has its own.
+    pub(super) messages_max: usize,
     pub(super) bytes_max: usize,
     pub(super) bytes: usize,
     pub(super) slices: Vec<Bytes>,
@@ -132,6 +135,7 @@ impl PopBatch {
         Self {
             access,
             now_ms: clock::now_ms(),
+            messages_max: usize::MAX,
             bytes_max: broker.config.load().pull_bytes_max.max(1),
             bytes: 0,
             slices: Vec::new(),
@@ -144,6 +148,15 @@ impl PopBatch {
             dead: Vec::new(),
             part: Part::All,
         }
+    }
+
+    /// A batch that takes no more than the group's quota allows at once.
+    pub(super) fn within_quota(broker: &Broker, group: &str, topic: &str, access: Access) -> Self {
+        let portion = deliveries::portion(broker, group, topic);
+        let mut batch = Self::new(broker, access);
+        batch.messages_max = portion.messages;
+        batch.bytes_max = batch.bytes_max.min(portion.bytes);
+        batch
     }
 
     /// Records that a queue has cold messages which the group may read after `wait_ms`.

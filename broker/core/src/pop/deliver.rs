@@ -52,7 +52,7 @@ pub(super) fn take(
         pop.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
     }
 
-    let want = pop.max - batch.messages.len();
+    let want = pop.max.min(batch.messages_max) - batch.messages.len();
     let mut offer = match batch.part {
         Part::Fresh => ledger.offer_fresh(now_ms, want),
         Part::All | Part::Again => pop.offer(&ledger, now_ms, want),

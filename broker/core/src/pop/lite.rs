@@ -138,11 +138,12 @@ impl LitePop {
     /// Takes the messages that are available now. They share one pop time, by which they are
     /// acknowledged.
     fn try_take(&self, inbox: &Inbox, access: Access) -> Result<Attempt, Refusal> {
-        let mut batch = PopBatch::new(&self.broker, access);
+        let mut batch = PopBatch::within_quota(&self.broker, &self.group, &self.parent, access);
+        let max = self.max.min(batch.messages_max);
         let mut left = inbox.list.lock().begin(self.attempt, batch.now_ms);
         let mut failed = None;
 
-        while left > 0 && batch.messages.len() < self.max && batch.bytes < batch.bytes_max {
+        while left > 0 && batch.messages.len() < max && batch.bytes < batch.bytes_max {
             left -= 1;
             let Some(queue) = inbox.list.lock().take_first() else { break };
             let before = batch.messages.len();
@@ -283,13 +284,14 @@ impl LitePop {
         let mut gone = std::pin::pin!(gone);
         let wait_max = Duration::from_millis(u64::try_from(this.wait_ms).unwrap_or(0));
         let mut time_up = std::pin::pin!(tokio::time::sleep(wait_max));
-        wait_for_quota(&this.broker, &this.group, wait_max, &mut gone).await?;
 
         let shutdown = this.broker.shutdown.clone();
         let mut permit: Option<WaitPermit> = None;
         let mut cold_attempts = 0;
 
         loop {
+            wait_for_quota(&this.broker, &this.group, &this.parent, &mut time_up, &mut gone)
+                .await?;
             let inbox = this.inbox()?;
             let mut arrived = std::pin::pin!(inbox.arrived.notified());
             // Register before the attempt, so that no arrival is missed.

@@ -26,7 +26,7 @@ use tokio::time::Sleep;
 use super::take::INVISIBLE_MS;
 use super::wait::{COLD_MAX, RETRY_PAUSE, until_due, warm};
 use crate::access::permit::takes_super;
-use crate::access::quotas;
+use crate::access::quotas::deliveries;
 use crate::answer::Context;
 use crate::broker::Broker;
 use sources::{Attempt, Sources, Waiting};
@@ -77,11 +77,16 @@ async fn answer(broker: Arc<Broker>, mut request: PopQueues) -> Result<PopQueues
     let settled = settle::all(&broker, &mut request).await?;
 
     // A group that has spent its quota gets no messages, and no error.
+    let group = request.group.clone();
     if request.topics.is_empty()
-        || quotas::turn_of_group(&broker, &request.group, wait).await.is_err()
+        || deliveries::turn_within(&broker, &group, "", wait).await.is_err()
     {
         return Ok(PopQueuesReply { settled, ..PopQueuesReply::default() });
     }
+
+    let portion = deliveries::portion(&broker, &group, "");
+    request.records_max = request.records_max.min(portion.messages.try_into().unwrap_or(u32::MAX));
+    request.bytes_max = request.bytes_max.min(portion.bytes.try_into().unwrap_or(u32::MAX));
 
     let mut sources = Sources::new(&broker, request);
     if sources.lacks_start() {
@@ -90,7 +95,7 @@ async fn answer(broker: Arc<Broker>, mut request: PopQueues) -> Result<PopQueues
 
     let (mut sources, mut attempt) = try_take(sources).await?;
     if !attempt.has_found() && !wait.is_zero() {
-        (sources, attempt) = wait_and_take(sources, time_up).await?;
+        (sources, attempt) = wait_and_take(sources, &group, time_up).await?;
     }
     if !attempt.parts.is_empty() {
         sources.wake_others();
@@ -103,6 +108,7 @@ async fn answer(broker: Arc<Broker>, mut request: PopQueues) -> Result<PopQueues
 /// Repeats the attempt after each change of a queue, until it finds messages or the time is up.
 async fn wait_and_take(
     mut sources: Sources,
+    group: &str,
     time_up: Sleep,
 ) -> Result<(Sources, Attempt), Refusal> {
     let mut time_up = pin!(time_up);
@@ -117,7 +123,14 @@ async fn wait_and_take(
         until_due(Some(sources.invisible_ms)).max(RETRY_PAUSE)
     };
 
+    let broker = sources.broker.clone();
     let attempt = loop {
+        tokio::select! {
+            biased;
+            () = deliveries::turn(&broker, group, "") => {}
+            () = &mut time_up => break Attempt::default(),
+        }
+
         // Register before the attempt, so that no arrival is missed.
         let notified = wait_queues.iter().map(|queue| Box::pin(queue.arrived.notified()));
         let mut arrivals: Vec<_> = notified.collect();

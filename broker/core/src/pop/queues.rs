@@ -21,7 +21,8 @@ impl Pop {
     /// Takes the messages that are available now. `access` says whether this thread may block on
     /// the disk.
     pub fn try_take(&self, access: Access) -> Result<Attempt, Refusal> {
-        let mut batch = PopBatch::new(&self.broker, access);
+        let PopSubscription { group, topic, .. } = &*self.subscription;
+        let mut batch = PopBatch::within_quota(&self.broker, group, topic, access);
         let turn = self.subscription.turn.fetch_add(1, Ordering::Relaxed);
         // One attempt in five starts with the retries, so that neither kind of message starves.
         let retries_first = turn.is_multiple_of(5);

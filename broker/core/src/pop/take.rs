@@ -204,7 +204,8 @@ impl Pop {
 
     /// Whether the group has exceeded its quota, so that this request must wait.
     pub(super) fn is_throttled(&self) -> bool {
-        quotas::group_waits(&self.broker, &self.subscription.group).is_some()
+        let PopSubscription { group, topic, .. } = &*self.subscription;
+        quotas::deliveries::spent(&self.broker, group, topic).is_some()
     }
 
     /// Whether the client wants to wait for messages.
@@ -288,5 +289,5 @@ impl Pop {
 pub(super) fn count(broker: &Broker, group: &str, topic: &str, messages: usize, bytes: usize) {
     broker.stats.flow.pulled(messages);
     broker.stats.given(group, topic, messages, bytes);
-    quotas::given(broker, group, messages, bytes);
+    quotas::deliveries::given(broker, group, topic, messages, bytes);
 }

@@ -20,7 +20,7 @@ use store::{Access, Limits};
 
 use super::batch::{Cold, ColdRead};
 use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
-use crate::access::quotas;
+use crate::access::quotas::deliveries;
 use crate::access::waiting::Waiter;
 use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
@@ -194,13 +194,15 @@ impl Pop {
         let mut ticket: Option<Ticket> = None;
         let wait_max = Duration::from_millis(u64::try_from(self.wait_ms).unwrap_or(0));
         let mut time_up = std::pin::pin!(tokio::time::sleep(wait_max));
-        wait_for_quota(&self.broker, &self.subscription.group, wait_max, &mut gone).await?;
 
         let shutdown = self.broker.shutdown.clone();
         let mut full = false;
         let mut cold_attempts = 0;
 
         loop {
+            let PopSubscription { group, topic, .. } = &*self.subscription;
+            wait_for_quota(&self.broker, group, topic, &mut time_up, &mut gone).await?;
+
             let mut arrived = std::pin::pin!(wait_queue.arrived.notified());
             // Register before the attempt, so that no arrival is missed.
             arrived.as_mut().enable();
@@ -284,12 +286,14 @@ impl Pop {
 pub(super) async fn wait_for_quota(
     broker: &Broker,
     group: &str,
-    wait_max: Duration,
+    topic: &str,
+    time_up: impl Future<Output = ()>,
     gone: impl Future<Output = ()>,
 ) -> Result<(), Refusal> {
     tokio::select! {
         biased;
-        turn = quotas::turn_of_group(broker, group, wait_max) => turn,
+        () = deliveries::turn(broker, group, topic) => Ok(()),
+        () = time_up => Err(Refusal::new(ReplyCode::PollingTimeout, "the group's quota is used up")),
         () = gone => Err(Refusal::new(ReplyCode::PollingTimeout, "the pop was cancelled")),
     }
 }

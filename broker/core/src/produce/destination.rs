@@ -24,6 +24,7 @@ use protocol::{light, name};
 use remoting::clock;
 
 use super::properties::{SendProperties, without_broker_only};
+use crate::access::quotas::queues;
 use crate::broker::Broker;
 use crate::capacity;
 use crate::delay::wait_until;
@@ -252,6 +253,7 @@ pub(super) fn create_topic(broker: &Broker, send: &Send<'_>) -> Result<Arc<Topic
     match template_topic(broker, send, sys_flag) {
         Some(config) => {
             capacity::check(&broker.state, 0, usize::from(capacity::counts(send.topic)))?;
+            queues::check(broker, &[(send.topic, queues::of_config(&config))])?;
             broker.create_topic(config)
         }
         None if retry => broker.topic_or_create(send.topic, 1, sys_flag),

@@ -8,6 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use auth::Principal;
+use auth::quota::Sender;
 use broker_state::compaction;
 use broker_state::compaction::keys::Expected;
 use broker_state::error::{illegal, not_durable, refused};
@@ -26,7 +27,7 @@ use store::{AppendError, Batch};
 
 use super::checks;
 use super::read_key::queue_of_key;
-use crate::access::quotas;
+use crate::access::quotas::sends::{Account, Load};
 use crate::answer::{Context, committed};
 use crate::broker::Broker;
 use crate::commit;
@@ -92,6 +93,8 @@ struct Group<'a> {
     /// If the messages are copies, the same messages with their origins. Otherwise it is empty.
     copies: &'a [CopyEntry<'a>],
     is_of_mirror: bool,
+    /// The client for whom a proxy in this process calls.
+    sender: Option<&'a Sender>,
 }
 
 impl Group<'_> {
@@ -103,12 +106,24 @@ impl Group<'_> {
         self.context?.principal
     }
 
+    fn account(&self) -> Option<Account> {
+        let account = match self.context {
+            Some(it) => Account::of(self.broker, it.peer, it.principal, it.request),
+            None => Account::inside(self.broker, self.sender),
+        }?;
+        let is_of_kafka = !self.copies.is_empty() && !self.is_of_mirror;
+        Some(if is_of_kafka { account.of_kafka() } else { account })
+    }
+
     fn store(&self) -> Result<Stored, Refused> {
         let Self { broker, messages, copies, .. } = *self;
         let config = broker.config.load();
         checks::accepts_sends(&config)?;
         let condition = self.condition.map(|condition| locate(broker, condition)).transpose()?;
-        quotas::group_may_pass(broker, self.principal(), messages)?;
+        let account = self.account().map(|account| (account, Load::of_group(messages)));
+        if let Some((account, loads)) = &account {
+            account.check(broker, loads).map_err(Refusal::from)?;
+        }
 
         let encoder = Encoder::new(self, &config);
         let guarded =
@@ -143,7 +158,9 @@ impl Group<'_> {
         // A change of the event bridge's configuration waits for the disk in either mode.
         let flushes = runs.iter().any(|(topic, _)| internal::is_configuration(&topic.name));
         statistics::discover(self, &pushed, now_ms);
-        quotas::group_sent(broker, self.principal(), messages);
+        if let Some((account, loads)) = &account {
+            account.charge(broker, loads);
+        }
         broker.stats.flow.put(batch.len(), batch.bytes());
         broker.stats.flow.sent.add(batch.len() as u64);
         statistics::count_traffic(runs, &pushed, &batch);

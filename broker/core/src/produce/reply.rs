@@ -13,6 +13,7 @@ use remoting::clock;
 use remoting::outbox::Outbox;
 use store::{Batch, NewMessage};
 
+use crate::access::quotas::sends::{Account, Load};
 use crate::answer::{self, Context};
 use crate::produce::message::blank_message;
 
@@ -92,6 +93,13 @@ fn prepare(context: &Context<'_>) -> Result<Prepared, Refusal> {
     let now_ms = clock::now_ms();
     let mut stored = None;
     if config.store_replies {
+        let account = Account::of(broker, context.peer, context.principal, request);
+        let load = [Load::of_send(request)?];
+        if let Some(account) = &account {
+            account.check(broker, &load)?;
+            account.charge(broker, &load);
+        }
+
         let mut batch = Batch::new();
         let parts = [text.as_bytes()];
         let message = NewMessage {

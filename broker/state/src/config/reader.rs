@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::Credentials;
-use auth::quota::Quotas;
+use auth::quota::Quota;
 
 use super::error::ConfigError;
 
@@ -88,9 +88,9 @@ impl Reader<'_> {
         Ok(authorizes)
     }
 
-    pub(super) fn quotas(&self) -> Result<Arc<Quotas>, ConfigError> {
+    pub(super) fn quotas(&self) -> Result<Arc<Vec<Quota>>, ConfigError> {
         let text = Some(self.text("quotas")).filter(|text| text != "null").unwrap_or_default();
-        let quotas = Quotas::read(&text);
+        let quotas = Quota::read_all(&text);
         quotas.map(Arc::new).map_err(|error| ConfigError::Quotas(error.to_string()))
     }
 

@@ -101,7 +101,8 @@ pub(super) async fn copy(mover: &Mover, queue: (&str, i32)) -> Result<(), Error>
             bytes_max: READ_BYTES,
         };
         let request =
-            ReadQueues { wait_ms: 0, bytes_max: READ_BYTES, queues: vec![read] }.command();
+            ReadQueues { wait_ms: 0, bytes_max: READ_BYTES, queues: vec![read], consumer: None }
+                .command();
         let reply = cluster.plain(address, RequestCode::ReadQueues, request.body.to_vec()).await?;
         let body = bytes::Bytes::from(reply.body.into_owned());
         let result = QueueResult::decode_all(&body, 1).and_then(|mut it| it.pop());

@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use auth::quota::Of;
 use auth::signature::{self, Wrong};
 use auth::{
     Access, Action, Asks, CopyCheck, Credentials, Kind, Named, Principal, Sight, nameserver,
@@ -26,9 +25,9 @@ const SUB: &[Action] = &[Action::Sub];
 pub(super) trait Asked {
     fn each(&self, check: &mut Check<'_>) -> Result<(), Failure>;
 
-    /// Messages that are sent, and their bytes.
-    fn sent(&self) -> (u64, u64) {
-        (0, 0)
+    /// Whether it stores messages in the name of its user.
+    fn sends(&self) -> bool {
+        false
     }
 
     /// Whether the call may wait for messages.
@@ -51,12 +50,10 @@ pub(super) async fn admit(
         return Ok(());
     }
     let source = context.connection.remote.ip();
-    let (messages, bytes) = request.sent();
     let waits = request.waits();
     let may = |access: &Access, principal: &Principal| -> Result<(), Failure> {
-        if messages > 0 {
+        if request.sends() {
             context.user = Some(principal.name().to_owned());
-            count_sent(gateway, principal.name(), messages, bytes)?;
         }
         if waits {
             let session = access.begin(principal.clone(), clock::now_ms());
@@ -88,19 +85,6 @@ pub(super) async fn admit(
         gateway.stats.unsigned.served(source, &group, &name_of(request));
         Ok(())
     })
-}
-
-/// Counts what a user sends, unless it comes too soon.
-pub fn count_sent(gateway: &Gateway, user: &str, messages: u64, bytes: u64) -> Result<(), Failure> {
-    let quotas = &gateway.config.quotas;
-    if !quotas.is_empty() {
-        let now = gateway.started.elapsed();
-        quotas
-            .check(Of::User, user, now)
-            .map_err(|spent| Failure::new(Code::TooManyRequests, spent.to_string()))?;
-        quotas.take(Of::User, user, messages, bytes, now);
-    }
-    Ok(gateway.backend.count_sent(user, messages, bytes)?)
 }
 
 /// What to sign with for a user who has shown a certificate, if there is such a user.
@@ -296,9 +280,8 @@ impl Asked for SendMessageRequest {
         self.messages.iter().try_for_each(|message| check(Kind::Topic, &message.topic, PUB))
     }
 
-    fn sent(&self) -> (u64, u64) {
-        let bytes = self.messages.iter().map(|message| message.body.len() as u64).sum();
-        (self.messages.len() as u64, bytes)
+    fn sends(&self) -> bool {
+        true
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use backend::faults::{self, FaultTracker};
+use backend::pace::Pace;
 use backend::route::Route;
 use backend::{Entry, Failed, SendRequest, SendResult};
 use protocol::grpc::{
@@ -17,6 +18,7 @@ use protocol::properties::name::EXPECTED_KEY_OFFSET;
 use protocol::reply::ReplyCode;
 use protocol::{name, properties};
 use remoting::clock;
+use remoting::sender::{self, Sender};
 
 use super::context::Context;
 use super::end_transaction::TransactionId;
@@ -97,6 +99,9 @@ pub(crate) async fn send_message(
         None => ["a", remote.strip_prefix("::ffff:").unwrap_or(remote)].concat(),
     };
 
+    let user = context.user.as_deref();
+    let sender = user.map(|user| Arc::new(Sender::new(user, &gateway.config.quotas)));
+
     let mut entries = vec![SendResultEntry::default(); count];
     let levels_ms = gateway.config.delay_levels_ms.as_deref();
     let delays = Delays { levels_ms, now_ms };
@@ -119,7 +124,10 @@ pub(crate) async fn send_message(
                 let message = "an earlier message of the same message group or lite topic failed";
                 Err(Failure::new(*code, message))
             }
-            None => send_part(gateway, topic, &route, turn, part, &client, until).await,
+            None => {
+                let sending = send_part(gateway, topic, &route, turn, part, &client, until);
+                sender::scope(sender.clone(), sending).await
+            }
         };
         if let (Some(key), Err(failure)) = (part.key, &outcome) {
             failed_keys.insert(key, failure.code);
@@ -293,7 +301,9 @@ async fn send_part<'r>(
 ) -> Result<(&'r str, Vec<SendResult>), Failure> {
     let mut failure = None;
     let mut refusing = Vec::new();
-    for attempt in 0..ATTEMPTS_MAX {
+    let mut pace = Pace::default();
+    let mut attempt = 0;
+    while attempt < ATTEMPTS_MAX {
         let Some((holder, queue_id)) = choose_queue(gateway, route, part, turn, &refusing) else {
             break;
         };
@@ -318,12 +328,18 @@ async fn send_part<'r>(
             Err(_) => false,
         });
 
+        if let Some(pause) = outcome.as_ref().err().and_then(|error| pace.pause(error, until)) {
+            tokio::time::sleep(pause).await;
+            continue;
+        }
+
+        attempt += 1;
         match outcome {
             Ok(stored) => return Ok((broker, stored)),
             // The broker is overloaded, and may accept the message in a moment.
             Err(error) if is_busy(&error) => {
                 failure = Some(error.into());
-                tokio::time::sleep(BUSY_DELAY * (attempt as u32 + 1)).await;
+                tokio::time::sleep(BUSY_DELAY * attempt as u32).await;
             }
             // Its other queues would refuse the message too.
             Err(error) if is_refusing(&error) && part.key.is_none() => {

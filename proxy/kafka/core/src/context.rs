@@ -78,6 +78,18 @@ pub struct Context {
 }
 
 impl Context {
+    /// The name of the caller. It is empty without authentication.
+    pub(crate) fn user(&self) -> &str {
+        self.caller.as_ref().map_or("", |(_, user)| user.name())
+    }
+
+    /// Records that the client consumes for a group, which has this stored name.
+    pub fn consumes_for(&self, group: &str) {
+        self.session.profile.lock().group = Some(group.to_owned());
+        let Self { server, session, remote, client_id, .. } = self;
+        server.clients.join(remote.ip(), session, [client_id.as_str(), self.user(), group]);
+    }
+
     /// Fails unless the caller may do one of the actions. `name` is the stored name.
     pub async fn authorize(&self, kind: Kind, name: &str, any: &[Action]) -> Result<(), Refusal> {
         let backend = &self.server.backend;

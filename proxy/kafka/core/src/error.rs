@@ -64,6 +64,9 @@ impl From<AppendError> for Refusal {
 
 impl From<admin::Error> for Refusal {
     fn from(error: admin::Error) -> Self {
+        if error.is(protocol::reply::ReplyCode::QuotaExceeded) {
+            return Self::new(ResponseError::PolicyViolation, error);
+        }
         Self::unavailable(error)
     }
 }

@@ -229,6 +229,7 @@ async fn read(context: &Context, request: &Fetch) -> Round {
     let server = &context.server;
     let &Fetch { wait_ms, bytes_max, .. } = request;
 
+    let group = server.clients.group_of(context.remote.ip(), &context.client_id, context.user());
     let mut parts = Vec::<Part>::new();
     let mut requests = BTreeMap::new();
     let mut indexes = BTreeMap::new();
@@ -248,7 +249,9 @@ async fn read(context: &Context, request: &Fetch) -> Round {
                 ));
             }
 
-            let new = || ReadQueues { wait_ms, bytes_max, queues: Vec::new() };
+            let consumer = || Some(group.clone());
+            let new =
+                || ReadQueues { wait_ms, bytes_max, queues: Vec::new(), consumer: consumer() };
             requests.entry(queue.broker.clone()).or_insert_with(new).queues.push(QueueRead {
                 topic: queue.topic.clone(),
                 queue_id: queue.id,

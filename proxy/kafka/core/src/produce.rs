@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
 
 use auth::Action;
+use auth::quota::{Sender, Staged};
 use backend::append::AppendError;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -20,7 +21,7 @@ use protocol::attributes::MIRROR_READ_ONLY;
 use protocol::perm;
 use protocol::reply::ReplyCode;
 use remoting::budget::Purpose;
-use remoting::clock;
+use remoting::{clock, sender};
 
 use crate::batches::{convert_within_budget, invalid, only_batch};
 use crate::context::{
@@ -81,7 +82,7 @@ impl Throttle {
         let is_crowded = Purpose::ProxyRequests.has_waiters() || Purpose::ProxyWork.has_waiters();
         let yields = self.is_repeated && is_crowded && waited_ms > CROWDED_THROTTLE_MAX_MS;
         if yields || waited_ms > self.max_ms {
-            let message = "the broker is busy, or the quota of the user or topic is used up";
+            let message = "the broker is busy, or the quota of the user, topic or team is used up";
             return Err(Refusal::new(ResponseError::RequestTimedOut, message));
         }
         tokio::time::sleep(THROTTLE_PAUSE).await;
@@ -177,17 +178,17 @@ async fn store(
         if is_violation { invalid(refusal.message) } else { refusal }
     })?;
 
-    if let Some((_, user)) = &context.caller {
-        let bytes = copies.iter().map(|copy| copy.message.body.len() as u64).sum();
-        while !server.host.charge(user.name(), copies.len() as u64, bytes) {
-            throttle.wait().await?;
-        }
-    }
+    let staged = (producer >= 0 && !transactional_id.is_empty()).then(|| Staged {
+        topic: queue.topic.clone(),
+        messages: copies.len() as u64,
+        bytes: copies.iter().map(|copy| copy.message.body.len() as u64).sum(),
+    });
+    let sender = Arc::new(Sender { staged, ..server.host.sender(context.user()) });
 
     let sequence = Sequence { producer, epoch, first, count };
     let target = Target { topic, partition, queue };
     loop {
-        let append = pin!(async {
+        let append = pin!(sender::scope(Some(sender.clone()), async {
             if producer < 0 {
                 let appended = server.backend.append_copies(&queue.broker, None, &copies).await;
                 let appended = appended.and_then(confirmed);
@@ -199,7 +200,7 @@ async fn store(
             } else {
                 server.producers.append(target, sequence, &copies).await
             }
-        });
+        }));
         // An append without idempotence is never abandoned, because the client's next attempt
         // could then store the batch a second time.
         let outcome = if producer < 0 {

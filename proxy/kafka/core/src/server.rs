@@ -32,8 +32,8 @@ pub trait Host: std::fmt::Debug + Send + Sync {
     /// Fails with `MessageIllegal` if a message violates an enforced schema. Other failures are
     /// temporary.
     fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>>;
-    /// Charges a user's quota. Returns false if the user must wait.
-    fn charge(&self, user: &str, messages: u64, bytes: u64) -> bool;
+    /// The client whose quota the appends of a user count against.
+    fn sender(&self, user: &str) -> auth::quota::Sender;
     /// Counts a request that was served without authentication in the permissive mode.
     fn count_unsigned(&self, source: IpAddr, request: &str);
 }

@@ -50,7 +50,7 @@ pub(crate) async fn permit(
 
     context.authorize(Kind::Group, &stored, actions).await?;
     if actions == [Action::Sub] {
-        context.session.profile.lock().group = Some(stored.clone());
+        context.consumes_for(&stored);
     }
     Ok(stored)
 }

@@ -7,6 +7,7 @@ use api::{Call, Error, Kind, PUBLISH, Result, Route};
 use events::event::{Event, EventError, TRACEPARENT, TRACESTATE, http as forms};
 use events::schema::Fault;
 use events::webhook;
+use protocol::reply::ReplyCode;
 use remoting::http::{Method, Reply, Request, StatusCode, header};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -159,12 +160,18 @@ pub(super) async fn put_all(
     Ok(each.collect())
 }
 
-/// The status of a request that stored no event: 503 if a retry may succeed, otherwise 400.
+/// The status of a request that stored no event: 403 or 429 for a quota, 503 if a
+/// retry may succeed, otherwise 400.
 fn status_of<'a>(mut errors: impl Iterator<Item = &'a PublishError>) -> StatusCode {
-    if errors.any(PublishError::is_retryable) {
-        StatusCode::SERVICE_UNAVAILABLE
-    } else {
-        StatusCode::BAD_REQUEST
+    match errors.find(|error| error.is_retryable()) {
+        Some(PublishError::Broker(failed)) if failed.has_code(ReplyCode::QuotaExceeded) => {
+            StatusCode::FORBIDDEN
+        }
+        Some(PublishError::Broker(failed)) if failed.has_code(ReplyCode::FlowControl) => {
+            StatusCode::TOO_MANY_REQUESTS
+        }
+        Some(_) => StatusCode::SERVICE_UNAVAILABLE,
+        None => StatusCode::BAD_REQUEST,
     }
 }
 

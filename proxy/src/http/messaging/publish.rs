@@ -8,13 +8,13 @@ use std::time::Duration;
 use api::{Call, Error, Json, Result};
 use protocol::grpc::{Message, SendMessageRequest, SystemProperties};
 use proxy_gateway::grpc::direct::send_message;
-use proxy_gateway::grpc::{access, time};
+use proxy_gateway::grpc::time;
 use remoting::clock;
 use remoting::http::{Request, StatusCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::request::{bridge, checked, context, error, of_code, resource};
+use super::request::{bridge, checked, context, error, resource};
 use crate::proxy::Proxy;
 
 /// The time in which a broker must confirm the message.
@@ -111,9 +111,6 @@ pub(super) async fn publish(
         system_properties: Some(system),
         body,
     };
-    if let Some(user) = call.caller.name() {
-        access::count_sent(&proxy.gateway, user, 1, message.body.len() as u64).map_err(of_code)?;
-    }
     let request = SendMessageRequest { messages: vec![message] };
     let mut context = context(&call.request, Some(TIMEOUT));
     context.user = call.caller.name().map(str::to_owned);

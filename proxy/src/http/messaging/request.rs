@@ -28,7 +28,7 @@ pub(super) fn checked(status: Option<Status>) -> Result<(), Failure> {
 }
 
 /// Converts a failure by its code alone.
-pub(super) fn of_code(Failure { code, message }: Failure) -> Error {
+fn of_code(Failure { code, message }: Failure) -> Error {
     match code {
         Code::InvalidReceiptHandle => Error::invalid(message).code("invalidReceipt"),
         Code::MessagePropertyConflictWithType => {

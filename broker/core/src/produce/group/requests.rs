@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use auth::quota::Sender;
 use broker_state::compaction::catch_up;
 use broker_state::error::{defect, illegal, invalid, unreadable};
 use protocol::append::{self, Condition, GroupEntry, PLACEMENT_BYTES};
@@ -81,6 +82,7 @@ pub fn append_inside(
     broker: &Broker,
     condition: Option<Condition<'_>>,
     copies: &[CopyEntry<'_>],
+    sender: Option<&Sender>,
 ) -> Option<Result<Stored, Refused>> {
     let leader = broker.leader.get()?;
     let is_leading = leader.is_ready() && leader.handed_over().is_none();
@@ -102,6 +104,7 @@ pub fn append_inside(
         messages: &messages_of(copies),
         copies,
         is_of_mirror: is_of_mirror(copies).ok()?,
+        sender,
     };
     Some(group.store())
 }
@@ -146,6 +149,7 @@ fn store_request(context: &Context<'_>) -> Result<Stored, Refused> {
         messages: &messages,
         copies: &copies,
         is_of_mirror,
+        sender: None,
     };
     group.store()
 }

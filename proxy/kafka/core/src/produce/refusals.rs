@@ -36,6 +36,9 @@ pub(super) fn of_append(error: AppendError) -> Refusal {
         AppendError::Failed(failed) if failed.has_code(ReplyCode::DiskFull) => {
             Refusal { code: ResponseError::KafkaStorageError, ..failed.into() }
         }
+        AppendError::Failed(failed) if failed.has_code(ReplyCode::QuotaExceeded) => {
+            Refusal { code: ResponseError::PolicyViolation, ..failed.into() }
+        }
         _ => error.into(),
     }
 }
@@ -67,6 +70,7 @@ mod tests {
             (failed(ReplyCode::MessageIllegal), Code::InvalidRecord, false),
             (failed(ReplyCode::NotEnoughReplicas), Code::NotEnoughReplicas, false),
             (failed(ReplyCode::DiskFull), Code::KafkaStorageError, false),
+            (failed(ReplyCode::QuotaExceeded), Code::PolicyViolation, false),
             (failed(ReplyCode::NotLeaderForQueue), Code::NotLeaderOrFollower, true),
             (failed(ReplyCode::TopicNotExist), Code::NotLeaderOrFollower, true),
             (AppendError::Conflict("no".into()), Code::NotLeaderOrFollower, true),
