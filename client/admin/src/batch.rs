@@ -119,6 +119,15 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
+    /// Saves the quotas, and deletes those that the desired setup lacks.
+    pub(crate) async fn set_quotas(&self, names: &[&str]) -> Result<(), Error> {
+        for &name in names {
+            self.cluster.set_quota(self.address, name, self.desired.quotas.get(name)).await?;
+            (self.count)(1);
+        }
+        Ok(())
+    }
+
     pub(crate) async fn delete(&self, names: &[&str]) -> Result<(), Error> {
         self.each(names, |at| self.delete_one(names[at])).await.map(drop)
     }

@@ -10,6 +10,7 @@ mod mirrors;
 mod nameservers;
 mod open;
 mod proxies;
+mod quotas;
 mod reach;
 mod readers;
 mod replicas;
@@ -165,6 +166,7 @@ impl Admin {
             dead,
             of_kafka,
             unapplied,
+            of_quotas,
         ) = tokio::join!(
             Box::pin(brokers(reader, &info, findings)),
             Box::pin(reader.of_brokers(&info)),
@@ -175,12 +177,14 @@ impl Admin {
             Box::pin(groups::dead_letters(cluster, &info)),
             Box::pin(transactions::check(cluster, &info)),
             Box::pin(retention::unapplied(self, cluster, &info)),
+            Box::pin(quotas::check(cluster, &info)),
         );
         closed.extend(reports.iter().filter(|it| it.is_read_only()).map(|it| it.name.clone()));
         findings.extend(writes::drained(&info, &closed));
         findings.extend(events::missing_rules(rules, of_groups.has_readers));
         findings
             .extend(of_groups.findings.into_iter().chain(dead.1).chain(of_kafka).chain(unapplied));
+        findings.extend(of_quotas);
         checkup.group_dead_letters = dead.0;
         for (subject, missing) in [
             ("groups", &of_groups.missing),

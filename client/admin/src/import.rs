@@ -1,6 +1,7 @@
 //! Compares a [`Setup`] with a cluster, and plans the changes that make the cluster match it.
 
 mod kept_users;
+mod quotas;
 mod retention;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -115,6 +116,7 @@ impl Admin {
         plan.validate(&masters).await?;
         plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
         plan.review_queues();
+        Box::pin(plan.check_queue_quotas(&masters)).await?;
         let info = plan.cluster.known_info().await?;
         let is_own = |topic: &str| is_internal(&info, topic) || has_dead_letters(topic);
         plan.changes.retain(|Change { kind, name, action, .. }| {
@@ -274,6 +276,7 @@ impl ImportPlan {
             };
             let result = match (kind, action) {
                 (Kind::Role, _) => writer.replace_roles(&names).await,
+                (Kind::Quota, _) => writer.set_quotas(&names).await?,
                 (_, Action::Delete) => writer.delete(&names).await,
                 (Kind::Topic, _) => {
                     let (copies, others): (Vec<&str>, Vec<&str>) =
@@ -301,6 +304,20 @@ impl ImportPlan {
             delete_routes(&self.cluster, &names).await?;
         }
         Ok(())
+    }
+
+    /// Refuses topics that would exceed the queues of a team.
+    async fn check_queue_quotas(&self, masters: &[Master]) -> Result<(), Error> {
+        let mut planned = Vec::new();
+        for Change { kind, name, masters: chosen, .. } in &self.changes {
+            let topic = self.desired.topics.get(name).filter(|_| *kind == Kind::Topic);
+            let Some(topic) = topic.filter(|it| it.static_queues.is_empty()) else { continue };
+            let queues = topic.read_queues.max(topic.write_queues);
+            for master in if chosen.is_empty() { masters } else { chosen.as_slice() } {
+                planned.push((master, name.as_str(), queues));
+            }
+        }
+        self.cluster.check_queues(&quotas::rules(&self.desired, &self.current), &planned).await
     }
 
     /// Finds the topics with more write queues than read queues. An export can contain them, so they are not refused.
@@ -444,6 +461,8 @@ impl ImportPlan {
                 (Kind::Role, _) => {
                     desired.roles[name].stored(name).map(drop).map_err(|it| it.to_string())
                 }
+                (Kind::Quota, _) => desired.quotas[name]
+                    .check(name, |role| quotas::names_of(desired, current, role)),
                 (Kind::User, _) => {
                     desired.users[name].permissions.iter().try_for_each(validate::permission)
                 }
@@ -540,7 +559,9 @@ impl ImportPlan {
 
 /// The changes that turn `current` into `desired`, in the order in which they must be applied.
 fn changes(desired: &Setup, current: &Setup, prune: bool) -> Vec<Change> {
-    let mut all = compare(Kind::Topic, &desired.topics, &current.topics, prune);
+    // The topics may need the queues that a quota now allows.
+    let mut all = compare(Kind::Quota, &desired.quotas, &current.quotas, prune);
+    all.extend(compare(Kind::Topic, &desired.topics, &current.topics, prune));
     all.extend(compare(Kind::Group, &desired.groups, &current.groups, prune));
     let mut users = compare(Kind::User, &desired.users, &current.users, prune);
     // An administrator must have a successor before it is demoted.

@@ -40,6 +40,7 @@ pub mod placement;
 pub mod policies;
 pub mod pull;
 pub mod query;
+pub mod quotas;
 pub mod record;
 pub mod relay;
 pub mod replicas;

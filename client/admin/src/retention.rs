@@ -10,7 +10,7 @@ use serde::Serialize;
 
 pub(crate) use brokers::default_ms;
 pub(crate) use change::{Attributes, KEYS, TIME_KEYS, after, difference};
-pub use change::{RetentionBytes, RetentionChange, RetentionTime, size_text};
+pub use change::{ByteSize, RetentionBytes, RetentionChange, RetentionTime, size_text};
 
 /// The retention that applies to a topic.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, JsonSchema)]

@@ -5,6 +5,7 @@ mod retention;
 
 use std::collections::BTreeMap;
 
+use auth::quota::Usage;
 use protocol::body::{
     GroupRetryPolicy, SubscriptionGroupConfig, TopicConfig, TopicConfigAndMappingSerializeWrapper,
     TopicQueueMappingDetail,
@@ -19,6 +20,7 @@ use crate::cluster::{Cluster, Master};
 use crate::error::Error;
 use crate::handle::{Admin, Partial};
 use crate::masters::{self, MissingBroker};
+use crate::quotas::QuotaLimits;
 use crate::retention::{RetentionBytes, RetentionTime};
 use crate::roles::RoleSpec;
 use crate::update::DEFAULT_QUEUES;
@@ -37,6 +39,8 @@ pub struct Setup {
     pub users: BTreeMap<String, Account>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub roles: BTreeMap<String, RoleSpec>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub quotas: BTreeMap<String, QuotaLimits>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -136,6 +140,7 @@ pub enum Kind {
     Topic,
     User,
     Role,
+    Quota,
 }
 
 impl Kind {
@@ -315,10 +320,14 @@ async fn add_users(
         }
         users => users?,
     };
-    // Only FerroMQ's brokers have roles.
+    // Only FerroMQ's brokers have roles and quotas.
     if cluster.pages_by_name(address).await? {
         for (name, role) in cluster.roles(address).await? {
             export.value.roles.entry(name).or_insert_with(|| RoleSpec::from(&role));
+        }
+        for Usage { quota, .. } in cluster.quotas(address).await?.iter().filter(|it| !it.is_setting)
+        {
+            export.value.quotas.entry(quota.name.clone()).or_insert_with(|| quota.into());
         }
     }
     if users.is_empty() {

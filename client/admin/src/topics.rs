@@ -197,7 +197,9 @@ impl Admin {
             config: config.clone(),
             is_copy: false,
         });
-        Ok(TopicPlan { brokers: brokers.collect(), hazards, unused: None, admin: self.clone() })
+        let brokers = Vec::from_iter(brokers);
+        Box::pin(self.check_queue_quotas(&brokers)).await?;
+        Ok(TopicPlan { brokers, hazards, unused: None, admin: self.clone() })
     }
 
     /// Plans a change of a topic on the masters that have it. See also [`TopicSpec::every_broker`].
@@ -261,7 +263,18 @@ impl Admin {
             review.queues.clear();
         }
         hazards.extend(Box::pin(review.hazards(self)).await);
+        if spec.queues.is_some() || spec.every_broker {
+            Box::pin(self.check_queue_quotas(&brokers)).await?;
+        }
         Ok(TopicPlan { brokers, hazards, unused, admin: self.clone() })
+    }
+
+    async fn check_queue_quotas(&self, brokers: &[Placement]) -> Result<(), Error> {
+        let planned = Vec::from_iter(brokers.iter().map(|Placement { master, config, .. }| {
+            let queues = config.read_queue_nums.max(config.write_queue_nums);
+            (master, config.topic_name.as_str(), queues)
+        }));
+        self.cluster.check_stored_queues(&planned).await
     }
 
     /// The hazards that any creation or change of this topic has.

@@ -11,6 +11,7 @@ pub mod group;
 pub mod level;
 pub mod message;
 mod permissions;
+pub mod quota;
 pub mod removal;
 mod reset;
 pub mod role;

@@ -51,7 +51,7 @@ fn is_format_of(text: &str) -> bool {
 
 /// Reads the export format, as TOML or JSON.
 fn read(text: &str) -> Result<Snapshot> {
-    let Sections { topics, groups, users, roles, events: sections } = Sections::read(text)?;
+    let Sections { topics, groups, users, roles, quotas, events: sections } = Sections::read(text)?;
     let mut events = Lists::default();
     for (section, entries) in sections.to_serde().as_object().into_iter().flatten() {
         let kinds = Vec::from_iter(exported().filter(|it| it.section().0 == section));
@@ -84,7 +84,7 @@ fn read(text: &str) -> Result<Snapshot> {
             "the type `{name}` has different schemas in `schemas` and `declarations`; make them equal, or remove one"
         );
     }
-    Ok(Snapshot { setup: Setup { topics, groups, users, roles }, events })
+    Ok(Snapshot { setup: Setup { topics, groups, users, roles, quotas }, events })
 }
 
 /// `kinds` are those of the entry's section.
@@ -123,6 +123,8 @@ struct Sections {
     users: BTreeMap<String, Account>,
     #[serde(default)]
     roles: BTreeMap<String, RoleSpec>,
+    #[serde(default)]
+    quotas: BTreeMap<String, admin::quotas::QuotaLimits>,
     #[serde(flatten)]
     events: Node,
 }

@@ -137,6 +137,10 @@ pub enum FindingCode {
     RetentionExceedsDisk,
     /// `topic`, `setting` (the stored one, with its value), `command` (applies it)
     RetentionNotApplied,
+    /// `quota`, `percent` (of its storage)
+    QuotaFilling,
+    /// `quota`
+    QuotaWithoutTeam,
     /// `broker`, `address`, `error`
     ObjectStoreFailing,
     /// `broker`, `address`, `error`

@@ -51,6 +51,11 @@ pub enum RetentionBytes {
     Unlimited,
 }
 
+/// A size such as `10GiB`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Value", into = "String")]
+pub struct ByteSize(pub u64);
+
 /// A change of a topic's retention. `None` keeps the current value.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RetentionChange {
@@ -193,6 +198,24 @@ impl FromStr for RetentionBytes {
     }
 }
 
+impl FromStr for ByteSize {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        parse_size(text).map(Self).ok_or_else(|| {
+            format!(
+                "`{text}` is not a valid size; use one below 2^63 bytes, such as 500MB or 10GiB"
+            )
+        })
+    }
+}
+
+impl fmt::Display for ByteSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&size_text(self.0))
+    }
+}
+
 impl fmt::Display for RetentionTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -241,6 +264,7 @@ macro_rules! as_text {
     };
 }
 
+as_text!(ByteSize, ["string", "integer"], "A number of bytes, or a size such as `10GiB`.");
 as_text!(
     RetentionTime,
     "string",

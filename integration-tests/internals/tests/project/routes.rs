@@ -24,7 +24,7 @@ const TABLES: [(&str, &str); 17] = [
     ("groups", "groups"),
     ("dead letters", "dead-letters"),
     ("pending messages", "timers transactions"),
-    ("users", "users roles credentials sign-in"),
+    ("users", "users roles quotas credentials sign-in"),
     ("rules", "buses/{bus}/rules rules test- event-counters"),
     ("schemas", "buses/{bus}/schemas subjects"),
     ("webhooks", "buses/{bus}/webhooks hooks webhooks"),

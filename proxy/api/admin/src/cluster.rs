@@ -7,6 +7,7 @@ mod groups;
 mod level;
 mod lists;
 pub(crate) mod partial;
+mod quotas;
 mod roles;
 mod search;
 mod servers;
@@ -32,5 +33,6 @@ pub fn routes(context: &Context) -> Table {
     clients::add_routes(&mut routes);
     users::add_routes(&mut routes);
     roles::add_routes(&mut routes);
+    quotas::add_routes(&mut routes);
     routes.into()
 }

@@ -71,6 +71,11 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     "Electing a master needs a majority of the controllers.",
   ],
   proxyUnreachable: (v) => [`The proxy ${v("address")} does not answer`, `Error: ${v("error")}`],
+  quotaFilling: (v) => [
+    `${v("quota")} uses ${v("percent")}% of its storage`,
+    "At 100%, its sends are refused. Purge or delete its topics, or raise the quota.",
+  ],
+  quotaWithoutTeam: (v) => [`The quota ${v("quota")} limits nothing`, "Its role is missing, or has no names."],
   levelNotRaised: (v) => [
     `The cluster has level ${v("level")} of ${v("newest")}`,
     `When all servers are upgraded and you no longer need a rollback, run: ${v("command")}`,

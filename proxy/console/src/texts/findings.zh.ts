@@ -53,6 +53,11 @@ const sentences: typeof en = {
   openCluster: (v) => ["集群未启用访问控制", `任何能从其他机器访问集群的客户端都可以读取和修改 ${v("brokers")} 上的所有内容。`],
   controllerUnreachable: (v) => [`Controller ${v("address")} 没有响应`, "选举主节点需要多数 Controller 可用。"],
   proxyUnreachable: (v) => [`Proxy ${v("address")} 没有响应`, `错误：${v("error")}`],
+  quotaFilling: (v) => [
+    `${v("quota")} 已使用其存储配额的 ${v("percent")}%`,
+    "达到 100% 后，其发送将被拒绝。请清空或删除其主题，或提高配额。",
+  ],
+  quotaWithoutTeam: (v) => [`配额 ${v("quota")} 未限制任何内容`, "其角色不存在，或未设置名称。"],
   levelNotRaised: (v) => [
     `集群级别为 ${v("level")}，最高为 ${v("newest")}`,
     `所有服务器均已升级且不再需要回滚时，请运行：${v("command")}`,

@@ -148,7 +148,11 @@ async fn settings(admin: &Admin, broker: &str, key: Option<&str>) -> Result<Outp
     };
     let missing = || Failure::NotFound(format!("{broker} has no setting `{key}`"));
     let mut table = Table::new("name value");
-    table.row([json!(key), json!(settings.get(key).ok_or_else(missing)?)]);
+    // A broker omits the keys that have no value, and secrets.
+    if !settings.contains_key(key) && effect(key).is_none() {
+        return Err(missing());
+    }
+    table.row([json!(key), json!(settings.get(key))]);
     let is_ignored = effect(key) == Some(SettingEffect::None);
     let warning = is_ignored.then(|| format!("warning: FerroMQ ignores the setting `{key}`"));
     Ok(Output::Table(table, Vec::from_iter(warning)))

@@ -7,7 +7,7 @@ use admin::Admin;
 use serde_json::json;
 
 use super::common::{Args, Common, Output};
-use super::{broker, level};
+use super::{broker, level, quota};
 use crate::bundle;
 use crate::failure::Failure;
 
@@ -36,6 +36,9 @@ pub enum Command {
     /// Show or raise the cluster level, which keeps a rollback possible after an upgrade
     #[command(subcommand)]
     Level(level::Command),
+    /// Limit the rates, storage and queues of teams, users, topics and groups
+    #[command(subcommand)]
+    Quota(quota::Command),
     /// Write the settings, statistics, topics, groups and clients of a cluster to one JSON file, without secrets or messages
     Bundle {
         /// File to write [default: standard output]
@@ -52,6 +55,7 @@ pub async fn run(
         Command::Listing(listing) => list(&common, listing, out).await,
         Command::Broker(command) => broker::run(&common, command, out).await,
         Command::Level(command) => level::run(&common, command, out).await,
+        Command::Quota(command) => quota::run(&common, command, out).await,
         Command::Bundle { file } => {
             bundle::run(&common.target, file.as_deref(), common.output, out).await
         }

@@ -36,11 +36,12 @@ const CATALOG: Kind = Kind {
 
 /// The kinds in the order of saving. A resource refers only to those of earlier kinds, so deletions go backwards.
 #[rustfmt::skip]
-pub(crate) static KINDS: [Kind; 18] = [
+pub(crate) static KINDS: [Kind; 19] = [
     Kind { name: "topic", list: "topics", place: Place::Brokers(setup::Kind::Topic), is_referred: true, ..BROKERS },
     Kind { name: "group", list: "groups", place: Place::Brokers(setup::Kind::Group), is_referred: true, ..BROKERS },
     Kind { name: "user", list: "users", place: Place::Brokers(setup::Kind::User), ..BROKERS },
     Kind { name: "role", list: "roles", place: Place::Brokers(setup::Kind::Role), ..BROKERS },
+    Kind { name: "quota", list: "quotas", place: Place::Brokers(setup::Kind::Quota), ..BROKERS },
     Kind { name: "bus", list: "buses", is_referred: true, ..PROXY },
     Kind { name: "connection", list: "connections", form: Form::Absent, is_referred: true, ..PROXY },
     Kind { name: "destination", list: "destinations", is_referred: true, ..PROXY },

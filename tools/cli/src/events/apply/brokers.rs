@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use admin::Admin;
 use admin::import::{Action, Change, ImportOptions, ImportPlan};
 use admin::passwords::PasswordPlan;
+use admin::quotas::QuotaLimits;
 use admin::setup::{self, Group, Setup};
 use admin::text::counted;
 use anyhow::{Context as _, Result, ensure};
@@ -30,6 +31,7 @@ pub(super) fn setup(files: &Files) -> Result<Setup> {
         groups: entries::<_, Group>(files, "groups", &json!({}))?,
         users: entries::<_, UserWords>(files, "users", &json!({"enabled": true}))?,
         roles: entries::<_, RoleWords>(files, "roles", &json!({}))?,
+        quotas: entries::<_, QuotaLimits>(files, "quotas", &json!({}))?,
     };
     for entry in files.entries("topics").filter(|entry| entry["queues"].is_null()) {
         if let Some(topic) = entry["name"].as_str().and_then(|name| setup.topics.get_mut(name)) {
@@ -150,6 +152,7 @@ impl BrokerChanges {
                 setup::Kind::Group => json!(setup.groups.get(name)),
                 setup::Kind::User => json!(setup.users.get(name)),
                 setup::Kind::Role => json!(setup.roles.get(name)),
+                setup::Kind::Quota => json!(setup.quotas.get(name)),
             };
             let mut after = settings(&self.plan.desired);
             if *kind == setup::Kind::User && self.passwords.changes(name) {

@@ -252,15 +252,17 @@ impl Files {
     }
 }
 
-/// Refuses a misspelled list. A proxy refuses all unknown lists, but cannot suggest those that it does not get.
+/// Refuses an unknown list. A proxy would do so too, but it does not know the lists that brokers hold.
 fn check_list_names(file: &File) -> Result<()> {
-    for (key, _) in file.lists.as_object().into_iter().flatten() {
-        let known = KINDS.iter().map(|kind| kind.list).chain([CREATE_PAUSED]);
-        if let Some(meant) = closest(known, key).filter(|meant| *meant != key.as_str()) {
-            bail!("{}: unknown field `{key}`; did you mean `{meant}`?", file.path.display());
-        }
+    let known = Vec::from_iter(KINDS.iter().map(|kind| kind.list).chain([CREATE_PAUSED]));
+    let mut keys = file.lists.as_object().into_iter().flat_map(|lists| lists.keys());
+    let Some(key) = keys.find(|key| !known.contains(&key.as_str())) else { return Ok(()) };
+
+    let path = file.path.display();
+    match closest(known.iter().copied(), key) {
+        Some(meant) => bail!("{path}: unknown field `{key}`; did you mean `{meant}`?"),
+        None => bail!("{path}: unknown field `{key}`, expected one of `{}`", known.join("`, `")),
     }
-    Ok(())
 }
 
 /// Adds the subjects of a file, with the contents of the files that their field `schemaFile` names.
