@@ -248,6 +248,42 @@ async fn what_is_changed_while_a_broker_runs_outlasts_its_role() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_was_absent_gets_the_settings_of_its_group() {
+    let mut members = Vec::new();
+    for id in 1..=3 {
+        members.push(Member::start(id, &[("transactionCheckMax", "9")]).await);
+    }
+    let pool = Pool::new(Shutdown::new());
+    let change = async |member: &Member, changes: &str| {
+        let code = RequestCode::UpdateBrokerConfig;
+        pool.ask_plain(&member.address, code, changes.into(), WAIT).await.unwrap();
+    };
+    let settings = async |member: &Member| {
+        let code = RequestCode::GetBrokerConfig;
+        let reply = pool.ask_plain(&member.address, code, Vec::new(), WAIT).await.unwrap();
+        String::from_utf8(reply.body.to_vec()).unwrap()
+    };
+
+    elect(&members[..2], 0, 1).await;
+    change(&members[0], "transactionCheckMax=7").await;
+    let nameserver = TcpListener::bind("127.0.0.1:0").unwrap();
+    let nameserver = nameserver.local_addr().unwrap();
+    change(&members[1], &format!("fileReservedTime=5\nnamesrvAddr={nameserver}")).await;
+    elect(&members, 0, 2).await;
+    assert_eq!(send(&pool, &members[0].address, "all have this".to_owned()).await, 0);
+    elect(&members, 2, 3).await;
+
+    let said = settings(&members[2]).await;
+    for setting in ["transactionCheckMax=7\n", "fileReservedTime=5\n", "namesrvAddr=\n"] {
+        assert!(said.contains(setting), "{setting}: {said}");
+    }
+    change(&members[2], "transactionCheckMax=(configured)").await;
+    elect(&members, 1, 4).await;
+    assert!(settings(&members[1]).await.contains("transactionCheckMax=9\n"));
+    end(members).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_and_groups_may_be_changed_at_every_member_as_stock_tools_do() {
     let settings = [
         ("auth.enabled", "true"),

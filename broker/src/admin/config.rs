@@ -80,7 +80,9 @@ pub fn update(context: &Context<'_>, out: &mut Outbox) {
         if broker.follows {
             pass_to_master(&broker, request, &of_group).await?;
         } else if let Some(committed) = committed(&broker, broker.store.appended_position(), true) {
-            until_kept(committed, true).await?;
+            // With fixed roles, a setting can be the remedy for a slave that does not confirm.
+            let is_elected = broker.config.load().replicas.by_controller;
+            until_kept(committed, is_elected).await?;
         }
         let mut reply = done();
         reply.fields = reply.fields.with(IN_GROUP_LOG, "true");

@@ -289,7 +289,9 @@ impl SettingPlan {
             is_in_log |= reply.fields.get(IN_GROUP_LOG).is_some();
         }
 
-        if let Some(group) = self.group.as_ref().filter(|_| !is_in_log) {
+        // This key is how an operator removes an absent slave.
+        let may_be_missed = is_in_log || self.key == "slaveAbsenceTimeoutMillis";
+        if let Some(group) = self.group.as_ref().filter(|_| !may_be_missed) {
             // A user who may change the settings need not have the permission to list the replicas.
             let groups = Box::pin(self.admin.broker_groups()).await.unwrap_or_default();
             let replicas =

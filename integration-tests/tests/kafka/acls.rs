@@ -87,7 +87,9 @@ fn a_listing_needs_the_permission_to_read_policies() {
     assert_lists(&["user deny ann Cluster:Default* --actions Get"], &[], false);
     assert_lists(&["user revoke ann Cluster:Default*"], &[], true);
     for actions in ["Get", "View", "Update", "KafkaAlter"] {
-        assert_lists(&[&format!("user allow ann Cluster:* --actions {actions}")], &[], true);
+        let allow = format!("user allow ann Cluster:* --actions {actions}");
+        assert_lists(&[&allow], &[], true);
+        site.shell.ok("user revoke ann Cluster:*", "");
     }
     assert_lists(
         &["user allow ann * --actions All", "user deny ann Cluster:* --actions Update"],

@@ -59,7 +59,13 @@ fn a_sign_in_holds_at_every_proxy_until_the_user_changes() {
     ann.with_header("origin", "http://other.test").get("/v1/buses").error(403, "crossOrigin");
     let without_header = Api::new(proxies[1].1).with_header("cookie", cookie(&signed_in));
     without_header.get("/v1/buses").error(401, "signInRequired");
+    let copy = first.with_header("cookie", cookie(&signed_in));
+    let other_sign_in = sign_in(&first, "ann", "first-secret");
     assert_eq!(cookie(&ann.send("DELETE", "/v1/sign-in", &Value::Null)), "ferromq=");
+    ann.get("/v1/buses").error(401, "signInRequired");
+    wait_until("the end of the copy", || copy.get("/v1/buses").status == 401);
+    let ann = second.with_header("cookie", cookie(&other_sign_in));
+    ann.get("/v1/buses").ok();
 
     let bob = second.with_header("cookie", cookie(&sign_in(&first, "bob", "other-secret")));
     bob.get("/v1/rules").ok();
@@ -75,6 +81,14 @@ fn a_sign_in_holds_at_every_proxy_until_the_user_changes() {
     }
     let end = tail.take(120).last().unwrap();
     assert_eq!(end["code"], "signInRequired", "an open stream ends with the sign-in: {end}");
+
+    run(nameserver, "user update bob --enabled true", "");
+    wait_until("a new sign-in", || sign_in(&second, "bob", "other-secret").status == 200);
+    bob.get("/v1/rules").error(401, "signInRequired");
+    let bob = second.with_header("cookie", cookie(&sign_in(&second, "bob", "other-secret")));
+    let tail = bob.lines("/v1/topics/orders/tail");
+    bob.send("DELETE", "/v1/sign-in", &Value::Null);
+    assert_eq!(tail.take(120).last().unwrap()["code"], "signInRequired");
     assert!(proxies.iter().all(|(process, _)| !process.said().contains("-secret")));
 }
 

@@ -9,6 +9,7 @@ mod exposure;
 mod guards;
 mod http;
 mod one_address;
+mod orders;
 mod roles;
 mod rotation;
 mod sdk;

@@ -87,7 +87,7 @@ export default {
   noDifferences: "All brokers have the same settings.",
   settingTitle: (name: string) => `Change a setting of ${name}`,
   settingHint:
-    "The value applies to all replicas of this group and overrides their configuration files. Some settings take effect only after a restart.",
+    "The value applies to all replicas of this group and overrides their configuration files. The value (configured) withdraws the change. Some settings take effect only after a restart.",
   save: "Save",
   saved: (key: string) => `The setting ${key} was saved.`,
 

@@ -87,7 +87,7 @@ export default {
   savedIgnored: (key) => `已保存配置项 ${key}，但它没有效果。`,
   noDifferences: "所有 Broker 的配置一致。",
   settingTitle: (name) => `修改 ${name} 的配置`,
-  settingHint: "该值对此组的所有副本生效，并覆盖配置文件。部分配置需要重启后生效。",
+  settingHint: "该值对此组的所有副本生效，并覆盖配置文件。填写 (configured) 可撤销修改。部分配置需要重启后生效。",
   save: "保存",
   saved: (key) => `配置项 ${key} 已保存。`,
 
