@@ -35,7 +35,7 @@ pub(crate) fn read<'r>(
 ) -> Option<(&'r str, IpAddr)> {
     let (source, user) = request.fields.get(FIELD)?.split_once(' ')?;
     let claim = signature::of_request(request).ok()?;
-    let is_member = claim.user == members.access_key && claim.fits(&members.secret);
+    let is_member = claim.user == members.access_key && members.secrets().any(|it| claim.fits(it));
     is_member.then_some((user, source.parse().ok()?))
 }
 
