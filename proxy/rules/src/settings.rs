@@ -13,7 +13,7 @@ pub static KEYS: &[Setting] = &[
     Setting::new("eventRetryBytesMax", Long, "1073741824")
         .help("The size in bytes of the stored retries of all rules above which new events wait on their bus"),
     Setting::new("eventKeyFile", Text, "")
-        .help("The file with the key that encrypts the credentials of targets; all proxies of a cluster need the same key"),
+        .help("The file with the key that seals stored secrets; without it, the key is derived from the cluster credentials. All proxies need the same key"),
     Setting::new("eventTargetNetworks", Text, "")
         .help("Private networks that targets may be in, as a comma-separated list in CIDR notation"),
 ];
