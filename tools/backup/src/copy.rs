@@ -156,7 +156,7 @@ impl Copier<'_> {
                 kept: parts(&kept)?,
                 offsets: parts(&offsets)?,
                 users_key: Vec::new(),
-                keys: Vec::from_iter(NeededKey::of_users(log, &users_key)),
+                keys: Vec::from_iter(NeededKey::of_users(&log, &users_key)),
             })
         })
     }
