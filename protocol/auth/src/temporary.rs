@@ -95,7 +95,7 @@ pub(crate) fn open(cluster: &Secret, access_key: &str) -> Option<(String, Grant,
     let marks = Marks::read(start);
     // Without a start time, the earliest possible one counts.
     let begun_ms = start.trim_start_matches(char::is_alphabetic).parse::<i64>();
-    let begun_ms = begun_ms.unwrap_or(expires_ms.saturating_sub(LIFETIME_MS_MAX));
+    let begun_ms = begun_ms.unwrap_or_else(|_| expires_ms.saturating_sub(LIFETIME_MS_MAX));
     Some((person, Grant { begun_ms, expires_ms, groups, marks }, secret))
 }
 
