@@ -28,6 +28,7 @@ mod keys;
 mod limits;
 mod log_dirs;
 mod moving;
+mod quotas;
 mod readers;
 mod records;
 mod replaced;

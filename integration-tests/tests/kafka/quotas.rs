@@ -1,0 +1,109 @@
+//! The quotas of a cluster, with Kafka's clients and the command line as its users.
+
+use std::time::Duration;
+
+use integration_tests::cluster::wait_until;
+use kafka_protocol::error::ResponseError::PolicyViolation;
+use remoting::clock;
+
+use crate::access::{secured, signed_in};
+use crate::client::{Client, decode, fetch_request, final_answer, plain, record, retry};
+use crate::commands::commit;
+use crate::setup::Site;
+
+#[test]
+fn a_team_at_its_storage_limit_is_refused_until_a_purge_while_others_continue() {
+    let site = Site::cluster(2, 1);
+    site.shell.apply(
+        "quotas: [{name: 'Team:ads-*', storage: 100KiB}]\n\
+         topics: [{name: ads-clicks, queues: 1}, {name: shop, queues: 1}]",
+    );
+    let mut client = site.client();
+    let mut send = |topic: &str, partition: i32| {
+        final_answer(|| client.produce(topic, partition, plain(&[record("x".repeat(15_000))])))
+    };
+
+    // The other broker group has stored nothing, and refuses too.
+    let stored = (0..10).take_while(|_| send("ads-clicks", 0).is_ok()).count();
+    assert!((3..=7).contains(&stored), "{stored}");
+    site.wait_for_text("doctor", "its sends are refused");
+    std::thread::sleep(Duration::from_secs(2));
+    assert_eq!(send("ads-clicks", 1), Err(PolicyViolation));
+    site.shell.fails("pub ads-clicks", "x\n", &["the storage quota of Team:ads-* is used up"]);
+    assert_eq!(send("shop", 0), Ok(0));
+    assert_eq!(site.shell.read("ads-clicks").len(), stored);
+
+    site.shell.ok("topic purge ads-clicks --yes", "");
+    wait_until("room for the team", || send("ads-clicks", 1).is_ok());
+}
+
+#[test]
+fn the_queues_of_a_team_are_counted_on_all_broker_groups() {
+    let site = Site::cluster(2, 1);
+    let file = |queues: u32, topics: &str| {
+        format!(
+            "roles: [{{name: ads, base: admin, names: ['ads-*']}}]\n\
+             quotas: [{{name: 'Team:ads', queues: {queues}}}]\ntopics: [{topics}]"
+        )
+    };
+    let refusal = ["the queue quota of Team:ads"];
+    site.shell.fails("apply -f - --dry-run", &file(7, "{name: ads-a, queues: 4}"), &refusal);
+    site.shell.apply(&file(10, "{name: ads-a, queues: 4}"));
+
+    site.shell.fails("topic create ads-b --queues 2", "", &refusal);
+    site.shell.fails("topic update ads-a --queues 6 --yes", "", &refusal);
+    let mut client = site.client();
+    assert_eq!(final_answer(|| client.create("ads-b", 8, &[])), Err(PolicyViolation));
+    assert_eq!(final_answer(|| client.grow("ads-a", 20)), Err(PolicyViolation));
+    retry(|| client.create("shop", 8, &[]));
+
+    let row = site.shell.json("cluster quota list")[0].take();
+    assert_eq!([&row["max"], &row["used"]], [10, 8]);
+    assert!(site.shell.ok("export", "").contains("Team:ads"));
+    site.shell.ok("apply -f - --prune --yes", "quotas: []");
+    site.shell.ok("topic create ads-b --queues 2", "");
+}
+
+#[test]
+fn a_low_rate_reaches_a_consumer_one_record_at_a_time() {
+    let site = Site::standalone(&[]);
+    let mut member = site.client();
+    retry(|| member.create("a.t", 1, &[]));
+    retry(|| member.produce("a.t", 0, plain(&Vec::from_iter((0..40).map(record)))));
+    site.shell.ok("cluster quota create Group:slow --messages 5", "");
+    commit(&mut member, "slow", 0);
+
+    let fetch = |client: &mut Client, offset: i64| {
+        let response = client.ask(12, &fetch_request("a.t", &[(0, offset)]));
+        decode(&response.responses[0].partitions[0]).0.len()
+    };
+    let mut fetcher = site.client();
+    let started = clock::instant();
+    for offset in 0..7 {
+        let count = wait_until("a record", || Some(fetch(&mut fetcher, offset)).filter(|n| *n > 0));
+        assert_eq!(count, 1);
+    }
+    assert!(started.elapsed() >= Duration::from_millis(950), "{:?}", started.elapsed());
+
+    site.shell.ok("cluster quota delete Group:slow --yes", "");
+    assert_eq!(fetch(&mut fetcher, 7), 33);
+}
+
+#[test]
+fn a_team_sees_only_its_quotas_and_changes_none() {
+    let site = secured(&[]);
+    site.shell.ok("user create ann", "secret");
+    site.shell.ok("user role create ads --base admin --names ads-* --user ann", "");
+    for name in ["Team:ads", "Team:shop-*", "User:*", "User:bob", "Topic:ads-a", "Group:shop-a"] {
+        site.shell.ok(&format!("cluster quota create {name} --messages 1000"), "");
+    }
+    site.shell.fails("cluster quota create Team:shop --queues 1", "", &["no role `shop`"]);
+    retry(|| signed_in(&site, "ann").create("ads-a", 1, &[]));
+
+    let mut ann = site.shell;
+    ann.user = Some(("ann", "secret"));
+    let rows = ann.json("cluster quota list");
+    let names = rows.as_array().unwrap().iter().map(|row| row["name"].as_str().unwrap());
+    assert_eq!(Vec::from_iter(names), ["Team:ads", "Topic:ads-a", "User:*"]);
+    ann.fails("cluster quota delete Team:ads --yes", "", &["permission"]);
+}
