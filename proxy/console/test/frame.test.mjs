@@ -22,7 +22,7 @@ const MENU = {
     graph: "Graph",
   },
   Cluster: { brokers: "Brokers", clients: "Clients", changes: "Recent changes" },
-  Access: { users: "Users", roles: "Roles" },
+  Access: { users: "Users", roles: "Roles", quotas: "Quotas" },
 };
 const PAGES = Object.values(MENU).flatMap(Object.keys);
 const heading = (tab, name) => tab.page.getByRole("heading", { level: 1, name, exact: true }).waitFor();

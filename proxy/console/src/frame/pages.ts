@@ -7,6 +7,7 @@ import {
   Braces,
   Clock,
   Database,
+  Gauge,
   History,
   Inbox,
   KeyRound,
@@ -106,6 +107,7 @@ export const menu: MenuEntry[] = [
     pages: [
       { id: "users", icon: Shield, load: () => import("../users") },
       { id: "roles", icon: ShieldCheck, load: () => import("../users/Roles") },
+      { id: "quotas", icon: Gauge, load: () => import("../users/Quotas") },
     ],
   },
 ];

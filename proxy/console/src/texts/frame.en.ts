@@ -15,6 +15,7 @@ export default {
     clients: "Clients",
     users: "Users",
     roles: "Roles",
+    quotas: "Quotas",
     buses: "Buses",
     archives: "Archives",
     connectors: "Connectors",

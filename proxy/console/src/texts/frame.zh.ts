@@ -17,6 +17,7 @@ export default {
     clients: "客户端",
     users: "用户",
     roles: "角色",
+    quotas: "配额",
     buses: "事件总线",
     archives: "归档",
     connectors: "连接器",
