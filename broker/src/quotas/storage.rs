@@ -9,6 +9,7 @@ use std::time::Duration;
 use auth::quota::Team;
 use broker_core::access::quotas;
 use broker_core::broker::Broker;
+use broker_core::transaction::check::each_open;
 use broker_state::topics::Topic;
 use remoting::blocking::spawn_blocking;
 use store::{QueueRef, Stretch};
@@ -57,13 +58,7 @@ pub(crate) async fn run(broker: Arc<Broker>) {
 /// Reads the disk.
 fn round(broker: &Broker, teams: &[Team], mut earlier: Known) -> Known {
     broker.quotas.begin_measurement();
-    let mut delayed = HashMap::<u32, u64>::new();
-    let counted = work::each_delayed(broker, i64::MAX, |entry| {
-        *delayed.entry(entry.topic).or_default() += u64::from(entry.size);
-    });
-    if let Err(error) = counted {
-        warn!(%error, "cannot measure the delayed messages of teams");
-    }
+    let waiting = waiting(broker);
 
     let mut known = Known::new();
     let mut totals = vec![0; teams.len()];
@@ -71,7 +66,7 @@ fn round(broker: &Broker, teams: &[Team], mut earlier: Known) -> Known {
         let owners = teams.iter().zip(&mut totals);
         let mut owners = owners.filter(|(team, _)| team.part(&topic.name).is_some()).peekable();
         if owners.peek().is_some() {
-            let waiting = delayed.get(&timer::topic_hash(&topic.name)).copied().unwrap_or(0);
+            let waiting = waiting.get(&timer::topic_hash(&topic.name)).copied().unwrap_or(0);
             let bytes = waiting + measure(broker, &topic, &mut earlier, &mut known);
             owners.for_each(|(_, total)| *total += bytes);
         }
@@ -79,6 +74,25 @@ fn round(broker: &Broker, teams: &[Team], mut earlier: Known) -> Known {
 
     broker.quotas.end_measurement(teams.iter().map(|team| team.quota.name.clone()).zip(totals));
     known
+}
+
+/// The size of the delayed messages and the open transactions, by the hash of their topic.
+fn waiting(broker: &Broker) -> HashMap<u32, u64> {
+    let mut bytes = HashMap::<u32, u64>::new();
+    let delayed = work::each_delayed(broker, i64::MAX, |entry| {
+        *bytes.entry(entry.topic).or_default() += u64::from(entry.size);
+    });
+    if let Err(error) = delayed {
+        warn!(%error, "cannot measure the delayed messages of teams");
+    }
+
+    let open = each_open(broker, &mut |topic, size| {
+        *bytes.entry(timer::topic_hash(topic)).or_default() += size as u64;
+    });
+    if let Err(error) = open {
+        warn!(%error, "cannot measure the open transactions of teams");
+    }
+    bytes
 }
 
 /// The size of a topic's messages. It moves the topic's queues from `earlier` to `known`.

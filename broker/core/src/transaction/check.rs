@@ -93,17 +93,25 @@ fn read(
 
 /// Counts the open transactions of a topic. Reads the half message of each open transaction.
 pub fn open_in(broker: &Broker, topic: &str) -> Result<i64, ReadError> {
+    let mut count = 0;
+    each_open(broker, &mut |of_half, _| count += i64::from(of_half == topic))?;
+    Ok(count)
+}
+
+/// Visits the topic and the size of each open transaction's half message, which it reads.
+pub fn each_open(broker: &Broker, visit: &mut dyn FnMut(&str, usize)) -> Result<(), ReadError> {
     let ledger = &broker.transactions.ledger;
     let (positions, mut from) = {
         let ledger = ledger.lock();
         (ledger.positions(), Some(ledger.next()))
     };
-    let mut count = 0;
     let mut see = |half: &Record<'_>| {
-        let is_of_topic = properties::get_str(half.properties, property::REAL_TOPIC) == Some(topic);
-        if is_of_topic && !broker.deletions.cancels(half) {
+        let topic = properties::get_str(half.properties, property::REAL_TOPIC);
+        if let Some(topic) = topic.filter(|_| !broker.deletions.cancels(half)) {
             let state = ledger.lock().state(super::first_offset(half), half.queue_offset);
-            count += i64::from(matches!(state, super::ledger::State::Waiting { .. }));
+            if matches!(state, super::ledger::State::Waiting { .. }) {
+                visit(topic, half.body.len() + half.properties.len());
+            }
         }
     };
     for position in positions {
@@ -117,7 +125,7 @@ pub fn open_in(broker: &Broker, topic: &str) -> Result<i64, ReadError> {
     while let Some(next) = from.filter(|next| *next < end) {
         from = read(broker, name::TRANSACTION_HALF_TOPIC, next, &mut see)?;
     }
-    Ok(count)
+    Ok(())
 }
 
 /// Asks about what is due until the process ends.
