@@ -244,8 +244,8 @@ impl ImportPlan {
         let kind = changes[0].kind;
         let action = changes[0].action;
         let masters = self.cluster.masters().await?;
-        let is_shared =
-            matches!(kind, Kind::User | Kind::Role) && self.cluster.require_reach().await?;
+        let is_shared = matches!(kind, Kind::User | Kind::Role | Kind::Quota)
+            && self.cluster.require_reach().await?;
         let mut is_passed_on = false;
         let is_static = |it: &Change| {
             kind == Kind::Topic && action != Action::Delete && self.is_static(&it.name)
@@ -276,7 +276,7 @@ impl ImportPlan {
             };
             let result = match (kind, action) {
                 (Kind::Role, _) => writer.replace_roles(&names).await,
-                (Kind::Quota, _) => writer.set_quotas(&names).await?,
+                (Kind::Quota, _) => writer.set_quotas(&names).await,
                 (_, Action::Delete) => writer.delete(&names).await,
                 (Kind::Topic, _) => {
                     let (copies, others): (Vec<&str>, Vec<&str>) =
