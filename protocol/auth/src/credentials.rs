@@ -130,6 +130,7 @@ pub fn is_sealed(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use protocol::header::Empty;
+    use ring::hmac;
 
     use super::*;
     use crate::signature;
