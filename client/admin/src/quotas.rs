@@ -1,6 +1,7 @@
 //! Reads and changes the quotas of the cluster, and checks planned topics against them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use auth::quota::{Change, Part, Quota, Report, Rules, Usage};
 use protocol::json::{self, Dialect};
@@ -87,7 +88,7 @@ pub struct QuotaPlan {
     pub after: Option<QuotaLimits>,
     name: String,
     masters: Vec<Master>,
-    cluster: Cluster,
+    cluster: Arc<Cluster>,
 }
 
 /// A topic with the number of queues that it is to have on a master.
