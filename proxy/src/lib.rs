@@ -16,6 +16,7 @@ pub mod local;
 pub mod metrics;
 pub mod process;
 mod proxy;
+mod quotas;
 mod reports;
 mod schemas;
 mod services;

@@ -156,6 +156,7 @@ fn serve(
     let acceptor = Acceptor::new(encryption(&config), &[b"h2", b"http/1.1"])?;
     let period = config.certificate_watch;
     serving.spawn(acceptor.clone().watch(period, shutdown.clone()).boxed());
+    serving.spawn(crate::quotas::run(gateway.clone(), shutdown.clone()).boxed());
     let brokers = Connector::new(&config.tls)?;
     // A proxy that shares its process with a broker serves only that broker.
     let is_remote = matches!(*gateway.backend, Backend::Cluster(_));

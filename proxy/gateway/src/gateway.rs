@@ -19,6 +19,7 @@ use protocol::header::pop::ChangeInvisibleTimeReply;
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::process::Shutdown;
+use remoting::sender::Sender;
 use remoting::unsigned::Unsigned;
 use tokio::sync::Notify;
 use tracing::debug;
@@ -41,6 +42,8 @@ pub struct Gateway {
     pub backend: Arc<Backend>,
     /// It is set before the first client connects, unless the event bridge is off.
     pub schemas: OnceLock<Box<dyn Schemas>>,
+    /// It is set if the proxy has the key `quotas`.
+    pub own_rates: OnceLock<Arc<dyn OwnRates>>,
     pub clients: Clients,
     pub faults: FaultTracker,
     pub broker_clocks: BrokerClocks,
@@ -61,6 +64,12 @@ pub struct Gateway {
     pub own_id: String,
     /// Cancelled when the process stops, which ends all long polls.
     pub ending: Shutdown,
+}
+
+/// The rates of users that the proxy applies itself, because its brokers cannot.
+pub trait OwnRates: std::fmt::Debug + Send + Sync {
+    /// Counts a send, unless it comes too soon.
+    fn take(&self, sender: &Sender, messages: u64, bytes: u64) -> Result<(), Failed>;
 }
 
 /// The counters of a proxy.
@@ -147,6 +156,7 @@ impl Gateway {
             config,
             backend: Arc::new(backend),
             schemas: OnceLock::new(),
+            own_rates: OnceLock::new(),
             clients: Clients::default(),
             faults: FaultTracker::default(),
             broker_clocks: BrokerClocks::default(),

@@ -9,6 +9,7 @@ pub mod deliveries;
 pub mod exchange;
 pub mod ledger;
 mod meters;
+pub mod of_proxy;
 pub mod queues;
 pub mod sends;
 

@@ -101,6 +101,10 @@ pub(crate) async fn send_message(
 
     let user = context.user.as_deref();
     let sender = user.map(|user| Arc::new(Sender::new(user, &gateway.config.quotas)));
+    if let (Some(rates), Some(sender)) = (gateway.own_rates.get(), &sender) {
+        let bytes = request.messages.iter().map(|message| message.body.len() as u64).sum();
+        rates.take(sender, count as u64, bytes)?;
+    }
 
     let mut entries = vec![SendResultEntry::default(); count];
     let levels_ms = gateway.config.delay_levels_ms.as_deref();
