@@ -1,11 +1,13 @@
 //! Compaction: writes the last messages of keys again before their log files are deleted.
 
+pub(crate) mod definitions;
 #[cfg(test)]
 mod tests;
 pub mod trim;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_state::compaction::keys::{Keys, Location};
@@ -36,6 +38,9 @@ pub async fn run(broker: Arc<Broker>) {
         tokio::select! {
             _ = period.tick() => {}
             () = broker.shutdown.cancelled() => return,
+        }
+        if broker.state.compaction.has_sealed_definitions.swap(false, Ordering::Relaxed) {
+            Box::pin(definitions::remove_replaced(broker.clone())).await;
         }
         let store = &broker.store;
         let hold = &broker.state.compaction.hold;

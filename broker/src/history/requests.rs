@@ -177,6 +177,7 @@ pub fn report_proxy(context: &Context<'_>) -> Outcome {
     if let Some(report) = &report {
         history.presence.note(report, is_last, clock::instant(), clock::now_ms());
     }
+    let had_unsealed = report.is_some() && has_unsealed_secrets(context.broker);
     if let Some(report) = report.map(|it| with_host(context, it))
         && !history.proxies.replace(
             report,
@@ -188,9 +189,21 @@ pub fn report_proxy(context: &Context<'_>) -> Outcome {
         let remark = format!("the reports of proxies exceed {REPORT_BYTES_MAX} bytes");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
     }
+    if had_unsealed
+        && !has_unsealed_secrets(context.broker)
+        && context.broker.store.level().allows(protocol::level::Feature::SealedDefinitions)
+    {
+        let sealed = &context.broker.state.compaction.has_sealed_definitions;
+        sealed.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
     history.add_proxy_counts(counts);
     changes.into_iter().for_each(|change| history.changes.add(change));
     Ok(remoting::peer_clock::report(done()))
+}
+
+fn has_unsealed_secrets(broker: &Broker) -> bool {
+    let reports = broker.history.proxies.all(clock::instant());
+    reports.iter().any(|(report, _)| !report.secrets.unsealed.is_empty())
 }
 
 /// Completes the URLs of a proxy that listens on all addresses, and therefore does not know its own.

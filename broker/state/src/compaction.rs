@@ -8,6 +8,7 @@ pub mod keys;
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use keys::{Expected, Keys, Location};
@@ -38,6 +39,8 @@ pub struct Compaction {
     pub(crate) queues: Mutex<HashMap<QueueRef, Arc<Mutex<Keys>>>>,
     /// What lies behind this is looked through before it is deleted.
     pub hold: Hold,
+    /// Set when the proxies have replaced the last definition that had a secret in plain text.
+    pub has_sealed_definitions: AtomicBool,
 }
 
 /// The messages that a read returns: the last one of each key, all that were stored at or after a time, and all that a
@@ -88,7 +91,11 @@ pub struct Condition {
 impl Compaction {
     /// Finds what was kept. Reads the disk.
     pub fn open(store: &Store) -> io::Result<Self> {
-        let this = Self { queues: Mutex::default(), hold: store.hold(store.min_position()) };
+        let this = Self {
+            queues: Mutex::default(),
+            hold: store.hold(store.min_position()),
+            has_sealed_definitions: AtomicBool::new(false),
+        };
         each_kept(store, &mut |kept, location| {
             if store::is_for_kept_file(kept) { Ok(()) } else { this.found(store, kept, location) }
         })?;

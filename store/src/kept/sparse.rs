@@ -15,8 +15,11 @@ use crate::log::segment::Segment;
 use crate::queue::Queue;
 use crate::queue::deletion::SYSTEM_TOPIC;
 use crate::retention::room::kept_file_bytes;
-use crate::shared::Core;
+use crate::shared::{Core, Store};
 use crate::tier::load::first_position;
+
+/// A small log fills at most this fraction of its file, so that its copy is cheap.
+const SMALL_LOG_DIVISOR: u64 = 16;
 
 /// Whether freeing `expired` of `total` bytes justifies a copy of the rest. While the disk has room, a copy is never
 /// larger than the gain.
@@ -64,6 +67,28 @@ fn count(files: &[File], is_short: bool) -> usize {
 fn count_when_full(files: &[File]) -> usize {
     let last = files.iter().rposition(|file| is_worth_copying_when_full(file.expired, file.bytes));
     last.map_or(0, |last| last + 1)
+}
+
+impl Store {
+    /// Whether the whole log is in one file that is nearly empty, and in no object store.
+    pub fn has_small_log(&self) -> bool {
+        let [file] = &self.core.segments.all()[..] else { return false };
+        let used = self.appended_position().saturating_sub(file.base);
+        used <= file.bytes / SMALL_LOG_DIVISOR && !self.is_tiered()
+    }
+
+    /// Closes the file of a small log. Its padding counts as expired, so the next cleanup moves the messages that are not
+    /// purged to a kept file, and deletes it. It blocks.
+    pub fn close_small_log(&self) {
+        let core = &self.core;
+        let Some(file) = core.segments.all().pop().filter(|_| self.has_small_log()) else { return };
+        let padding = file.end().saturating_sub(self.appended_position());
+
+        core.roll(file.base);
+        if core.segments.all().len() > 1 {
+            core.kept.add_cancelled(file.base, padding);
+        }
+    }
 }
 
 impl Core {

@@ -91,7 +91,12 @@ fn round(broker: &Broker, topic: &Topic) -> Result<(), Refusal> {
 }
 
 /// Appends a key's value again, or deletes it if it has expired. The copy has its first store time as its born time.
-fn rewrite(broker: &Broker, topic: &Topic, queue: QueueRef, key: Vec<u8>) -> Result<(), Refusal> {
+pub(super) fn rewrite(
+    broker: &Broker,
+    topic: &Topic,
+    queue: QueueRef,
+    key: Vec<u8>,
+) -> Result<(), Refusal> {
     let store = &broker.store;
     let compaction = &broker.state.compaction;
     let now_ms = clock::now_ms();

@@ -15,6 +15,7 @@ use super::conversion;
 use crate::access::permit::{Permit, copy_check};
 use crate::answer::{Context, Outcome};
 use crate::broker::Broker;
+use crate::compaction::definitions;
 
 /// The most messages that one query returns, as in the stock broker.
 const FOUND_MAX: i32 = 64;
@@ -37,12 +38,16 @@ pub fn by_position(context: &Context<'_>) -> Outcome {
     };
     let record = found.ok_or_else(missing)?;
     let (message, _) = Record::decode(&record).map_err(|_| missing())?;
-    if store.is_purged(&message) {
+    if is_hidden(context.broker, &message) {
         return Err(missing());
     }
 
     Permit::of(context).check(context.broker, &message)?;
     Ok(Command::reply(&Empty {}).with_body(conversion::for_request(context.request, record)?))
+}
+
+fn is_hidden(broker: &Broker, record: &Record<'_>) -> bool {
+    broker.store.is_purged(record) || definitions::is_replaced(broker, record).unwrap_or(true)
 }
 
 /// Whether the queue of a record points to it. A body can contain bytes that look like the start of
@@ -99,9 +104,8 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
         before.transpose().map_err(|_| invalid("beforePosition must be a log position"))?;
     let found = broker.store.query_before(&query, before.unwrap_or(u64::MAX));
     let (mut found, mut next) = found.map_err(unreadable)?;
-    found.retain(|bytes| {
-        !Record::decode(bytes).is_ok_and(|(record, _)| broker.store.is_purged(&record))
-    });
+    found
+        .retain(|bytes| !Record::decode(bytes).is_ok_and(|(record, _)| is_hidden(broker, &record)));
     copy_check(context, &request.topic)?.records(&found)?;
 
     let mut reply = Command::reply(&QueryMessageReply {

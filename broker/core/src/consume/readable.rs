@@ -35,7 +35,8 @@ impl<'b> Readable<'b> {
     /// The view that also has the replaced messages of a compacted topic, up to the topic's
     /// compaction lag, and for as long as a reader has yet to see them.
     pub fn with_replaced(self, topic: &Topic) -> Self {
-        if !topic.is_compacted {
+        // A replaced definition can have a secret in plain text.
+        if !topic.is_compacted || &*topic.name == protocol::name::EVENT_RULES_TOPIC {
             return self;
         }
 

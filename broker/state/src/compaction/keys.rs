@@ -150,6 +150,11 @@ impl Keys {
         self.last.iter().filter(|it| !it.1.tombstone).map(|(key, last)| (&**key, last.offset))
     }
 
+    /// The keys whose last message deletes them.
+    pub fn deleted(&self) -> impl Iterator<Item = &[u8]> {
+        self.last.iter().filter(|it| it.1.tombstone).map(|(key, _)| &**key)
+    }
+
     /// Forgets a key whose last message is deleted with the log before `up_to`. Returns false if a value was kept after
     /// that position, because a start would take that value for the last one.
     pub fn expire(&mut self, key: &[u8], up_to: u64) -> bool {

@@ -176,6 +176,30 @@ fn a_secret_inside_a_target_is_kept_through_its_mask_but_only_for_the_same_serve
 }
 
 #[test]
+fn a_secret_in_plain_text_is_sealed_and_leaves_a_small_log() {
+    let data = tempfile::tempdir().unwrap();
+    let server =
+        Standalone::start(data.path(), &[("mappedFileSizeCommitLog", "16777216")]).unwrap();
+    let target = Target::start(TAKES);
+    let to =
+        json!({"name": "t", "type": "http", "connection": "crm", "config": {"url": target.url()}});
+    rule(server.proxy, "r", &to);
+    let record =
+        json!({"value": {"name": "crm", "auth": {"type": "bearer", "token": "open-sesame"}}});
+    let key = "KEYS\x01connection/crm\x02";
+    super::truncation::store(server.broker, "EVENTBRIDGE_RULES", key, &record.to_string());
+
+    let first = data.path().join("store/commitlog/00000000000000000000");
+    wait_until("the deletion of the log file", || !first.exists());
+    let mut kept = std::fs::read_dir(data.path().join("store").join(store::KEPT_FOLDER)).unwrap();
+    let has_secret = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).contains("open-sesame");
+    assert!(!kept.any(|file| std::fs::read(file.unwrap().path()).is_ok_and(has_secret)));
+
+    put(&server, 1);
+    assert_eq!(target.wait_for(1)[0].headers["authorization"], "Bearer open-sesame");
+}
+
+#[test]
 fn users_do_with_events_what_they_are_allowed_to() {
     let data = tempfile::tempdir().unwrap();
     let first = r#"{"username":"boss","password":"open-sesame"}"#;

@@ -89,8 +89,9 @@ impl Sealing {
     /// Never returns.
     pub(crate) async fn reseal_periodically(&self, store: &ConfigStore) {
         loop {
-            tokio::time::sleep(PERIOD).await;
             let keys = self.keys(|it| it.is_plain || it.has_old_key || it.is_unnamed);
+            // The proxy reports them meanwhile, so the broker learns that its log has secrets in plain text.
+            tokio::time::sleep(PERIOD).await;
             if !keys.is_empty()
                 && let Err(failed) = self.reseal(store, &keys).await
             {
