@@ -28,6 +28,7 @@ const MANIFEST: &str = "
 roles:
   - {name: TEAM, base: admin, names: ['TEAM-*'], users: [TEAM]}
   - {name: TEAM-readers, base: reader, names: ['TEAM-*'], users: [TEAM-reader]}
+quotas: [{name: 'Team:TEAM', messages: 100000}, {name: 'User:TEAM', messages: 100000}]
 topics: [{name: TEAM-orders, queues: 1}, {name: TEAM-out}, {name: TEAM-later, kind: delay}, {name: TEAM-open, kind: transaction}]
 groups: [{name: TEAM-billing}]
 buses: [{name: TEAM-bus}]
