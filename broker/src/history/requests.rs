@@ -122,6 +122,7 @@ fn summary(report: &ProxyReport, sight: &auth::Sight) -> ProxyReport {
     ProxyReport {
         id: report.id.clone(),
         name: report.name.clone(),
+        addresses: report.addresses.clone(),
         level: report.level,
         certificates: report.certificates.clone(),
         urls: report.urls.clone(),

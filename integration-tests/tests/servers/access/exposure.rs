@@ -56,7 +56,9 @@ fn an_open_server_starts_by_choice_and_doctor_reports_it() {
     std::fs::write(&file, "bindAddress=0.0.0.0\n").unwrap();
     let mut of_rocketmq = Standalone::command(data.path(), &[]);
     of_rocketmq.arg("-c").arg(file);
-    let chosen = [("bindAddress", "0.0.0.0"), ("auth.enabled", "false")];
+    // The broker stays on loopback, and only its proxy is open.
+    let listeners = r#"[{"bind":"0.0.0.0:0"}]"#;
+    let chosen = [("listeners", listeners), ("auth.enabled", "false")];
 
     for command in [of_rocketmq, Standalone::command(data.path(), &chosen)] {
         let server = Standalone::ready(Process::start(command).unwrap()).unwrap();
