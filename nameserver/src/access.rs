@@ -130,9 +130,12 @@ fn unproven(wrong: &auth::Wrong) -> Refusal {
 
 /// Nobody could say who this is: that may change soon.
 fn unasked(failed: Failed) -> Refusal {
+    // A broker that waits for an election says so with this code.
+    let is_waiting = failed.has_code(ReplyCode::ServiceNotAvailable);
+    let code = if is_waiting { ReplyCode::ServiceNotAvailable } else { ReplyCode::SystemError };
     let remark = match failed {
         Failed::Refused { remark, .. } => remark,
         other => other.to_string(),
     };
-    Refusal::new(ReplyCode::SystemError, remark)
+    Refusal::new(code, remark)
 }

@@ -12,6 +12,7 @@ use remoting::relay::Relay;
 use remoting::tls::Connector;
 
 use crate::cluster::{Cluster, TIMEOUT, split_addresses};
+use crate::error::Error;
 
 /// Every server answers the first request at once, so only an address that hangs or drops packets costs this time.
 const PROBE_MAX: Duration = Duration::from_secs(2);
@@ -21,7 +22,9 @@ const PROBE_MAX: Duration = Duration::from_secs(2);
 pub enum Found {
     /// A proxy that relays: a client for its cluster, and the name of that cluster if the proxy has only one.
     Relay(Box<Cluster>, Option<String>),
-    /// A nameserver, or a proxy that does not relay for this caller.
+    /// A proxy that relays, but has refused this caller.
+    Refused(Error),
+    /// A nameserver, or a proxy that does not relay.
     Other,
     Nothing,
 }
@@ -52,9 +55,13 @@ pub async fn find(
     };
 
     proxies.swap(0, index);
-    // After a refusal, the command's own request gets the same error, and the command explains it.
-    let reply = pool.ask_plain(&proxies[0], RequestCode::DescribeRelay, Vec::new(), TIMEOUT).await;
-    let description = reply.ok().and_then(|it| it.fields.read::<DescribeRelayReply>().ok());
+    let code = RequestCode::DescribeRelay;
+    let description = match pool.ask_plain(&proxies[0], code, Vec::new(), TIMEOUT).await {
+        Err(refusal @ Failed::Refused { .. }) => {
+            return Found::Refused(Error::of(&proxies[0], code.to_wire(), refusal));
+        }
+        reply => reply.ok().and_then(|it| it.fields.read::<DescribeRelayReply>().ok()),
+    };
     let Some(DescribeRelayReply { nameservers, cluster }) = description else {
         return Found::Other;
     };

@@ -76,10 +76,12 @@ impl Admin {
         });
         let dead_letters =
             checkup.group_dead_letters.values().chain(checkup.bus_dead_letters.values()).sum();
+        // A master that has just been elected has not yet heard from the proxy through which this request came.
+        let relaying = usize::from(self.cluster.relaying_proxy().is_some());
         Ok(ClusterStatus {
             nameservers: nameservers.len(),
             nameservers_up: nameservers.iter().filter(|it| it.error.is_none()).count(),
-            proxies: proxies.map_or(0, |it| it.len()),
+            proxies: proxies.map_or(0, |it| it.len()).max(relaying),
             topics: topics().count(),
             groups: groups().count(),
             in_per_second: total(topics().filter_map(|it| it.rate).collect()),

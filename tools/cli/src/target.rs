@@ -278,7 +278,7 @@ impl Target {
             is_saved_pair: self.given().is_none() && proxy == context.proxy.as_ref(),
             credentials: credentials(context, &inherited),
         };
-        let Some((cluster, own)) = named.relayed() else { return Ok(None) };
+        let Some((cluster, own)) = named.relayed()? else { return Ok(None) };
 
         // A proxy relays only to its own cluster.
         let scope = match (self.scope(context), own) {

@@ -34,9 +34,9 @@ fn commands_work_when_only_the_proxy_can_be_reached() {
         outcome(command.args(line.split(' ')), "")
     };
 
-    wait_until("the proxy's report", || {
-        run(&format!("status -n {proxy}")).1.contains("proxies: 1")
-    });
+    for line in ["topic list", "event bus list"] {
+        wait_until(line, || run(&format!("{line} -n {proxy}")).0);
+    }
     assert!(!run(&format!("topic list -n {nameserver}")).0);
     for (flag, name) in [("-n", "first"), ("--proxy", "second")] {
         for (line, expected) in [
@@ -49,6 +49,7 @@ fn commands_work_when_only_the_proxy_can_be_reached() {
             ("event bus create bus-@", ""),
             ("export", "bus-@"),
             ("backup create backup-@", ""),
+            ("status", "proxies: 1"),
             ("doctor", ""),
         ] {
             let line = format!("{} {flag} {proxy}", line.replace('@', name));

@@ -35,41 +35,42 @@ pub(super) type Relayed = (Box<Cluster>, Option<String>);
 
 impl Named {
     /// Returns `None` if the command is to connect to the servers directly.
-    pub(super) fn relayed(self) -> Option<Relayed> {
-        discovery::block_on(async || Ok(Box::pin(self.choose()).await)).ok()?
+    pub(super) fn relayed(self) -> Result<Option<Relayed>, admin::Error> {
+        let has_nameservers = self.nameservers.is_some();
+        match discovery::block_on(async || Ok(Box::pin(self.choose()).await)) {
+            Ok(Found::Relay(cluster, name)) => Ok(Some((cluster, name))),
+            // With nameservers, the command's own request gets the same refusal, and the command explains it.
+            Ok(Found::Refused(error)) if !has_nameservers => Err(error),
+            _ => Ok(None),
+        }
     }
 
-    async fn choose(self) -> Option<Relayed> {
+    async fn choose(self) -> Found {
         let Self { nameservers, proxy, is_saved_pair, credentials } = self;
         let find = |it: Addresses| Box::pin(relay::find(it.list, credentials.clone(), it.tls));
-        let Some(nameservers) = nameservers else { return relay_of(find(proxy?).await) };
+        let Some(nameservers) = nameservers else {
+            let Some(proxy) = proxy else { return Found::Nothing };
+            return find(proxy).await;
+        };
         // A nameserver on this machine is stopped rather than out of reach.
         let named =
             Vec::from_iter(nameservers.list.split([';', ',']).map(|it| it.trim().to_owned()));
         let Some(proxy) = proxy.filter(|_| !named.iter().any(|it| discovery::is_local(it))) else {
-            return relay_of(find(nameservers).await);
+            return find(nameservers).await;
         };
 
         let through_proxy = Box::pin(async {
             tokio::time::sleep(HEAD_START).await;
-            let relayed = relay_of(find(proxy).await)?;
-            let is_same = relayed.0.nameservers.iter().any(|it| named.contains(it));
-            (is_saved_pair || is_same).then_some(relayed)
+            let Found::Relay(cluster, name) = find(proxy).await else { return Found::Nothing };
+            let is_same = is_saved_pair || cluster.nameservers.iter().any(|it| named.contains(it));
+            if is_same { Found::Relay(cluster, name) } else { Found::Nothing }
         });
         let first = select(find(nameservers), through_proxy).await;
         match first {
             Either::Left((Found::Nothing, through_proxy)) => through_proxy.await,
-            Either::Left((found, _)) => relay_of(found),
-            Either::Right((None, of_nameservers)) => relay_of(of_nameservers.await),
-            Either::Right((relayed, _)) => relayed,
+            Either::Right((Found::Nothing, of_nameservers)) => of_nameservers.await,
+            Either::Left((found, _)) | Either::Right((found, _)) => found,
         }
-    }
-}
-
-fn relay_of(found: Found) -> Option<Relayed> {
-    match found {
-        Found::Relay(cluster, name) => Some((cluster, name)),
-        Found::Other | Found::Nothing => None,
     }
 }
 
