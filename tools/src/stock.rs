@@ -87,6 +87,7 @@ fn admin_target() -> Result<cli::Target> {
                 tls_cert: client.cert_path,
                 tls_key: client.key_path,
                 tls_key_password: client.key_password,
+                nameservers: None,
             };
         }
     }

@@ -198,7 +198,7 @@ fn target(words: &[String]) -> Target {
             tls_server_name: after("--tls-server-name"),
             tls_cert: after("--tls-cert").map(Into::into),
             tls_key: after("--tls-key").map(Into::into),
-            tls_key_password: None,
+            ..Encryption::default()
         },
     }
 }

@@ -14,6 +14,9 @@ pub enum Failure {
     Admin(Error),
     #[error("cannot reach a proxy at {address}: {reason}; use --proxy to give another address")]
     NoProxy { address: String, reason: String },
+    /// The certificate of a proxy cannot be verified.
+    #[error("cannot connect to {address}: {refusal}")]
+    Untrusted { address: String, refusal: remoting::tls::Untrusted },
     /// One address of a cluster did not lead to the other, or a server outside the cluster did not
     /// respond. The exit status is that of the cause.
     #[error("{said}")]
@@ -56,7 +59,7 @@ impl Failure {
     pub fn exit(&self) -> Exit {
         match self {
             Self::Admin(error) => Exit::of(error),
-            Self::NoProxy { .. } => Exit::Unreachable,
+            Self::NoProxy { .. } | Self::Untrusted { .. } => Exit::Unreachable,
             Self::Undiscovered { exit, .. } => *exit,
             Self::Http { status: 401 | 403, .. } => Exit::NotAllowed,
             Self::Http { status: 404, .. } | Self::NotFound(_) => Exit::NotFound,

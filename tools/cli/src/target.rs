@@ -62,6 +62,9 @@ pub struct Encryption {
     /// The password of the private key. It has no flag, because other users can read a command line.
     #[arg(skip)]
     pub tls_key_password: Option<auth::Secret>,
+    /// The nameservers that the user has named, for a connection to a proxy that they have led to.
+    #[arg(skip)]
+    pub nameservers: Option<String>,
 }
 
 impl Target {
@@ -94,10 +97,11 @@ impl Target {
         context: &Context,
         inherited: &Inherited,
     ) -> Result<Option<tls::Connector>, Failure> {
-        let nameservers = self.given().unwrap_or_else(|| context.namesrv.clone());
-        let proxy = self.proxy.as_deref().or(context.proxy.as_deref()).unwrap_or_default();
-        let lists = [addresses, nameservers.as_str(), without_scheme(proxy)];
-        let named = lists.into_iter().flat_map(|list| list.split([';', ',']));
+        let nameservers = self.encryption.nameservers.clone().or_else(|| self.given());
+        let nameservers = nameservers.as_deref().unwrap_or(&context.namesrv);
+        let proxies = self.proxy.iter().chain(&context.proxy).map(|proxy| without_scheme(proxy));
+        let lists = [addresses, nameservers].into_iter().chain(proxies);
+        let named = lists.flat_map(|list| list.split([';', ',']));
 
         let settings = self.encryption.settings(context, inherited)?.for_cluster(named);
         tls::Connector::new(&settings).map_err(|error| Failure::Wrong(error.to_string()))
@@ -315,6 +319,9 @@ impl Target {
         let endpoint = self.endpoint(proxy, context, &Inherited::default())?;
         discovery::nameservers(&endpoint, |found| self.connect(found, context)).map_err(|error| {
             let (reason, exit) = failure::describe(&error);
+            if matches!(error.downcast_ref(), Some(Failure::Untrusted { .. })) {
+                return Failure::Undiscovered { said: reason, exit };
+            }
             let said = format!(
                 "cannot find the nameservers of the proxy {proxy}: {reason}; add --namesrv HOST:PORT, or save them in the context"
             );

@@ -21,6 +21,10 @@ pub(super) fn failed(subject: String, message: String, error: &Error, fallback: 
         _ if error.to_string().contains("certificate expired") => {
             ("renew the server's certificate; it reloads the file without a restart", None)
         }
+        _ if error.to_string().contains("certificate") => (
+            "correct the server's certificate or the settings that verify it, as the error says",
+            None,
+        ),
         Error::ClosedWithoutTls(_) => ("connect with TLS", Some(Remedy::UseTls)),
         _ => (fallback, None),
     };

@@ -123,6 +123,27 @@ async fn a_verified_certificate_stands_for_its_user_and_for_nobody_else() {
     assert_eq!(sent.code, ReplyCode::NoPermission.to_wire());
 }
 
+#[test]
+fn a_proxy_with_an_unknown_certificate_is_reported_when_the_command_discovers_it() {
+    let ours = authority(&["server"]);
+    let [ca, server] = ["ca", "server"].map(|name| ours.path().join(name).display().to_string());
+    let (_server, shell) = integration_tests::shell::start(&[
+        ("FERROMQ_PROXY__TLS_SERVER_MODE", "enforcing"),
+        ("FERROMQ_PROXY__TLS_SERVER_CERT_PATH", &server),
+        ("FERROMQ_PROXY__TLS_SERVER_KEY_PATH", &server),
+    ]);
+    let list = |variables: &[(&str, &str)]| {
+        let mut command = ferromq();
+        command.env_clear().envs(variables.iter().copied());
+        outcome(command.args(["rule", "list", "-n", &shell.nameserver.to_string()]), "")
+    };
+
+    let (is_listed, said) = list(&[]);
+    assert!(!is_listed && said.contains("not from a trusted authority"), "{said}");
+    let (is_listed, said) = list(&[("SSL_CERT_FILE", &ca)]);
+    assert!(is_listed, "{said}");
+}
+
 #[tokio::test]
 async fn a_new_client_certificate_is_shown_at_the_next_connection() {
     let ours = authority(&["server", "shop"]);

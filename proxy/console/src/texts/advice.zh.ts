@@ -41,6 +41,10 @@ export default new Map([
     "set `auth.enabled=true` on all servers, or keep untrusted clients off this network",
     "请在所有服务器上设置 auth.enabled=true，或禁止不受信任的客户端访问此网络。",
   ],
+  [
+    "correct the server's certificate or the settings that verify it, as the error says",
+    "请按错误信息更正服务器的证书或验证证书的设置。",
+  ],
   ["connect with TLS", "请使用 TLS 连接。"],
   ["set `brokerIP1` to an address that clients can reach", "请把 brokerIP1 设为客户端可以访问的地址。"],
   [

@@ -58,7 +58,7 @@ async fn check(admin: &Admin, target: &Target) -> Result<Checked, Failure> {
     let has_mirrored = topics.iter().any(|topic| mirror_id(topic).is_some())
         || admin.cluster().route(MIRROR_HEARTBEAT_TOPIC).await.is_ok();
     let proxy = match Server::discovered(admin, target).await {
-        Err(error @ Failure::NoProxy { .. }) => {
+        Err(error @ (Failure::NoProxy { .. } | Failure::Untrusted { .. })) => {
             return Ok(Checked::failed("flows and mirrors", &error));
         }
         // The default nameserver and the default proxy belong to the same local server.

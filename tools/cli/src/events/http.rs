@@ -116,7 +116,11 @@ impl Endpoint<'_> {
     /// A network or TLS error makes the proxy unreachable. Any other error means that the response was not HTTP.
     fn failure(&self, error: &reqwest::Error) -> anyhow::Error {
         if let Some(refusal) = Untrusted::find(error) {
-            return self.unreachable(refusal).into();
+            return Failure::Untrusted {
+                address: self.address.to_owned(),
+                refusal: refusal.clone(),
+            }
+            .into();
         }
         let causes = || std::iter::successors(Some::<&dyn Error>(error), |&cause| cause.source());
         if error.is_connect()

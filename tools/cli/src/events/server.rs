@@ -113,7 +113,7 @@ pub(crate) fn has_status(error: &anyhow::Error, statuses: &[u16]) -> bool {
 }
 
 fn is_unreachable(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(Failure::NoProxy { .. }))
+    matches!(error.downcast_ref(), Some(Failure::NoProxy { .. } | Failure::Untrusted { .. }))
 }
 
 pub(crate) const JSON: &str = "application/json";
@@ -156,7 +156,8 @@ impl Server {
         let context = if is_current { Contexts::load()?.current } else { target.context.clone() };
         let Some(proxy) = target.proxy.clone().or(known.proxy) else { return Ok(None) };
 
-        let encryption = target.encryption.clone();
+        let mut encryption = target.encryption.clone();
+        encryption.nameservers = encryption.nameservers.or_else(|| target.given());
         let target = Target { proxy: Some(proxy), context, encryption, ..Target::default() };
         let common = Common { target, yes: true, ..Common::default() };
         Ok(Some(Self { common, ..Self::default() }))
@@ -204,6 +205,7 @@ impl Server {
         let (sender, answers) = mpsc::channel();
         let mut candidates = candidates.into_iter();
         let mut silent = Vec::new();
+        let mut refusal = None;
         let mut deadline = clock::instant();
         loop {
             if let Some((server, id)) = candidates.next() {
@@ -215,11 +217,12 @@ impl Server {
                 let sender = sender.clone();
                 std::thread::spawn(move || sender.send((server.is_proxy(&id), server)).is_ok());
             }
-            let Some(first) = silent.first() else { return Ok(None) };
+            let Some(first) = silent.first() else { return refusal.map_or(Ok(None), Err) };
 
             match answers.recv_timeout(deadline.saturating_duration_since(clock::instant())) {
-                Ok((true, server)) => return Ok(Some(server)),
-                Ok((false, server)) => {
+                Ok((Ok(true), server)) => return Ok(Some(server)),
+                Ok((outcome, server)) => {
+                    refusal = refusal.or_else(|| outcome.err());
                     silent.retain(|url| Some(url) != server.common.target.proxy.as_ref());
                 }
                 Err(_) if candidates.len() > 0 => {}
@@ -284,9 +287,13 @@ impl Server {
     }
 
     /// Whether this is the proxy with this id. A loopback or private address can lead to a proxy of another cluster.
-    fn is_proxy(&self, id: &str) -> bool {
-        let page = self.get(&format!("/v1/proxies?q={}", encoded(id))).unwrap_or_default();
-        page["items"].as_array().is_some_and(|items| items.iter().any(|it| it["id"] == id))
+    fn is_proxy(&self, id: &str) -> Result<bool, Failure> {
+        let page = self.get(&format!("/v1/proxies?q={}", encoded(id)));
+        let page = match page.map_err(anyhow::Error::downcast::<Failure>) {
+            Err(Ok(refusal @ Failure::Untrusted { .. })) => return Err(refusal),
+            page => page.unwrap_or_default(),
+        };
+        Ok(page["items"].as_array().is_some_and(|items| items.iter().any(|it| it["id"] == id)))
     }
 
     /// The context whose settings apply. Unless `--context` is given, the current context's credentials are sent only

@@ -28,9 +28,9 @@ pub(super) fn print_failure(failure: &Failure, err: &mut dyn Write) -> Result<()
             "org.apache.rocketmq.remoting.exception.RemotingTimeoutException: wait response on the channel {address} timeout, {}(ms)",
             timeout.as_millis()
         )?,
-        Failure::Admin(Error::Call(CallError::Connect { address, .. })) => writeln!(
+        Failure::Admin(Error::Call(CallError::Connect { address, reason })) => writeln!(
             err,
-            "org.apache.rocketmq.remoting.exception.RemotingConnectException: connect to {address} failed"
+            "org.apache.rocketmq.remoting.exception.RemotingConnectException: connect to {address} failed: {reason}"
         )?,
         other => writeln!(err, "java.lang.Exception: {other}")?,
     }
