@@ -427,10 +427,14 @@ impl UserPlan {
             outcome.errors.push(error);
             return outcome;
         }
+        let is_own = self.change.spec().is_none_or(|spec| !spec.changes_entries())
+            && cluster.credentials().is_some_and(|caller| caller.access_key == *name);
         for (master, copy) in &copies.found {
             let address = &master.address;
             let is_refused = outcome.errors.iter().any(|it| it.is(ReplyCode::InvalidParameter));
-            if copies.is_shared && (is_refused || !self.masters.contains(master)) {
+            // The next master has the change already, and may no longer know the caller.
+            let is_done = is_own && !outcome.changed.is_empty();
+            if copies.is_shared && (is_refused || is_done || !self.masters.contains(master)) {
                 continue;
             }
             let (spec, before, base) = match (&self.change, copy.as_ref()) {
