@@ -333,7 +333,7 @@ fn delete(server: &Server, deletions: &[Change<'_>]) -> Result<()> {
 
 /// The number of applied resources of each kind.
 fn summary(applied: &Value) -> String {
-    const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects roles";
+    const COUNTS: &str = "buses connections rules schemas webhooks archives mirrors flows declarations topics groups users subjects roles quotas";
     let part = |key: &str| match (key, applied[key].as_u64()?) {
         ("webhooks", 0) => None,
         ("webhooks", 1) => Some("1 webhook source".to_owned()),
