@@ -97,10 +97,10 @@ reply_codes! {
     2018   LiteSubscriptionQuotaExceeded;
     3001   UserNotExist;
     3002   PolicyNotExist;
+    4290   QuotaExceeded;
     42800  PreconditionFailed;
     42801  NotEnoughReplicas;
     42802  DiskFull;
-    42803  QuotaExceeded;
 }
 
 impl ReplyCode {

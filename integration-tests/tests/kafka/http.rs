@@ -15,14 +15,14 @@ use crate::groups::OUTSIDER;
 use crate::setup::Site;
 use crate::transactions::producer::Producer;
 
-struct Api {
+pub(crate) struct Api {
     client: reqwest::blocking::Client,
     proxy: SocketAddr,
     user: Option<&'static str>,
 }
 
 impl Api {
-    fn new(site: &Site, user: Option<&'static str>) -> Self {
+    pub(crate) fn new(site: &Site, user: Option<&'static str>) -> Self {
         // This fails only if a provider is already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::blocking::Client::builder().no_proxy().build().unwrap();
@@ -30,7 +30,7 @@ impl Api {
     }
 
     /// Sends a request such as `GET topics`, and returns the status and the answer.
-    fn send(&self, line: &str, body: &Value) -> (u16, Value) {
+    pub(crate) fn send(&self, line: &str, body: &Value) -> (u16, Value) {
         let (method, path) = line.split_once(' ').unwrap();
         let url = format!("http://{}/v1/{path}", self.proxy);
         let mut request = self.client.request(method.parse().unwrap(), url);

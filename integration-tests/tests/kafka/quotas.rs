@@ -5,10 +5,12 @@ use std::time::Duration;
 use integration_tests::cluster::wait_until;
 use kafka_protocol::error::ResponseError::PolicyViolation;
 use remoting::clock;
+use serde_json::json;
 
 use crate::access::{secured, signed_in};
 use crate::client::{Client, decode, fetch_request, final_answer, plain, record, retry};
 use crate::commands::commit;
+use crate::http::Api;
 use crate::setup::Site;
 
 #[test]
@@ -30,6 +32,8 @@ fn a_team_at_its_storage_limit_is_refused_until_a_purge_while_others_continue() 
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(send("ads-clicks", 1), Err(PolicyViolation));
     site.shell.fails("pub ads-clicks", "x\n", &["the storage quota of Team:ads-* is used up"]);
+    let (status, error) = Api::new(&site, None).send("POST topics/ads-clicks/publish", &json!("x"));
+    assert_eq!(status, 403, "{error}");
     assert_eq!(send("shop", 0), Ok(0));
     assert_eq!(site.shell.read("ads-clicks").len(), stored);
 
