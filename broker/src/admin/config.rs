@@ -8,7 +8,7 @@ use broker_core::answer::{Context, Outcome, committed, done, later, until_kept};
 use broker_core::broker::Broker;
 use broker_core::forward;
 use broker_state::config::{Config, ConfigError};
-use broker_state::error::{defect, failed, invalid, unwritten};
+use broker_state::error::{defect, failed, invalid};
 use broker_state::events::Event;
 use broker_state::settings::Changes;
 use protocol::frame::Command;
@@ -26,7 +26,7 @@ use remoting::pool::successful;
 use tracing::{info, warn};
 
 use crate::migration::settings;
-use crate::{level, restore};
+use crate::restore;
 
 /// Tools wait five seconds for a reply.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -78,7 +78,7 @@ pub fn update(context: &Context<'_>, out: &mut Outbox) {
         }
 
         if broker.follows {
-            pass_to_master(&broker, request, &of_group).await?;
+            pass_to_master(&broker, request).await?;
         } else if let Some(committed) = committed(&broker, broker.store.appended_position(), true) {
             // With fixed roles, a setting can be the remedy for a slave that does not confirm.
             let is_elected = broker.config.load().replicas.by_controller;
@@ -127,24 +127,18 @@ fn change(broker: &Broker, mut changes: Changes) -> Result<Changes, Refusal> {
         restore::resume_expiry(broker)?;
     }
 
-    let has_log = level::stored(broker).is_some_and(|level| level.allows(Feature::GroupSettings));
+    let has_log = broker.store.level().allows(Feature::GroupSettings);
     changes.retain(|key, _| has_log && before.is_of_group(key));
-    if broker.follows {
-        // Tools ask the master first, so the log may already have the change.
-        broker.state.read_on().map_err(unwritten)?;
-    } else if !broker.state.settings.contains(&changes) {
+    if !broker.follows && !broker.state.settings.contains(&changes) {
         broker.record(&[Event::Settings(changes.clone())]).map_err(only_here)?;
         broker.state.settings.mark_adopted(&changes);
     }
     Ok(changes)
 }
 
-async fn pass_to_master(
-    broker: &Broker,
-    request: Command<'static>,
-    of_group: &Changes,
-) -> Result<(), Refusal> {
-    if broker.state.settings.contains(of_group) {
+async fn pass_to_master(broker: &Broker, request: Command<'static>) -> Result<(), Refusal> {
+    // A tool that has asked the master first says so.
+    if request.fields.get(IN_GROUP_LOG).is_some() {
         return Ok(());
     }
     let master = broker.master.borrow().as_ref().and_then(|master| master.clients.clone());

@@ -150,7 +150,8 @@ impl Cluster {
                 "the nameserver address `{address}` needs a port, as in {address}:9876"
             )));
         }
-        let pool = Arc::new(Pool::new(Shutdown::new()).with_tls(tls.clone()));
+        let pool = Pool::new(Shutdown::new()).with_tls(tls.clone());
+        let pool = Arc::new(pool.signing_as(credentials.clone()));
         let expanded = Vec::new();
         let timeout = TIMEOUT;
         let scope = Scope::All;
@@ -206,20 +207,16 @@ impl Cluster {
 
     /// A client that shares no connection with this one. A connection runs on the runtime that first uses it.
     pub fn with_own_connections(&self) -> Self {
-        Self { pool: Arc::new(self.new_pool()), ..self.clone() }
-    }
-
-    fn new_pool(&self) -> Pool {
-        let pool = Pool::new(Shutdown::new()).with_tls(self.tls.clone());
-        let mut pool = pool.with_relay(self.relay.clone());
-        // The name of a nameserver is verified, and not the address to which it has resolved.
-        pool.names = self.pool.names.clone();
-        pool
+        Self { pool: Arc::new(self.connections()), ..self.clone() }
     }
 
     /// A new connection pool with this client's TLS setting and credentials.
     pub fn connections(&self) -> Pool {
-        self.new_pool().signing_as(self.credentials.clone())
+        let pool = Pool::new(Shutdown::new()).with_tls(self.tls.clone());
+        let mut pool = pool.with_relay(self.relay.clone()).signing_as(self.credentials.clone());
+        // The name of a nameserver is verified, and not the address to which it has resolved.
+        pool.names = self.pool.names.clone();
+        pool
     }
 
     /// The credentials with which requests are signed.
@@ -240,12 +237,9 @@ impl Cluster {
     pub async fn call_within(
         &self,
         address: &str,
-        mut request: Command<'static>,
+        request: Command<'static>,
         timeout: Duration,
     ) -> Result<Command<'static>, Error> {
-        if let Some(credentials) = &self.credentials {
-            credentials.sign(&mut request);
-        }
         let result = match &self.silences {
             Some(silences) => {
                 Box::pin(self.call_briefly(silences, address, request, timeout)).await?

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::{join, join_all};
 use protocol::body::scaling::{GroupStatus, Phase};
+use protocol::fields::Fields;
 use protocol::header::route::{AddWritePermOfBroker, WipeWritePermOfBroker};
 use protocol::header::stats::IN_GROUP_LOG;
 use protocol::java_properties;
@@ -281,7 +282,13 @@ impl SettingPlan {
         let mut is_in_log = false;
         for address in &self.addresses {
             let code = RequestCode::UpdateBrokerConfig;
-            let reply = self.admin.cluster.plain(address, code, text.clone().into_bytes()).await;
+            // A replica then applies the change at once, without asking its master again.
+            let mut fields = Fields::default();
+            if is_in_log {
+                fields = fields.with(IN_GROUP_LOG, "true");
+            }
+            let body = text.clone().into_bytes();
+            let reply = self.admin.cluster.with_fields(address, code, fields, body).await;
             if is_in_log && reply.as_ref().is_err_and(|it| it.kind() == ErrorKind::Unreachable) {
                 continue;
             }
