@@ -126,7 +126,9 @@ fn users(
     let covers = |named: &TypeRef| {
         only.map_or(named.channel == *channel, |it| named.covers(channel, &it.name))
     };
-    let services = catalog.services.values().filter_map(|service| {
+    let directory = catalog::directory::Directory::new(catalog, &access);
+    let services = catalog.services.values().filter(|it| directory.has_service(&it.name));
+    let services = services.filter_map(|service| {
         let sends = senders.contains(&service.name) || service.sends.iter().any(covers);
         let receives = receivers.contains(&service.name) || service.receives.iter().any(covers);
         let team = service.owner.as_ref().and_then(|it| catalog.teams.get(it));

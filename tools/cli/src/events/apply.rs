@@ -237,8 +237,15 @@ impl Pending {
             None => planned.map_err(|error| files.locate(error))?,
         };
 
-        let subjects = Requests::new(wanted, &Lists::default())?;
-        let of_subjects = subjects.send(server, false).map_err(|error| files.locate(error))?;
+        let mut subjects = Requests::new(wanted, &Lists::default())?;
+        let mut of_subjects = subjects.send(server, false);
+        if of_subjects.as_ref().is_err_and(|error| has_status(error, &[403])) {
+            // Only a super user imports subjects. Those that are as an export shows them need no request.
+            let stored = stored::load(server, Purpose::Transfer, &|it| it.form != Form::Absent)?;
+            subjects = Requests::new(wanted, &stored)?;
+            of_subjects = subjects.send(server, false);
+        }
+        let of_subjects = of_subjects.map_err(|error| files.locate(error))?;
         change::warn(&of_subjects);
         planned["changes"] =
             list(&of_subjects["changes"]).chain(list(&planned["changes"])).cloned().collect();

@@ -30,7 +30,7 @@ roles:
   - {name: TEAM-readers, base: reader, names: ['TEAM-*'], users: [TEAM-reader]}
 quotas: [{name: 'Team:TEAM', messages: 100000}, {name: 'User:TEAM', messages: 100000}]
 topics: [{name: TEAM-orders, queues: 1}, {name: TEAM-out}, {name: TEAM-later, kind: delay}, {name: TEAM-open, kind: transaction}]
-groups: [{name: TEAM-billing}]
+groups: [{name: TEAM-billing}, {name: TEAM-audit}]
 buses: [{name: TEAM-bus}]
 connections: [{name: TEAM-connection, auth: {type: none}}]
 schemas: [{bus: TEAM-bus, type: TEAM.paid, schema: {required: [total]}}]
@@ -41,7 +41,7 @@ flows:
     source: {type: rocketmq, config: {topic: TEAM-orders}}
     targets: [{name: out, type: rocketmq, config: {topic: TEAM-out}}]
 teams: [{name: TEAM-owners}]
-services: [{name: TEAM-service, owner: TEAM-owners, groups: [TEAM-billing], users: [TEAM]}]
+services: [{name: TEAM-service, owner: TEAM-owners, groups: [TEAM-billing, TEAM-audit], users: [TEAM]}]
 ";
 
 pub(super) struct Teams {
@@ -73,7 +73,7 @@ impl Teams {
 
         // The other team also reads a topic of this one, tries to delete it, and has its own entries.
         let mut wire = connect(broker, "root");
-        let consumed = (format!("{FOREIGN}-billing"), format!("{OWN}-orders"), 0);
+        let consumed = (format!("{FOREIGN}-audit"), format!("{OWN}-orders"), 0);
         wire.ask(&ask::update_offset(&consumed, 1)).unwrap();
         let other = Api::new(root.proxy).as_user(FOREIGN, SECRET);
         other.open("DELETE", &format!("/v1/topics/{OWN}-orders"), "", Vec::new());
@@ -82,7 +82,7 @@ impl Teams {
         // Proxies cache the figures, and report their changes after some seconds.
         let api = Api::new(root.proxy).as_user("root", SECRET);
         for (path, text) in [
-            (format!("/v1/topics/{OWN}-orders/groups"), format!("{FOREIGN}-billing")),
+            (format!("/v1/topics/{OWN}-orders/groups"), format!("{FOREIGN}-audit")),
             ("/v1/dead-letters".to_owned(), FOREIGN.to_owned()),
             ("/v1/transactions".to_owned(), FOREIGN.to_owned()),
             ("/v1/changes?limit=1000".to_owned(), format!("DELETE /v1/topics/{OWN}-orders")),

@@ -39,9 +39,11 @@ impl<'c> Selection<'c> {
         let is_shown = |channel: &Channel| {
             !matches!(scope, Scope::Channel(only) if only != channel) && viewer.may_read(channel)
         };
+        let directory = catalog::directory::Directory::new(catalog, viewer);
         let mut edges = BTreeMap::<_, BTreeSet<_>>::new();
         let mut add = |service: &'c str, action, channel: &'c Channel, name: Option<&'c str>| {
-            if !matches!(scope, Scope::Service(only) if only != service) {
+            let is_selected = !matches!(scope, Scope::Service(only) if only != service);
+            if is_selected && directory.has_service(service) {
                 edges.entry((service, action, channel)).or_default().insert(name);
             }
         };
@@ -72,7 +74,6 @@ impl<'c> Selection<'c> {
             }
         }
         let active: BTreeSet<&str> = edges.keys().map(|it| it.0).collect();
-        let directory = catalog::directory::Directory::new(catalog, viewer);
         let services = catalog.services.values().filter(|it| match scope {
             Scope::All => directory.has_service(&it.name),
             Scope::Service(only) => *only == it.name,
