@@ -35,7 +35,7 @@ fn a_team_at_its_storage_limit_is_refused_until_a_purge_while_others_continue() 
     let (status, error) = Api::new(&site, None).send("POST topics/ads-clicks/publish", &json!("x"));
     assert_eq!(status, 403, "{error}");
     assert_eq!(send("shop", 0), Ok(0));
-    assert_eq!(site.shell.read("ads-clicks").len(), stored);
+    assert_eq!(retry(|| site.client().read("ads-clicks", 0, 0)).len(), stored);
 
     site.shell.ok("topic purge ads-clicks --yes", "");
     wait_until("room for the team", || send("ads-clicks", 1).is_ok());

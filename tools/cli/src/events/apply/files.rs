@@ -259,7 +259,8 @@ fn check_list_names(file: &File) -> Result<()> {
     let Some(key) = keys.find(|key| !known.contains(&key.as_str())) else { return Ok(()) };
 
     let path = file.path.display();
-    match closest(known.iter().copied(), key) {
+    let key = crate::printable::one_line(key);
+    match closest(known.iter().copied(), &key) {
         Some(meant) => bail!("{path}: unknown field `{key}`; did you mean `{meant}`?"),
         None => bail!("{path}: unknown field `{key}`, expected one of `{}`", known.join("`, `")),
     }
