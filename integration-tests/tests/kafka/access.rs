@@ -161,7 +161,7 @@ fn kafka_names_in_policies_decide_alike_for_kafka_and_remoting_clients() {
     assert_eq!(ann_reads(&site, "hr.pay", "hr%pay"), [false; 3]);
 
     let shown = site.shell.ok("user show ann", "");
-    assert!(shown.contains("Topic:hr.pay") && !shown.contains('%'), "{shown}");
+    assert!(shown.contains("Topic:hr.pay") && shown.contains("Topic:hr%pay"), "{shown}");
     site.shell.fails("user allow ann Topic:.*", "", &["matches nothing", "Topic:.DLQ.*"]);
 }
 

@@ -275,6 +275,7 @@ fn a_denial_wins_over_entries_and_roles_in_any_order() {
 fn a_listing_follows_the_changes_of_other_tools() {
     let (site, mut root, _) = start();
     root.grant(&["ann Allow Read Topic:a.b", "ann Allow Read Group:g"]);
+    site.shell.ok("user revoke ann Topic:a%b", "");
     site.shell.ok("user allow ann Topic:a%b --actions Pub,Update", "");
     site.shell.ok("user revoke ann Group:g", "");
     site.shell.ok("user allow ann Bus:b Topic:%RETRY%g", "");

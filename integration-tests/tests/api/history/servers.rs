@@ -36,15 +36,16 @@ fn findings_about_servers_come_and_go() {
     let (slave, _) = start("slave", &[("brokerRole", "SLAVE"), ("brokerId", "1")]);
     site.healthy();
 
-    site.set("brokerPermission=4\nfileReservedTime=48");
+    // The second key belongs to one process, so the slave does not get it.
+    site.set(&format!("brokerPermission=4\nnamesrvFallbackAddr={nameserver}"));
     let differing = site.finding("settingsDiffer", "settings");
-    assert!(differing["values"]["keys"].as_str().unwrap().contains("fileReservedTime"));
+    assert!(differing["values"]["keys"].as_str().unwrap().contains("namesrvFallbackAddr"));
     assert_eq!(
         site.finding("brokerDrained", "a")["action"]["command"],
         "ferromq cluster broker resume a"
     );
     site.wait_for("overview", |it| it["brokers"][0]["state"] == "drained");
-    site.set("brokerPermission=6\nfileReservedTime=72");
+    site.set("brokerPermission=6\nnamesrvFallbackAddr=(configured)");
     freeze(&[&slave]).unwrap();
     // The master stores the message, and then waits for the slave in vain.
     site.wire().call(ask::plain_send("orders", 0, b"only on the master")).unwrap();
