@@ -30,7 +30,8 @@ fn a_forward_proxy_is_used_except_for_loopback_addresses() {
     assert_eq!(list_buses(&local.address.to_string(), &variables), (0, String::new()));
     for (server, path) in [(forward, "http://events.test:8081/v1/buses"), (local, "/v1/buses")] {
         let [request] = &server.got()[..] else { panic!("expected one request for {path}") };
-        assert_eq!((&*request.path, &*request.headers["authorization"]), (path, "Basic YTpi"));
+        let path = format!("{path}?visible=true");
+        assert_eq!((&*request.path, &*request.headers["authorization"]), (&*path, "Basic YTpi"));
     }
 }
 

@@ -30,6 +30,7 @@ fn a_user_can_save_only_flows_whose_sources_targets_and_functions_are_permitted(
     assert_eq!(boss.wait_for("a-out", 1), ["hello"]);
 
     ada.ok("flow show a", "");
+    ada.ok("flow list", "");
     for command in [
         "flow pause a",
         "flow reset a --yes",
@@ -38,7 +39,6 @@ fn a_user_can_save_only_flows_whose_sources_targets_and_functions_are_permitted(
         "dead list --flow a",
         "flow state a",
         "flow test --stored a",
-        "flow list",
     ] {
         assert_eq!(ada.run(command, "").status.code(), Some(5), "{command}");
     }

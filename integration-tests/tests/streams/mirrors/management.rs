@@ -126,7 +126,7 @@ fn a_mirror_keeps_its_connection_and_follows_the_policies() {
         ("mirror show m", true),
         ("mirror check m", true),
         ("mirror pause m", true),
-        ("mirror list", false),
+        ("mirror list", true),
         ("mirror delete m --yes", false),
         (&create, false),
     ] {
