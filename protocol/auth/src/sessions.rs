@@ -10,10 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::person::normalized;
 use crate::principal::Principal;
-use crate::temporary::PERSON_PREFIX;
+use crate::temporary::{LIFETIME_MS_MAX, PERSON_PREFIX};
 
-/// The longest life of a cookie or a temporary key pair.
-pub const LIFETIME_MS_MAX: i64 = 24 * 3_600_000;
 /// An entry outlasts its sessions by an hour, because clocks differ.
 const KEPT_MS: i64 = LIFETIME_MS_MAX + 3_600_000;
 /// Limit (Sign-in): Sign-outs of one user in a day. Each further one also ends the user's oldest sessions.

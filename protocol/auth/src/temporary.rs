@@ -11,10 +11,11 @@ use subtle::ConstantTimeEq as _;
 
 use crate::credentials::Credentials;
 use crate::secret::Secret;
-use crate::sessions::LIFETIME_MS_MAX;
 
 /// Marks the name of a person in roles, quotas and logs. Brokers create no user with a colon in its name.
 pub const PERSON_PREFIX: &str = "sso:";
+/// The longest life of a key pair. That of a cookie is shorter.
+pub(crate) const LIFETIME_MS_MAX: i64 = 24 * 3_600_000;
 const KEY_PREFIX: &str = "sso~";
 const KEY_BYTES_MAX: usize = 1420;
 /// Limit (Sign-in): Groups with roles that one person has in a single sign-on.
