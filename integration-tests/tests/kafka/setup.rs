@@ -77,8 +77,10 @@ impl Site {
         self.brokers[number].kill();
         let data = format!("{folder}/broker-{number}");
         std::fs::remove_dir_all(&data).unwrap();
+        let credentials = integration_tests::access::members().text();
         let settings = format!(
-            "brokerName=broker-{number}\nstorePathRootDir={data}\nmappedFileSizeCommitLog=67108864\n"
+            "brokerName=broker-{number}\nstorePathRootDir={data}\nmappedFileSizeCommitLog=67108864\n\
+             innerClientAuthenticationCredentials={credentials}\n"
         );
         std::fs::write(format!("{folder}/conf"), settings).unwrap();
         self.shell.ok(&format!("backup restore {folder}/backups --config {folder}/conf"), "");

@@ -296,6 +296,7 @@ fn a_user_who_may_only_read_topics_can_promote() {
         "user allow reader Topic:* Group:shop Group:FLOW_* Group:MIRROR_WORKERS --actions Sub,Get",
         "",
     );
+    a.ok("user allow reader Topic:EVENTBRIDGE* --actions Sub,Get", "");
     let auth = json!({"type": "rocketmq", "accessKey": "reader", "secretKey": "only-reads"});
     b.apply(json!({"connections": [{"name": "a", "auth": auth}]}));
     b.mirror("m", a.remote(), b.local(), json!({"topics": ["*"], "groups": ["shop"]}));
