@@ -75,7 +75,7 @@ pub fn exercise(
     timed(
         "cluster broker add",
         "cluster broker add added --yes",
-        &format!("{topics} topics, {groups} groups"),
+        &format!("{topics} topics and {groups} groups"),
         1,
     )?;
     timed("deletion of all", "apply -f nothing.json --prune --yes", "` deleted", topics + groups)?;

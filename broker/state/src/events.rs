@@ -22,7 +22,7 @@ use timer::Change;
 
 use super::migration;
 use super::readers::Activity;
-use super::records::Stored;
+use super::records::stored::Stored;
 use super::users::StoredUser;
 
 /// A change of the broker's state.

@@ -4,58 +4,22 @@
 //! of their own. In the log, the version of a user or a role follows the events with its contents.
 
 mod progress;
+pub(crate) mod stored;
 mod version;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use protocol::fnv;
-use serde::{Deserialize, Serialize};
 
 use crate::events::Event;
 pub use progress::Progress;
+use stored::BUCKETS;
+pub use stored::{Key, Kind, Stored};
 pub use version::{Author, Parts, Version};
 
-/// Masters compare their records in this many portions.
-pub const BUCKETS: usize = 64;
 /// Limit (Sign-in): Deleted users, roles and quotas that a cluster remembers for absent broker groups.
 const DELETED_MAX: usize = 100_000;
-
-/// Roles come before users, because the deletion of a user also changes its roles.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Kind {
-    Quota,
-    Role,
-    User,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Key {
-    pub kind: Kind,
-    pub name: String,
-}
-
-impl Key {
-    pub fn new(kind: Kind, name: &str) -> Self {
-        Self { kind, name: name.to_owned() }
-    }
-
-    fn bucket(&self) -> usize {
-        fnv::hash32(self.name.bytes()) as usize % BUCKETS
-    }
-}
-
-/// A record as an event of the log has it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Stored {
-    pub key: Key,
-    pub version: Version,
-    /// The JSON text of a record that has no events of its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub value: Option<String>,
-}
 
 #[derive(Debug, Default)]
 pub struct Records {
