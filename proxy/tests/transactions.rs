@@ -2,7 +2,6 @@
 
 use auth::Credentials;
 use protocol::frame::Command;
-use protocol::grpc::*;
 use protocol::header::Empty;
 use proxy::config::Config;
 

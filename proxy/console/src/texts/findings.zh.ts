@@ -50,7 +50,10 @@ const sentences: typeof en = {
     `它只有 ${count(n("count"))} 个副本，一次故障就可能中断复制或服务。`,
   ],
   unflushedWithoutReplica: (v) => [`${v("broker")} 没有副本，且使用异步刷盘`, "断电可能导致最新的已确认消息丢失。"],
-  openCluster: (v) => ["集群未启用访问控制", `任何能从其他机器访问集群的客户端都可以读取和修改 ${v("brokers")} 上的所有内容。`],
+  openCluster: (v) => [
+    "集群未启用访问控制",
+    `任何能从其他机器访问集群的客户端都可以读取和修改 ${v("brokers")} 上的所有内容。`,
+  ],
   controllerUnreachable: (v) => [`Controller ${v("address")} 没有响应`, "选举主节点需要多数 Controller 可用。"],
   proxyUnreachable: (v) => [`Proxy ${v("address")} 没有响应`, `错误：${v("error")}`],
   quotaFilling: (v) => [

@@ -1,1 +1,0 @@
-import{j as e}from"./chunk-JOGPX2ID.js";import{Pc as f,Ta as t,Tb as r,Vc as o,Xc as i}from"./chunk-GXKRVINY.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};
