@@ -107,7 +107,10 @@ class Scenario:
     def administer(self, *arguments: str) -> str:
         """Runs a command on the node, which resolves names as a pod of another namespace does."""
         user = ["FERROMQ_ACCESS_KEY=admin", f"FERROMQ_SECRET_KEY={self.admin_password}"]
-        cluster = [f"--trust={self.folder}/trusted.pem", f"--namesrv=nameserver.{MAIN.namespace}:9876"]
+        cluster = [
+            f"--trust={self.folder}/trusted.pem",
+            f"--namesrv=nameserver.{MAIN.namespace}:9876",
+        ]
         return node("env", *user, self.program, *arguments, *cluster)
 
     def start_load(self, place: str, arguments: list[str]) -> None:
