@@ -65,7 +65,7 @@ class Scenario:
 
     def create_the_secrets_for_users_and_tls(self) -> None:
         made = self.folder / "made"
-        script = [ROOT / "deploy/secrets", "--namespace", MAIN.namespace]
+        script = [str(ROOT / "deploy/secrets"), "--namespace", MAIN.namespace]
         self.admin_password = run(*script, made, NODE_ADDRESS).split()[-1]
         shutil.copy(made / "files/ca.crt", self.folder / "trusted.pem")
         shutil.copytree(made, self.folder / "renewed")
