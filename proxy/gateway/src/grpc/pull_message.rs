@@ -117,7 +117,7 @@ async fn pull(
         }
     };
     if let Some(consumer) = &context.consumer {
-        consumer.check(gateway, group, topic).await?;
+        consumer.check(&gateway.backend, group, topic).await?;
     }
     context.copies.records(&[&records]).map_err(|it| Failure::new(Code::Forbidden, it.remark))?;
     let topic = queue.and_then(|queue| queue.topic.clone()).unwrap_or_default();

@@ -400,7 +400,7 @@ async fn pop_and_filter(
     let copies = request.copies.records(&popped.records);
     let mut allowed = copies.map_err(|refusal| Failure::new(Code::Forbidden, refusal.remark));
     if let Some(consumer) = request.consumer.as_ref().filter(|_| allowed.is_ok()) {
-        allowed = consumer.check(&gateway, &request.group, &request.topic.name).await;
+        allowed = consumer.check(&gateway.backend, &request.group, &request.topic.name).await;
     }
     if let Err(failure) = allowed {
         give_back(&gateway, &request, taken.into_iter().map(|taken| taken.handle));

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use auth::sessions::Session;
 use auth::{Access, Action, Asks, Kind, Named, Principal};
+use backend::Backend;
 use protocol::grpc::Code;
 use remoting::clock;
 
 use super::status::Failure;
-use crate::gateway::Gateway;
 
 /// The interval at which the user of a stream is checked.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -25,11 +25,11 @@ impl Consumer {
     /// Fails if the messages that a wait has brought may no longer be given to this user.
     pub(super) async fn check(
         &self,
-        gateway: &Gateway,
+        backend: &Backend,
         group: &str,
         topic: &str,
     ) -> Result<(), Failure> {
-        let authorizes = gateway.backend.asks() == Asks::Whether;
+        let authorizes = backend.asks() == Asks::Whether;
         let check = |access: &Access| -> Result<(), Failure> {
             let principal = access.resume(&self.session);
             let principal =
@@ -44,12 +44,12 @@ impl Consumer {
             }
             Ok(())
         };
-        Box::pin(gateway.backend.user(self.session.name(), check)).await?
+        Box::pin(backend.user(self.session.name(), check)).await?
     }
 }
 
 /// Resolves with the reason when the user of a stream was disabled or deleted, or has signed out.
-pub(super) async fn ended(gateway: &Gateway, principal: Option<Principal>) -> String {
+pub(super) async fn ended(backend: &Backend, principal: Option<Principal>) -> String {
     let Some(principal) = principal else { return std::future::pending().await };
     let opened_ms = clock::now_ms();
     let mut session: Option<Session> = None;
@@ -58,7 +58,7 @@ pub(super) async fn ended(gateway: &Gateway, principal: Option<Principal>) -> St
             access.resume(session.get_or_insert_with(|| access.begin(principal.clone(), opened_ms)))
         };
         // A failed lookup does not show that the user has changed.
-        if let Ok(Err(wrong)) = gateway.backend.user(principal.name(), check).await {
+        if let Ok(Err(wrong)) = backend.user(principal.name(), check).await {
             return wrong.to_string();
         }
         tokio::time::sleep(RECHECK_INTERVAL).await;

@@ -63,7 +63,7 @@ async fn serve(
     mut commands: Streaming<TelemetryCommand>,
     out: Commands,
 ) {
-    let mut ended = Box::pin(sessions::ended(&gateway, principal.clone()));
+    let mut ended = Box::pin(sessions::ended(&gateway.backend, principal.clone()));
     let Some(stream) = gateway.clients.attach(&context, principal, out.clone(), clock::instant())
     else {
         let _ = out.send(Err(Status::resource_exhausted(too_many_clients().message))).await;
