@@ -62,6 +62,8 @@ pub(super) struct Meters {
 #[derive(Debug, Default)]
 struct Meter {
     limits: [Option<u64>; 2],
+    /// The lane of the last send.
+    lane: u8,
     share: f64,
     at: Duration,
     debt: [f64; 2],
@@ -116,9 +118,21 @@ impl Meter {
 impl Meters {
     /// Fails while traffic has to wait.
     pub(super) fn check(&mut self, rate: Rate<'_>, now: Duration) -> Result<(), Spent> {
+        self.check_in_lane(rate, 0, now)
+    }
+
+    /// The same for a send. Its lane is its way of waiting. A paused connection would always be
+    /// ahead of a proxy that asks again, so a lane passes earlier after a send of another one.
+    pub(super) fn check_in_lane(
+        &mut self,
+        rate: Rate<'_>,
+        lane: u8,
+        now: Duration,
+    ) -> Result<(), Spent> {
         let Some(meter) = self.own[rate.of as usize].get_mut(rate.name) else { return Ok(()) };
         meter.follow(rate, now);
-        let wait = meter.backlog().saturating_sub(BURST);
+        let allowed = if meter.lane == lane { BURST } else { BURST * 2 };
+        let wait = meter.backlog().saturating_sub(allowed);
         if wait.is_zero() {
             return Ok(());
         }
@@ -147,6 +161,13 @@ impl Meters {
             let cost = limit.map_or(0.0, |limit| counts[index] as f64 / limit as f64);
             meter.debt[index] += cost.min(COST_MAX);
             meter.counted[index] += counts[index];
+        }
+    }
+
+    /// Records the lane of a send that was counted.
+    pub(super) fn served(&mut self, rate: Rate<'_>, lane: u8) {
+        if let Some(meter) = self.own[rate.of as usize].get_mut(rate.name) {
+            meter.lane = lane;
         }
     }
 
@@ -297,6 +318,24 @@ mod tests {
         let times = run(rate, 1, &[1]).remove(0);
         assert!(times[2..].windows(2).all(|pair| (pair[1] - pair[0]).abs_diff(200) <= 2));
         assert_eq!(Meters::default().portion(rate), Portion { messages: 1, bytes: usize::MAX });
+    }
+
+    #[test]
+    fn a_sender_that_asks_rarely_gets_its_turns_beside_one_that_asks_all_the_time() {
+        let mut meters = Meters::default();
+        let rate = rate(50, None);
+        let mut sent = [0_u64; 2];
+        for ms in 1..=10_000_u64 {
+            let now = Duration::from_millis(ms);
+            for (lane, period_ms) in [(0_u8, 1), (1, 100)] {
+                if ms.is_multiple_of(period_ms) && meters.check_in_lane(rate, lane, now).is_ok() {
+                    meters.take(rate, [1, 0], now);
+                    meters.served(rate, lane);
+                    sent[usize::from(lane)] += 1;
+                }
+            }
+        }
+        assert!(sent[1] >= 45 && sent[0] + sent[1] <= 525, "{sent:?}");
     }
 
     #[test]

@@ -162,7 +162,8 @@ impl Account {
                 has_room(&ledger, &self.rules, topic).map_err(Exceeded::Storage)?;
             }
             for rate in self.rates(topic).filter(Rate::is_limited) {
-                ledger.meters.check(rate, now).map_err(Exceeded::Rate)?;
+                let checked = ledger.meters.check_in_lane(rate, self.origin as u8, now);
+                checked.map_err(Exceeded::Rate)?;
             }
         }
         Ok(())
@@ -175,6 +176,7 @@ impl Account {
         for Load { topic, messages, bytes } in self.charged(loads) {
             for rate in self.rates(topic) {
                 ledger.meters.take(rate, [messages, bytes], now);
+                ledger.meters.served(rate, self.origin as u8);
             }
             for team in teams(&self.rules, topic).filter(|_| self.sender.staged.is_none()) {
                 ledger.write(&team.quota.name, bytes + messages * RECORD_BYTES);
