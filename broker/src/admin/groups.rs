@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use auth::{Action, Kind, Named};
 use broker_core::access::permit::also_allows;
+use broker_core::access::quotas::queues;
 use broker_core::answer::{Context, Outcome, body, done};
 use broker_core::broker::Broker;
 use broker_core::capacity;
@@ -99,6 +100,7 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
         }
     }
     capacity::check(&broker.state, new_of_users, 0)?;
+    check_retry_queues(broker, &events)?;
     if broker.state.groups.len() + new > GROUPS_MAX {
         let remark = format!("a broker can have at most {GROUPS_MAX} groups; delete some first");
         return Err(Refusal::new(ReplyCode::SystemBusy, remark));
@@ -112,6 +114,19 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
         info!(groups = ?first, count = named.len(), "groups changed");
     }
     Ok(done())
+}
+
+/// Refuses groups whose retry topics would exceed the queues of their team.
+fn check_retry_queues(broker: &Broker, events: &[Event]) -> Result<(), Refusal> {
+    let mut topics = Vec::new();
+    for event in events {
+        if let Event::Group(group) = event {
+            let count = u64::from(group.retry_queue_nums.unsigned_abs());
+            topics.push((name::retry_topic(&group.group_name), count));
+        }
+    }
+    let wanted = Vec::from_iter(topics.iter().map(|(topic, count)| (topic.as_str(), *count)));
+    queues::check(broker, &wanted)
 }
 
 /// Code 207. Its retry and dead-letter topics are topics like others and stay.

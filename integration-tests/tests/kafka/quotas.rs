@@ -56,6 +56,8 @@ fn the_queues_of_a_team_are_counted_on_all_broker_groups() {
 
     site.shell.fails("topic create ads-b --queues 2", "", &refusal);
     site.shell.fails("topic update ads-a --queues 6 --yes", "", &refusal);
+    site.shell.fails("apply -f -", "groups: [{name: ads-g, retryQueues: 500}]", &refusal);
+    site.shell.apply("groups: [{name: ads-g}]");
     let mut client = site.client();
     assert_eq!(final_answer(|| client.create("ads-b", 8, &[])), Err(PolicyViolation));
     assert_eq!(final_answer(|| client.grow("ads-a", 20)), Err(PolicyViolation));

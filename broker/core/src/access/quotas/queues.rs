@@ -5,6 +5,7 @@ use std::sync::Arc;
 use auth::quota::{Part, Rules, Team};
 use broker_state::topics::Topic;
 use protocol::body::TopicConfig;
+use protocol::internal::is_of_group;
 use protocol::reply::{Refusal, ReplyCode};
 
 use super::ledger::QueueCounts;
@@ -21,9 +22,19 @@ fn of_topic(topic: &Topic) -> u64 {
     of_config(&topic.config).max(led as u64)
 }
 
-/// Whether the queues of a topic count against the limit of a team.
+/// How many of a topic's queues count for a team. The first queue for the retries or the dead
+/// letters of a group is free, so that a team at its limit can still consume.
+fn counted(team: &Team, topic: &str, queues: u64) -> u64 {
+    match team.part(topic) {
+        Some(Part::Named) => queues,
+        Some(Part::Derived) if is_of_group(topic) => queues.saturating_sub(1),
+        _ => 0,
+    }
+}
+
+/// Whether the queues of a topic can count against the limit of a team.
 pub(super) fn is_limited(team: &Team, topic: &str) -> bool {
-    team.quota.queues.is_some() && team.part(topic) == Some(Part::Named)
+    team.quota.queues.is_some() && counted(team, topic, u64::MAX) > 0
 }
 
 /// Refuses to give topics these numbers of queues, if a team would then have more than before and
@@ -34,8 +45,9 @@ pub fn check(broker: &Broker, wanted: &[(&str, u64)]) -> Result<(), Refusal> {
         let mut before = 0;
         let mut after = 0;
         for (topic, queues) in wanted.iter().filter(|(topic, _)| is_limited(team, topic)) {
-            before += broker.state.topics.made(topic).map_or(0, |known| of_topic(&known));
-            after += queues;
+            let known = broker.state.topics.made(topic).map_or(0, |known| of_topic(&known));
+            before += counted(team, topic, known);
+            after += counted(team, topic, *queues);
         }
         if after <= before {
             continue;
@@ -56,8 +68,7 @@ pub(super) fn count(broker: &Broker, rules: &Arc<Rules>) -> Vec<u64> {
     if known.generation != generation || !Arc::ptr_eq(&known.rules, rules) {
         let topics = broker.state.topics.all();
         let of_team = |team: &Team| {
-            let own = topics.iter().filter(|topic| team.part(&topic.name) == Some(Part::Named));
-            own.map(|topic| of_topic(topic)).sum::<u64>()
+            topics.iter().map(|topic| counted(team, &topic.name, of_topic(topic))).sum::<u64>()
         };
         let counts = rules.teams().iter().map(of_team).collect();
         *known = QueueCounts { generation, rules: rules.clone(), counts };
