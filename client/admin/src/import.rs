@@ -116,7 +116,7 @@ impl Admin {
         plan.validate(&masters).await?;
         plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
         plan.review_queues();
-        Box::pin(plan.check_queue_quotas(&masters)).await?;
+        Box::pin(plan.check_quotas(&masters)).await?;
         let info = plan.cluster.known_info().await?;
         let is_own = |topic: &str| is_internal(&info, topic) || has_dead_letters(topic);
         plan.changes.retain(|Change { kind, name, action, .. }| {
@@ -306,8 +306,12 @@ impl ImportPlan {
         Ok(())
     }
 
-    /// Refuses topics that would exceed the queues of a team.
-    async fn check_queue_quotas(&self, masters: &[Master]) -> Result<(), Error> {
+    /// Refuses quotas that the cluster cannot store, and topics that would exceed the queues of a team.
+    async fn check_quotas(&self, masters: &[Master]) -> Result<(), Error> {
+        if let Some(change) = self.changes.iter().find(|change| change.kind == Kind::Quota) {
+            self.cluster.require_quotas(masters, &change.name).await?;
+        }
+
         let mut planned = Vec::new();
         for Change { kind, name, masters: chosen, .. } in &self.changes {
             let topic = self.desired.topics.get(name).filter(|_| *kind == Kind::Topic);

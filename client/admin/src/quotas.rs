@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use auth::quota::{Change, Part, Quota, Report, Rules, Usage};
 use protocol::json::{self, Dialect};
+use protocol::level::{Feature, Level};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use schemars::JsonSchema;
@@ -186,6 +187,18 @@ impl Cluster {
         }
     }
 
+    /// Fails if a master cannot store quotas. One that does not answer decides when it gets the change.
+    pub(crate) async fn require_quotas(&self, masters: &[Master], name: &str) -> Result<(), Error> {
+        for master in masters {
+            let Ok(report) = self.level_report(&master.address).await else { continue };
+            let level = report.and_then(|report| report.stored).unwrap_or(Level::FIRST);
+            level.require(Feature::ClusterRecords).map_err(|error| {
+                Error::Invalid(format!("quota `{name}`: {error}; nothing was changed"))
+            })?;
+        }
+        Ok(())
+    }
+
     /// Saves a quota, or deletes it.
     pub(crate) async fn set_quota(
         &self,
@@ -293,6 +306,7 @@ impl Admin {
             }
         };
 
+        self.cluster.require_quotas(&masters, name).await?;
         if let (Some(limits), Some(first)) = (&after, masters.first()) {
             let roles = self.cluster.roles(&first.address).await?;
             let names_of =
