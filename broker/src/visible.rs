@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::{Kind, Sight};
 use broker_state::names::{Names, Start};
-use protocol::body::history::{FailingTarget, SeriesKey, SeriesKind};
+use protocol::body::history::{FailingTarget, GrpcClient, SeriesKey, SeriesKind};
 use protocol::body::mirrors::Registration;
 use protocol::reply::{Refusal, ReplyCode};
 
@@ -48,6 +48,15 @@ pub(crate) fn series(sight: &Sight, SeriesKey { kind, name, part, .. }: &SeriesK
         SeriesKind::Target => sight.sees(Kind::Rule, &format!("{name}/{part}")),
         SeriesKind::Flow => sight.sees(Kind::Flow, name),
     }
+}
+
+/// A Kafka consumer reads on connections that name no group, so their topics do not tell whose client it is.
+pub(crate) fn client(sight: &Sight, client: GrpcClient) -> Option<GrpcClient> {
+    let lacks_group = client.kind == "KAFKA" && client.group.is_none();
+    if lacks_group && !sight.user(client.user.as_deref().unwrap_or_default()) {
+        return None;
+    }
+    sight.proxy_client(client)
 }
 
 pub(crate) fn target(sight: &Sight, FailingTarget { bus, rule, .. }: &FailingTarget) -> bool {

@@ -231,7 +231,7 @@ pub fn list_proxies(context: &Context<'_>) -> Outcome {
     for (report, bytes) in context.broker.history.proxies.all(clock::instant()) {
         let mut report = ProxyReport::clone(&report);
         report.clients =
-            report.clients.into_iter().filter_map(|it| sight.proxy_client(it)).collect();
+            report.clients.into_iter().filter_map(|it| visible::client(&sight, it)).collect();
         report.failing_targets.retain(|it| visible::target(&sight, it));
         if sight.is_team() {
             report.client_count = report.clients.len();

@@ -1,5 +1,7 @@
 //! The listings that the member of a team gets.
 
+use integration_tests::cluster::wait_until;
+use integration_tests::shell::Shell;
 use kafka_protocol::messages::{
     DescribeLogDirsRequest, ListConfigResourcesRequest, ListGroupsRequest, ListTransactionsRequest,
     MetadataRequest, OffsetCommitRequest,
@@ -60,4 +62,27 @@ fn no_listing_shows_a_team_the_names_of_another() {
         assert!(all.contains("payroll"), "{all}");
         assert!(own.contains("adverts") && !own.contains("payroll"), "{own}");
     }
+}
+
+#[test]
+fn the_owner_of_a_shared_topic_does_not_see_the_client_that_reads_it() {
+    let site = secured_with(&[], &["adverts", "payroll"]);
+    for line in [
+        "user role create adverts --base admin --names adverts-* --user adverts",
+        "user allow payroll Topic:adverts-orders --actions Sub,Get",
+        "topic create adverts-orders --queues 1",
+        "pub adverts-orders first",
+    ] {
+        site.shell.ok(line, "");
+    }
+    let mut reader = sign_in(site.shell.proxy, "payroll");
+    wait_until("the permission", || reader.read("adverts-orders", 0, 0).is_ok());
+    wait_until("the proxy's report", || {
+        let all = site.shell.ok("cluster clients -o json", "");
+        all.contains("payroll") && all.contains("adverts-orders")
+    });
+
+    let owner = Shell { user: Some(("adverts", "secret")), ..site.shell };
+    let shown = owner.ok("cluster clients -o json", "");
+    assert!(!shown.contains("payroll"), "{shown}");
 }

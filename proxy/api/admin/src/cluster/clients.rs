@@ -66,7 +66,8 @@ async fn list(context: Arc<Context>, call: Call<ClientsQuery>) -> Result<Json<Cl
         sight.client(
             it.user.as_deref(),
             it.consumer_groups.iter().chain(&it.producer_groups),
-            &it.topics,
+            // A Kafka consumer may have joined its group elsewhere, so its topics do not tell whose client it is.
+            it.topics.iter().filter(|_| it.protocol != ClientProtocol::Kafka),
         )
     });
     let versions = versions(&clients);
