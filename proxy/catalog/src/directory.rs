@@ -6,6 +6,8 @@ use crate::view::Catalog;
 use crate::viewer::Viewer;
 
 /// A user with limited names sees the services that use these names, and the teams that own those services or names.
+///
+/// A declaration that a service receives a channel does not count, because the channel may be shared with its team.
 #[derive(Debug, Default)]
 pub struct Directory<'c>(Option<Names<'c>>);
 
@@ -34,9 +36,8 @@ impl<'c> Directory<'c> {
         }
         for service in catalog.services.values() {
             let shown = viewer.service(service);
-            let lists =
-                [shown.sends.len(), shown.receives.len(), shown.groups.len(), shown.users.len()];
-            if lists != [0; 4] || names.services.contains(service.name.as_str()) {
+            let lists = [shown.sends.len(), shown.groups.len(), shown.users.len()];
+            if lists != [0; 3] || names.services.contains(service.name.as_str()) {
                 names.services.insert(&service.name);
                 names.teams.extend(service.owner.as_deref());
             }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::channel::Channel;
 use crate::consumer::{Consumer, ConsumerKind, PLAIN_TYPE, Types};
 use crate::declaration::{Service, State, TypeRef};
+use crate::directory::Directory;
 use crate::loops::{self, Certainty, Loop};
 use crate::shape::{Difference, DifferenceKind};
 use crate::traffic::{Producer, ProducerKind};
@@ -75,10 +76,10 @@ pub fn find(catalog: &Catalog, only: Option<&Channel>, viewer: &dyn Viewer) -> V
     let mut all = Vec::new();
     let is_wanted =
         |channel: &Channel| only.is_none_or(|it| it == channel) && viewer.may_read(channel);
+    let directory = Directory::new(catalog, viewer);
     for (channel, entry) in catalog.channels.iter().filter(|it| is_wanted(it.0)) {
-        Checks { catalog, channel, entry, viewer, found: &mut all }.run();
+        Checks { catalog, channel, entry, viewer, directory: &directory, found: &mut all }.run();
     }
-    let directory = crate::directory::Directory::new(catalog, viewer);
     let services = catalog.services.values().filter(|it| directory.has_service(&it.name));
     for it in services.filter(|it| only.is_none() && it.revision.is_some() && it.owner.is_none()) {
         all.push(Finding::general(
@@ -164,6 +165,7 @@ struct Checks<'a> {
     channel: &'a Channel,
     entry: &'a ChannelEntry,
     viewer: &'a dyn Viewer,
+    directory: &'a Directory<'a>,
     found: &'a mut Vec<Finding>,
 }
 
@@ -294,7 +296,9 @@ impl Checks<'_> {
             }
         }
         let named = TypeRef { channel: self.channel.clone(), name: Some(it.name.clone()) };
-        let receives = |service: &&Service| service.receives.contains(&named);
+        let receives = |service: &&Service| {
+            service.receives.contains(&named) && self.directory.has_service(&service.name)
+        };
         users.extend(
             self.catalog
                 .services

@@ -8,6 +8,7 @@ use serde::Serialize;
 use crate::channel::Channel;
 use crate::consumer::{Consumer, ConsumerKind, Output, Writes};
 use crate::declaration::TypeRef;
+use crate::directory::Directory;
 use crate::mirrors::Mirror;
 use crate::traffic::{Producer, ProducerKind};
 use crate::view::{ArchiveEntry, Catalog, ChannelEntry, TypeEntry};
@@ -241,7 +242,8 @@ fn add_declared<'c>(links: &mut Vec<Link<'c>>, catalog: &'c Catalog, viewer: &dy
             }
         }
     }
-    for service in catalog.services.values() {
+    let directory = Directory::new(catalog, viewer);
+    for service in catalog.services.values().filter(|it| directory.has_service(&it.name)) {
         let key = Key::new(NodeKind::Service, &service.name);
         links.extend(
             service

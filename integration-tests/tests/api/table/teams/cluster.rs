@@ -41,7 +41,12 @@ flows:
     source: {type: rocketmq, config: {topic: TEAM-orders}}
     targets: [{name: out, type: rocketmq, config: {topic: TEAM-out}}]
 teams: [{name: TEAM-owners}]
-services: [{name: TEAM-service, owner: TEAM-owners, groups: [TEAM-billing, TEAM-audit], users: [TEAM]}]
+services:
+  - name: TEAM-service
+    owner: TEAM-owners
+    groups: [TEAM-billing, TEAM-audit]
+    users: [TEAM]
+    receives: [{channel: 'topic:adverts-orders'}]
 ";
 
 pub(super) struct Teams {
