@@ -180,6 +180,7 @@ fn no_command_shows_a_team_the_names_of_another_and_the_everyday_commands_work()
 
     let table = rows(include_str!("teams/commands.txt"));
     let file = teams.member.ok("export", "");
+    assert!(teams.member.ok("rule list", "").contains("adverts-rule"));
     for (class, line) in &table {
         faults.check(class, line, &run(teams.member, line, &file), || run(teams.root, line, ""));
     }

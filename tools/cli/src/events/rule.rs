@@ -473,8 +473,31 @@ fn target_of<'r>(rule: &'r Value, name: &str) -> Option<&'r Value> {
     list(&rule["targets"]).find(|target| target["name"] == name)
 }
 
+/// The rules of all buses that the user may read. Returns `refusal` if there is no such bus.
+fn readable_rules(server: &Server, refusal: anyhow::Error) -> Result<Value> {
+    let buses = server.get("/v1/buses?visible=true").unwrap_or_default();
+    let mut answers = Vec::new();
+    for bus in list(&buses["buses"]) {
+        match server.get(&format!("/v1/buses/{}/rules", text(&bus["name"]))) {
+            Err(error) if has_status(&error, &[403]) => {}
+            answer => answers.push(answer?),
+        }
+    }
+    if answers.is_empty() {
+        return Err(refusal);
+    }
+    let rules = Vec::from_iter(answers.iter().flat_map(|it| list(&it["rules"])).cloned());
+    Ok(json!({ "rules": rules }))
+}
+
 fn list_rules(server: &Server, base: &str) -> Result<()> {
-    let answer = server.get(&format!("{base}/rules"))?;
+    // The member of a team may not read the default bus.
+    let (answer, has_all_buses) = match server.get(&format!("{base}/rules")) {
+        Err(error) if base == "/v1/buses/default" && has_status(&error, &[403]) => {
+            (readable_rules(server, error)?, true)
+        }
+        answer => (answer?, false),
+    };
     let row = |rule: &Value| {
         let targets: Vec<String> = list(&rule["targets"]).map(|one| text(&one["name"])).collect();
         let filter = FILTERS.iter().find_map(|name| rule.get(name));
@@ -486,6 +509,13 @@ fn list_rules(server: &Server, base: &str) -> Result<()> {
         };
         [text(&rule["name"]), text(&rule["state"]), targets.join(" "), filter]
     };
+    if has_all_buses {
+        let head = ["BUS", "RULE", "STATE", "TARGETS", "FILTER"];
+        return server.out.table(head, &answer["rules"], |rule: &Value| {
+            let [name, state, targets, filter] = row(rule);
+            [text(&rule["bus"]), name, state, targets, filter]
+        });
+    }
     server.out.table(["RULE", "STATE", "TARGETS", "FILTER"], &answer["rules"], row)?;
 
     // Rules are listed for one bus, which a new user does not expect.
