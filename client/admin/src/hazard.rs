@@ -10,7 +10,7 @@ use protocol::internal;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::error::MissingBroker;
+use crate::error::{Error, ErrorKind, MissingBroker};
 use crate::masters;
 use crate::query::is_internal;
 use crate::text::counted;
@@ -111,6 +111,8 @@ pub enum Hazard {
     /// The definitions of the archives could not be read.
     UncheckedArchives {
         reason: String,
+        /// The user lacks the permission, so a proxy may be able to tell.
+        is_refused: bool,
     },
     /// These broker groups keep their old state.
     SkippedBrokers {
@@ -252,7 +254,7 @@ impl Hazard {
                 format!("hide {}", listed(losses, ", "))),
             Self::ShortenedArchives { losses } => ("shortensArchives", Confirmation,
                 format!("let {}", listed(losses, ", and "))),
-            Self::UncheckedArchives { reason } => ("mayEmptyArchives", Warning,
+            Self::UncheckedArchives { reason, .. } => ("mayEmptyArchives", Warning,
                 format!("take events from any archive that has its events there; the archives cannot be read: {reason}")),
             Self::SkippedBrokers { brokers } => ("skipsBrokers", Warning, skipped(brokers)),
             Self::AbsentMasters { brokers } => ("missesMasters", Incomplete,
@@ -294,6 +296,12 @@ impl Hazard {
         let contents = internal::contents(topic).or_else(of_broker)?;
         let hazard = Self::InternalObject { kind: "topic", name: topic.to_owned(), contents };
         (!internal::is_of_group(topic)).then_some(hazard)
+    }
+
+    /// The hazard of a change whose effect on archives is unknown because of this error.
+    pub(crate) fn of_unread_archives(error: &Error) -> Self {
+        let is_refused = error.kind() == ErrorKind::PermissionDenied;
+        Self::UncheckedArchives { reason: error.to_string(), is_refused }
     }
 
     /// The hazard of changing an internal group or its offsets.

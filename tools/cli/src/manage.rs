@@ -12,6 +12,7 @@ pub mod level;
 pub mod message;
 mod permissions;
 pub mod quota;
+pub(crate) mod readers;
 pub mod removal;
 mod reset;
 pub mod role;

@@ -80,7 +80,7 @@ pub(crate) async fn reducing(cluster: &Cluster, changes: &[Reduction]) -> Vec<Ha
         return Vec::new();
     }
     let found = Box::pin(count_reduced(cluster, changes)).await;
-    found.unwrap_or_else(|error| vec![Hazard::UncheckedArchives { reason: error.to_string() }])
+    found.unwrap_or_else(|error| vec![Hazard::of_unread_archives(&error)])
 }
 
 async fn count_reduced(cluster: &Cluster, changes: &[Reduction]) -> Result<Vec<Hazard>, Error> {

@@ -118,7 +118,7 @@ pub(crate) async fn emptying(
     let stored = match Box::pin(Configuration::read(cluster, info)).await {
         // A user who may delete a topic need not have the permission to read the definitions.
         Err(error) if !topics.iter().any(may_be_state) => {
-            hazards.push(Hazard::UncheckedArchives { reason: error.to_string() });
+            hazards.push(Hazard::of_unread_archives(&error));
             return Ok(hazards);
         }
         stored => stored?,

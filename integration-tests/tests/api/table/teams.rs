@@ -289,3 +289,27 @@ fn the_file_of_the_manual_separates_two_teams() {
     ads.fails("topic create ads-wide --queues 100", "", &["the queue quota of Team:ads"]);
     shop.ok("topic create shop-wide --queues 100", "");
 }
+
+#[test]
+fn a_member_learns_of_its_archives_and_a_revocation_names_the_readers() {
+    let teams = Teams::start();
+    let said = |shell: Shell, line: &str| {
+        let answer = run(shell, line, "");
+        assert_eq!(answer.outcome, Outcome::Success, "{line}: {}", answer.text);
+        answer.text
+    };
+
+    for change in ["delete", "purge", "update --retention 1h"] {
+        let text = said(teams.member, &format!("topic {change} adverts-bus --dry-run"));
+        assert!(text.contains("the archive `adverts-archive`"), "{change}: {text}");
+        let text = said(teams.member, &format!("topic {change} adverts-out --dry-run"));
+        assert!(!text.contains("archive"), "{change}: {text}");
+    }
+
+    let text = said(teams.root, "user role deny adverts Topic:payroll-*");
+    assert!(text.contains("`ferromq rule pause payroll-rule -b payroll-bus`"), "{text}");
+    teams.root.ok("user allow adverts Topic:payroll-orders --actions Sub", "");
+    let text = said(teams.root, "user revoke adverts Topic:payroll-orders");
+    assert!(text.contains("`ferromq flow pause payroll-flow`"), "{text}");
+    assert!(!text.contains("rule pause") && !text.contains("adverts-flow"), "{text}");
+}

@@ -103,7 +103,9 @@ async fn apply(args: &ApplyArgs) -> Result<()> {
         let options = ImportOptions { prune: args.prune, every_broker: args.every_broker };
         let own = common.target.user()?;
         let kept = (&pruning, own.as_deref());
-        brokers = Some(BrokerChanges::plan(admin, (&files, setup), options, kept).await?);
+        let mut changes = BrokerChanges::plan(admin, (&files, setup), options, kept).await?;
+        Box::pin(changes.check_archives(admin, &common.target)).await;
+        brokers = Some(changes);
     }
     let deleted = confirm_plan(&common, &pending.losses, &pruning, brokers.as_ref())?;
     let described = brokers.as_ref().map(BrokerChanges::described).unwrap_or_default();

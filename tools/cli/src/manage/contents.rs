@@ -12,6 +12,7 @@ use admin::topics::{KafkaTopic, TopicSummary};
 use serde_json::{Value, json};
 
 use super::common::{Common, Output, cannot_read};
+use super::readers::{TopicRequest, check_archives};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::{notice, report};
@@ -152,7 +153,9 @@ fn retention(name: &str, topic: &TopicDescription) -> Option<String> {
 }
 
 pub(super) async fn purge(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
-    let plan = admin.plan_purge_topic(topic).await?;
+    let mut plan = admin.plan_purge_topic(topic).await?;
+    let request = TopicRequest::purge(topic);
+    Box::pin(check_archives(admin, &common.target, &request, &mut plan.hazards)).await;
     names::look_up(admin.cluster(), plan.unread.keys()).await;
     let mut action = format!("remove {} from the topic {topic}", counted(plan.messages, "message"));
     let unread = plan.unread.iter().map(|(group, count)| format!("{count} by {group}"));

@@ -9,7 +9,7 @@ pub(super) struct Permissions {
     pub(super) resources: Vec<String>,
     /// Actions, separated by commas: Pub, Sub, Get, List, View, Create, Update, Delete or All
     #[arg(long, value_delimiter = ',', default_value = "Pub,Sub")]
-    actions: Vec<String>,
+    pub(super) actions: Vec<String>,
     /// Apply the permission or denial only to clients with these IP addresses
     #[arg(long = "source-ip", value_name = "IP", value_delimiter = ',')]
     source_ips: Vec<String>,

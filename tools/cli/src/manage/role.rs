@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::common::{Args, Output};
 use super::permissions::Permissions;
+use super::readers::warn_of_readers;
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::report;
@@ -153,6 +154,14 @@ pub async fn run(
             return Ok(Output::dry_run(&format!("would have {text}"), &plan.hazards));
         }
         report(plan.apply().await)?;
+        if let Command::Revoke { resources, actions, .. }
+        | Command::Deny(EntryArgs {
+            permissions: Permissions { resources, actions, .. },
+            ..
+        }) = &command
+        {
+            Box::pin(warn_of_readers(admin, &common.target, resources, actions)).await;
+        }
         Ok(Output::Change(text))
     };
     common.run(out, execute).await

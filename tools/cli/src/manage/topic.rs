@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::common::{Args, Attributes, Common, Output};
 use super::contents;
+use super::readers::{TopicRequest, check_archives};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::report;
@@ -167,7 +168,9 @@ pub async fn run(
         }
         Command::Update { settings, every_broker } => {
             let spec = TopicSpec { every_broker: *every_broker, ..settings.spec() };
-            let plan = admin.plan_update_topic(&spec).await?;
+            let mut plan = admin.plan_update_topic(&spec).await?;
+            let request = TopicRequest::update(&spec);
+            Box::pin(check_archives(admin, &common.target, &request, &mut plan.hazards)).await;
             save(&common, &settings.name.topic, plan, "changed").await
         }
         Command::Purge(TopicName { topic }) => contents::purge(admin, &common, topic).await,
@@ -245,8 +248,10 @@ async fn save(
 }
 
 async fn delete(admin: &Admin, common: &Common, topic: &str) -> Result<Output, Failure> {
-    let plan = admin.plan_delete_topic(topic).await?;
+    let mut plan = admin.plan_delete_topic(topic).await?;
     plan.validate().await?;
+    let request = TopicRequest::delete(topic);
+    Box::pin(check_archives(admin, &common.target, &request, &mut plan.hazards)).await;
     let messages = plan.messages;
     let groups = plan.groups.len();
     let waiting = plan.waiting.describe().map(|it| format!(" (and {it})")).unwrap_or_default();

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::common::{Args, Common, Output};
 use super::permissions::Permissions;
+use super::readers::warn_of_readers;
 use super::role;
 use crate::failure::Failure;
 use crate::output::Table;
@@ -195,6 +196,14 @@ async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> R
             return Ok(Output::dry_run(&format!("would have {text}"), &plan.hazards));
         }
         report(plan.apply().await)?;
+        if let UserCommand::Revoke { resources, actions, .. }
+        | UserCommand::Deny(GrantArgs {
+            permissions: Permissions { resources, actions, .. },
+            ..
+        }) = &command
+        {
+            Box::pin(warn_of_readers(admin, &common.target, resources, actions)).await;
+        }
         Ok(Output::Change(text))
     };
     common.run(out, execute).await

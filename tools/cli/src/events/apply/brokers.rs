@@ -17,11 +17,13 @@ use serde_json::{Value, json};
 
 use super::files::Files;
 use crate::events::merge;
+use crate::manage::readers::rule_out_archives;
 use crate::names;
 use crate::progress::Progress;
 use crate::resources::kind::{KINDS, Place};
 use crate::resources::prune::{Pruning, keeps_own_user};
 use crate::resources::words::{self, RoleWords, TopicWords, UserWords};
+use crate::target::Target;
 use crate::terminal::{notice, report};
 
 /// The topics, groups and users of the files.
@@ -136,6 +138,14 @@ impl BrokerChanges {
         });
         let deletions = plan.changes.extract_if(.., |it| it.action == Action::Delete).collect();
         Ok(Self { plan, deletions, passwords })
+    }
+
+    /// Removes the warning about unread archives if a proxy finds none in the changed and deleted topics.
+    pub(super) async fn check_archives(&mut self, admin: &Admin, target: &Target) {
+        let all = self.plan.changes.iter().chain(&self.deletions);
+        let changed = all.filter(|it| it.kind == setup::Kind::Topic && it.action != Action::Create);
+        let topics = Vec::from_iter(changed.map(|it| it.name.clone()));
+        rule_out_archives(admin, target, &topics, &mut self.plan.hazards).await;
     }
 
     /// Applies all changes except the deletions and the caller's own password.

@@ -1,0 +1,195 @@
+//! Asks a proxy about the archives, flows and rules that read a topic. Without a proxy, nothing is learned.
+
+use std::time::Duration;
+
+use admin::Admin;
+use admin::hazard::{Hazard, listed};
+use admin::topics::TopicSpec;
+use serde_json::{Map, Value, json};
+
+use crate::events::server::{JSON, Server, encoded};
+use crate::target::Target;
+use crate::terminal::notice;
+
+const PROXY_WAIT: Duration = Duration::from_secs(2);
+
+/// A request that changes a topic.
+#[derive(Debug)]
+pub(super) struct TopicRequest {
+    method: &'static str,
+    path: String,
+    body: String,
+}
+
+impl TopicRequest {
+    pub(super) fn delete(topic: &str) -> Self {
+        let path = format!("/v1/topics/{}", encoded(topic));
+        Self { method: "DELETE", path, body: String::new() }
+    }
+
+    pub(super) fn purge(topic: &str) -> Self {
+        let path = format!("/v1/topics/{}/purge", encoded(topic));
+        Self { method: "POST", path, body: String::new() }
+    }
+
+    pub(super) fn update(spec: &TopicSpec) -> Self {
+        let attributes: Map<String, Value> =
+            spec.attributes.iter().map(|(name, value)| (name.clone(), json!(value))).collect();
+        let body = json!({
+            "queues": spec.queues,
+            "access": spec.access,
+            "retention": spec.retention.time,
+            "retentionBytes": spec.retention.bytes,
+            "attributes": attributes,
+        });
+        let path = format!("/v1/topics/{}", encoded(&spec.name));
+        Self { method: "PUT", path, body: body.to_string() }
+    }
+
+    /// The hazards for archives that a dry run finds; `None` if the proxy cannot tell.
+    fn archive_hazards(&self, proxy: &Server) -> Option<Vec<Hazard>> {
+        let plan = proxy.validate(self.method, &self.path, JSON, &self.body).ok()?;
+        let mut found = Vec::new();
+        for hazard in items(&plan["hazards"]) {
+            let effect = hazard["effect"].as_str()?;
+            // The summary of each hazard adds its verb again.
+            let losses = |verb: &str| vec![effect.strip_prefix(verb).unwrap_or(effect).to_owned()];
+            found.push(match hazard["kind"].as_str()? {
+                "emptiesArchives" => Hazard::EmptiedArchives { losses: losses("") },
+                "hidesArchivedEvents" => Hazard::HiddenArchivedEvents { losses: losses("hide ") },
+                "shortensArchives" => Hazard::ShortenedArchives { losses: losses("let ") },
+                "mayEmptyArchives" => return None,
+                _ => continue,
+            });
+        }
+        Some(found)
+    }
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+async fn answering_proxy(admin: &Admin, target: &Target) -> Option<Server> {
+    let proxy = Box::pin(Server::discovered(admin, target)).await.ok().flatten()?;
+    proxy.require_response(PROXY_WAIT).ok()?;
+    Some(proxy)
+}
+
+fn is_refusal(hazard: &Hazard) -> bool {
+    matches!(hazard, Hazard::UncheckedArchives { is_refused: true, .. })
+}
+
+/// Lets a proxy check the archives for a user who may not read their definitions.
+pub(super) async fn check_archives(
+    admin: &Admin,
+    target: &Target,
+    request: &TopicRequest,
+    hazards: &mut Vec<Hazard>,
+) {
+    if hazards.iter().any(is_refusal)
+        && let Some(proxy) = answering_proxy(admin, target).await
+        && let Some(found) = request.archive_hazards(&proxy)
+    {
+        hazards.retain(|hazard| !is_refusal(hazard));
+        hazards.extend(found);
+    }
+}
+
+/// Like [`check_archives`] for any changes of these topics. The warning stays if one of them has archived events.
+pub(crate) async fn rule_out_archives(
+    admin: &Admin,
+    target: &Target,
+    topics: &[String],
+    hazards: &mut Vec<Hazard>,
+) {
+    let has_none = |proxy: &Server, topic: &str| {
+        TopicRequest::purge(topic).archive_hazards(proxy).is_some_and(|found| found.is_empty())
+    };
+    if hazards.iter().any(is_refusal)
+        && let Some(proxy) = answering_proxy(admin, target).await
+        && topics.iter().all(|topic| has_none(&proxy, topic))
+    {
+        hazards.retain(|hazard| !is_refusal(hazard));
+    }
+}
+
+/// Names the flows and rules that go on reading topics after a `revoke` or `deny`. No `actions` mean all of them.
+pub(super) async fn warn_of_readers(
+    admin: &Admin,
+    target: &Target,
+    resources: &[String],
+    actions: &[String],
+) {
+    let is_reading = |it: &String| it.eq_ignore_ascii_case("Sub") || it.eq_ignore_ascii_case("All");
+    let ends_reading = actions.is_empty() || actions.iter().any(is_reading);
+    if !ends_reading || !resources.iter().any(|it| topic_pattern(it).is_some()) {
+        return;
+    }
+    let Some(proxy) = answering_proxy(admin, target).await else { return };
+
+    let commands = pause_commands(&proxy, resources);
+    if !commands.is_empty() {
+        notice(&format!(
+            "warning: flows and rules keep reading {}, whoever saved them; pause those that must stop: {}",
+            resources.join(" "),
+            listed(&commands, ", ")
+        ));
+    }
+}
+
+/// The name or the pattern of a resource that stands for topics.
+fn topic_pattern(resource: &str) -> Option<&str> {
+    let (kind, pattern) = resource.trim().split_once(':')?;
+    kind.eq_ignore_ascii_case("Topic").then_some(pattern)
+}
+
+fn covers(resource: &str, topic: &str) -> bool {
+    match topic_pattern(resource).and_then(|pattern| pattern.strip_suffix('*')) {
+        Some(prefix) => topic.starts_with(prefix),
+        None => auth::same_resource(resource, &format!("Topic:{topic}")),
+    }
+}
+
+/// A command for each running flow and rule that reads a topic of these resources.
+fn pause_commands(proxy: &Server, resources: &[String]) -> Vec<String> {
+    let is_covered = |topic: &str| resources.iter().any(|resource| covers(resource, topic));
+    let mut commands = Vec::new();
+
+    let all_buses = proxy.get("/v1/buses?visible=true").unwrap_or_default();
+    let mut buses = Vec::new();
+    for bus in items(&all_buses["buses"]) {
+        let name = bus["name"].as_str().unwrap_or_default();
+        if is_covered(bus["topic"].as_str().unwrap_or(name)) {
+            buses.push(name);
+        }
+    }
+
+    let flows = proxy.get("/v1/flows?visible=true").unwrap_or_default();
+    for flow in items(&flows["flows"]) {
+        let source = &flow["definition"]["source"];
+        let reads = match source["type"].as_str() {
+            Some("rocketmq") => names(&source["config"]["topic"]).into_iter().any(is_covered),
+            Some("bus") => names(&source["config"]["bus"]).iter().any(|bus| buses.contains(bus)),
+            _ => false,
+        };
+        if reads && flow["paused"] != true && flow["status"]["state"] != "ended" {
+            let name = flow["name"].as_str().unwrap_or_default();
+            commands.push(format!("`ferromq flow pause {name}`"));
+        }
+    }
+
+    for bus in buses {
+        let rules = proxy.get(&format!("/v1/buses/{}/rules", encoded(bus))).unwrap_or_default();
+        for rule in items(&rules["rules"]).iter().filter(|rule| rule["state"] == "enabled") {
+            let name = rule["name"].as_str().unwrap_or_default();
+            commands.push(format!("`ferromq rule pause {name} -b {bus}`"));
+        }
+    }
+    commands
+}
+
+/// Reads a name, or a list of names.
+fn names(value: &Value) -> Vec<&str> {
+    items(value).iter().chain([value]).filter_map(Value::as_str).collect()
+}
