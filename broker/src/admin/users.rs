@@ -271,12 +271,19 @@ fn shown(context: &Context<'_>, access: &Access, user: &User) -> UserInfo {
     }
 }
 
+/// Refuses a team every other name than its own, so that the answer does not show which users exist.
+fn may_see(context: &Context<'_>, user: &str) -> Result<(), Refusal> {
+    if sight(context).user(user) {
+        return Ok(());
+    }
+    let remark = "you have no permission to see other users; that needs Get on the cluster";
+    Err(Refusal::new(ReplyCode::NoPermission, remark))
+}
+
 /// Code 3004.
 pub fn get_user(context: &Context<'_>) -> Outcome {
     let name = named(context, context.header::<GetUser>()?.username)?;
-    if !sight(context).user(&name) {
-        return Ok(done());
-    }
+    may_see(context, &name)?;
     let access = context.broker.state.users.access();
     access.user(&name).map_or_else(|| Ok(done()), |user| body(&shown(context, &access, user)))
 }
@@ -410,9 +417,7 @@ pub fn delete_acl(context: &Context<'_>) -> Outcome {
 pub fn get_acl(context: &Context<'_>) -> Outcome {
     let named = context.header::<GetAcl>()?.subject;
     let user = named.as_deref().and_then(|text| text.strip_prefix("User:"));
-    if let Some(user) = user.filter(|user| !sight(context).user(user)) {
-        return Err(missing(user));
-    }
+    user.map_or(Ok(()), |user| may_see(context, user))?;
     let subject = subject(context, named)?;
     let access = context.broker.state.users.access();
     access.acl(&subject).map_or_else(|| Ok(done()), body)
