@@ -12,6 +12,11 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
+/// Whether a send was refused because a rate is used up for a moment.
+pub fn is_throttled(failed: &Failed) -> bool {
+    failed.has_code(ReplyCode::FlowControl)
+}
+
 /// The attempts of one send. The proxy waits instead of the broker, because its other clients share
 /// the connection.
 #[derive(Debug, Default)]
@@ -27,7 +32,6 @@ impl Pace {
         self.waited += pause;
 
         let is_in_time = until.is_none_or(|until| clock::instant() + pause + PAUSE_MAX < until);
-        let is_throttled = failed.has_code(ReplyCode::FlowControl);
-        (is_throttled && is_in_time && self.waited <= WAIT_MAX).then_some(pause)
+        (is_throttled(failed) && is_in_time && self.waited <= WAIT_MAX).then_some(pause)
     }
 }

@@ -167,7 +167,7 @@ fn status_of<'a>(mut errors: impl Iterator<Item = &'a PublishError>) -> StatusCo
         Some(PublishError::Broker(failed)) if failed.has_code(ReplyCode::QuotaExceeded) => {
             StatusCode::FORBIDDEN
         }
-        Some(PublishError::Broker(failed)) if failed.has_code(ReplyCode::FlowControl) => {
+        Some(PublishError::Broker(failed)) if backend::pace::is_throttled(failed) => {
             StatusCode::TOO_MANY_REQUESTS
         }
         Some(_) => StatusCode::SERVICE_UNAVAILABLE,
