@@ -123,13 +123,10 @@ fn the_crate_rules_names_no_type_of_flows_mirrors_or_the_catalogue() {
         }
         let text = std::fs::read_to_string(&path).unwrap();
         for word in text.split(|c: char| !c.is_alphanumeric()) {
-            // `ControlFlow` belongs to the standard library, `FlowControl` is a reply code, and `Catalog` is the list of connectors.
+            // `ControlFlow` belongs to the standard library, and `Catalog` is the list of connectors.
             let is_foreign =
                 ["Flow", "Mirror", "Catalog", "Declaration"].iter().any(|it| word.contains(it));
-            assert!(
-                !is_foreign || matches!(word, "ControlFlow" | "FlowControl" | "Catalog"),
-                "{word} in {path:?}"
-            );
+            assert!(!is_foreign || matches!(word, "ControlFlow" | "Catalog"), "{word} in {path:?}");
         }
     }
 }
