@@ -205,7 +205,7 @@ fn send(address: SocketAddr, user: &str, code: RequestCode) -> Answer {
         ("consumerGroup", group.as_str()),
         ("group", group.as_str()),
         ("producerGroup", "shared-producers"),
-        ("username", OWN),
+        ("username", user),
     ];
     let bodies =
         [json!({"max": 100}), json!({"topic": topic, "group": group, "max": 100, "limit": 100})];
