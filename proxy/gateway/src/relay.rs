@@ -6,6 +6,7 @@
 
 mod client;
 mod direct;
+mod outcome;
 mod polls;
 mod queues;
 mod route;

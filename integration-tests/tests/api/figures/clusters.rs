@@ -163,7 +163,10 @@ fn topics_and_groups_work_in_front_of_rocketmq() {
         &shop.get("overview"),
         json!({"history": {"notRecording": ["stock"]}, "missing": []}),
     );
-    shop.wait_for("findings", json!({"items": [{"code": "groupWithoutMembers"}]}));
+    shop.wait_for(
+        "findings",
+        json!({"items": [{"code": "groupWithoutMembers"}, {"code": "openCluster"}]}),
+    );
     for path in ["groups/billing/in-flight", "topics?unused=true", "topics/orders/lite-topics"] {
         shop.refused("GET", path, Value::Null, 501, "FerroMQ broker");
     }

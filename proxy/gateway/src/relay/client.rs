@@ -31,7 +31,8 @@ use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::direct::{self, Direct, Step, Upstream};
-use super::service::{Outcome, RemotingService};
+use super::outcome::{Outcome, failed};
+use super::service::RemotingService;
 use super::target::{self, Target};
 use super::{queues, route, schemas};
 use crate::broker_requests::Notice;
@@ -572,16 +573,6 @@ fn first_success(replies: Vec<Result<Command<'static>, CallError>>) -> Outcome {
 
 pub(super) fn gone(error: CallError) -> Refusal {
     Refusal::new(ReplyCode::ServiceNotAvailable, error.to_string())
-}
-
-pub(super) fn failed(failure: Failed) -> Refusal {
-    match failure {
-        Failed::Refused { code, remark } => {
-            let code = ReplyCode::from_wire(code).unwrap_or(ReplyCode::SystemError);
-            Refusal::new(code, remark)
-        }
-        other => Refusal::new(ReplyCode::ServiceNotAvailable, other.to_string()),
-    }
 }
 
 /// Forwards the requests of a broker to the client.

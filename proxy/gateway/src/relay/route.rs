@@ -9,7 +9,7 @@ use protocol::language::version;
 use protocol::reply::{Refusal, ReplyCode};
 
 use super::client::Client;
-use super::service::Outcome;
+use super::outcome::Outcome;
 
 pub(super) async fn answer(client: &Client, request: Command<'static>) -> Outcome {
     let header: GetRouteInfo = request.fields.read()?;

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 
 use auth::Credentials;
-use protocol::frame::Command;
-use protocol::reply::Refusal;
 use remoting::process::Shutdown;
 use remoting::tls::Connector;
 
@@ -27,6 +25,3 @@ pub struct RemotingService {
     /// Closes the connections to brokers. It is cancelled after all their users have stopped.
     pub calls: Shutdown,
 }
-
-/// The response to a request, or the error to send instead.
-pub(super) type Outcome = Result<Command<'static>, Refusal>;

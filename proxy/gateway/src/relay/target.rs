@@ -12,7 +12,8 @@ use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use serde::Deserialize;
 
-use super::client::{Client, failed};
+use super::client::Client;
+use super::outcome::failed;
 
 /// The longest that a client may ask to wait for messages.
 const WAIT_MAX: Duration = Duration::from_secs(120);

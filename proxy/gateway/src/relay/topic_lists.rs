@@ -8,8 +8,7 @@ use protocol::json::{self, Dialect};
 use protocol::paging;
 use protocol::reply::{Refusal, ReplyCode};
 
-use super::client::failed;
-use super::service::Outcome;
+use super::outcome::{Outcome, failed};
 use crate::gateway::Gateway;
 
 /// Joins all remaining pages, because the start of the next page could be a hidden name.
