@@ -47,6 +47,7 @@ impl Faults {
     /// The classes:
     /// - `list`: the member gets its own names, and a super user also gets those of the other team;
     /// - `works`: the call succeeds;
+    /// - `reports`: the member is permitted, but the call may fail, because a group of the fixture stalls after a while;
     /// - `refused`: the member lacks the permission;
     /// - `any`: the outcome does not matter, as for a name that does not exist.
     fn check(&mut self, class: &str, row: &str, answer: &Answer, of_root: impl FnOnce() -> Answer) {
@@ -54,6 +55,7 @@ impl Faults {
         let is_expected = match class {
             "list" => *outcome == Outcome::Success && text.contains(OWN),
             "works" => *outcome == Outcome::Success,
+            "reports" => *outcome != Outcome::Refusal && !text.contains("no permission"),
             "refused" => *outcome == Outcome::Refusal,
             "any" => true,
             _ => panic!("{row} has the unknown class {class}"),
