@@ -103,7 +103,7 @@ impl Guard {
             return Ok(Sight::default());
         }
         if changes_mode(request) {
-            // Who may change settings may not open the nameserver to everybody with it.
+            // The permission to change settings must not suffice to turn off authentication.
             let remark = "auth.mode can only be changed by a super user";
             return Err(Refusal::new(ReplyCode::NoPermission, remark));
         }

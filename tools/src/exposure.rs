@@ -49,7 +49,7 @@ impl Exposure {
         Self::new("nameserver", [config.listen.ip()], choice)
     }
 
-    /// `metrics` is the port for probes and metrics. It counts only if it is told to serve the API.
+    /// `metrics` is the port for probes and metrics. It counts only if it also serves the API.
     pub(crate) fn of_proxy(
         config: &proxy::config::Config,
         metrics: Binding,

@@ -297,7 +297,7 @@ impl Session {
         self.held = Some(request.clone().into_owned());
     }
 
-    /// Whether a user sends the request, or it is about users. Servers go on working with a broker that catches up.
+    /// Whether a request comes from a user or concerns users. Other requests need not wait for the catch-up.
     fn depends_on_users(&self, request: &Command<'_>, row: &Request) -> bool {
         let config = self.broker.config.load();
         let own_key = config.members.as_ref().map(|members| members.access_key.as_str());

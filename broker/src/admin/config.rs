@@ -95,7 +95,7 @@ fn read_changes(context: &Context<'_>) -> Result<Changes, Refusal> {
         .map_err(|error| invalid(format_args!("the settings are not valid UTF-8: {error}")))?;
     let mut changes = java_properties::read(text);
     if changes.contains_key(auth::MODE) {
-        // Who may change settings may not open the broker to everybody with it.
+        // The permission to change settings must not suffice to turn off authentication.
         takes_super(context, "auth.mode can only be changed by a super user")?;
     }
 

@@ -34,7 +34,7 @@ pub struct StoredUser {
 pub struct BackupKey {
     pub id: auth::KeyId,
     pub file: PathBuf,
-    /// The key for those who have the cluster credentials.
+    /// The key, sealed with the cluster credentials.
     pub sealed: Option<String>,
 }
 

@@ -189,7 +189,7 @@ pub struct UserSpec {
 }
 
 impl UserSpec {
-    /// What becomes of the old password, if the change concerns it.
+    /// Whether the old password stays valid, or `None` if the change does not affect it.
     pub(crate) fn keeps_old_password(&self) -> Option<bool> {
         self.keep_old_password.or_else(|| self.password.is_some().then_some(false))
     }

@@ -87,7 +87,7 @@ pub struct Config {
     pub recovery_timeout_ms: i64,
     pub(crate) members: Members,
     pub tls: tls::Settings,
-    /// What this controller signs with, and brokers and other controllers have to sign with.
+    /// The cluster credentials, with which controllers and brokers sign their requests.
     pub credentials: Option<Credentials>,
     /// What becomes of requests that are not signed at all.
     pub mode: Mode,

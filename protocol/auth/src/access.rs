@@ -258,7 +258,7 @@ impl Access {
         users.count() + persons.count() + admin_role.map_or(0, |role| role.groups.len())
     }
 
-    /// Whether this user is an administrator, and nobody else is.
+    /// Whether this user is the only administrator.
     pub fn is_last_administrator(&self, name: &str) -> bool {
         self.enabled(name, |_| true).is_some_and(|user| user.is_super())
             && self.administrators(self.role(role::ADMIN)) == 1

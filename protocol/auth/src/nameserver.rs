@@ -24,8 +24,8 @@ const fn cluster(any: &'static [Action]) -> Need {
     Need { kind: Kind::Cluster, any }
 }
 
-/// What whoever sends this has to be allowed to; `None` for what no nameserver serves, and no
-/// controller serves to users.
+/// The permission that a request needs. Returns `None` if neither a nameserver nor a controller
+/// serves it to users.
 pub const fn need(code: RequestCode) -> Option<Need> {
     const USED: &[Action] = &[Action::Pub, Action::Sub, Action::Get];
     Some(match code {

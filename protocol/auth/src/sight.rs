@@ -31,7 +31,7 @@ const OF_CLUSTER: [&[Action]; 3] = [
 /// The broker settings whose values have the names of users, topics or groups.
 const NAMING_SETTINGS: [&str; 1] = ["quotas"];
 
-/// What one user sees. The default sees everything.
+/// The names that are visible to one user. The default value hides none.
 #[derive(Debug, Clone, Default)]
 pub struct Sight(Option<Arc<Limits>>);
 

@@ -1,4 +1,4 @@
-//! The users that a pruning import keeps, so that somebody can still manage the cluster.
+//! The users that a pruning import keeps, so that the cluster still has an administrator.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -131,7 +131,7 @@ async fn log_in(
     Ok(client)
 }
 
-/// If the encryption `is_optional`, the session goes on without it at a server that offers none.
+/// With `is_optional`, the session continues unencrypted if the server does not offer TLS.
 async fn open(
     endpoint: &Endpoint,
     dialer: &Dialer,

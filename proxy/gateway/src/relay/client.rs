@@ -529,7 +529,7 @@ impl Client {
         Ok(Link { address: address.into(), peer })
     }
 
-    /// Opens a connection for this client. A server that `reads_proxy_headers` is told the client's address.
+    /// Opens a connection for this client. With `reads_proxy_headers`, it begins with the client's address.
     async fn dial(
         &self,
         address: &str,

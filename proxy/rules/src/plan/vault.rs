@@ -23,7 +23,7 @@ pub struct Vault {
     is_configured: bool,
 }
 
-/// What a proxy has found when it opened the secrets of a record.
+/// The state in which a proxy found the secrets of a record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Condition {
     pub(crate) is_plain: bool,

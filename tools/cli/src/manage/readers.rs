@@ -114,7 +114,7 @@ pub(crate) async fn rule_out_archives(
     }
 }
 
-/// Names the flows and rules that go on reading topics after a `revoke` or `deny`. No `actions` mean all of them.
+/// Names the flows and rules that still read topics after a `revoke` or `deny`. An empty `actions` means all actions.
 pub(super) async fn warn_of_readers(
     admin: &Admin,
     target: &Target,
