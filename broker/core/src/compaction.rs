@@ -27,6 +27,8 @@ use crate::broker::Broker;
 
 /// How often log files are looked for that wait to be deleted.
 const PERIOD: Duration = Duration::from_secs(1);
+/// How often unused snapshots are looked for.
+const SWEEP_MS: u64 = 60_000;
 /// Bytes of the log that are looked through in one step.
 const STEP_BYTES: u64 = 64 << 20;
 
@@ -34,10 +36,16 @@ const STEP_BYTES: u64 = 64 << 20;
 pub async fn run(broker: Arc<Broker>) {
     let mut period = tokio::time::interval(PERIOD);
     let mut known = 0;
+    let mut swept_ms = 0;
     loop {
         tokio::select! {
             _ = period.tick() => {}
             () = broker.shutdown.cancelled() => return,
+        }
+        let now_ms = clock::now_ms();
+        if now_ms.abs_diff(swept_ms) >= SWEEP_MS {
+            swept_ms = now_ms;
+            broker.state.compaction.drop_idle_snapshots(now_ms);
         }
         if broker.state.compaction.has_sealed_definitions.swap(false, Ordering::Relaxed) {
             Box::pin(definitions::remove_replaced(broker.clone())).await;

@@ -6,7 +6,7 @@ use broker_core::access::quotas::queues;
 use broker_core::answer::{Context, Outcome, body, done, reply};
 use broker_core::broker::Broker;
 use broker_core::capacity;
-use broker_core::consume::readable::Readable;
+use broker_core::consume::readable::{self, Readable};
 use broker_core::lite::expiry;
 use broker_core::transaction::check::open_in;
 use broker_state::error::{failed, invalid, unreadable};
@@ -265,11 +265,13 @@ pub fn stats(context: &Context<'_>) -> Outcome {
         let offset = match broker.store.find_queue(&topic, view.queue_id) {
             None => TopicOffset::default(),
             Some(queue) => {
-                let max_offset = broker.store.max_offset(queue);
+                // A snapshot that begins later has no message before this offset.
+                let min_offset = Readable::new(broker, queue).min_offset();
+                let max_offset = readable::max_offset(broker, queue, context.request);
                 TopicOffset {
                     last_update_timestamp: super::stored_at(broker, queue, max_offset - 1)?,
                     max_offset,
-                    min_offset: Readable::new(broker, queue).min_offset(),
+                    min_offset,
                     gap_offsets: Some(broker.store.gap_offsets(queue)).filter(|count| *count > 0),
                 }
             }

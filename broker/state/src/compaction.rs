@@ -4,6 +4,7 @@
 //! of one is deleted, it is written again, as it was, into a queue of the broker's own.
 
 pub mod keys;
+mod snapshots;
 
 use std::collections::HashMap;
 use std::io;
@@ -16,7 +17,9 @@ use parking_lot::Mutex;
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag, tags_code};
 use protocol::reply::{Refusal, ReplyCode};
+use remoting::clock;
 use smallvec::smallvec;
+pub use snapshots::SnapshotLost;
 use store::{
     Access, AppendError, Appended, Batch, Entry, Filter, Hold, Limits, QueueRef, Read, ReadError,
     Status, Store, Stored,
@@ -49,6 +52,8 @@ pub struct Compaction {
 pub struct View {
     pub all_since_ms: i64,
     pub unread: Option<Unread>,
+    /// With the end of a snapshot, the read returns only the messages of that snapshot.
+    pub snapshot_end: Option<i64>,
 }
 
 /// The messages from an offset on that were stored at or after a time.
@@ -59,7 +64,7 @@ pub struct Unread {
 }
 
 impl View {
-    pub const NEWEST: Self = Self { all_since_ms: i64::MAX, unread: None };
+    pub const NEWEST: Self = Self { all_since_ms: i64::MAX, unread: None, snapshot_end: None };
 
     fn has_replaced(self, record: &Record<'_>) -> bool {
         let is_unread = |Unread { from, since_ms }: Unread| {
@@ -152,7 +157,25 @@ impl Compaction {
         first.map_or(min, |(offset, _)| offset.min(min))
     }
 
-    /// As [`Store::read`], including the kept messages.
+    /// Begins a snapshot at the current end of a queue, and returns that end.
+    pub fn begin_snapshot(&self, store: &Store, queue: QueueRef) -> i64 {
+        let keys = self.keys(queue);
+        let mut keys = keys.lock();
+        let end = store.max_offset(queue);
+        // Only the keys of a deleted topic can be ahead of the queue. The read then reports the error.
+        keys.open_snapshot(end, clock::now_ms()).unwrap_or_default();
+        end
+    }
+
+    /// Frees the memory of unused snapshots. It waits for no reader.
+    pub fn drop_idle_snapshots(&self, now_ms: i64) {
+        let queues = Vec::from_iter(self.queues.lock().values().cloned());
+        for mut keys in queues.iter().filter_map(|keys| keys.try_lock()) {
+            keys.drop_idle_snapshots(now_ms);
+        }
+    }
+
+    /// As [`Store::read`], including the kept messages. The error of a snapshot can hold a [`SnapshotLost`].
     pub fn read(
         &self,
         store: &Store,
@@ -163,6 +186,14 @@ impl Compaction {
         mut filter: impl Filter,
     ) -> io::Result<Read> {
         let keys = self.keys(queue);
+        let open_snapshot = |keys: &mut Keys| match view.snapshot_end {
+            Some(end) => keys.open_snapshot(end, clock::now_ms()).map_err(io::Error::other),
+            None => Ok(()),
+        };
+        // After a restart, a snapshot can begin again until the keys pass its end.
+        if view.snapshot_end.is_some() {
+            open_snapshot(&mut keys.lock())?;
+        }
         if access == Access::Blocking {
             catch_up(store, queue, &keys, || true)?;
         }
@@ -186,9 +217,13 @@ impl Compaction {
         if !follow(store, queue, &mut keys, access)? {
             return Ok(cold);
         }
+        // The new messages may have displaced the snapshot.
+        open_snapshot(&mut keys)?;
+
         let min_offset = cold.min_offset;
         if offset < min {
-            let kept = read_kept(store, &keys, offset, min, limits, access, &mut filter, cold)?;
+            let copies = keys.copies(offset, min, view.snapshot_end);
+            let kept = read_kept(store, &keys, copies, min, limits, access, &mut filter, cold)?;
             if kept.status != Status::NoMatch {
                 return Ok(kept);
             }
@@ -425,7 +460,7 @@ fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> i
 fn read_kept(
     store: &Store,
     keys: &Keys,
-    from: i64,
+    copies: impl Iterator<Item = (i64, Option<Location>)>,
     min: i64,
     limits: Limits,
     access: Access,
@@ -433,7 +468,8 @@ fn read_kept(
     cold: Read,
 ) -> io::Result<Read> {
     let mut read = Read { status: Status::NoMatch, next_offset: min, ..cold.clone() };
-    for (offset, location) in keys.kept(from).take_while(|(offset, _)| *offset < min) {
+    for (offset, location) in copies {
+        let location = location.ok_or_else(|| io::Error::other(SnapshotLost))?;
         if read.entries.len() >= limits.messages
             || !read.entries.is_empty() && read.bytes + location.size as usize > limits.bytes
         {
@@ -443,7 +479,11 @@ fn read_kept(
         let found = store.message_at(location.position, access);
         let bytes = match found.and_then(|found| Ok(with_intact_body(store, found)?)) {
             Ok(Some(bytes)) => bytes,
-            Ok(None) => continue,
+            Ok(None) if keys.kept(offset).next().is_some_and(|(kept, _)| kept == offset) => {
+                continue;
+            }
+            // The copy of a replaced value is not written again.
+            Ok(None) => return Err(io::Error::other(SnapshotLost)),
             Err(ReadError::Cold) => return Ok(cold),
             Err(error) if read.entries.is_empty() => return Err(error.into()),
             // The next read begins at this message, and reports the error.
@@ -498,10 +538,16 @@ impl<F: Filter> Filter for Newest<'_, F> {
         let is_newest = Record::decode(bytes).is_ok_and(|(record, _)| {
             // A retirement marks the end of a queue with such a record.
             let is_filler = record.body.is_empty() && record.properties.is_empty();
+            let offset = record.queue_offset;
             !is_filler
-                && (record.queue_offset >= self.keys.next()
-                    || self.view.has_replaced(&record)
-                    || self.keys.is_last(key_of(&record), record.queue_offset))
+                && match self.view.snapshot_end {
+                    Some(end) => self.keys.is_last_before(key_of(&record), offset, end),
+                    None => {
+                        offset >= self.keys.next()
+                            || self.view.has_replaced(&record)
+                            || self.keys.is_last(key_of(&record), offset)
+                    }
+                }
         });
         is_newest && (!self.filter.wants_records() || self.filter.by_record(bytes))
     }

@@ -138,5 +138,5 @@ async fn queues(group: &Group, topic: &str) -> Result<Vec<QueueRange>, Error> {
         queue: MessageQueue::new(topic, name.as_str(), id),
         address: address.clone(),
     };
-    cluster.queue_ranges(&Vec::from_iter((0..count).map(place))).await
+    cluster.queue_ranges(&Vec::from_iter((0..count).map(place)), false).await
 }

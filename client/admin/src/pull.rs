@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::fields::Header as _;
 use protocol::frame::Command;
-use protocol::header::pull::{PullMessage, PullMessageReply};
+use protocol::header::pull::{PullMessage, PullMessageReply, SNAPSHOT_END};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
@@ -49,11 +49,19 @@ pub struct Pull<'a> {
     pub tags: &'a str,
     pub messages: i32,
     pub wait: Duration,
+    /// The end of the [snapshot](Cluster::begin_snapshot) to read, if the topic is compacted.
+    pub snapshot_end: Option<i64>,
 }
 
 impl Default for Pull<'_> {
     fn default() -> Self {
-        Self { group: GROUP, tags: "*", messages: MESSAGES, wait: Duration::ZERO }
+        Self {
+            group: GROUP,
+            tags: "*",
+            messages: MESSAGES,
+            wait: Duration::ZERO,
+            snapshot_end: None,
+        }
     }
 }
 
@@ -104,7 +112,10 @@ impl Cluster {
             header.suspend_timeout_millis =
                 i64::try_from(options.wait.as_millis()).unwrap_or(i64::MAX);
         }
-        let request = Command::request(RequestCode::PullMessage.to_wire(), &header);
+        let mut request = Command::request(RequestCode::PullMessage.to_wire(), &header);
+        if let Some(end) = options.snapshot_end {
+            request.fields = request.fields.with(SNAPSHOT_END, end.to_string());
+        }
         let reply =
             self.call_within(&broker_queue.address, request, self.timeout + options.wait).await?;
         let status = match ReplyCode::from_wire(reply.code) {

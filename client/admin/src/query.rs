@@ -12,6 +12,7 @@ use protocol::frame::Command;
 use protocol::header::client::{GetConsumerConnectionList, GetConsumerRunningInfo};
 use protocol::header::group::GetSubscriptionGroupConfig;
 use protocol::header::offset::{FLUSH, GetMaxOffset, SearchOffset, UpdateConsumerOffset};
+use protocol::header::pull::BEGIN_SNAPSHOT;
 use protocol::header::query::{QueryMessage, ViewMessage};
 use protocol::header::stats::{GetConsumeStats, ViewBrokerStatsData};
 use protocol::header::topic::{GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho};
@@ -81,8 +82,19 @@ impl Cluster {
         address: &str,
         topic: &str,
     ) -> Result<TopicStatsTable, Error> {
+        self.stats_at(address, topic, false).await
+    }
+
+    /// With `is_snapshot`, a [snapshot](Self::begin_snapshot) begins at the end of each queue.
+    pub(crate) async fn stats_at(
+        &self,
+        address: &str,
+        topic: &str,
+        is_snapshot: bool,
+    ) -> Result<TopicStatsTable, Error> {
         // With `lo`, a FerroMQ broker reports a static topic with logical queue ids and offsets.
         let fields = Fields::of(&GetTopicStatsInfo { topic: topic.to_owned() }).with("lo", "true");
+        let fields = if is_snapshot { fields.with(BEGIN_SNAPSHOT, "true") } else { fields };
         body(&self.with_fields(address, RequestCode::GetTopicStatsInfo, fields, Vec::new()).await?)
     }
 

@@ -99,7 +99,8 @@ impl Admin {
     ) -> Result<Found<T>, Error> {
         let deadline = (clock::instant() + scan.time_max).into();
         let (mut queues, missing) = match scan.scope.moved.is_empty() {
-            true => ranges(&self.cluster, &scan.scope, scan.patience).await?,
+            // A tail needs no snapshot, because its next search finds the keys that were written meanwhile.
+            true => ranges(&self.cluster, &scan.scope, scan.patience, scan.since.is_none()).await?,
             false => Box::pin(moved::ranges(&self.cluster, &scan.scope, scan.patience)).await?,
         };
         let newest = self.narrow(scan, &mut queues).await?;

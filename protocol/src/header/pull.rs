@@ -36,6 +36,12 @@ pub const BRINGS_SUBSCRIPTION: i32 = 4;
 /// The bit of `sys_flag` that asks for the replaced values of a compacted topic that Kafka's consumers get too. Only
 /// FerroMQ has it; other brokers ignore it.
 pub const WANTS_REPLACED: i32 = 1 << 20;
+/// A FerroMQ extension of the requests for the end of a queue and for the statistics of a topic. If it is present, each end
+/// of a compacted topic in the answer becomes a snapshot.
+pub const BEGIN_SNAPSHOT: &str = "beginSnapshot";
+/// A FerroMQ extension of [`PullMessage`]: the end offset of a snapshot. A compacted topic then answers with the last
+/// message of each key before that offset, even if the key has been written since.
+pub const SNAPSHOT_END: &str = "snapshotEnd";
 
 impl PullMessage {
     /// A pull of so many messages, whatever their tags, that is answered at once.

@@ -23,7 +23,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use protocol::attributes::MESSAGE_TYPE;
 use protocol::body::MessageQueue;
-use protocol::header::offset::{GetMaxOffset, GetMinOffset, SearchOffset};
+use protocol::header::offset::{GetMinOffset, SearchOffset};
 use protocol::perm;
 use protocol::reply::ReplyCode;
 use remoting::clock;
@@ -157,7 +157,8 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     });
     let mut readings = Vec::new();
     for broker_queue in selected(broker_queues, &args)? {
-        let mut reading = start_of(&cluster, broker_queue, since).await?;
+        let from = since.unwrap_or(From::Start);
+        let mut reading = start_of(&cluster, broker_queue, from, args.no_follow).await?;
         if let Some(offset) = args.offset {
             reading.skip_to(offset)?;
         }
@@ -170,6 +171,7 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
         for (message, reading) in progress::during("finding the last messages", last).await? {
             printer.print(&message, reading)?;
         }
+        readings.iter_mut().for_each(|reading| reading.next = reading.end);
     }
     print_stored(&cluster, &mut readings, &args, &mut printer, &mut damage).await?;
 
@@ -305,25 +307,30 @@ async fn broker_queues(
 async fn start_of(
     cluster: &Cluster,
     broker_queue: BrokerQueue,
-    from: Option<From>,
+    from: From,
+    is_snapshot: bool,
 ) -> Result<Reading> {
     let topic = broker_queue.queue.topic.clone();
     let queue_id = broker_queue.queue.queue_id;
-    let max = GetMaxOffset { topic: topic.clone(), queue_id, committed: true };
-    let end = cluster.ask(&broker_queue.address, &max).await?.0.offset;
-    let next = match from {
-        None | Some(From::End) => end,
-        Some(From::Start) => {
-            cluster.ask(&broker_queue.address, &GetMinOffset { topic, queue_id }).await?.0.offset
+    // The start is read first. That of a compacted queue advances when its oldest key is written again.
+    let start = match from {
+        From::End => None,
+        From::Start => {
+            let min = GetMinOffset { topic, queue_id };
+            Some(cluster.ask(&broker_queue.address, &min).await?.0.offset)
         }
-        Some(From::At(moment)) => {
+        From::At(moment) => {
             let timestamp = moment.at(clock::now_ms());
             let search =
                 SearchOffset { topic, lite_topic: None, queue_id, timestamp, boundary_type: None };
-            cluster.ask(&broker_queue.address, &search).await?.0.offset
+            Some(cluster.ask(&broker_queue.address, &search).await?.0.offset)
         }
     };
-    Ok(Reading { broker_queue, next, end })
+    let end = match is_snapshot {
+        true => cluster.begin_snapshot(&broker_queue).await?,
+        false => cluster.offset_at(&broker_queue.address, &broker_queue.queue, -1).await?,
+    };
+    Ok(Reading { broker_queue, next: start.unwrap_or(end), end, is_snapshot })
 }
 
 /// The last matching messages of all queues together, in the order they were stored. The search in a queue ends at a
@@ -337,10 +344,9 @@ async fn last_messages<'r>(
     let count = args.last.unwrap_or(LAST_DEFAULT);
     let mut found: Vec<(Message, &Reading)> = Vec::new();
     for reading in readings.iter().filter(|it| it.end > 0 && count > 0) {
-        let start = start_of(cluster, reading.broker_queue.clone(), Some(From::Start)).await?.next;
         let options = ReadOptions { tags: args.tags.as_str().into(), ..Direction::Backward.into() };
-        let source = cluster.source(&reading.broker_queue);
-        let mut messages = Reader::new(source, start..reading.end, options).messages();
+        let source = reading.source(cluster);
+        let mut messages = Reader::new(source, reading.next..reading.end, options).messages();
         for _ in 0..count {
             match messages.next().await {
                 Ok(Some(message)) => found.push((message, reading)),
@@ -438,7 +444,8 @@ async fn follow(
                     if !is_wanted || known.contains(&identity(&broker_queue)) {
                         continue;
                     }
-                    let reading = match start_of(cluster, broker_queue, Some(From::Start)).await {
+                    let started = start_of(cluster, broker_queue, From::Start, false).await;
+                    let reading = match started {
                         // The next refresh finds the queue again.
                         Err(error) if error.downcast_ref().is_some_and(Error::is_temporary) => continue,
                         reading => reading?,

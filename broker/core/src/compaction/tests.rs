@@ -1,7 +1,7 @@
 //! Tests of compacted topics on a broker.
 
 use broker_state::compaction::keys::Expected;
-use broker_state::compaction::{Condition, LIMITS, Unread, View};
+use broker_state::compaction::{Condition, LIMITS, SnapshotLost, Unread, View};
 use broker_state::events::Event;
 use broker_state::topics::plain;
 use protocol::header::pop::PopMessage;
@@ -50,12 +50,15 @@ fn newest(broker: &Broker, queue: QueueRef, key: &str) -> Option<(i64, Vec<u8>)>
 
 /// Offsets and bodies, as who reads from the start gets them.
 fn read(broker: &Broker, queue: QueueRef) -> Vec<(i64, String)> {
+    read_all(Readable::new(broker, queue))
+}
+
+fn read_all(readable: Readable<'_>) -> Vec<(i64, String)> {
     let mut next = 0;
     let mut all = Vec::new();
     loop {
         let limits = Limits { messages: 2, bytes: 1 << 20, scan: 1000 };
-        let read =
-            Readable::new(broker, queue).read(next, limits, Access::Blocking, store::All).unwrap();
+        let read = readable.read(next, limits, Access::Blocking, store::All).unwrap();
         for (offset, bytes) in read.records() {
             let (record, _) = Record::decode(bytes).unwrap();
             assert_eq!(record.queue_offset, offset);
@@ -115,6 +118,30 @@ fn roll(broker: &Broker) {
         (0..80).for_each(|_| write(broker, filler, "x", &[0; 30_000]));
         delete_expired(broker);
     }
+}
+
+#[test]
+fn a_snapshot_has_the_values_from_its_start_or_fails() {
+    let dir = tempfile::tempdir().unwrap();
+    let broker = blank(dir.path());
+    let queue = topic(&broker);
+    write(&broker, queue, "kept", b"1");
+    roll(&broker);
+    for (key, body) in [("hot", "2"), ("hot", "3"), ("idle", "4"), ("deleted", "5")] {
+        write(&broker, queue, key, body.as_bytes());
+    }
+
+    let end = broker.state.compaction.begin_snapshot(&broker.store, queue);
+    for (key, body) in [("kept", "6"), ("hot", "7"), ("hot", "8"), ("deleted", ""), ("new", "9")] {
+        write(&broker, queue, key, body.as_bytes());
+    }
+    let snapshot = Readable::new(&broker, queue).of_snapshot(&broker.topic("t").unwrap(), end);
+    let expected = [(0, "1"), (2, "3"), (3, "4"), (4, "5")].map(|(at, body)| (at, body.to_owned()));
+    assert_eq!(read_all(snapshot), expected);
+
+    roll(&broker);
+    let error = snapshot.read(0, LIMITS, Access::Blocking, store::All).unwrap_err();
+    assert_eq!(error.to_string(), SnapshotLost.to_string());
 }
 
 #[test]

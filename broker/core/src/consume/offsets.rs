@@ -26,7 +26,7 @@ use crate::answer::{
     Context, Outcome, answer, blocking, blocking_durably, durably, later, on_thread,
 };
 use crate::broker::Broker;
-use crate::consume::readable::Readable;
+use crate::consume::readable::{self, Readable};
 use crate::consume::start::{Start, Starter, is_recent};
 use crate::consume::subscribed;
 use crate::moved::progress::{POPS_FROM_START, Progress};
@@ -249,7 +249,7 @@ fn commit(context: &Context<'_>, rewinds_earlier_segments: bool) -> Outcome {
 pub fn max(context: &Context<'_>) -> Outcome {
     let request: CountMessages = context.header()?;
     let queue = context.broker.store.find_queue(&request.topic, request.queue_id);
-    let offset = queue.map_or(0, |queue| context.broker.store.max_offset(queue));
+    let offset = queue.map_or(0, |it| readable::max_offset(context.broker, it, context.request));
 
     // A replica learns where a moved queue continues only from its first message.
     let led = led_static_topic(context, &request.topic, request.queue_id)?;

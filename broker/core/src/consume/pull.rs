@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::CopyCheck;
+use broker_state::compaction::SnapshotLost;
 use broker_state::metrics::tiered;
 use broker_state::pops::pulled::PullFrom;
 use broker_state::segments;
@@ -71,6 +72,8 @@ struct Pull {
     cold_turn: Option<Turn>,
     /// In a static topic, the end of the segment that is read; otherwise `i64::MAX`.
     segment_end: i64,
+    /// Set if the pull reads a snapshot of a compacted topic.
+    snapshot_end: Option<i64>,
     /// Empty until the pull begins to wait.
     waiter: Waiter,
 }
@@ -293,6 +296,9 @@ impl Pull {
 
     fn readable(&self) -> Readable<'_> {
         let readable = Readable::of(&self.broker, &self.topic, self.queue);
+        if let Some(end) = self.snapshot_end {
+            return readable.of_snapshot(&self.topic, end);
+        }
         if self.request.sys_flag & WANTS_REPLACED == 0 {
             return readable;
         }
@@ -324,7 +330,9 @@ impl Pull {
 
         let mut read = read.map_err(|error| {
             let remark = format!("cannot read queue {}: {error}", self.request.queue_id);
-            Refusal::new(ReplyCode::SystemError, remark)
+            let is_lost = error.get_ref().is_some_and(|cause| cause.is::<SnapshotLost>());
+            let code = if is_lost { ReplyCode::PreconditionFailed } else { ReplyCode::SystemError };
+            Refusal::new(code, remark)
         })?;
         readable::cut(&mut read, self.segment_end);
         self.copies.records(&read.slices)?;

@@ -6,6 +6,8 @@ use std::io;
 use broker_state::compaction::View;
 use broker_state::topics::Topic;
 use protocol::attributes;
+use protocol::frame::Command;
+use protocol::header::pull::BEGIN_SNAPSHOT;
 use protocol::record::Record;
 use remoting::clock;
 use store::{Access, Boundary, Filter, Limits, QueueRef, Read, Status};
@@ -35,8 +37,7 @@ impl<'b> Readable<'b> {
     /// The view that also has the replaced messages of a compacted topic, up to the topic's
     /// compaction lag, and for as long as a reader has yet to see them.
     pub fn with_replaced(self, topic: &Topic) -> Self {
-        // A replaced definition can have a secret in plain text.
-        if !topic.is_compacted || &*topic.name == protocol::name::EVENT_RULES_TOPIC {
+        if !may_show_replaced(topic) {
             return self;
         }
 
@@ -44,7 +45,15 @@ impl<'b> Readable<'b> {
         let all_since_ms = clock::now_ms().saturating_sub(lag_ms);
         let (_, queue_id) = self.broker.store.queue_name(self.queue);
         let unread = readers::unread_changes(self.broker, &topic.name, queue_id);
-        Self { view: Some(View { all_since_ms, unread }), ..self }
+        Self { view: Some(View { all_since_ms, unread, snapshot_end: None }), ..self }
+    }
+
+    /// The view of a compacted topic when the snapshot with this end began.
+    pub fn of_snapshot(self, topic: &Topic, end: i64) -> Self {
+        if !may_show_replaced(topic) {
+            return self;
+        }
+        Self { view: Some(View { snapshot_end: Some(end), ..View::NEWEST }), ..self }
     }
 
     pub fn read(
@@ -109,6 +118,20 @@ impl<'b> Readable<'b> {
         }
         Ok(low)
     }
+}
+
+/// The end of a queue. In a compacted topic, a snapshot begins there if the request asks for one.
+pub fn max_offset(broker: &Broker, queue: QueueRef, request: &Command<'_>) -> i64 {
+    let Broker { store, state, .. } = broker;
+    if request.fields.get(BEGIN_SNAPSHOT).is_some() && Readable::new(broker, queue).view.is_some() {
+        return state.compaction.begin_snapshot(store, queue);
+    }
+    store.max_offset(queue)
+}
+
+/// A replaced definition can have a secret in plain text.
+fn may_show_replaced(topic: &Topic) -> bool {
+    topic.is_compacted && &*topic.name != protocol::name::EVENT_RULES_TOPIC
 }
 
 /// Removes the messages from the offset `end` on. A limit on the scan does not exclude them if the

@@ -3,6 +3,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+pub use super::snapshots::Location;
+use super::snapshots::{Replaced, SnapshotLost, Snapshots};
+
 #[cfg(test)]
 mod model;
 
@@ -21,6 +24,7 @@ pub struct Keys {
     unconfirmed_next: i64,
     /// The keys before this offset were forgotten.
     trimmed: i64,
+    snapshots: Snapshots,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,13 +34,6 @@ struct Last {
     tombstone: bool,
     /// Where a value of the key was kept last. While that is in the log, a start would find it.
     value_at: Option<u64>,
-}
-
-/// Where a message lies that was kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Location {
-    pub position: u64,
-    pub size: u32,
 }
 
 /// What a producer expects to be the last message of a key.
@@ -79,9 +76,12 @@ impl Keys {
         if self.unconfirmed.get(key).is_some_and(|newest| newest.offset <= offset) {
             self.unconfirmed.remove(key);
         }
+        let count = self.last.len();
         if let Some(last) = self.last.get_mut(key) {
             if last.offset < offset {
-                self.kept.remove(&last.offset);
+                let copy = self.kept.remove(&last.offset);
+                let replaced = Replaced { by: offset, is_tombstone: last.tombstone, copy };
+                self.snapshots.record(last.offset, replaced, count);
                 (last.offset, last.tombstone) = (offset, tombstone);
             }
         } else {
@@ -171,6 +171,39 @@ impl Keys {
         self.last.get(key).is_some_and(|last| last.offset == offset)
     }
 
+    /// Begins or continues the snapshot that ends at this offset.
+    pub fn open_snapshot(&mut self, end: i64, now_ms: i64) -> Result<(), SnapshotLost> {
+        self.snapshots.open(end, self.next, now_ms)
+    }
+
+    pub fn drop_idle_snapshots(&mut self, now_ms: i64) {
+        self.snapshots.drop_idle(now_ms);
+    }
+
+    /// Whether the message at this offset is the last one of its key before the end of an open snapshot.
+    pub fn is_last_before(&self, key: &[u8], offset: i64, end: i64) -> bool {
+        offset < end && (self.is_last(key, offset) || self.snapshots.has(end, offset))
+    }
+
+    /// The copies at the offsets from `from` to before `to`, in their order. A snapshot adds the values that were replaced
+    /// after its end. These have no copy if their log file was deleted after that.
+    pub fn copies(
+        &self,
+        from: i64,
+        to: i64,
+        snapshot_end: Option<i64>,
+    ) -> impl Iterator<Item = (i64, Option<Location>)> {
+        let from = from.max(self.trimmed);
+        let replaced = snapshot_end.map(|end| self.snapshots.values(end, from, to));
+        let mut replaced = replaced.into_iter().flatten().peekable();
+        let mut kept = self.kept(from).take_while(move |(offset, _)| *offset < to).peekable();
+        std::iter::from_fn(move || {
+            let next_kept = kept.peek().map_or(i64::MAX, |(offset, _)| *offset);
+            let earlier = replaced.next_if(|(offset, _)| *offset < next_kept);
+            earlier.or_else(|| kept.next().map(|(offset, copy)| (offset, Some(copy))))
+        })
+    }
+
     /// Whether a message has to be kept when the log is deleted up to this position.
     pub fn is_wanted(&self, key: &[u8], offset: i64, up_to: u64) -> bool {
         let last = self.last.get(key).filter(|last| last.offset == offset);
@@ -216,6 +249,26 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_snapshot_keeps_the_copies_of_replaced_values() {
+        let at = |position| Location { position, size: 1 };
+        let mut keys = Keys::default();
+        for (offset, key) in (0..).zip([b"a", b"b", b"c"]) {
+            keys.saw(offset, key, false);
+        }
+        keys.keep(0, b"a", false, at(100));
+        keys.keep(1, b"b", false, at(101));
+        keys.open_snapshot(3, 0).unwrap();
+        keys.saw(3, b"a", false);
+        keys.saw(4, b"c", true);
+
+        assert!(keys.is_last_before(b"c", 2, 3) && !keys.is_last_before(b"c", 4, 3));
+        assert_eq!(Vec::from_iter(keys.copies(0, 3, None)), [(1, Some(at(101)))]);
+        let of_snapshot = Vec::from_iter(keys.copies(0, 3, Some(3)));
+        assert_eq!(of_snapshot, [(0, Some(at(100))), (1, Some(at(101))), (2, None)]);
+        assert_eq!(keys.open_snapshot(4, 0), Err(SnapshotLost));
+    }
 
     #[test]
     fn a_producer_names_the_offset_its_key_has() {

@@ -27,15 +27,15 @@ impl Admin {
         scope: Scope,
         first_offset: Option<i64>,
     ) -> Result<Export, Error> {
-        let (queues, missing) = ranges(&self.cluster, &scope, self.cluster.timeout).await?;
+        let (queues, missing) = ranges(&self.cluster, &scope, self.cluster.timeout, true).await?;
         if let Some((_, error)) = missing.into_iter().next() {
             return Err(error);
         }
-        let open = |QueueRange { place, broker, offsets, .. }| {
-            let offsets = offsets.start.max(first_offset.unwrap_or(0))..offsets.end;
+        let open = |queue: QueueRange| {
+            let offsets = queue.offsets.start.max(first_offset.unwrap_or(0))..queue.offsets.end;
             let reader =
-                Reader::new(self.cluster.source(&place), offsets, Direction::Forward.into());
-            (broker.to_string(), reader.messages())
+                Reader::new(queue.source(&self.cluster), offsets, Direction::Forward.into());
+            (queue.broker.to_string(), reader.messages())
         };
         Ok(Export { scope, queues: queues.into_iter().map(open).collect() })
     }

@@ -81,8 +81,9 @@ struct Sifted<T> {
 
 impl<T: Send + 'static> Lane<T> {
     pub(super) fn new(cluster: &Cluster, range: QueueRange, direction: Direction) -> Self {
+        let source = range.source(cluster);
         let QueueRange { place: queue, offsets, last_ms, .. } = range;
-        let reader = Reader::new(cluster.source(&queue), offsets, direction.into());
+        let reader = Reader::new(source, offsets, direction.into());
         let last_ms = last_ms.filter(|_| direction == Direction::Backward);
         let frontier = (last_ms.unwrap_or(i64::MAX), i64::MAX);
         let matches = VecDeque::new();

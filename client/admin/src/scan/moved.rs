@@ -77,14 +77,15 @@ pub(super) async fn ranges(
     let of_topic =
         |topic: &str| Scope { topic: topic.to_owned(), broker: None, queue: None, ..scope.clone() };
     if cluster.route_if_any(&scope.topic).await?.is_some() {
-        let (queues, absent) = range::ranges(cluster, &of_topic(&scope.topic), patience).await?;
+        let (queues, absent) =
+            range::ranges(cluster, &of_topic(&scope.topic), patience, false).await?;
         missing.extend(absent);
         for queue in queues {
             all.push(queue.without_moved(cluster, &scope.moved).await?);
         }
     }
     for part in &scope.moved {
-        match range::ranges(cluster, &of_topic(&part.topic), patience).await {
+        match range::ranges(cluster, &of_topic(&part.topic), patience, false).await {
             Ok((queues, _)) => {
                 for queue in queues {
                     all.push(queue.of_part(cluster, part, 0..i64::MAX).await?);
@@ -143,7 +144,7 @@ impl Admin {
         let mut stored_id = id.to_owned();
         if let Some(Position { queue, offset, .. }) = position {
             let scope = Scope { topic: part.topic.clone(), queue: Some(queue), ..Scope::default() };
-            let range = range::ranges(cluster, &scope, cluster.timeout).await?.0.pop();
+            let range = range::ranges(cluster, &scope, cluster.timeout, false).await?.0.pop();
             let QueueRange { place, offsets, .. } = range.ok_or_else(|| absent(id))?;
             let offset = at_position(&*cluster.source(&place), offsets, offset).await?;
             stored_id = Position { broker: &part.holder, queue, offset }.to_string();

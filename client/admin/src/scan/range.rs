@@ -8,10 +8,13 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::archives::Part;
 use protocol::body::MessageQueue;
-use protocol::header::offset::{CountMessages, CountMessagesReply, GetMinOffset};
+use protocol::fields::Fields;
+use protocol::header::offset::{CountMessages, CountMessagesReply, GetMaxOffset, GetMinOffset};
+use protocol::header::pull::BEGIN_SNAPSHOT;
 use protocol::perm;
 use protocol::request::RequestCode;
 
+use super::source::Source;
 use super::time::offset_at;
 use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::error::Error;
@@ -49,9 +52,15 @@ pub struct QueueRange {
     pub offsets: Range<i64>,
     /// The store time of the queue's last message.
     pub last_ms: Option<i64>,
+    /// The end of the queue's [snapshot](Cluster::begin_snapshot), if one was begun.
+    pub snapshot_end: Option<i64>,
 }
 
 impl QueueRange {
+    pub fn source(&self, cluster: &Cluster) -> Arc<dyn Source> {
+        cluster.snapshot_source(&self.place, self.snapshot_end)
+    }
+
     /// Narrows the offsets to some store times. With `by_originals`, a copy in an archive has the time of its original.
     /// Brokers find only approximate offsets for a time, so the caller must check each message again.
     pub async fn within(
@@ -60,7 +69,7 @@ impl QueueRange {
         stored_ms: RangeInclusive<i64>,
         by_originals: bool,
     ) -> Result<Self, Error> {
-        let source = &*cluster.source(&self.place);
+        let source = &*self.source(cluster);
         let find = |offsets, at_ms: i64| match by_originals {
             true => offset_at(source, offsets, at_ms),
             false => source.offset_at(at_ms.max(0)),
@@ -99,12 +108,30 @@ impl Cluster {
         Ok(counted.and_then(|it| it.messages).unwrap_or(end - start))
     }
 
-    /// The current offsets of some queues, which must belong to one topic and one broker.
-    pub async fn queue_ranges(&self, places: &[BrokerQueue]) -> Result<Vec<QueueRange>, Error> {
+    /// Returns the end of a queue. If the topic is compacted, pulls that name this end get the values that the keys
+    /// have now. A reader that stops at the end would otherwise miss each key that is written in the meantime.
+    pub async fn begin_snapshot(&self, place: &BrokerQueue) -> Result<i64, Error> {
+        let BrokerQueue { queue, address } = place;
+        let request =
+            GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.queue_id, committed: true };
+        let fields = Fields::of(&request).with(BEGIN_SNAPSHOT, "true");
+        let reply =
+            self.with_fields(address, RequestCode::GetMaxOffset, fields, Vec::new()).await?;
+        let end = reply.fields.read::<CountMessagesReply>();
+        Ok(end.map_err(|error| Error::unreadable(address, error))?.offset)
+    }
+
+    /// The current offsets of some queues, which must belong to one topic and one broker. With `is_snapshot`, a
+    /// [snapshot](Self::begin_snapshot) begins at each end.
+    pub async fn queue_ranges(
+        &self,
+        places: &[BrokerQueue],
+        is_snapshot: bool,
+    ) -> Result<Vec<QueueRange>, Error> {
         let Some(BrokerQueue { queue: first, address }) = places.first() else {
             return Ok(Vec::new());
         };
-        let stats = self.topic_stats_at(address, &first.topic).await?.offset_table;
+        let stats = self.stats_at(address, &first.topic, is_snapshot).await?.offset_table;
         let broker = Arc::<str>::from(&*first.broker_name);
         let mut ranges = Vec::new();
         // The statistics of a moved queue begin at the leader's own segment.
@@ -127,6 +154,7 @@ impl Cluster {
                 broker: broker.clone(),
                 offsets: start.max(0)..end.max(0),
                 last_ms: stats.map(|it| it.last_update_timestamp).filter(|ms| *ms > 0),
+                snapshot_end: is_snapshot.then_some(end),
             });
         }
         Ok(ranges)
@@ -141,6 +169,7 @@ pub(super) async fn ranges(
     cluster: &Cluster,
     scope: &Scope,
     patience: Duration,
+    is_snapshot: bool,
 ) -> Result<(Vec<QueueRange>, Missing), Error> {
     let topic = &scope.topic;
     let route = cluster.route(topic).await.map_err(Error::without_route_remark)?;
@@ -161,7 +190,7 @@ pub(super) async fn ranges(
     let brokers: Vec<_> = selected.chunk_by(|a, b| a.address == b.address).collect();
     let mut requests = Vec::new();
     for queues in &brokers {
-        requests.push(of_broker(&cluster, scope, queues));
+        requests.push(of_broker(&cluster, scope, queues, is_snapshot));
     }
     let mut ranges = Vec::new();
     let mut missing = Missing::new();
@@ -186,9 +215,10 @@ async fn of_broker(
     cluster: &Cluster,
     scope: &Scope,
     queues: &[BrokerQueue],
+    is_snapshot: bool,
 ) -> Result<Vec<QueueRange>, Error> {
     let mut requests = Vec::new();
-    for range in cluster.queue_ranges(queues).await? {
+    for range in cluster.queue_ranges(queues, is_snapshot).await? {
         requests.push(range.within(cluster, scope.stored_ms(), scope.is_archive));
     }
     stream::iter(requests).buffered(REQUESTS_IN_FLIGHT).try_collect().await

@@ -111,13 +111,23 @@ impl fmt::Debug for dyn Source {
 
 impl Cluster {
     pub fn source(&self, place: &BrokerQueue) -> Arc<dyn Source> {
-        Arc::new(ClusterQueue { cluster: self.clone(), place: place.clone() })
+        self.snapshot_source(place, None)
+    }
+
+    /// With the end of a [snapshot](Self::begin_snapshot), the source has the values that a compacted queue had then.
+    pub fn snapshot_source(
+        &self,
+        place: &BrokerQueue,
+        snapshot_end: Option<i64>,
+    ) -> Arc<dyn Source> {
+        Arc::new(ClusterQueue { cluster: self.clone(), place: place.clone(), snapshot_end })
     }
 }
 
 struct ClusterQueue {
     cluster: Cluster,
     place: BrokerQueue,
+    snapshot_end: Option<i64>,
 }
 
 impl Source for ClusterQueue {
@@ -127,7 +137,8 @@ impl Source for ClusterQueue {
 
     fn pull<'a>(&'a self, offset: i64, messages: i32, tags: &'a str) -> Response<'a, Batch> {
         Box::pin(async move {
-            let options = Pull { messages, tags, ..Pull::default() };
+            let options =
+                Pull { messages, tags, snapshot_end: self.snapshot_end, ..Pull::default() };
             let (pulled, reply) = self.cluster.pull_records(&self.place, offset, options).await?;
             let is_deleted = pulled.status == Status::NoSuchOffset && pulled.min > offset;
             // For a moved static queue, RocketMQ returns physical offsets and their distance from the logical ones.

@@ -23,7 +23,7 @@ pub(crate) struct Lane {
 
 impl Lane {
     pub(crate) fn new(requests: &Arc<Requests>, queue: QueueRange, options: &ReadOptions) -> Self {
-        let source = requests.cluster.source(&queue.place);
+        let source = queue.source(&requests.cluster);
         let reader = Reader::new(source, queue.offsets.clone(), options.clone());
         let requests = requests.clone();
         let records = VecDeque::new();

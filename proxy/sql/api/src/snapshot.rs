@@ -74,7 +74,7 @@ impl Snapshot {
         let brokers: Vec<_> = places.chunk_by(|a, b| a.address == b.address).collect();
         let mut requests = Vec::new();
         for places in &brokers {
-            requests.push(cluster.queue_ranges(places));
+            requests.push(cluster.queue_ranges(places, true));
         }
         let mut queues = Vec::new();
         for (answer, places) in join_all(requests).await.into_iter().zip(&brokers) {

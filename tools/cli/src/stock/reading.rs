@@ -6,7 +6,7 @@ use admin::cluster::{BrokerQueue, Cluster, queues};
 use admin::message::{Message, decode_all};
 use admin::pull::{MESSAGES, Pull, PullResult, Status};
 use protocol::body::MessageQueue;
-use protocol::header::offset::{GetMaxOffset, GetMinOffset};
+use protocol::header::offset::GetMinOffset;
 use protocol::perm;
 
 use super::call::{Call, plain};
@@ -15,36 +15,33 @@ use super::messages::with_positions;
 use crate::failure::Failure;
 use crate::printable::one_line;
 
-/// The first and last offset to read: the whole queue, or the part between two times.
+/// The offsets to read: the whole queue, or the part between two times.
+struct Reach {
+    min: i64,
+    max: i64,
+    snapshot_end: Option<i64>,
+}
+
 async fn reach(
     cluster: &Cluster,
     broker_queue: &BrokerQueue,
     begin: Option<i64>,
     end: Option<i64>,
-) -> Result<(i64, i64), Failure> {
+) -> Result<Reach, Failure> {
     let topic = broker_queue.queue.topic.clone();
     let queue_id = broker_queue.queue.queue_id;
     let min = match begin {
         Some(time) => cluster.offset_at(&broker_queue.address, &broker_queue.queue, time).await?,
         None => {
-            cluster
-                .ask(&broker_queue.address, &GetMinOffset { topic: topic.clone(), queue_id })
-                .await?
-                .0
-                .offset
+            cluster.ask(&broker_queue.address, &GetMinOffset { topic, queue_id }).await?.0.offset
         }
     };
+    let snapshot_end = cluster.begin_snapshot(broker_queue).await?;
     let max = match end {
         Some(time) => cluster.offset_at(&broker_queue.address, &broker_queue.queue, time).await?,
-        None => {
-            cluster
-                .ask(&broker_queue.address, &GetMaxOffset { topic, queue_id, committed: true })
-                .await?
-                .0
-                .offset
-        }
+        None => snapshot_end,
     };
-    Ok((min, max))
+    Ok(Reach { min, max, snapshot_end: Some(snapshot_end) })
 }
 
 fn time(call: &Call<'_>, name: &str) -> Result<Option<i64>, Failure> {
@@ -95,14 +92,15 @@ pub(super) async fn print(call: &mut Call<'_>) -> Result<(), Failure> {
     let begin = time(call, "b")?;
     let end = time(call, "e")?;
     for broker_queue in java::queue_set(queues(&topic, &route, perm::READ)) {
-        let (min, max) = reach(&call.cluster, &broker_queue, begin, end).await?;
+        let Reach { min, max, snapshot_end } =
+            reach(&call.cluster, &broker_queue, begin, end).await?;
         let name = java::queue(&broker_queue.queue);
         writeln!(call.out, "minOffset={min}, maxOffset={max}, {name}")?;
         let mut offset = min;
         while offset < max {
             let pulled = match call
                 .cluster
-                .pull(&broker_queue, offset, Pull { tags: &tags, ..Pull::default() })
+                .pull(&broker_queue, offset, Pull { tags: &tags, snapshot_end, ..Pull::default() })
                 .await
             {
                 Ok(pulled) => pulled,
@@ -167,16 +165,17 @@ pub(super) async fn print_queue(call: &mut Call<'_>) -> Result<(), Failure> {
     .await?;
     let begin = time(call, "b")?;
     let end = time(call, "e")?;
-    let (mut offset, max) = reach(&call.cluster, &broker_queue, begin, end).await?;
+    let Reach { min: mut offset, max, snapshot_end } =
+        reach(&call.cluster, &broker_queue, begin, end).await?;
     let tags = call.get("s").unwrap_or_else(|| "*".to_owned());
     let [print, body, count] = ["p", "d", "f"].map(|name| call.truth(name).unwrap_or(false));
     let mut counts = BTreeMap::<String, u64>::new();
     while offset < max {
         let pulled = call
             .cluster
-            .pull(&broker_queue, offset, Pull { tags: &tags, ..Pull::default() })
+            .pull(&broker_queue, offset, Pull { tags: &tags, snapshot_end, ..Pull::default() })
             .await?;
-        if pulled.status != Status::Found || pulled.next <= offset {
+        if !matches!(pulled.status, Status::Found | Status::NoneMatched) || pulled.next <= offset {
             break;
         }
         offset = pulled.next;
@@ -210,7 +209,7 @@ pub(super) async fn consume(call: &mut Call<'_>) -> Result<(), Failure> {
     if let (Some(broker), Some(queue_id)) = (call.get("b"), call.number("i")?) {
         let broker_queue = broker_queue(&call.cluster, &topic, &broker, queue_id).await?;
         let from: i64 = call.number("o")?.unwrap_or(0);
-        let (min, mut max) = reach(&call.cluster, &broker_queue, begin, end).await?;
+        let Reach { min, mut max, .. } = reach(&call.cluster, &broker_queue, begin, end).await?;
         if from > max {
             writeln!(
                 call.out,
@@ -231,7 +230,7 @@ pub(super) async fn consume(call: &mut Call<'_>) -> Result<(), Failure> {
         if left == 0 {
             return Ok(());
         }
-        let (min, mut max) = reach(&call.cluster, &broker_queue, begin, end).await?;
+        let Reach { min, mut max, .. } = reach(&call.cluster, &broker_queue, begin, end).await?;
         if max - min > left {
             writeln!(
                 call.out,

@@ -1,11 +1,12 @@
 //! Reads the stored messages of several queues in the order of time.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use admin::Error;
 use admin::cluster::{BrokerQueue, Cluster};
 use admin::message::Message;
-use admin::scan::{Direction, Messages, ReadOptions, Reader};
+use admin::scan::{Direction, Messages, ReadOptions, Reader, Source};
 
 use crate::failure::Failure;
 use crate::terminal::notice;
@@ -22,9 +23,15 @@ pub(super) struct Reading {
     pub(super) next: i64,
     /// The end of the queue when the command began.
     pub(super) end: i64,
+    /// Whether a snapshot began at `end`, because the command reads no further.
+    pub(super) is_snapshot: bool,
 }
 
 impl Reading {
+    pub(super) fn source(&self, cluster: &Cluster) -> Arc<dyn Source> {
+        cluster.snapshot_source(&self.broker_queue, self.is_snapshot.then_some(self.end))
+    }
+
     /// Moves from the start of the queue to `offset`.
     pub(super) fn skip_to(&mut self, offset: i64) -> Result<(), Failure> {
         let Self { next, end, .. } = *self;
@@ -67,7 +74,7 @@ impl<'r> Merge<'r> {
             (CHUNKS_BYTES / readings.len().max(1)).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX);
         let options = ReadOptions { tags: tags.into(), chunk_bytes, ..Direction::Forward.into() };
         let open = |reading: &Reading| {
-            let source = cluster.source(&reading.broker_queue);
+            let source = reading.source(cluster);
             Reader::new(source, reading.next..reading.end, options.clone()).messages()
         };
 

@@ -3,7 +3,7 @@
 use broker_state::deliveries;
 use broker_state::groups::FORBIDDEN_READ;
 use protocol::body::{MessageModel, Passage};
-use protocol::header::pull::PullMessage;
+use protocol::header::pull::{PullMessage, SNAPSHOT_END};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name, perm};
 
@@ -132,6 +132,9 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
     }
     let queue = topic.queue(&broker.store, request.queue_id)?;
 
+    let snapshot_end = topic.is_compacted.then(|| context.request.fields.get(SNAPSHOT_END));
+    let snapshot_end = snapshot_end.flatten().and_then(|end| end.parse().ok());
+
     let broker = broker.clone();
     let threads = context.threads.clone();
     Ok(Pull {
@@ -148,6 +151,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         threads,
         cold_turn: None,
         segment_end: i64::MAX,
+        snapshot_end,
         waiter: Waiter::default(),
     })
 }
