@@ -132,6 +132,7 @@ fn connection(member: &Member) -> Connection {
         client_id: member.client_id.clone(),
         kafka_partitions: None,
         language: member.language.name().to_owned(),
+        own_subscriptions: None,
         version: member.version,
     }
 }

@@ -158,6 +158,7 @@ fn members(broker: &Broker, group: Description) -> ConsumerConnection {
             kafka_partitions: Some(classic.chain(modern).collect()),
             // RocketMQ's tools know no other value for such a client.
             language: "OTHER".to_owned(),
+            own_subscriptions: None,
             version: version::OURS,
         });
     }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{ConsumeFromWhere, ConsumeType, MessageModel, SubscriptionData};
+use super::{
+    ConsumeFromWhere, ConsumeType, MessageModel, SimpleSubscriptionData, SubscriptionData,
+};
 
 /// One client of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +19,9 @@ pub struct Connection {
     pub kafka_partitions: Option<BTreeMap<String, Vec<i32>>>,
     /// The name of its language code.
     pub language: String,
+    /// A field of FerroMQ: the member's subscriptions, ordered by topic, if they are not those of its group's table.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own_subscriptions: Option<Vec<SimpleSubscriptionData>>,
     pub version: i32,
 }
 
@@ -49,6 +54,39 @@ impl ConsumerConnection {
         ))
     }
 
+    /// The subscriptions of one member of this list.
+    pub fn subscriptions_of(&self, member: &Connection) -> Vec<SimpleSubscriptionData> {
+        member.own_subscriptions.clone().unwrap_or_else(|| self.common_subscriptions())
+    }
+
+    /// Removes the own subscriptions of the members that have those of the table.
+    pub fn omit_common_subscriptions(&mut self) {
+        let common = self.common_subscriptions();
+        for member in &mut self.connection_set {
+            member.own_subscriptions.take_if(|own| *own == common);
+        }
+    }
+
+    /// Removes the subscriptions to the topics that are not `wanted`.
+    pub fn retain_topics(&mut self, wanted: impl Fn(&str) -> bool) {
+        self.subscription_table.retain(|topic, _| wanted(topic));
+        for own in self.connection_set.iter_mut().filter_map(|it| it.own_subscriptions.as_mut()) {
+            own.retain(|it| wanted(&it.topic));
+        }
+    }
+
+    fn common_subscriptions(&self) -> Vec<SimpleSubscriptionData> {
+        self.subscription_table.values().map(SimpleSubscriptionData::from).collect()
+    }
+
+    /// Gives each member its own subscriptions, so that the table can change.
+    fn copy_common_subscriptions(&mut self) {
+        let common = self.common_subscriptions();
+        for member in &mut self.connection_set {
+            member.own_subscriptions.get_or_insert_with(|| common.clone());
+        }
+    }
+
     pub fn has_kafka_members(&self) -> bool {
         self.connection_set.iter().any(|it| it.kafka_partitions.is_some())
     }
@@ -61,11 +99,16 @@ impl ConsumerConnection {
     /// Combines several lists of one group's members. Returns `None` if there are no members.
     ///
     /// A client id that an earlier list contains is skipped, and the earlier list decides a topic's subscription. Within
-    /// one list a repeated id stays, because it shows a misconfigured client.
+    /// one list a repeated id stays, because it shows a misconfigured client. Each member keeps its subscriptions.
     pub fn merge(lists: impl IntoIterator<Item = Self>) -> Option<Self> {
         let mut lists = lists.into_iter().filter(|list| !list.connection_set.is_empty());
         let mut all = lists.next()?;
-        for list in lists {
+        for mut list in lists {
+            if list.common_subscriptions() != all.common_subscriptions() {
+                all.copy_common_subscriptions();
+                list.copy_common_subscriptions();
+            }
+
             let known: HashSet<&str> = all.connection_set.iter().map(|it| &*it.client_id).collect();
             let mut others = list.connection_set;
             others.retain(|it| !known.contains(&*it.client_id));
@@ -74,6 +117,7 @@ impl ConsumerConnection {
                 all.subscription_table.entry(topic).or_insert(subscription);
             }
         }
+        all.omit_common_subscriptions();
         Some(all)
     }
 }
@@ -140,4 +184,35 @@ pub struct ConnectedClient {
     pub heartbeat_timestamp: i64,
     pub consumer_groups: Vec<String>,
     pub producer_groups: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn list(client: &str, tags: &str) -> ConsumerConnection {
+        let topic = "orders".to_owned();
+        let data = SubscriptionData {
+            topic: topic.clone(),
+            sub_string: tags.to_owned(),
+            ..Default::default()
+        };
+        ConsumerConnection {
+            connection_set: vec![Connection { client_id: client.to_owned(), ..Default::default() }],
+            subscription_table: [(topic, data)].into(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_member_keeps_its_subscription_in_a_merged_list() {
+        let lists = [list("a", "paid"), list("b", "paid||refunded"), list("c", "paid")];
+        let all = ConsumerConnection::merge(lists).unwrap();
+
+        let tags = |member: &Connection| all.subscriptions_of(member).remove(0).expression;
+        let shown = Vec::from_iter(all.connection_set.iter().map(tags));
+        assert_eq!(shown, ["paid", "paid||refunded", "paid"]);
+        let own = all.connection_set.iter().filter(|it| it.own_subscriptions.is_some());
+        assert_eq!(own.count(), 1);
+    }
 }

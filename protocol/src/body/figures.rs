@@ -133,7 +133,7 @@ pub struct GroupFigures {
     pub members: i32,
     /// The group has members, or it has recently requested messages or advanced.
     pub active: bool,
-    /// Members have different subscriptions, so they can skip each other's messages.
+    /// Members have different subscriptions.
     pub subscriptions_differ: bool,
     /// Kafka and RocketMQ consumers use the group at the same time.
     pub mixes_protocols: bool,
@@ -334,7 +334,7 @@ pub enum Passage {
     Sql(Box<str>),
     /// The filter was too long to be recorded.
     LongFilter,
-    /// The broker used the subscription of another member, so the receiver may have dropped messages.
+    /// The members had different subscriptions, so no single filter tells which messages they received.
     OtherSubscription,
     /// A reset moved the group's offset over the range.
     Reset,

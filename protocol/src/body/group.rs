@@ -49,6 +49,19 @@ impl Default for SubscriptionGroupConfig {
     }
 }
 
+impl SubscriptionGroupConfig {
+    /// Gives the retry settings the meaning that their author intends. In Java's remoting client, a negative number of
+    /// retries selects the default.
+    #[must_use]
+    pub fn normalized(mut self) -> Self {
+        if self.retry_max_times < 0 {
+            self.retry_max_times = Self::default().retry_max_times;
+        }
+        self.group_retry_policy.infer_type();
+        self
+    }
+}
+
 /// How long a message that failed waits for its next attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -56,6 +69,17 @@ pub struct GroupRetryPolicy {
     pub customized_retry_policy: Option<CustomizedRetryPolicy>,
     pub exponential_retry_policy: Option<ExponentialRetryPolicy>,
     pub r#type: GroupRetryPolicyType,
+}
+
+impl GroupRetryPolicy {
+    /// If only one of the two policies is given, selects that one.
+    pub fn infer_type(&mut self) {
+        match (&self.customized_retry_policy, &self.exponential_retry_policy) {
+            (Some(_), None) => self.r#type = GroupRetryPolicyType::Customized,
+            (None, Some(_)) => self.r#type = GroupRetryPolicyType::Exponential,
+            _ => {}
+        }
+    }
 }
 
 /// Which of the two policies holds. The order is Java's: ordinals count in it.
@@ -97,7 +121,7 @@ impl Default for CustomizedRetryPolicy {
     }
 }
 
-/// A subscription that a group is held to.
+/// A subscription that a group is held to, or that one member has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SimpleSubscriptionData {
@@ -105,6 +129,18 @@ pub struct SimpleSubscriptionData {
     pub expression_type: String,
     pub topic: String,
     pub version: i64,
+}
+
+/// The version is left out, because it differs between members that have the same subscription.
+impl From<&SubscriptionData> for SimpleSubscriptionData {
+    fn from(data: &SubscriptionData) -> Self {
+        Self {
+            expression: data.sub_string.clone(),
+            expression_type: data.expression_type.clone(),
+            topic: data.topic.clone(),
+            version: 0,
+        }
+    }
 }
 
 /// All groups of a broker and in which state they are (201); also `subscriptionGroup.json`.
@@ -155,4 +191,24 @@ pub struct QuerySubscriptionResponseBody {
     pub group: String,
     pub subscription_data: Option<SubscriptionData>,
     pub topic: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn negative_retries_are_the_default_and_a_single_policy_needs_no_type() {
+        use GroupRetryPolicyType::{Customized, Exponential};
+
+        for (given, retries, kind) in [
+            (r#"{"retryMaxTimes":-1}"#, 16, Customized),
+            (r#"{"retryMaxTimes":0,"groupRetryPolicy":{"type":"EXPONENTIAL"}}"#, 0, Exponential),
+            (r#"{"groupRetryPolicy":{"exponentialRetryPolicy":{"initial":9}}}"#, 16, Exponential),
+        ] {
+            let config: SubscriptionGroupConfig = crate::json::read(given.as_bytes()).unwrap();
+            let config = config.normalized();
+            assert_eq!((config.retry_max_times, config.group_retry_policy.r#type), (retries, kind));
+        }
+    }
 }

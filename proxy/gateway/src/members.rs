@@ -63,6 +63,7 @@ fn add(group: &mut ConsumerConnection, id: &str, client: &Client) {
         client_id: shortened(id, CLIENT_ID_BYTES_MAX).to_owned(),
         kafka_partitions: None,
         language: language(&client.language).name().to_owned(),
+        own_subscriptions: None,
         // RocketMQ's proxy also shows its own release if it does not know the client's.
         version: version::ordinal(&client.version).unwrap_or(version::OURS),
     });
