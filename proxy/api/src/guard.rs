@@ -10,6 +10,7 @@ use serde_json::json;
 use crate::caller::Caller;
 use crate::error::{Error, Result};
 use crate::permission::LIST;
+use crate::version;
 
 /// The query of a change that can have hazards.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -20,8 +21,12 @@ pub struct ForceQuery {
 }
 
 /// Fails unless the hazards allow the change, and returns them without the names that the caller may not list.
-/// `is_confirmed` is true with `force` and in a dry run.
+/// `is_confirmed` is true with `force` and in a dry run. With the version of a dry run, it confirms only its hazards.
 pub fn guard(caller: &Caller, hazards: &[Hazard], is_confirmed: bool) -> Result<Vec<Hazard>> {
+    let summaries = hazards.iter().map(Hazard::summary);
+    let confirmed = summaries.filter(|it| it.severity == Severity::Confirmation);
+    version::check_effect(Vec::from_iter(confirmed.map(|it| it.kind)))?;
+
     let hazards: Vec<_> = hazards.iter().map(|it| visible(caller, it.clone())).collect();
     check(&hazards, is_confirmed).map(|()| hazards)
 }

@@ -26,6 +26,7 @@ mod serve;
 mod sign_in;
 mod single_sign_on;
 mod table;
+pub mod version;
 
 pub use answer::{Answer, Deleted, Download, Ending, Json, Lines, NoContent};
 pub use auth::copies::Lineage;

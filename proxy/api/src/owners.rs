@@ -19,7 +19,7 @@ tokio::task_local! {
     static REQUEST: ();
 }
 
-/// Knows the cluster of each definition.
+/// Knows the cluster and the revision of each definition.
 pub trait Owners: Debug + Send + Sync {
     /// Whether other clusters use the proxy's nameservers.
     fn has_neighbours(&self) -> bool;
@@ -29,6 +29,9 @@ pub trait Owners: Debug + Send + Sync {
 
     /// The other cluster to which the record `KIND/NAME` belongs. The call must not wait for other processes.
     fn other_cluster(&self, key: &str) -> Option<String>;
+
+    /// The revision of the record `KIND/NAME`. It is negative for a definition that exists without a record.
+    fn revision(&self, key: &str) -> Option<i64>;
 }
 
 /// The definitions of other clusters; empty if the proxy's cluster is the only one.

@@ -14,6 +14,8 @@ use crate::permission::{Need, Permission};
 use crate::query::{self, Parameter};
 
 pub(crate) const JSON: &str = "application/json";
+pub(crate) const IF_MATCH: &str = "If-Match";
+pub(crate) const IF_NONE_MATCH: &str = "If-None-Match";
 
 /// Limit (HTTP API): Body of a request. Some routes have their own limit.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
@@ -38,6 +40,17 @@ pub enum Effect {
     Messages,
     /// The request is written to the audit log, and a read-only console may not make it.
     Change,
+}
+
+/// The source of a route's [versions](crate::version).
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Versioning {
+    Handler,
+    /// The record of the configuration store whose key is `kind` and the values of the parameters in `path`.
+    Record {
+        kind: &'static str,
+        path: &'static str,
+    },
 }
 
 /// A media type and the schema of its content.
@@ -79,6 +92,7 @@ pub struct Route {
     pub(crate) id: Option<&'static str>,
     pub(crate) status: Option<StatusCode>,
     has_dry_run: bool,
+    pub(crate) versioning: Option<Versioning>,
     pub(crate) has_lists_of_names: bool,
     /// The table parses the body. Other bodies are messages, or definitions whose owners parse the names in them.
     pub(crate) has_typed_body: bool,
@@ -119,6 +133,7 @@ impl Route {
             id: None,
             status: None,
             has_dry_run: false,
+            versioning: None,
             has_lists_of_names: false,
             has_typed_body: false,
             has_text_body: false,
@@ -133,6 +148,23 @@ impl Route {
     /// Accepts `dryRun=true`. The handler must then check [`crate::Call::dry_run`]. Other routes refuse the parameter.
     pub fn dry_run(&mut self) -> &mut Self {
         self.has_dry_run = true;
+        self
+    }
+
+    /// Answers a read or a dry run with a version, and accepts `If-Match` and `If-None-Match` for a change. The handler
+    /// must call [`crate::version::check`].
+    pub fn versioned(&mut self) -> &mut Self {
+        self.versioned_by(Versioning::Handler)
+    }
+
+    pub(crate) fn versioned_by(&mut self, versioning: Versioning) -> &mut Self {
+        self.versioning = Some(versioning);
+        if self.effect == Effect::Change {
+            self.header(IF_MATCH, "The `ETag` of a read or a dry run, or `*` if the object must exist. Another state fails with status 412.");
+        }
+        if self.method == Some(Method::PUT) {
+            self.header(IF_NONE_MATCH, "With `*`, an existing object fails with status 412.");
+        }
         self
     }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use auth::Asks;
 use auth::sessions::Session;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use protocol::level::{self, Level};
 use remoting::blocking::spawn_blocking;
 use remoting::http::header::{
@@ -29,7 +30,7 @@ use crate::owners::{self, Neighbours};
 use crate::permission::Permission;
 use crate::route::{Effect, Input, JSON, Route};
 use crate::table::{Amendment, Routes, Table};
-use crate::{body, openapi, origin, query, sign_in, single_sign_on};
+use crate::{body, openapi, origin, query, sign_in, single_sign_on, version};
 
 /// The interval at which the permission of an open stream is checked again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -164,7 +165,14 @@ impl Endpoint {
         let started = clock::instant();
         let client =
             caller.name().map(|user| Sender { user: user.to_owned(), ..Sender::default() });
-        let handling = owners::as_request((self.route.handler)(input));
+        let handling: BoxFuture<'static, Result<Reply>> = match self.route.versioning {
+            Some(_) => {
+                let owners = self.gate.settings.owners.clone();
+                Box::pin(version::serve(self.route.clone(), owners, input))
+            }
+            None => (self.route.handler)(input),
+        };
+        let handling = owners::as_request(handling);
         let handling = sender::scope(client.map(Arc::new), handling);
         let mut answer = match caller.name().filter(|_| effect == Effect::Change) {
             Some(user) => acting::scope(user, caller.source(), handling).await,
@@ -210,6 +218,7 @@ impl Endpoint {
             let message = "this route has no dry run, so nothing was changed; omit `dryRun`";
             return Err(Error::invalid_parameter(query::DRY_RUN, message));
         }
+        version::check_support(route, &request)?;
         let query = match route.has_foreign_query() {
             true => Value::Null,
             false => query::read(route.parameters(), &request.query)?,

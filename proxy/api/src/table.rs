@@ -16,7 +16,7 @@ use crate::call::Call;
 use crate::error::{Error, Result};
 use crate::origin;
 use crate::permission::Permission;
-use crate::route::{Handler, Input, Route};
+use crate::route::{Effect, Handler, Input, Route, Versioning};
 
 /// Routes whose handlers may have different states.
 #[derive(Default)]
@@ -39,6 +39,20 @@ impl Table {
         let other = other.into();
         self.routes.extend(other.routes);
         self.amendments.extend(other.amendments);
+        self
+    }
+
+    /// Gives the read of the object at `path`, and all changes at or below that path, the [version](crate::version) of
+    /// its record `KIND/NAME` in the configuration store. A route that already has versions keeps them.
+    pub fn versioned(mut self, path: &'static str, kind: &'static str) -> Self {
+        for route in self.routes.iter_mut().filter(|route| route.versioning.is_none()) {
+            let is_of_object = route.path.strip_prefix(path).is_some_and(|rest| {
+                rest.is_empty() || (rest.starts_with('/') && route.effect == Effect::Change)
+            });
+            if is_of_object {
+                route.versioned_by(Versioning::Record { kind, path });
+            }
+        }
         self
     }
 

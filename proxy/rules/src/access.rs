@@ -34,6 +34,11 @@ impl api::owners::Owners for Bridge {
     fn other_cluster(&self, key: &str) -> Option<String> {
         self.configuration.records.other_cluster(key)
     }
+
+    fn revision(&self, key: &str) -> Option<i64> {
+        let stored = self.configuration.records.get(key).map(|record| record.revision);
+        stored.or_else(|| (key == "bus/default").then_some(-1))
+    }
 }
 
 impl Bridge {

@@ -30,6 +30,17 @@ mod test;
 pub(crate) mod webhook_requests;
 mod webhook_sources;
 
+/// The path of each kind of record. A bus comes after the objects below its path.
+const RECORDS: [(&str, &str); 7] = [
+    ("/v1/archives/{archive}", "archive"),
+    ("/v1/connections/{connection}", "connection"),
+    ("/v1/destinations/{destination}", "destination"),
+    ("/v1/buses/{bus}/rules/{rule}", "rule"),
+    ("/v1/buses/{bus}/replays/{replay}", "replay"),
+    ("/v1/buses/{bus}/webhooks/{webhook}", "webhook"),
+    ("/v1/buses/{bus}", "bus"),
+];
+
 /// All routes of the event bridge.
 pub fn routes(bridge: &Arc<Bridge>) -> Table {
     let mut rows = Rows::new(bridge);
@@ -55,7 +66,9 @@ pub fn routes(bridge: &Arc<Bridge>) -> Table {
         add(&mut rows);
     }
     let connectors = rows.connectors;
-    Table::from(rows.routes).amend(move |document: &mut Value| {
+    let table = Table::from(rows.routes);
+    let table = RECORDS.into_iter().fold(table, |table, (path, kind)| table.versioned(path, kind));
+    table.amend(move |document: &mut Value| {
         for name in ["Target", "TargetInput", "TargetBody"] {
             if let Some(target) = document["components"]["schemas"].get_mut(name) {
                 connector::reference::complete_schema(connectors, target);

@@ -66,6 +66,11 @@ impl Records {
         self.configuration.replace(&self.key(name), value, revision).await
     }
 
+    /// Fails unless the record is in the state that the current request expects. The error names `kind` and `shown`.
+    pub fn check_version(&self, kind: &'static str, shown: &str, name: &str) -> Result<()> {
+        self.configuration.check_version(kind, shown, &self.key(name))
+    }
+
     /// Fails if the secrets of a record could not be stored.
     pub fn check_secrets(&self, name: &str, record: &Value) -> Result<()> {
         self.configuration.check_secrets(&self.key(name), record)

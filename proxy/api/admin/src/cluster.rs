@@ -14,6 +14,7 @@ mod servers;
 mod topics;
 mod types;
 mod users;
+mod versions;
 mod visible;
 
 use std::sync::Arc;

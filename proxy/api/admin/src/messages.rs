@@ -72,18 +72,18 @@ fn dead_letter_routes(state: Arc<State>) -> Table {
     routes.get("/v1/dead-letters/flows/{flow}/export", "Export the pending dead letters of a flow", On(Kind::Flow, SUBSCRIBE), flows::export);
     routes.get("/v1/groups/{group}/dead-letters/export", "Export the pending dead letters of a group", On(Kind::Group, READ), groups::export);
     routes.post("/v1/groups/{group}/redrive", "Deliver dead letters to their group again", On(Kind::Group, UPDATE), groups::redrive).dry_run();
-    routes.post("/v1/groups/{group}/purge-dead-letters", "Discard dead letters of a group", On(Kind::Group, UPDATE), groups::purge).dry_run();
+    routes.post("/v1/groups/{group}/purge-dead-letters", "Discard dead letters of a group", On(Kind::Group, UPDATE), groups::purge).dry_run().versioned();
     routes.post("/v1/dead-letters/buses/{bus}/redrive", "Deliver dead letters of all rules of a bus again", On(Kind::Bus, UPDATE), rules::redrive)
         .id("redriveBusDeadLetters").dry_run();
     routes.post("/v1/dead-letters/buses/{bus}/purge", "Discard dead letters of all rules of a bus", On(Kind::Bus, UPDATE), rules::purge)
-        .id("purgeBusDeadLetters").dry_run();
+        .id("purgeBusDeadLetters").dry_run().versioned();
     routes.post("/v1/dead-letters/rules/{bus}/{rule}/redrive", "Deliver dead letters of a rule again", On(Kind::Bus, UPDATE), rules::redrive)
         .id("redriveRuleDeadLetters").dry_run();
     routes.post("/v1/dead-letters/rules/{bus}/{rule}/purge", "Discard dead letters of a rule", On(Kind::Bus, UPDATE), rules::purge)
-        .id("purgeRuleDeadLetters").dry_run();
+        .id("purgeRuleDeadLetters").dry_run().versioned();
     routes.post("/v1/dead-letters/flows/{flow}/redrive", "Process dead letters of a flow again", On(Kind::Flow, UPDATE), flows::redrive)
         .id("redriveFlowDeadLetters").dry_run();
     routes.post("/v1/dead-letters/flows/{flow}/purge", "Discard dead letters of a flow", On(Kind::Flow, UPDATE), flows::purge)
-        .id("purgeFlowDeadLetters").dry_run();
+        .id("purgeFlowDeadLetters").dry_run().versioned();
     routes.into()
 }

@@ -64,6 +64,7 @@ async fn delete_if_empty<D: Declaration>(
         return Ok(false);
     }
     let key = after.key();
+    store.check_version(D::KIND, &key)?;
     let is_unchanged = |it: &serde_json::Value| it["revision"].as_i64() == revision;
     let Some(record) = store.record(D::KIND, &key).filter(|it| is_unchanged(&it.value)) else {
         return Ok(false);

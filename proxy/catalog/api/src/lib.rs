@@ -54,16 +54,16 @@ pub fn routes(catalogs: &Arc<Catalogs>) -> Table {
 
     let update = access::update_channel;
     routes.get("/v1/catalog/declarations", "List the declarations in the form of a manifest", AnyUser, save::declarations).id("listCatalogDeclarations");
-    routes.put("/v1/catalog/types", "Create or replace the declaration of a type", update(), save::put_type).id("putCatalogType").dry_run();
-    routes.delete("/v1/catalog/types", "Delete the declaration of a type, and its schema if it belongs to a plain topic", update(), save::delete_type).id("deleteCatalogType");
-    routes.put("/v1/catalog/channels", "Create or replace the declaration of a topic or bus", update(), save::put_channel).id("putCatalogChannel").dry_run();
-    routes.delete("/v1/catalog/channels", "Delete the declaration of a topic or bus", update(), save::delete_channel).id("deleteCatalogChannel");
+    routes.put("/v1/catalog/types", "Create or replace the declaration of a type", update(), save::put_type).id("putCatalogType").dry_run().versioned();
+    routes.delete("/v1/catalog/types", "Delete the declaration of a type, and its schema if it belongs to a plain topic", update(), save::delete_type).id("deleteCatalogType").versioned();
+    routes.put("/v1/catalog/channels", "Create or replace the declaration of a topic or bus", update(), save::put_channel).id("putCatalogChannel").dry_run().versioned();
+    routes.delete("/v1/catalog/channels", "Delete the declaration of a topic or bus", update(), save::delete_channel).id("deleteCatalogChannel").versioned();
     routes.get("/v1/catalog/formats", "List the Protobuf and Avro formats of types, topics and buses", AnyUser, binary::list).id("listCatalogFormats");
-    routes.put("/v1/catalog/formats", "Set the Protobuf or Avro format of a type, topic or bus", update(), binary::put).id("putCatalogFormat").dry_run();
-    routes.delete("/v1/catalog/formats", "Remove the format from the declaration of a type, topic or bus", update(), binary::delete).id("deleteCatalogFormat");
-    routes.put("/v1/catalog/services", "Create or replace a service", SuperUser, save::put::<Service>).id("putCatalogService").dry_run();
-    routes.delete("/v1/catalog/services", "Delete a service", SuperUser, save::delete_named::<Service>).id("deleteCatalogService");
-    routes.put("/v1/catalog/teams", "Create or replace a team", SuperUser, save::put::<Team>).id("putCatalogTeam").dry_run();
-    routes.delete("/v1/catalog/teams", "Delete a team", SuperUser, save::delete_named::<Team>).id("deleteCatalogTeam");
+    routes.put("/v1/catalog/formats", "Set the Protobuf or Avro format of a type, topic or bus", update(), binary::put).id("putCatalogFormat").dry_run().versioned();
+    routes.delete("/v1/catalog/formats", "Remove the format from the declaration of a type, topic or bus", update(), binary::delete).id("deleteCatalogFormat").versioned();
+    routes.put("/v1/catalog/services", "Create or replace a service", SuperUser, save::put::<Service>).id("putCatalogService").dry_run().versioned();
+    routes.delete("/v1/catalog/services", "Delete a service", SuperUser, save::delete_named::<Service>).id("deleteCatalogService").versioned();
+    routes.put("/v1/catalog/teams", "Create or replace a team", SuperUser, save::put::<Team>).id("putCatalogTeam").dry_run().versioned();
+    routes.delete("/v1/catalog/teams", "Delete a team", SuperUser, save::delete_named::<Team>).id("deleteCatalogTeam").versioned();
     routes.into()
 }

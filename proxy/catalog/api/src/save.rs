@@ -101,6 +101,7 @@ async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Res
     let key = after.key();
     let expected = after.revision().take();
     for _ in 0..ATTEMPTS_MAX {
+        store.check_version(kind, &key)?;
         let record = store.record(kind, &key);
         let before = record.as_ref().map(|it| store::decode::<D>(&it.value));
         let before = before.transpose().map_err(|error| kept(kind, &key, &error))?;
@@ -109,7 +110,9 @@ async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Res
             let message = format!(
                 "{kind} `{key}`: this change is based on revision {expected}, but the stored revision is {revision}; read it again"
             );
-            return Err(Error::conflict(message));
+            let outdated = api::version::outdated(kind, &key, record.is_some());
+            let conflict = Error::conflict(message).code(outdated.code);
+            return Err(Error { values: outdated.values, ..conflict });
         }
         let mut saved = after.clone();
         *saved.revision() = Some(revision);
@@ -269,6 +272,7 @@ async fn delete<D: Declaration>(
 ) -> Result<Deleted<D>> {
     let store = catalogs.current_store().await?;
     let key = named.key();
+    store.check_version(D::KIND, &key)?;
     let record = store.record(D::KIND, &key);
     if record.is_none() && !has_schema {
         return Err(Error::no_such(&format!("declared {}", D::KIND), &key));
@@ -310,6 +314,7 @@ pub(crate) async fn delete_type(
     Access(&call.caller).require(&call.query.channel, UPDATE)?;
     let store = catalogs.current_store().await?;
     let named = TypeDeclaration::new(call.query.channel, call.query.name);
+    store.check_version(TypeDeclaration::KIND, &named.key())?;
     let has_schema =
         matches!(named.channel, Channel::Topic(_)) && store::schema(store, &named).is_some();
     let is_unreadable = schema_error(store, &named.key()).is_some();

@@ -61,6 +61,11 @@ impl Store {
         self.records.get(&key(kind, name))
     }
 
+    /// Fails unless a record is in the state that the current request expects.
+    pub(crate) fn check_version(&self, kind: &'static str, name: &str) -> Result<()> {
+        self.records.check_version(kind, name, &key(kind, name))
+    }
+
     /// Writes a record (`None` deletes it) if its revision is still `revision`. Returns false on a conflict.
     pub(crate) async fn replace(
         &self,

@@ -16,6 +16,7 @@ use flow::api::FlowDefinition;
 use serde_json::{Value, json};
 
 use crate::needs;
+use crate::record::KIND;
 use crate::service::Flows;
 use request::{FlowCheck, FlowDraft, FlowManifest};
 
@@ -60,7 +61,7 @@ pub fn routes(flows: &Arc<Flows>) -> Table {
     rows.post("/v1/flows/{flow}/check", "Test the sources, targets and connections of the draft in the body, or else of the saved flow", of_draft(table, GET), drafts::check)
         .id("checkFlow").accepts::<FlowCheck>().reads();
     let sources = flows.bridge.sources();
-    Table::from(rows).amend(move |document| describe_sources(sources, &mut document["components"]["schemas"]))
+    Table::from(rows).versioned(one, KIND).amend(move |document| describe_sources(sources, &mut document["components"]["schemas"]))
 }
 
 /// Returns `None` if a definition requires a super user. A body that cannot be parsed has no definitions and needs no

@@ -9,6 +9,7 @@ use api::Permission::{On, SuperUser};
 use api::{DELETE, GET, Kind, Permission, Routes, Table, UPDATE};
 use mirror::definition::Definition;
 
+use crate::record::KIND;
 use crate::service::Mirrors;
 use changes::MirrorManifest;
 
@@ -40,7 +41,7 @@ pub fn routes(mirrors: &Arc<Mirrors>) -> Table {
     rows.post("/v1/mirrors/{mirror}/restart", "Continue a mirror that a switch has ended, from its checkpoints", on(UPDATE), changes::restart).id("restartMirror").dry_run();
     rows.post("/v1/mirrors/{mirror}/skip-gap", "Continue after messages that the source deleted before they were copied, or after a message that the target refuses", on(UPDATE), changes::skip_gap)
         .id("skipMirrorGap").dry_run();
-    rows.into()
+    Table::from(rows).versioned(one, KIND)
 }
 
 /// A draft chooses addresses and credentials, so it requires the permission for saving it.

@@ -7,6 +7,7 @@ use api::{Call, Deleted, Json, Kind, READ, Result, UPDATE};
 use events::schema::infer::EVENTS_MAX;
 use events::schema::{Compatibility, Enforce, Saving, Schema, Version};
 use json::Exact;
+use registry::name;
 use remoting::http::Method;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,15 +24,15 @@ pub(super) fn routes(rows: &mut Rows) {
     let read = || On(Kind::Bus, READ);
     let update = || On(Kind::Bus, UPDATE);
     rows.add(Method::GET, "/v1/buses/{bus}/schemas", "List the schemas of a bus, without their JSON Schema documents", read(), schemas).id("listSchemas");
-    rows.add(Method::GET, one, "Show a schema with its newest version", read(), schema).id("getSchema");
-    rows.add(Method::PUT, one, "Save a schema as a new version, or change how it is enforced", update(), save).id("putSchema").accepts::<Named<Saving>>().dry_run();
-    rows.add(Method::DELETE, one, "Delete a schema with all its versions", update(), delete).id("deleteSchema");
+    rows.add(Method::GET, one, "Show a schema with its newest version", read(), schema).id("getSchema").versioned();
+    rows.add(Method::PUT, one, "Save a schema as a new version, or change how it is enforced", update(), save).id("putSchema").accepts::<Named<Saving>>().dry_run().versioned();
+    rows.add(Method::DELETE, one, "Delete a schema with all its versions", update(), delete).id("deleteSchema").versioned();
     rows.add(Method::POST, "/v1/buses/{bus}/schemas/{type}/check", "Check a schema against earlier versions and existing rules, without saving it", read(), check)
         .id("checkSchema").reads().accepts::<Named<Saving>>();
     rows.add(Method::POST, "/v1/buses/{bus}/schemas/{type}/infer", "Infer a schema from events that are stored on the bus", read(), infer)
         .id("inferSchema").reads();
     rows.add(Method::GET, one_version, "Show one version of a schema", read(), version).id("getSchemaVersion");
-    rows.add(Method::DELETE, one_version, "Delete an old version of a schema", update(), delete).id("deleteSchemaVersion");
+    rows.add(Method::DELETE, one_version, "Delete an old version of a schema", update(), delete).id("deleteSchemaVersion").versioned();
 }
 
 /// The schema of an event type on a bus.
@@ -116,11 +117,19 @@ async fn schemas(bridge: Arc<Bridge>, call: Call) -> Answer<SchemaList> {
     Ok(Json(SchemaList { schemas: schemas.iter().map(|schema| shown(schema, false)).collect() }))
 }
 
+fn check_version(bridge: &Bridge, call: &Call) -> Result<()> {
+    let kind = call.param("type");
+    let key = name::key(&name::of_type(call.param("bus"), kind));
+    bridge.configuration.check_version("schema", kind, &key)
+}
+
 async fn schema(bridge: Arc<Bridge>, call: Call) -> Answer<Shown> {
+    check_version(&bridge, &call)?;
     Ok(Json(shown(&bridge.control.schema(call.param("bus"), call.param("type"))?, true)))
 }
 
 async fn save(bridge: Arc<Bridge>, call: Call) -> Answer<Shown> {
+    check_version(&bridge, &call)?;
     let names = [("bus", call.param("bus")), ("type", call.param("type"))];
     let saving: Saving = named(&call.request, &names)?;
     if call.dry_run {
@@ -151,6 +160,7 @@ async fn version(bridge: Arc<Bridge>, call: Call) -> Answer<Version> {
 }
 
 async fn delete(bridge: Arc<Bridge>, call: Call) -> Result<Deleted<Shown>> {
+    check_version(&bridge, &call)?;
     let version = Some(call.param("version")).filter(|it| !it.is_empty());
     let dry_run = call.dry_run;
     let schema = bridge

@@ -23,9 +23,9 @@ pub(super) fn routes(rows: &mut Rows) {
     let of_owner = |text| Permission::computed(text, |_| Some(Vec::new()));
     let update = || of_owner("Update on the subject's topic or bus");
     rows.routes.get("/v1/subjects", "List the subjects of the schema registry", AnyUser, list).id("listSubjects");
-    rows.add(Method::GET, one, "Show a subject with all its versions", of_owner("Pub, Sub or Get on the subject's topic or bus"), show).id("getSubject");
-    rows.add(Method::PUT, one, "Save a schema as a new version of a subject, or change its settings", update(), save).id("putSubject").accepts::<Named<Document>>().dry_run();
-    rows.routes.delete(one, "Delete a subject or one of its versions", of_owner("Update on the subject's topic or bus; with permanent=true, also Delete"), delete).id("deleteSubject");
+    rows.add(Method::GET, one, "Show a subject with all its versions", of_owner("Pub, Sub or Get on the subject's topic or bus"), show).id("getSubject").versioned();
+    rows.add(Method::PUT, one, "Save a schema as a new version of a subject, or change its settings", update(), save).id("putSubject").accepts::<Named<Document>>().dry_run().versioned();
+    rows.routes.delete(one, "Delete a subject or one of its versions", of_owner("Update on the subject's topic or bus; with permanent=true, also Delete"), delete).id("deleteSubject").versioned();
 }
 
 /// A subject without its schemas.
@@ -92,8 +92,10 @@ async fn list(bridge: Arc<Bridge>, call: Call<ListQuery>) -> Answer<Page<Subject
 
 async fn show(bridge: Arc<Bridge>, call: Call) -> Answer<Document> {
     bridge.configuration.require_registry()?;
-    let registry = bridge.registry();
     let name = name::canonical(call.param("subject"));
+    let key = name::key(&name);
+    let (registry, revision) = bridge.configuration.registry_at(&key);
+    api::version::check_record("subject", &name, &key, revision)?;
     require_subject(&registry, &call.caller, &name)?;
     let subject = registry.subject(&name).ok_or_else(|| Error::no_such("subject", &name))?;
     Document::of(&registry, subject).map(Json).map_err(refused)

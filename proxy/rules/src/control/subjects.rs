@@ -145,7 +145,10 @@ impl Control {
         let operation = Arc::new(operation);
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let (registry, revision) = self.configuration.registry_at(&key);
-            caller.map_or(Ok(()), |it| authorize(&registry, it, &operation))?;
+            if let Some(caller) = caller {
+                authorize(&registry, caller, &operation)?;
+                api::version::check_record("subject", &operation.document.name, &key, revision)?;
+            }
             let planned = operation.clone();
             let update = compiling(move || planned.plan(&registry, clock::now_ms())).await?;
             if dry_run || Box::pin(self.store_subject(&key, revision, &update)).await? {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use api::{Error, Result, owners};
+use api::{Error, Result, owners, version};
 use backend::{Backend, Failed};
 use connector::{CompiledTarget, Connector, written};
 use events::rule::{Bus, Connection, Destination, Progress, Replay, Rule, Target};
@@ -307,6 +307,11 @@ impl Configuration {
         Ok((Some(value), Some(record.revision)))
     }
 
+    /// Fails unless the record is in the state that the current request expects.
+    pub(crate) fn check_version(&self, kind: &'static str, name: &str, key: &str) -> Result<()> {
+        version::check_record(kind, name, key, self.records.get(key).map(|it| it.revision))
+    }
+
     /// The values of all records whose keys start with `prefix`. Malformed records are skipped.
     pub(crate) fn list<T: DeserializeOwned>(&self, prefix: &str) -> Vec<T> {
         let values = self.opened_under(prefix).into_iter();
@@ -323,6 +328,7 @@ impl Configuration {
     ) -> Result<bool> {
         let value = value.map(|value| Exact::of(&value)).transpose();
         let value = value.map_err(|error| malformed(key, &error))?;
+        version::check_write(key, revision)?;
         if value.is_none() && revision.is_none() {
             return Ok(true);
         }
@@ -343,7 +349,10 @@ impl Configuration {
         let outcome = self.records.put_for(cluster, key, value, revision).await;
         self.apply_changes();
         match outcome {
-            Ok(_) => Ok(true),
+            Ok(_) => {
+                version::written(key);
+                Ok(true)
+            }
             Err(PutError::Conflict) => Ok(false),
             Err(PutError::Failed(failed)) => Err(failed.into()),
         }

@@ -1,5 +1,6 @@
 //! The routes below `/v1/brokers`: broker groups, their settings, draining, and elections.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use admin::hazard::Hazard;
@@ -9,6 +10,7 @@ use api::Permission::{ForTeams, On};
 use api::guard::{ForceQuery, guard};
 use api::{
     Call, Context, Error, GET, Json, Kind, LIST, ListQuery, Missing, Page, Result, Routes, UPDATE,
+    version,
 };
 use protocol::reply::ReplyCode;
 use schemars::JsonSchema;
@@ -28,13 +30,16 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
         settings,
     );
     let summary = "Change a setting on all brokers of a group";
-    routes.put("/v1/brokers/{broker}/settings/{key}", summary, on(UPDATE), set).dry_run();
+    routes
+        .put("/v1/brokers/{broker}/settings/{key}", summary, on(UPDATE), set)
+        .dry_run()
+        .versioned();
     let summary = "Remove a broker group from the routes of producers";
-    routes.post("/v1/brokers/{broker}/drain", summary, on(UPDATE), drain).dry_run();
+    routes.post("/v1/brokers/{broker}/drain", summary, on(UPDATE), drain).dry_run().versioned();
     let summary = "Return a drained broker group to the routes of producers";
-    routes.post("/v1/brokers/{broker}/resume", summary, on(UPDATE), resume).dry_run();
+    routes.post("/v1/brokers/{broker}/resume", summary, on(UPDATE), resume).dry_run().versioned();
     let summary = "Make an in-sync replica the master of its group";
-    routes.post("/v1/brokers/{broker}/elect", summary, on(UPDATE), elect).dry_run();
+    routes.post("/v1/brokers/{broker}/elect", summary, on(UPDATE), elect).dry_run().versioned();
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -60,7 +65,7 @@ struct NewSetting {
 #[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct SettingChange {
-    /// A dry run shows the old values. Only the change itself makes the brokers check the key and the value.
+    /// A dry run shows the old values, and makes the brokers check the key and the value.
     dry_run: bool,
     key: String,
     /// The old value on each broker of the group. Secrets are not shown.
@@ -162,17 +167,27 @@ async fn set(
     if is_secret(key) {
         before.clear();
     }
+    let values = BTreeSet::from_iter(before.iter().map(|it| &it.value));
+    version::check("setting", key, Some(values))?;
     let plan = admin.plan_broker_setting(broker, key, &value).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
-    if !call.dry_run {
+    if call.dry_run {
+        // A replica that does not answer is no obstacle, because it gets the change from its group's log.
+        plan.validate().await.err().as_ref().and_then(setting_refusal).map_or(Ok(()), Err)?;
+    } else {
         let outcome = plan.apply().await;
-        // A broker reports a key in its `configBlackList` as a missing permission.
-        if let Some(error) = outcome.errors.iter().find(|it| it.is(ReplyCode::NoPermission)) {
-            return Err(Error::invalid(error.to_string()));
-        }
+        outcome.errors.iter().find_map(setting_refusal).map_or(Ok(()), Err)?;
         applied(outcome)?;
     }
     Ok(Json(SettingChange { dry_run: call.dry_run, key: key.to_owned(), before, hazards }))
+}
+
+/// The reason why a broker does not accept a key or a value.
+fn setting_refusal(error: &admin::Error) -> Option<Error> {
+    let admin::Error::Refused { remark, .. } = error else { return None };
+    // A broker reports a key in its `configBlackList` as a missing permission.
+    let is_refusal = error.is(ReplyCode::InvalidParameter) || error.is(ReplyCode::NoPermission);
+    is_refusal.then(|| Error::invalid(remark.as_str()))
 }
 
 async fn drain(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Json<DrainChange>> {
@@ -193,8 +208,9 @@ async fn set_writable(
     let group =
         groups.iter().find(|it| it.name == name).ok_or_else(|| Error::no_such("broker", name))?;
     let others = groups.iter().filter(|it| it.name != name && it.cluster == group.cluster);
-    let other_writable_brokers =
+    let other_writable_brokers: Vec<String> =
         others.filter(|it| it.is_writable()).map(|it| it.name.clone()).collect();
+    version::check_action("broker", name, other_writable_brokers.is_empty())?;
     let plan = Box::pin(context.admin()?.plan_broker_writable(name, writable)).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     let mut topics = None;
@@ -211,6 +227,7 @@ async fn elect(context: Arc<Context>, call: Call<(), ElectionRequest>) -> Result
     let master = call.body.address.clone();
     let plan = context.admin()?.plan_election(call.param("broker"), &master).await?;
     let previous_master = plan.master.clone();
+    version::check_action("broker", call.param("broker"), &previous_master)?;
     let epoch = if dry_run { Some(plan.epoch) } else { plan.apply().await? };
     Ok(Json(Election { dry_run, previous_master, master, epoch }))
 }

@@ -14,6 +14,7 @@ use api::Permission::On;
 use api::guard::{ForceQuery, guard, unavailable, warnings};
 use api::{
     Action, Call, Caller, Context, DELETE, Error, Json, Kind, LIST, Result, Routes, SAVE, UPDATE,
+    version,
 };
 use protocol::attributes::{self, Attribute, CLEANUP_POLICY, MESSAGE_TYPE};
 use protocol::naming::Name;
@@ -23,6 +24,7 @@ use crate::cluster::types::{
     GroupBody, GroupDeleted, QueueEnd, ResetBody, Saved, TopicBody, TopicDeleted, TopicForgotten,
     TopicPurged,
 };
+use crate::cluster::versions;
 
 type Attributes = BTreeMap<String, String>;
 
@@ -32,23 +34,31 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     let pause = |context, call| enable(context, call, false);
     let resume = |context, call| enable(context, call, true);
     let update = || On(Kind::Group, UPDATE);
-    routes.put(topic, "Create or change a topic", On(Kind::Topic, SAVE), put_topic).dry_run();
+    routes
+        .put(topic, "Create or change a topic", On(Kind::Topic, SAVE), put_topic)
+        .dry_run()
+        .versioned();
     routes
         .delete(topic, "Delete a topic and its messages", On(Kind::Topic, DELETE), delete_topic)
-        .dry_run();
+        .dry_run()
+        .versioned();
     let summary = "Remove all messages of a topic, and keep the topic and its groups";
     routes
         .post("/v1/topics/{topic}/purge", summary, On(Kind::Topic, DELETE), purge_topic)
-        .dry_run();
+        .dry_run()
+        .versioned();
     routes
         .put(group, "Create or change a consumer group", On(Kind::Group, SAVE), put_group)
-        .dry_run();
+        .dry_run()
+        .versioned();
     routes
         .delete(group, "Delete a group and its offsets", On(Kind::Group, DELETE), delete_group)
-        .dry_run();
+        .dry_run()
+        .versioned();
     routes
         .post("/v1/groups/{group}/pause", "Stop delivering messages to a group", update(), pause)
-        .dry_run();
+        .dry_run()
+        .versioned();
     routes
         .post(
             "/v1/groups/{group}/resume",
@@ -56,12 +66,13 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
             update(),
             resume,
         )
-        .dry_run();
+        .dry_run()
+        .versioned();
     let summary = "Reset a group's offsets in a topic, which needs Update on the topic too";
-    routes.post("/v1/groups/{group}/reset", summary, update(), reset).dry_run();
+    routes.post("/v1/groups/{group}/reset", summary, update(), reset).dry_run().versioned();
     let path = "/v1/groups/{group}/topics/{topic}";
     let summary = "Make a group forget its offsets and retries in a topic";
-    routes.delete(path, summary, On(Kind::Group, DELETE), forget_topic).dry_run();
+    routes.delete(path, summary, On(Kind::Group, DELETE), forget_topic).dry_run().versioned();
 }
 
 async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<Json<Saved>> {
@@ -73,6 +84,7 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
         Ok(cluster.topic_config(&master.address, topic).await?.map(|it| it.attributes))
     };
     let current = existing(admin.ask_masters(ask).await?)?;
+    versions::read_topic(admin, topic).await?;
     let created = check_creation(&call.caller, Kind::Topic, topic, body.create_only, &current)?;
     let mut wanted = body.attributes.clone();
     wanted.extend(body.kind.map(|it| (MESSAGE_TYPE.to_owned(), it.attribute().to_owned())));
@@ -119,6 +131,8 @@ async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<J
     let admin = context.admin()?;
     let topic = call.param("topic");
     let detail = Box::pin(admin.topic_detail(topic)).await?;
+    versions::check_topic(topic, Some(&detail))?;
+    version::check_effect(detail.row.messages)?;
     let plan = Box::pin(admin.plan_delete_topic(topic)).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     if !call.dry_run {
@@ -142,7 +156,9 @@ async fn purge_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Js
     let admin = context.admin()?;
     let name = call.param("topic").to_owned();
     let dry_run = call.dry_run;
+    versions::read_topic(admin, &name).await?;
     let plan = Box::pin(admin.plan_purge_topic(&name)).await.map_err(conflict_if_illegal)?;
+    version::check_effect(plan.messages)?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || dry_run)?;
     let mut messages = plan.messages;
     let mut unread = plan.unread.clone();
@@ -182,13 +198,15 @@ async fn enable(
     save_group(admin, &call, &current, &body).await
 }
 
-/// The attributes of a group on each broker that has it.
+/// The attributes of a group on each broker that has it. Fails unless the group is as the request expects.
 async fn group_attributes(admin: &Admin, group: &str) -> Result<BTreeMap<String, Attributes>> {
     Name::group(group).map_err(admin::Error::from)?;
     let ask = |cluster: Cluster, master: Master| async move {
         Ok(cluster.group_if_any(&master.address, group).await?.map(|it| it.attributes))
     };
-    existing(admin.ask_masters(ask).await?)
+    let current = existing(admin.ask_masters(ask).await?)?;
+    versions::read_group(admin, group).await?;
+    Ok(current)
 }
 
 async fn save_group<B: Sync>(
@@ -221,6 +239,10 @@ async fn delete_group(context: Arc<Context>, call: Call<ForceQuery>) -> Result<J
     let admin = context.admin()?;
     let group = call.param("group");
     let detail = Box::pin(admin.group_detail(group)).await?;
+    versions::check_group(group, Some(&detail))?;
+    // The lag of a group in use changes all the time.
+    let is_used = [detail.row.members.map(i64::from), detail.row.lag.lag].map(|it| it > Some(0));
+    version::check_effect(is_used)?;
     let plan = Box::pin(admin.plan_delete_group(group)).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     if !call.dry_run {
@@ -245,6 +267,7 @@ async fn forget_topic(
     let topic = call.param("topic");
     let plan =
         Box::pin(admin.plan_forget_topic(group, topic)).await.map_err(conflict_if_illegal)?;
+    version::check_action("group", group, (topic, plan.unread, plan.retries))?;
     let forgotten = TopicForgotten {
         group: group.to_owned(),
         topic: topic.to_owned(),
@@ -280,6 +303,10 @@ async fn reset(
     };
     let mut plan = Box::pin(admin.plan_move_offsets(group, &body.topic, &target)).await?;
     plan.validate()?;
+    // A group that keeps consuming changes how far a reset moves it, but only an overtaken reset changes its direction.
+    let OffsetMove { queues, skipped, repeated, .. } = &plan.effect;
+    let places = Vec::from_iter(queues.iter().map(|it| (&it.broker, it.queue, it.after)));
+    version::check_action("group", group, (&body.topic, places, *skipped > 0, *repeated > 0))?;
     plan.effect.hazards =
         guard(&call.caller, &plan.effect.hazards, call.query.force || call.dry_run)?;
     if call.dry_run {

@@ -8,7 +8,7 @@ use api::{Call, Context, GET, Json, Kind, LIST, ListQuery, Page, Result, Routes,
 
 use crate::cluster::lists::{matching_name, missing, on_blocking_thread, page_by, require_support};
 use crate::cluster::types::{GroupFilter, InFlightQuery};
-use crate::cluster::visible;
+use crate::cluster::{versions, visible};
 
 /// Limit (Figures): Messages in flight that the list of a group covers. Those with the most
 /// attempts are listed.
@@ -17,7 +17,9 @@ const IN_FLIGHT_MAX: u32 = 1000;
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     let get = || On(Kind::Group, GET);
     routes.get("/v1/groups", "List the consumer groups with their figures", AnyUser, list);
-    routes.get("/v1/groups/{group}", "Show a group with the cause of its lag", get(), show);
+    routes
+        .get("/v1/groups/{group}", "Show a group with the cause of its lag", get(), show)
+        .versioned();
     routes.get("/v1/groups/{group}/queues", "List a group's progress in each queue", get(), queues);
     routes.get("/v1/groups/{group}/members", "List the members of a group", get(), members);
     routes.get(
@@ -80,7 +82,9 @@ async fn detail<Q: Sync>(context: &Context, call: &Call<Q>) -> Result<GroupDetai
 }
 
 async fn show(context: Arc<Context>, call: Call) -> Result<Json<GroupDetail>> {
-    detail(&context, &call).await.map(Json)
+    let detail = Box::pin(context.admin()?.group_detail(call.param("group"))).await?;
+    versions::check_group(call.param("group"), Some(&detail))?;
+    Ok(Json(visible::group(&call.caller, detail)))
 }
 
 async fn queues(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<GroupQueue>>> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use admin::quotas::{QuotaChange, QuotaLimits, QuotaSummary};
 use api::Permission::{AnyUser, SuperUser};
-use api::{Call, Context, Json, ListQuery, Page, Result, Routes};
+use api::{Call, Context, Json, ListQuery, Page, Result, Routes, version};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +13,12 @@ use crate::cluster::partial::{applied, missing};
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     let one = "/v1/quotas/{quota}";
     routes.get("/v1/quotas", "List the quotas with their usage", AnyUser, list);
-    routes.put(one, "Create or replace a quota", SuperUser, save).dry_run().always_signed();
-    routes.delete(one, "Delete a quota", SuperUser, delete).dry_run().always_signed();
+    routes
+        .put(one, "Create or replace a quota", SuperUser, save)
+        .dry_run()
+        .versioned()
+        .always_signed();
+    routes.delete(one, "Delete a quota", SuperUser, delete).dry_run().versioned().always_signed();
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -61,6 +65,7 @@ async fn change(
     dry_run: bool,
 ) -> Result<Json<QuotaChangeReport>> {
     let plan = context.admin()?.plan_quota_change(name, wanted).await?;
+    version::check("quota", name, plan.before.as_ref())?;
     if !dry_run {
         applied(plan.apply().await)?;
     }

@@ -13,7 +13,7 @@ use remoting::clock;
 
 use crate::cluster::lists::{matching_name, missing, on_blocking_thread, page_by, require_support};
 use crate::cluster::types::{TopicFilter, VolumeQuery};
-use crate::cluster::{groups, visible};
+use crate::cluster::{groups, versions, visible};
 
 const PATTERN_BYTES_MAX: usize = 256;
 const VOLUME_PERIOD_MS: i64 = 3_600_000;
@@ -22,7 +22,9 @@ const VOLUME_BUCKETS: u32 = 60;
 pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     let get = || On(Kind::Topic, GET);
     routes.get("/v1/topics", "List the topics with their figures", AnyUser, list);
-    routes.get("/v1/topics/{topic}", "Show a topic with its queues and groups", get(), show);
+    routes
+        .get("/v1/topics/{topic}", "Show a topic with its queues and groups", get(), show)
+        .versioned();
     routes.get("/v1/topics/{topic}/queues", "List the queues of a topic", get(), queues);
     routes.get("/v1/topics/{topic}/groups", "List the groups that consume a topic", get(), groups);
     routes.get(
@@ -103,7 +105,9 @@ async fn detail<Q: Sync>(context: &Context, call: &Call<Q>) -> Result<TopicDetai
 }
 
 async fn show(context: Arc<Context>, call: Call) -> Result<Json<TopicDetail>> {
-    detail(&context, &call).await.map(Json)
+    let detail = detail(&context, &call).await?;
+    versions::check_topic(call.param("topic"), Some(&detail))?;
+    Ok(Json(detail))
 }
 
 async fn queues(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Page<TopicQueue>>> {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use admin::hazard::Hazard;
 use admin::policies::{PermissionDecision, UserAccount, UserPolicyEntry, UserSpec};
-use admin::users::{self, UserList, UserPlan};
+use admin::users::{self, StoredUser, UserList, UserPlan};
 use api::Permission::{ForTeams, On};
 use api::guard::guard;
 use api::{
-    Action, Call, Context, Error, GET, Json, Kind, ListQuery, Missing, Page, Result, Routes, UPDATE,
+    Action, Call, Context, Error, GET, Json, Kind, ListQuery, Missing, Page, Result, Routes,
+    UPDATE, version,
 };
 use auth::Secret;
 use schemars::JsonSchema;
@@ -22,19 +23,29 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
     let get = || ForTeams(GET);
     let update = || On(Kind::Cluster, UPDATE);
     routes.get("/v1/users", "List the users", get(), list).always_signed();
-    routes.get("/v1/users/{user}", "Show a user with its policies", get(), show).always_signed();
+    routes
+        .get("/v1/users/{user}", "Show a user with its policies", get(), show)
+        .versioned()
+        .always_signed();
     routes
         .put("/v1/users/{user}", "Create or change a user", update(), save)
         .dry_run()
+        .versioned()
         .always_signed();
-    routes.delete("/v1/users/{user}", "Delete a user", update(), delete).dry_run().always_signed();
+    routes
+        .delete("/v1/users/{user}", "Delete a user", update(), delete)
+        .dry_run()
+        .versioned()
+        .always_signed();
     routes
         .get("/v1/users/{user}/policies", "List the policy entries of a user", get(), policies)
+        .versioned()
         .always_signed();
     let summary = "Replace the policy entries of a user";
     routes
         .put("/v1/users/{user}/policies", summary, update(), save_policies)
         .dry_run()
+        .versioned()
         .always_signed();
     routes
         .post("/v1/users/{user}/check", "Check whether a user has a permission", get(), check)
@@ -138,17 +149,22 @@ fn visible_user<'n>(caller: &api::Caller, name: &'n str) -> Result<&'n str> {
     if caller.sight().user(name) { Ok(name) } else { Err(Error::no_such("user", name)) }
 }
 
+/// Fails unless the user is as the request expects.
+async fn stored(context: &Context, name: &str) -> Result<StoredUser> {
+    let user = context.admin()?.stored_user(name).await?;
+    version::check("user", name, user.accounts().next())?;
+    Ok(user)
+}
+
 async fn show(context: Arc<Context>, call: Call) -> Result<Json<UserDetail>> {
-    let user =
-        context.admin()?.stored_user(visible_user(&call.caller, call.param("user"))?).await?;
+    let user = stored(&context, visible_user(&call.caller, call.param("user"))?).await?;
     let account = user.existing()?.clone();
     let differing = user.differing().into_iter().map(|(broker, _)| broker).collect();
     Ok(Json(UserDetail { account, differing, missing: missing(user.copies.missing) }))
 }
 
 async fn policies(context: Arc<Context>, call: Call) -> Result<Json<UserPolicies>> {
-    let user =
-        context.admin()?.stored_user(visible_user(&call.caller, call.param("user"))?).await?;
+    let user = stored(&context, visible_user(&call.caller, call.param("user"))?).await?;
     Ok(Json(UserPolicies { policies: user.existing()?.policies.clone() }))
 }
 
@@ -156,7 +172,7 @@ async fn save(
     context: Arc<Context>,
     call: Call<SaveUserQuery, UserBody>,
 ) -> Result<Json<UserChange>> {
-    let user = context.admin()?.stored_user(call.param("user")).await?;
+    let user = stored(&context, call.param("user")).await?;
     let exists = user.accounts().next().is_some();
     if call.query.create && exists {
         return Err(admin::Error::AlreadyExists { kind: "user", name: user.name }.into());
@@ -179,13 +195,13 @@ async fn save_policies(
     context: Arc<Context>,
     call: Call<(), UserPolicies>,
 ) -> Result<Json<UserChange>> {
-    let user = context.admin()?.stored_user(call.param("user")).await?;
+    let user = stored(&context, call.param("user")).await?;
     let spec = UserSpec { policies: Some(call.body.policies), ..UserSpec::default() };
     change(&call.caller, call.dry_run, user.plan(users::UserChange::Update(spec))?).await
 }
 
 async fn delete(context: Arc<Context>, call: Call) -> Result<Json<UserChange>> {
-    let user = context.admin()?.stored_user(call.param("user")).await?;
+    let user = stored(&context, call.param("user")).await?;
     change(&call.caller, call.dry_run, user.plan(users::UserChange::Delete)?).await
 }
 

@@ -19,7 +19,10 @@ pub(crate) fn routes(context: &Context) -> Table {
     let mut routes = Routes::new(Arc::new(context.clone()));
     let update = || On(Kind::Topic, UPDATE);
     routes.get("/v1/timers", "List the delayed messages by due time", AnyUser, timers);
-    routes.post("/v1/timers/cancel", "Cancel delayed messages", update(), cancel).dry_run();
+    routes
+        .post("/v1/timers/cancel", "Cancel delayed messages", update(), cancel)
+        .dry_run()
+        .versioned();
     routes.get(
         "/v1/transactions",
         "List the open transactions, the oldest first",
@@ -175,6 +178,7 @@ async fn cancel(context: Arc<Context>, call: Call<CancelQuery>) -> Result<Json<T
             .with("key", key.as_str());
         return Err(silent.into_iter().next().map_or(none, |it| admin::Error::from(it).into()));
     }
+    api::version::check_action("topic", topic, Vec::from_iter(timers.iter().map(|it| &it.id)))?;
     let dry_run = call.dry_run;
     let more = next.is_some();
     let missing = missing(silent);

@@ -1,5 +1,6 @@
 //! The handlers that change mirrors.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use admin::text::counted;
@@ -289,8 +290,11 @@ pub(super) async fn skip_gap(mirrors: Arc<Mirrors>, call: Call<GapQuery>) -> Res
     );
     let problems = &mut plan.status.get_or_insert_default().problems;
     problems.extend(missing);
-    let mut gaps = problems.iter().filter(|problem| problem.kind.stops());
-    if !gaps.any(|gap| topic.is_none() || gap.topic.as_deref() == topic) {
+    let gaps = problems.iter().filter(|problem| problem.kind.stops());
+    let gaps = gaps.filter(|gap| topic.is_none() || gap.topic.as_deref() == topic);
+    let gaps = BTreeSet::from_iter(gaps.map(|gap| gap.message.clone()));
+    api::version::check_effect(&gaps)?;
+    if gaps.is_empty() {
         let place = topic.map(|topic| format!(" in the topic `{topic}`")).unwrap_or_default();
         return Err(Error::conflict(format!(
             "the mirror `{name}` has no gap and no refused message{place}"

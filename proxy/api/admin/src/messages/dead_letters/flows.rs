@@ -169,6 +169,13 @@ async fn settle<Q: Sync>(
         }
     }
 
+    if api::version::is_needed() {
+        let trial =
+            Settlement { only: only.clone(), purges: true, dry_run: true, ..Settlement::default() };
+        let planned = Box::pin(flows.settle(name, trial)).await?;
+        api::version::check_action("flow", name, planned.redriven)?;
+    }
+
     let done = flows.settle(name, Settlement { only, dry_run: call.dry_run, ..request }).await?;
     Ok(Json(SettledEvents {
         count: done.redriven,

@@ -171,7 +171,12 @@ async fn settle<Q: Sync>(
 
     let purges = to.is_none();
     let to = to.unwrap_or_default();
-    let request = Settlement { rule, target, only, to, purges, dry_run: call.dry_run };
+    let mut request = Settlement { rule, target, only, to, purges, dry_run: true };
+    if api::version::is_needed() {
+        let planned = Box::pin(index.settle(bus, &request)).await?;
+        api::version::check_action("bus", bus, planned.count)?;
+    }
+    request.dry_run = call.dry_run;
     let settled = index.settle(bus, &request).await?;
     Ok(Json(SettledEvents {
         count: settled.count as u64,
