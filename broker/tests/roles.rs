@@ -59,11 +59,13 @@ impl Member {
             ("haListenPort", "0"),
             ("mappedFileSizeCommitLog", "1048576"),
             ("flushDiskType", "SYNC_FLUSH"),
+            // The test gives the orders, so no controller listens.
+            ("enableControllerMode", "true"),
+            ("controllerAddr", "127.0.0.1:1"),
         ];
         let given = given.iter().chain(settings);
         let given = given.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-        let mut config = Config::new(given).unwrap();
-        config.replicas.by_controller = true;
+        let config = Config::new(given).unwrap();
         let shutdown = Shutdown::new();
         let (tell, told) = tokio::sync::oneshot::channel();
         let begun: replica::Begun<'_> = Box::new(move |replica, _| {
