@@ -5,7 +5,8 @@ use std::sync::{Arc, OnceLock};
 
 use api::Permission::SuperUser;
 use api::{Call, Error, Result};
-use events::rule::{Bus, Parameter, Rule, State, Target, check_name};
+use events::pattern::{Dialect, PATTERN_BYTES_MAX, Pattern};
+use events::rule::{Bus, Order, Parameter, Rule, State, Target, check_name};
 use events::secrets::HasSecrets as _;
 use json::Exact;
 use remoting::http::{Method, Reply, Request, StatusCode};
@@ -177,6 +178,7 @@ async fn serve_rule(
     let known = bridge.configuration.rule(bus, name).code("EventRuleNotExist");
     if operation == "createEventRule" {
         check_name("eventRuleName", name).code("EventRuleNameInvalid")?;
+        check_pattern(input, Dialect::Ferro)?;
         let rule = json!({"bus": bus, "name": name, "description": input.text("description").unwrap_or(""),
             "pattern": input.text("filterPattern").and_then(pattern_in)});
         let rule =
@@ -214,6 +216,7 @@ fn change_rule(rule: &mut Rule, operation: &str, input: &Input) -> Result<(), Fa
     };
     match operation {
         "updateEventRule" => {
+            check_pattern(input, rule.dialect)?;
             if let Some(pattern) = input.text("filterPattern") {
                 rule.pattern = pattern_in(pattern);
             }
@@ -259,6 +262,28 @@ fn require_target(rule: &Rule, name: &str) -> Result<(), Failure> {
 fn pattern_in(text: &str) -> Option<Value> {
     let is_empty = serde_json::from_str::<Map<String, Value>>(text).is_ok_and(|it| it.is_empty());
     (!is_empty).then(|| text.into())
+}
+
+fn check_pattern(input: &Input, dialect: Dialect) -> Result<(), Failure> {
+    const INVALID: &str = "EventRuleFilterPatternSchemaError";
+    let Some(given) = input.value("filterPattern") else { return Ok(()) };
+    // A rule without its pattern would match all events.
+    let text = given.as_str().ok_or_else(|| {
+        Failure::new(
+            INVALID,
+            "`filterPattern` must be a string that contains the JSON of the pattern",
+        )
+    })?;
+    if text.is_empty() || pattern_in(text).is_none() {
+        return Ok(());
+    }
+
+    let code =
+        if text.len() > PATTERN_BYTES_MAX { "EventRuleFilterPatternExceedLimit" } else { INVALID };
+    match Pattern::parse(text, dialect) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(Failure::new(code, format!("`filterPattern` is invalid at {error}"))),
+    }
 }
 
 fn rule_out(rule: &Rule) -> Value {
@@ -407,8 +432,9 @@ fn target_out(target: &Target) -> Value {
     if let Some(destination) = &target.destination {
         config.insert("name".to_owned(), json!({"form": "CONSTANT", "value": destination}));
     }
+    let tolerance = if target.order == Order::Queue { "NONE" } else { "ALL" };
     json!({"eventTargetName": target.name, "className": class, "config": config,
-        "runOptions": {"retryStrategy": {"pushRetryStrategy": target.retry.profile,
+        "runOptions": {"errorsTolerance": tolerance, "retryStrategy": {"pushRetryStrategy": target.retry.profile,
             "maximumRetryAttempts": target.retry.attempts,
             "maximumEventAgeInSeconds": target.retry.age_seconds}}})
 }
@@ -426,6 +452,33 @@ mod tests {
         assert_eq!(parameter_in("path", &json!("~/demo")), "demo");
         for constant in ["~/demo", r#"{"form": "tax"}"#] {
             assert_eq!(parameter_in("body", &json!(constant)), constant);
+        }
+    }
+
+    #[test]
+    fn a_bad_pattern_has_the_code_of_apaches_api() {
+        let long = format!(r#"{{"type": ["{}"]}}"#, "a".repeat(PATTERN_BYTES_MAX));
+        for (pattern, code) in [
+            (json!("{}"), None),
+            (json!(r#"{"type": ["a"]}"#), None),
+            (json!("{"), Some("EventRuleFilterPatternSchemaError")),
+            (json!(r#"{"type": [{"prefx": "a"}]}"#), Some("EventRuleFilterPatternSchemaError")),
+            (json!({"type": ["a"]}), Some("EventRuleFilterPatternSchemaError")),
+            (json!(long), Some("EventRuleFilterPatternExceedLimit")),
+        ] {
+            let checked =
+                check_pattern(&Input::of(&json!({"filterPattern": pattern})), Dialect::Ferro);
+            assert_eq!(checked.err().map(|failure| failure.code), code);
+        }
+    }
+
+    #[test]
+    fn a_target_shows_the_tolerance_with_which_it_was_saved() {
+        for (given, shown) in [("NONE", "NONE"), ("ALL", "ALL"), ("", "ALL")] {
+            let target = json!({"eventTargetName": "t", "className": "file", "config": {"fileName": "f"},
+                "runOptions": {"errorsTolerance": given}});
+            let target = target_in(&Input::of(&target)).unwrap();
+            assert_eq!(target_out(&target)["runOptions"]["errorsTolerance"], shown);
         }
     }
 
