@@ -1,8 +1,8 @@
 //! Converts the records of flows that earlier releases have stored.
 //!
-//! Release 0.5.0 changed the defaults of `independentTables` and `mergeSchemas`. A record without
-//! the [`Defaults`] was saved for the earlier ones, so they are written into its definition when it
-//! is read. Release 0.5.0 runs the converted record in the same way.
+//! Release 0.5.0 changed the default of `independentTables`. A record without the [`Defaults`] was
+//! saved for the earlier one, so that is written into its definition when it is read. Release 0.5.0
+//! runs the converted record in the same way.
 //!
 //! [`Record::plain_keys`] is absent for the state of release 0.4.0 and earlier. Such state cannot be
 //! converted, because the text of a key selects its partition.
@@ -19,91 +19,29 @@ use crate::record::Record;
 pub(crate) struct Defaults {
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     independent_tables: bool,
+    /// Only release 0.5.0 reads it. Without it, that release lets equally named tables share a copy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     separate_schemas: bool,
 }
 
-/// A setting whose default has changed.
-struct Setting {
-    name: &'static str,
-    earlier_default: bool,
-    /// The keys that lead to the mapping with the setting.
-    parent: &'static [&'static str],
-    /// The place and the effect of the earlier default, for an error message.
-    place: &'static str,
-    effect: &'static str,
-    matters: fn(&Node) -> bool,
-}
-
-const INDEPENDENT_TABLES: Setting = Setting {
-    name: "independentTables",
-    earlier_default: false,
-    parent: &[],
-    place: "the flow",
-    effect: "all tables of its copy wait together",
-    matters: |flow| has_source(flow, &["postgres", "mysql"]) && !copies(flow).is_empty(),
-};
-
-const MERGE_SCHEMAS: Setting = Setting {
-    name: "mergeSchemas",
-    earlier_default: true,
-    parent: &["source", "config"],
-    place: "`source.config`",
-    effect: "tables of the same name in several schemas share a copy",
-    matters: |flow| {
-        has_source(flow, &["rocketmq", "bus", "kafka"])
-            && copies(flow).into_iter().any(has_computed_name)
-    },
-};
+const INDEPENDENT_TABLES: &str = "independentTables";
 
 impl Defaults {
     pub(crate) const CURRENT: Self = Self { independent_tables: true, separate_schemas: true };
-
-    /// The settings for which the record has the earlier default.
-    fn earlier(self) -> Vec<&'static Setting> {
-        let all = [
-            (self.independent_tables, &INDEPENDENT_TABLES),
-            (self.separate_schemas, &MERGE_SCHEMAS),
-        ];
-        all.into_iter().filter(|(is_current, _)| !is_current).map(|(_, setting)| setting).collect()
-    }
-}
-
-impl Setting {
-    fn value<'n>(&self, flow: &'n Node) -> Option<&'n Value> {
-        let parent = self.parent.iter().try_fold(flow, |node, key| node.get(key))?;
-        parent.get(self.name).map(|node| &node.value).filter(|value| **value != Value::Null)
-    }
-
-    /// Whether the behaviour of a flow depends on the default.
-    fn is_implied(&self, flow: &Node) -> bool {
-        (self.matters)(flow) && self.value(flow).is_none()
-    }
-
-    fn write_earlier_default(&self, flow: &mut Node) -> Option<()> {
-        let mut entries = entries_of(flow)?;
-        for key in self.parent {
-            entries = entries_of(&mut entries.iter_mut().find(|(known, _)| known == key)?.1)?;
-        }
-
-        let value = Value::Bool(self.earlier_default);
-        entries.retain(|(known, _)| known != self.name);
-        entries.push((self.name.to_owned(), Node { value, line: 0 }));
-        Some(())
-    }
 }
 
 impl<'de> Deserialize<'de> for Record {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut record = Self::deserialize(deserializer)?;
-        if record.defaults != Defaults::CURRENT
+        if !record.defaults.independent_tables
             && let Ok(mut flow) = Node::from_json(&record.definition)
+            && depends_on_default(&flow)
+            && let Value::Map(entries) = &mut flow.value
         {
-            for setting in record.defaults.earlier() {
-                if setting.is_implied(&flow) && setting.write_earlier_default(&mut flow).is_some() {
-                    record.definition = flow.to_json();
-                }
-            }
+            entries.retain(|(key, _)| key != INDEPENDENT_TABLES);
+            entries
+                .push((INDEPENDENT_TABLES.to_owned(), Node { value: Value::Bool(false), line: 0 }));
+            record.definition = flow.to_json();
         }
         Ok(record)
     }
@@ -121,45 +59,27 @@ pub(crate) fn check_successor(name: &str, before: &Record, definition: &str) -> 
     let parsed = [&before.definition, definition].map(Node::from_json);
     let [Ok(old), Ok(new)] = parsed else { return Ok(()) };
 
-    for setting in before.defaults.earlier() {
-        let Setting { name: key, earlier_default: value, place, effect, .. } = *setting;
-        if setting.value(&old) == Some(&Value::Bool(value)) && setting.is_implied(&new) {
-            return Err(Error::conflict(format!(
-                "the flow `{name}` runs with `{key}: {value}`, so {effect}; the new definition lacks this \
-                 setting, whose default is now `{}`; add `{key}: {value}` to {place} to keep it, or `{key}: {}` \
-                 to change it",
-                !value, !value
-            )));
-        }
+    let is_converted = !before.defaults.independent_tables
+        && old.get(INDEPENDENT_TABLES).is_some_and(|node| node.value == Value::Bool(false));
+    if is_converted && depends_on_default(&new) {
+        return Err(Error::conflict(format!(
+            "the flow `{name}` runs with `independentTables: false`, so all tables of its copy wait together; the \
+             new definition lacks this setting, whose default is now `true`; add `independentTables: false` to the \
+             flow to keep it, or `independentTables: true` to change it"
+        )));
     }
     Ok(())
 }
 
-fn entries_of(node: &mut Node) -> Option<&mut Vec<(String, Node)>> {
-    match &mut node.value {
-        Value::Map(entries) => Some(entries),
-        _ => None,
-    }
-}
-
-fn has_source(flow: &Node, kinds: &[&str]) -> bool {
+/// Whether a flow copies the tables of a database without saying whether they wait together.
+fn depends_on_default(flow: &Node) -> bool {
     let kind = flow.get("source").and_then(|source| source.get("type")?.as_str());
-    kind.is_some_and(|kind| kinds.contains(&kind))
-}
+    let Some(Node { value: Value::List(targets), .. }) = flow.get("targets") else { return false };
+    let mut modes = targets.iter().filter_map(|target| target.get("config")?.get("mode"));
 
-/// The `config` of each target in the mode `cdc`.
-fn copies(flow: &Node) -> Vec<&Node> {
-    let Some(Node { value: Value::List(targets), .. }) = flow.get("targets") else {
-        return Vec::new();
-    };
-    let is_copy =
-        |config: &&Node| config.get("mode").is_some_and(|mode| mode.to_json().contains("cdc"));
-    targets.iter().filter_map(|target| target.get("config")).filter(is_copy).collect()
-}
-
-fn has_computed_name(config: &Node) -> bool {
-    let mut names = ["table", "index", "key"].into_iter().filter_map(|key| config.get(key));
-    names.any(|name| name.as_str().is_none_or(|text| text.contains('$')))
+    matches!(kind, Some("postgres" | "mysql"))
+        && modes.any(|mode| mode.to_json().contains("cdc"))
+        && flow.get(INDEPENDENT_TABLES).is_none_or(|node| node.value == Value::Null)
 }
 
 #[cfg(test)]
@@ -185,30 +105,21 @@ mod tests {
 
     #[test]
     fn a_copy_of_release_0_4_gets_its_setting_and_refuses_a_file_without_it() {
-        for (definition, converted, line) in [
-            (
-                OF_DATABASE,
-                OF_DATABASE.replace("]}", r#"],"independentTables":false}"#),
-                "`independentTables: false`",
-            ),
-            (
-                OF_TOPIC,
-                OF_TOPIC.replace(r#""t"}"#, r#""t","mergeSchemas":true}"#),
-                "`mergeSchemas: true`",
-            ),
-        ] {
-            // A pause stores the converted record.
-            let record = read(json!(read(stored(definition)).next()));
-            assert_eq!(record.definition, converted);
+        // A pause stores the converted record.
+        let record = read(json!(read(stored(OF_DATABASE)).next()));
+        let converted = OF_DATABASE.replace("]}", r#"],"independentTables":false}"#);
+        assert_eq!(record.definition, converted);
 
-            let refusal = check_successor("f", &record, definition).unwrap_err().message;
-            assert!(refusal.contains(&format!("add {line}")), "{refusal}");
-            let opposite =
-                converted.replace("true", "0").replace("false", "true").replace('0', "false");
-            for accepted in [converted, opposite] {
-                check_successor("f", &record, &accepted).unwrap();
-            }
+        let refusal = check_successor("f", &record, OF_DATABASE).unwrap_err().message;
+        assert!(refusal.contains("add `independentTables: false`"), "{refusal}");
+        for accepted in [converted.replace("false", "true"), converted] {
+            check_successor("f", &record, &accepted).unwrap();
         }
+    }
+
+    #[test]
+    fn a_copy_of_release_0_4_from_a_topic_keeps_equally_named_tables_apart() {
+        assert_eq!(read(stored(OF_TOPIC)).definition, OF_TOPIC);
     }
 
     #[test]
