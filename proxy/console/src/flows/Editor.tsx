@@ -34,7 +34,7 @@ export default function Editor({ initial, draftKey, saved }: { initial: JsonObje
     draftKey,
   );
   const name = saved?.name ?? (textOf(draft.root.name) || suggestedName(draft.root));
-  const definition: JsonObject = { name, ...draft.root };
+  const definition: JsonObject = { name, ...withShortSteps(draft.root, initial) };
   const sampling = useSampling(stringify(draft.root.source));
   // A `call` step sends real requests, so it runs only for the exact draft for which the user asked.
   const content = stringify({ ...draft.root, name: undefined, description: undefined });
@@ -97,17 +97,37 @@ export default function Editor({ initial, draftKey, saved }: { initial: JsonObje
   );
 }
 
-/** Replaces the short notations `parse: json` and `split: PATH`, which have no fields for the forms to edit. */
-function withLongSteps(definition: JsonObject): JsonObject {
-  const long = (step: Json) => {
-    const [parse, split] = [get(step, ["parse"]), get(step, ["split"])];
-    return typeof parse === "string"
-      ? { parse: { format: parse } }
-      : typeof split === "string"
-        ? { split: { path: split } }
-        : step;
+/** The steps that have a short notation, such as `parse: json`, each with the field that the notation stands for. */
+const SHORT_STEPS = { parse: "format", split: "path" };
+
+function longStep(step: Json): Json {
+  for (const [kind, field] of Object.entries(SHORT_STEPS)) {
+    const value = get(step, [kind]);
+    if (typeof value === "string") return { [kind]: { [field]: value } };
+  }
+  return step;
+}
+
+/** Replaces the short notations, which have no fields for the forms to edit. */
+const withLongSteps = (definition: JsonObject): JsonObject =>
+  definition.steps ? { ...definition, steps: items(definition.steps).map(longStep) } : definition;
+
+/** Restores the short notations of `initial`, so that a flow still equals its file where the user has changed nothing. */
+function withShortSteps(definition: JsonObject, initial: JsonObject): JsonObject {
+  const written = items(initial.steps);
+  const short = (step: Json, at: number): Json => {
+    const original = [written[at] ?? null, ...written].find((other) => stringify(longStep(other)) === stringify(step));
+    if (original) return original;
+
+    for (const [kind, field] of Object.entries(SHORT_STEPS)) {
+      const value = get(step, [kind, field]);
+      const wasShort = written.some((other) => typeof get(other, [kind]) === "string");
+      if (wasShort && typeof value === "string" && stringify(longStep({ [kind]: value })) === stringify(step))
+        return { [kind]: value };
+    }
+    return step;
   };
-  return definition.steps ? { ...definition, steps: items(definition.steps).map(long) } : definition;
+  return definition.steps ? { ...definition, steps: items(definition.steps).map(short) } : definition;
 }
 
 function SourceResult(props: Parts & { sampling: Sampling; error: unknown; onRead?: () => void }) {

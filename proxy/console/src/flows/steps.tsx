@@ -367,7 +367,7 @@ function WindowForm() {
         {isAligned && <Text name="size" label={t.size} empty={required(t.size)} hint={t.sizeHint} />}
         {isTotal && <Text name="ttl" label={t.ttl} placeholder={shared.unlimited} hint={t.durationHint} />}
         {isTotal && <Text name="emit" label={t.totalEmit} placeholder={t.eachMessage} />}
-        {kind === "sliding" && <Text name="every" label={t.every} />}
+        {kind === "sliding" && <Text name="every" label={t.every} empty={required(t.every)} />}
       </div>
       {isTotal && <Flag name="changes" label={t.areChanges} hint={t.totalChangesHint} />}
       {kind === "until" && (
