@@ -2,9 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use events::event::Event;
 pub use events::event::message::PLAIN as PLAIN_TYPE;
+use events::path::{Path, View};
 use events::pattern::{Dialect, Pattern};
 use events::rule::{Rule, State};
+use events::sql::Sql;
 use protocol::body::catalog::Subscribed;
 use protocol::kafka::kafka_name;
 use protocol::naming::Name;
@@ -103,10 +106,12 @@ pub enum Types {
     All,
     /// Tags, which also select events by their type.
     Tags(BTreeSet<String>),
-    /// The values of `type` in a pattern.
+    /// The values of `type` in a pattern or an expression.
     Events(BTreeSet<String>),
     /// A pattern that has only the field `type`, with conditions such as a prefix, and examples of matching types.
     Pattern(Box<Pattern>, Vec<String>),
+    /// An expression that tests the type in another way, such as with `LIKE`.
+    Expr(Sql),
 }
 
 impl Selector {
@@ -145,6 +150,35 @@ impl Selector {
         types.map_or(Self::ANY, |types| Self { types, is_exact: fields.len() == 1 })
     }
 
+    pub fn of_expr(text: &str) -> Self {
+        let Ok(expr) = Sql::parse_condition(text) else { return Self::ANY };
+        let paths = expr.paths();
+
+        // A further condition on the same attribute can exclude a listed name.
+        let listed = |attribute: &str| {
+            let mut names = expr.values_of(attribute)?;
+            let is_exact = paths.iter().all(|path| is_attribute(path, attribute));
+            names.retain(|name| {
+                let mut event = Event::new("1", "/", PLAIN_TYPE);
+                !is_exact
+                    || event.set(attribute, name).is_err()
+                    || expr.holds(&View::new(&event)).unwrap_or(true)
+            });
+            Some((names, is_exact))
+        };
+
+        if let Some((names, is_exact)) = listed("type") {
+            Self { types: Types::Events(names), is_exact }
+        } else if let Some((names, is_exact)) = listed("tags") {
+            Self { types: Types::Tags(names), is_exact }
+        } else if paths.iter().any(|path| is_attribute(path, "type")) {
+            let is_exact = paths.iter().all(|path| is_attribute(path, "type"));
+            Self { types: Types::Expr(expr.clone()), is_exact }
+        } else {
+            Self::ANY
+        }
+    }
+
     /// The names that the filter lists, if no type of another name can pass.
     pub(crate) fn names(&self) -> Option<&BTreeSet<String>> {
         match &self.types {
@@ -160,11 +194,27 @@ impl Selector {
             Types::All => true,
             Types::Tags(tags) => tags.contains(name),
             Types::Events(types) => types.contains(event_type),
-            Types::Pattern(pattern, _) => {
-                pattern.matches(&events::event::Event::new("1", "/", event_type))
+            Types::Pattern(pattern, _) => pattern.matches(&Event::new("1", "/", event_type)),
+            Types::Expr(expr) => {
+                let event = Event::new("1", "/", event_type);
+                expr.may_hold(&View::new(&event), |path| !is_attribute(path, "type"))
+                    .unwrap_or(true)
             }
         }
     }
+}
+
+fn is_attribute(path: &Path, name: &str) -> bool {
+    path.keys() == Some(vec![name])
+}
+
+/// The text of a flow's filter, and the types that it selects.
+fn of_filter(filter: &Value) -> Option<(String, Selector)> {
+    if let Some(pattern) = filter.get("pattern") {
+        return Some((pattern.to_string(), Selector::of_pattern(pattern, Dialect::Ferro)));
+    }
+    let text = filter.get("expr").unwrap_or(filter).as_str()?;
+    Some((text.to_owned(), Selector::of_expr(text)))
 }
 
 /// The alternatives of a field in a pattern, if all are plain strings.
@@ -215,6 +265,7 @@ impl Consumer {
                 (pattern.to_string(), Selector::of_pattern(pattern, rule.dialect))
             }
             (_, Some(tags), _) => (tags.clone(), Selector::of_tags(tags)),
+            (.., Some(expr)) if rule.expr.is_some() => (expr.clone(), Selector::of_expr(expr)),
             (.., Some(expression)) => (expression.clone(), Selector::ANY),
             _ if rule.schedule.is_some() => {
                 (String::new(), Selector { types: Types::Tags(BTreeSet::new()), is_exact: true })
@@ -273,14 +324,12 @@ impl Flow {
             "rocketmq" if config["nameserver"].is_null() => named("topic", Channel::topic),
             _ => Vec::new(),
         };
-        let pattern = steps.first().and_then(|it| it["filter"].get("pattern"));
+        let first = steps.first().and_then(|step| of_filter(&step["filter"]));
         let (filter, mut selector, rest) =
-            match (config["tags"].as_str(), config["sql"].as_str(), pattern) {
+            match (config["tags"].as_str(), config["sql"].as_str(), first) {
                 (Some(tags), ..) => (tags.to_owned(), Selector::of_tags(tags), steps),
                 (_, Some(sql), _) => (sql.to_owned(), Selector::ANY, steps),
-                (.., Some(it)) => {
-                    (it.to_string(), Selector::of_pattern(it, Dialect::Ferro), &steps[1..])
-                }
+                (.., Some((text, selector))) => (text, selector, &steps[1..]),
                 _ => (String::new(), Selector::of_tags(""), steps),
             };
         selector.is_exact &= rest.iter().all(|it| it.get("filter").is_none());
@@ -387,6 +436,29 @@ fn public_part(url: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_expression_selects_the_types_with_which_it_can_be_true() {
+        for (text, selected, is_listed, is_exact) in [
+            ("$.type = 'a.x'", "a.x", true, true),
+            ("${{ 'b' == $.type OR $.type IN ('a.x') }}", "a.x b", true, true),
+            ("$.type IN ('a.x', 'b') AND $.type <> 'b'", "a.x", true, true),
+            ("$.data.n > 1 AND $.type = 'b'", "b", true, false),
+            ("$.type LIKE 'a.%'", "a.x a.y", false, true),
+            ("$.type NOT IN ('b') AND $.subject = 's'", "a.x a.y", false, false),
+            ("$.type = 'b' OR $.data.n > 1", "a.x a.y b", false, false),
+            ("$.data.type = 'b'", "a.x a.y b", false, false),
+        ] {
+            let selector = Selector::of_expr(text);
+            let types = ["a.x", "a.y", "b"].into_iter().filter(|name| selector.selects(name, true));
+            assert_eq!(Vec::from_iter(types).join(" "), selected, "{text}");
+            assert_eq!(
+                (selector.names().is_some(), selector.is_exact),
+                (is_listed, is_exact),
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn a_pattern_on_tags_selects_the_plain_messages_with_these_tags() {

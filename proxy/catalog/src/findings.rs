@@ -154,7 +154,7 @@ fn describe(Difference { kind, path, share, types }: &Difference) -> String {
 fn names_of(consumer: &Consumer) -> impl Iterator<Item = &String> {
     let names = match &consumer.selector.types {
         Types::Tags(names) | Types::Events(names) => Some(names),
-        Types::All | Types::Pattern(..) => None,
+        Types::All | Types::Pattern(..) | Types::Expr(_) => None,
     };
     names.into_iter().flatten()
 }

@@ -8,7 +8,10 @@ mod node;
 mod parser;
 pub(crate) mod tokens;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use sql_functions::value::Value;
 
 use crate::failure::Failure;
 use crate::path::{Found, Path, View};
@@ -67,9 +70,19 @@ impl Sql {
         Ok(truth == Some(true))
     }
 
-    /// Whether the value could be true if the event had fields in its data.
-    pub fn may_hold(&self, view: &View<'_>) -> Result<bool, Failure> {
-        may_hold(&self.root, &mut Evaluator::new(view)).map_err(|why| self.failure(&why))
+    /// Whether the value could be true if the paths that `is_unknown` selects had other values.
+    pub fn may_hold(
+        &self,
+        view: &View<'_>,
+        is_unknown: fn(&Path) -> bool,
+    ) -> Result<bool, Failure> {
+        may_hold(&self.root, &mut Evaluator::new(view), is_unknown)
+            .map_err(|why| self.failure(&why))
+    }
+
+    /// The only texts of an attribute with which the value can be true, if `=` and `IN` list them.
+    pub fn values_of(&self, attribute: &str) -> Option<BTreeSet<String>> {
+        values_of(&self.root, attribute)
     }
 
     pub fn paths(&self) -> Vec<&Path> {
@@ -81,15 +94,44 @@ impl Sql {
     }
 }
 
-fn may_hold(node: &Node, evaluator: &mut Evaluator<'_, '_>) -> Result<bool, Failure> {
+fn may_hold(
+    node: &Node,
+    evaluator: &mut Evaluator<'_, '_>,
+    is_unknown: fn(&Path) -> bool,
+) -> Result<bool, Failure> {
     Ok(match node {
         Node::Call { operation: Operation::And, arguments, .. } => {
-            may_hold(&arguments[0], evaluator)? && may_hold(&arguments[1], evaluator)?
+            may_hold(&arguments[0], evaluator, is_unknown)?
+                && may_hold(&arguments[1], evaluator, is_unknown)?
         }
         Node::Call { operation: Operation::Or, arguments, .. } => {
-            may_hold(&arguments[0], evaluator)? || may_hold(&arguments[1], evaluator)?
+            may_hold(&arguments[0], evaluator, is_unknown)?
+                || may_hold(&arguments[1], evaluator, is_unknown)?
         }
-        _ if node.paths().iter().any(|it| it.reads_data() && it.text() != "$.data") => true,
+        _ if node.paths().into_iter().any(is_unknown) => true,
         _ => evaluator.truth(node)? != Some(false),
     })
+}
+
+fn values_of(node: &Node, attribute: &str) -> Option<BTreeSet<String>> {
+    let Node::Call { operation, arguments, is_equality, .. } = node else { return None };
+    let of_argument = |index: usize| values_of(&arguments[index], attribute);
+    let is_attribute =
+        |node: &Node| matches!(node, Node::Path(path) if path.keys() == Some(vec![attribute]));
+    let text = |node: &Node| match node {
+        Node::Constant(Value::Text(text)) => Some(text.to_string()),
+        _ => None,
+    };
+
+    match (operation, &arguments[..]) {
+        (Operation::Or, _) => Some(&of_argument(0)? | &of_argument(1)?),
+        (Operation::And, _) => match (of_argument(0), of_argument(1)) {
+            (Some(left), Some(right)) => Some(&left & &right),
+            (left, right) => left.or(right),
+        },
+        _ if !is_equality => None,
+        (_, [first, rest @ ..]) if is_attribute(first) => rest.iter().map(text).collect(),
+        (_, [first, second]) if is_attribute(second) => Some(BTreeSet::from([text(first)?])),
+        _ => None,
+    }
 }

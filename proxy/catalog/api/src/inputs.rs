@@ -112,7 +112,10 @@ fn mirrors(store: &Store) -> Vec<Mirror> {
 pub(crate) fn configured(store: &Store) -> Inputs {
     let mut inputs = Inputs { flows: flows(store), mirrors: mirrors(store), ..declared(store) };
     for it in store.bridge.all_archives() {
-        let selector = Selector::of_pattern(&it.pattern.unwrap_or_default(), it.dialect);
+        let selector = match &it.expr {
+            Some(expr) => Selector::of_expr(expr),
+            None => Selector::of_pattern(&it.pattern.unwrap_or_default(), it.dialect),
+        };
         inputs.archives.push(ArchiveEntry { name: it.name, bus: Channel::Bus(it.bus), selector });
     }
     for bus in &inputs.buses {

@@ -202,7 +202,7 @@ fn named<'c>(channel: &'c Channel, consumer: &'c Consumer) -> Vec<Node<'c>> {
         name => Node::new(channel, name, true),
     };
     match &consumer.selector.types {
-        Types::All => Vec::new(),
+        Types::All | Types::Expr(_) => Vec::new(),
         Types::Tags(tags) => tags
             .iter()
             .map(|it| Node::new(channel, it, matches!(channel, Channel::Bus(_))))

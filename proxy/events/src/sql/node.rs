@@ -23,7 +23,13 @@ const SCAN_DISCOUNT: usize = 16;
 pub(super) enum Node {
     Constant(Value<'static>),
     Path(Path),
-    Call { operation: Operation, arguments: Vec<Node>, depth: usize },
+    Call {
+        operation: Operation,
+        arguments: Vec<Node>,
+        depth: usize,
+        /// Whether the operator is `=` or `IN`.
+        is_equality: bool,
+    },
 }
 
 #[derive(Debug, Clone)]

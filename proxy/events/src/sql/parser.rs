@@ -168,7 +168,7 @@ impl<'t> Parser<'t> {
         }
         let otherwise = self.eat("else")?.then(|| self.expression(0)).transpose()?;
         arguments.push(otherwise.unwrap_or(Node::Constant(Value::Null)));
-        self.expect("end").and_then(|()| node(Operation::Case { has_subject }, arguments))
+        self.expect("end").and_then(|()| node(Operation::Case { has_subject }, arguments, false))
     }
 
     fn list(&mut self) -> Parsed<Vec<Node>> {
@@ -248,12 +248,12 @@ fn token_length(text: &str) -> Option<usize> {
 }
 
 fn call(name: &str, mut arguments: Vec<Node>) -> Parsed {
-    node(functions::resolve(name, &mut arguments)?, arguments)
+    node(functions::resolve(name, &mut arguments)?, arguments, matches!(name, "=" | "==" | "in"))
 }
 
-fn node(operation: Operation, arguments: Vec<Node>) -> Parsed {
+fn node(operation: Operation, arguments: Vec<Node>, is_equality: bool) -> Parsed {
     let depth = 1 + arguments.iter().map(Node::depth).max().unwrap_or(0);
-    check_depth(depth).map(|()| Node::Call { operation, arguments, depth })
+    check_depth(depth).map(|()| Node::Call { operation, arguments, depth, is_equality })
 }
 
 fn check_depth(depth: usize) -> Parsed<()> {
