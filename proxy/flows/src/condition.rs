@@ -21,6 +21,9 @@ pub(crate) const LANGUAGES: [(&str, Option<Language>); 5] = [
     ("tags", Some(Language::Tag)),
 ];
 
+/// The attributes that all values of one key of one topic have in common.
+const IDENTITY: [&str; 3] = ["source", "keys", "partitionkey"];
+
 #[derive(Debug, Clone)]
 pub(crate) enum Condition {
     Pattern(Box<Pattern>),
@@ -35,6 +38,8 @@ pub(crate) struct Pattern {
     /// The members of the pattern that do not concern the data. It is `None` if the pattern has no others.
     attributes: Option<Filter>,
     reads_fields: bool,
+    /// The members for the attributes in [`IDENTITY`].
+    identity: Option<Filter>,
 }
 
 impl Condition {
@@ -119,8 +124,27 @@ impl Gate {
             _ if !data::is_deletion(view.event) => Ok(false),
             Condition::Pattern(pattern) if pattern.may_match(view) => Ok(true),
             Condition::Expression(Filter::Tags(_)) => Ok(view.event.attribute("tags").is_none()),
-            Condition::Sql(sql) => sql.may_hold(view),
+            Condition::Sql(sql) => {
+                sql.may_hold(view, |path| path.reads_data() && path.text() != "$.data")
+            }
             _ => Ok(false),
+        }
+    }
+
+    /// Whether any value of a deletion's key could match, whatever its data, type and tag are. A condition that
+    /// excludes deletions with `$.data IS NOT NULL` admits no key.
+    pub(crate) fn admits_key(&self, deletion: &View<'_>) -> bool {
+        let can_differ = |path: &Path| match path.keys().as_deref() {
+            Some([name]) => *name != "data" && !IDENTITY.contains(name),
+            _ => true,
+        };
+        match &self.0 {
+            Condition::Pattern(pattern) => {
+                pattern.identity.as_ref().is_none_or(|filter| filter.matches(deletion.event))
+            }
+            Condition::Sql(sql) => sql.may_hold(deletion, can_differ).unwrap_or(false),
+            // CESQL often selects the source, and its parts cannot be evaluated separately.
+            Condition::Expression(filter) => !matches!(filter, Filter::Cesql(_)),
         }
     }
 }
@@ -137,10 +161,11 @@ impl Pattern {
             members.into_iter().partition(|(key, node)| !data_patterns(key, node).is_empty());
         let mut patterns = on_data.iter().flat_map(|(key, node)| data_patterns(key, node));
         let reads_fields = patterns.any(|node| matches!(node.value, Value::Map(_)));
-        // The pattern `null` matches every event.
-        let others = Node::from(if others.is_empty() { Value::Null } else { Value::Map(others) });
-        let attributes = Filter::parse(&others.to_json(), Language::Pattern).ok();
-        Self { matcher, attributes: attributes.filter(|_| !on_data.is_empty()), reads_fields }
+
+        let identity = others.iter().filter(|(key, _)| IDENTITY.contains(&key.as_str()));
+        let identity = pattern_of(identity.cloned().collect());
+        let attributes = pattern_of(others).filter(|_| !on_data.is_empty());
+        Self { matcher, attributes, reads_fields, identity }
     }
 
     fn matches(&self, view: &View<'_>) -> Result<bool, Failure> {
@@ -163,6 +188,12 @@ impl Pattern {
     fn may_match(&self, view: &View<'_>) -> bool {
         self.attributes.as_ref().is_some_and(|filter| filter.matches(view.event))
     }
+}
+
+fn pattern_of(members: Vec<(String, Node)>) -> Option<Filter> {
+    // The pattern `null` matches every event.
+    let pattern = Node::from(if members.is_empty() { Value::Null } else { Value::Map(members) });
+    Filter::parse(&pattern.to_json(), Language::Pattern).ok()
 }
 
 /// The patterns for `data` in a member at the top level of a pattern.

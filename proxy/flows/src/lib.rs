@@ -1,7 +1,9 @@
 #![doc = include_str!("../README.md")]
 
+mod absent_key;
 pub mod api;
 mod budget;
+mod computed_keys;
 mod condition;
 mod data;
 mod definition;
@@ -17,6 +19,7 @@ mod outline;
 mod output;
 mod pause;
 mod plan;
+mod retraction;
 mod review;
 mod services;
 mod sides;
@@ -37,6 +40,7 @@ mod warnings;
 
 use events::{expression, path, regexes, sql};
 
+pub use absent_key::AbsentKey;
 pub use budget::{OUTPUT_BYTES_MAX, OUTPUT_EVENTS_MAX};
 pub use definition::{AddedField, DEFINITION_BYTES_MAX, Definition, STATEFUL_KINDS, read_file};
 pub use error::{DefinitionError, Failure};

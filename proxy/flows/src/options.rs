@@ -7,6 +7,8 @@ use crate::field::{Checked, Field};
 use crate::time::EventTime;
 
 const PARTITIONS_MAX: u64 = 256;
+/// The lateness of times in events. Two producers of a queue are never exactly in order, whereas store times are.
+const LATENESS_DEFAULT_MS: i64 = 5000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
@@ -50,8 +52,13 @@ pub enum OnGap {
 }
 
 impl Options {
-    pub(crate) fn compile(flow: &Field<'_>) -> Checked<Self> {
+    /// `has_side_time` says whether a side of a join has an event time of its own.
+    pub(crate) fn compile(flow: &Field<'_>, has_side_time: bool) -> Checked<Self> {
         let time = flow.get("time");
+        let has_time_path =
+            has_side_time || time.as_ref().is_some_and(|time| time.get("path").is_some());
+        let lateness_default_ms = if has_time_path { LATENESS_DEFAULT_MS } else { 0 };
+
         // Only a stateful step reads the time, so a flow without one works with any format.
         let is_stateful =
             |step: &Field<'_>| STATEFUL_KINDS.iter().any(|kind| step.get(kind).is_some());
@@ -79,9 +86,9 @@ impl Options {
             copies: flow.optional("copies", |it| it.choice(&copies))?.unwrap_or_default(),
             state_bytes_max: state_bytes_max.unwrap_or(256 << 20),
             backlog_bytes_max: backlog_bytes_max.unwrap_or(1 << 30),
-            lateness_ms: duration("lateness")?.unwrap_or(0),
+            lateness_ms: duration("lateness")?.unwrap_or(lateness_default_ms),
             idle_ms: duration("idle")?.unwrap_or(5000),
-            has_time_path: time.as_ref().is_some_and(|time| time.get("path").is_some()),
+            has_time_path,
         })
     }
 }

@@ -7,6 +7,7 @@ use events::event::Event;
 use events::review::Review;
 use protocol::naming::Name;
 
+use crate::computed_keys::ComputedKeys;
 use crate::definition::{DEFINITION_BYTES_MAX, Definition};
 use crate::error::DefinitionError;
 use crate::field::{Checked, Field};
@@ -67,6 +68,7 @@ struct Compiled {
     tests: Vec<TestCase>,
     warnings: Vec<String>,
     review: Review,
+    computed_keys: ComputedKeys,
 }
 
 /// The address that a `call` step uses.
@@ -199,6 +201,20 @@ impl Plan {
     pub fn step_that_needs_history(&self) -> Option<usize> {
         let index = self.0.stateful.iter().find(|index| self.steps()[**index].kind != "dedupe");
         index.map(|index| index + 1)
+    }
+
+    pub(crate) fn computed_keys(&self) -> &ComputedKeys {
+        &self.0.computed_keys
+    }
+
+    /// Whether the flow can drop a value of its source, so that a copy or the table of a join keeps a replaced one.
+    pub fn may_drop_values(&self) -> bool {
+        match self.0.stateful.first() {
+            Some(index) => {
+                self.steps()[*index].stateful().is_some_and(|step| step.facts().has_table)
+            }
+            None => !self.steps().is_empty() || self.targets().iter().any(|it| it.conditional),
+        }
     }
 
     pub(crate) fn has_side_topics(&self) -> bool {
@@ -380,13 +396,13 @@ fn compile(definition: &Definition) -> Checked<Compiled> {
     // Only `dedupe` passes the events of the source on as they are.
     let first = steps.iter().position(|step| step.stateful().is_some() && step.kind != "dedupe");
     let sides = first.and_then(|index| steps[index].stateful()?.sides());
-    let mut options = Options::compile(&flow)?;
-    options.has_time_path |= sides.is_some_and(Sides::has_times);
+    let options = Options::compile(&flow, sides.is_some_and(Sides::has_times))?;
     Ok(Compiled {
         topic_join: first.filter(|_| sides.is_some()),
         name: definition.name.clone(),
         warnings,
         review,
+        computed_keys: ComputedKeys::of(&flow),
         source,
         time,
         steps,

@@ -11,6 +11,7 @@ use crate::message_key::MessageKey;
 use crate::path::View;
 use crate::services::Services;
 use crate::source::{Source, SourceKind};
+use crate::sql::Sql;
 use crate::time::EventTime;
 
 /// The beginning of the `source` of a plain message.
@@ -23,7 +24,7 @@ pub(crate) struct Sides {
     has_table: bool,
     /// Whether the schema ids in keys are those of this cluster's registry.
     uses_registry: bool,
-    /// The values for `source` in the patterns of both sides that stand for a topic of the flow, each with that topic.
+    /// The values for `source` in the conditions of both sides that stand for a topic of the flow, each with that topic.
     topic_sources: Vec<(String, String)>,
 }
 
@@ -72,20 +73,20 @@ impl Sides {
         }
 
         // If the only topic were the left side, the right side would have no events.
-        let needs_source = source.names.len() == 1
-            && !right.is_selective()
-            && pattern(&left_field)
-                .is_some_and(|all| all.entries().is_ok_and(|all| all.len() == 1));
-        let with_topic = |value: &str| {
-            let topic = source.find(value.strip_prefix(TOPIC_SOURCE)?).filter(|_| !needs_source)?;
-            Some((value.to_owned(), topic.to_owned()))
+        let reads_only_source = match (pattern(&left_field), &left.when) {
+            (Some(pattern), _) => pattern.entries().is_ok_and(|all| all.len() == 1),
+            (None, when) => {
+                when.iter().flat_map(Condition::paths).all(|path| path.text() == "$.source")
+            }
         };
+        let needs_source = source.names.len() == 1 && !right.is_selective() && reads_only_source;
+        let topic_sources = if needs_source { Vec::new() } else { topic_sources(join, source) };
         Ok(Self {
             left,
             right,
             has_table: join.get("within").is_none(),
             uses_registry: source.kind != SourceKind::Outside && source.nameserver.is_none(),
-            topic_sources: pattern_sources(join).into_iter().filter_map(with_topic).collect(),
+            topic_sources,
         })
     }
 
@@ -127,7 +128,7 @@ impl Sides {
         self.both().iter().all(|side| side.key.attribute.is_some() && side.key.format.is_none())
     }
 
-    /// Whether a pattern selects a topic of the flow by the `source` of its plain messages.
+    /// Whether a condition selects a topic of the flow by the `source` of its plain messages.
     pub(crate) fn has_topic_sources(&self) -> bool {
         !self.topic_sources.is_empty()
     }
@@ -161,6 +162,16 @@ impl Sides {
         Ok(found)
     }
 
+    /// Whether an event of this topic replaces a row of the table, even if it does not match `right.when`.
+    pub(crate) fn is_of_table(&self, view: &View<'_>, topic: Option<&str>) -> bool {
+        // Without a `topic`, `when` may be what tells the rows from the events of a third topic.
+        let is_known = self.right.topic.is_some() || self.right.when.is_none();
+        self.has_table
+            && is_known
+            && self.right.reads(topic)
+            && self.select(view, topic).is_ok_and(|found| !found.is_left)
+    }
+
     fn evaluate(&self, view: &View<'_>, topic: Option<&str>) -> Result<Membership, Failure> {
         let holds = |when: &Condition| when.matches(view);
         let is_left = self.left.reads(topic) && self.left.when.as_ref().map_or(Ok(true), holds)?;
@@ -174,7 +185,7 @@ impl Sides {
         Ok(Membership { is_left, is_right })
     }
 
-    /// The `source` by which a pattern means the topic of an event that has another `source`. An event that a side has
+    /// The `source` by which a condition means the topic of an event that has another `source`. An event that a side has
     /// `found` as it is stays there, unless its `source` stands for another topic.
     fn source_of_topic(
         &self,
@@ -274,9 +285,52 @@ fn pattern<'a>(side: &Field<'a>) -> Option<Field<'a>> {
     side.get("when")?.get("pattern")
 }
 
-/// The values for `source` in the patterns of both sides of a join.
-pub(crate) fn pattern_sources<'a>(join: &Field<'a>) -> Vec<&'a str> {
-    let of_side = |side| pattern(&join.get(side)?)?.get("source")?.items().ok();
-    let values = ["left", "right"].into_iter().filter_map(of_side).flatten();
-    values.filter_map(|value| value.node.as_str()).collect()
+fn expression(side: &Field<'_>) -> Option<Sql> {
+    let when = side.get("when")?;
+    Sql::parse_condition(when.get("expr").unwrap_or(when).node.as_str()?).ok()
+}
+
+/// The values for `source` that the conditions of both sides of a join list.
+pub(crate) fn listed_sources(join: &Field<'_>) -> Vec<String> {
+    let mut values = Vec::new();
+    for side in ["left", "right"].into_iter().filter_map(|side| join.get(side)) {
+        let items = pattern(&side).and_then(|pattern| pattern.get("source")?.items().ok());
+        values.extend(
+            items.iter().flatten().filter_map(|item| item.node.as_str()).map(str::to_owned),
+        );
+        values.extend(
+            expression(&side).and_then(|expr| expr.values_of("source")).unwrap_or_default(),
+        );
+    }
+    values
+}
+
+/// The part of a side's condition that can test `source`, as JSON.
+fn source_condition(side: &Field<'_>) -> Option<String> {
+    if let Some(pattern) = pattern(side) {
+        return Some(pattern.get("source")?.node.to_json());
+    }
+
+    let text = side.get("when")?.node.to_json();
+    let reads_source = match expression(side) {
+        Some(expr) => expr.paths().iter().any(|path| path.keys() == Some(vec!["source"])),
+        None => text.contains("source"),
+    };
+    reads_source.then_some(text)
+}
+
+/// The topics of the flow that the conditions on `source` mention, whether with `=`, `LIKE` or a suffix. Each has the
+/// `source` of its plain messages.
+fn topic_sources(join: &Field<'_>, source: &Source) -> Vec<(String, String)> {
+    let is_separator = |char: char| !char.is_alphanumeric() && !"._-%|".contains(char);
+    let mut found = Vec::new();
+    for text in ["left", "right"].into_iter().filter_map(|side| source_condition(&join.get(side)?))
+    {
+        for word in text.split(is_separator).map(|word| word.trim_matches('%')) {
+            if let Some(topic) = source.find(word) {
+                found.push((format!("{TOPIC_SOURCE}{word}"), topic.to_owned()));
+            }
+        }
+    }
+    found
 }

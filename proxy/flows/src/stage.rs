@@ -20,7 +20,7 @@ use crate::steps::{Outcome, Scratch};
 use crate::target::When;
 use crate::trace::Trace;
 use crate::turn::Turn;
-use crate::{data, stateful, time, topic_mark};
+use crate::{data, retraction, stateful, time, topic_mark};
 
 /// The length of a dead letter's reason, which may quote data.
 const REASON_CHARS_MAX: usize = 1000;
@@ -38,6 +38,8 @@ pub struct Stage {
     /// The number of events that have reached each step, and last the targets, since [`Self::take_entered`].
     entered: Vec<u64>,
     pub(crate) trace: Option<Trace>,
+    /// If the source of the first stage is a compacted topic, the indexes of the targets that are compacted topics too.
+    pub compacted_targets: Option<Vec<usize>>,
 }
 
 /// The processing of one input.
@@ -78,6 +80,7 @@ impl Plan {
             turn: Turn::default(),
             entered: vec![0; self.steps().len() + 1],
             trace: None,
+            compacted_targets: None,
         })
     }
 }
@@ -108,7 +111,14 @@ impl Stage {
                     self.pause.observe(stored_ms, late_before_ms, self.plan.options().idle_ms);
                     self.read_input_time(&event, stored_ms, &mut run);
                 }
+
+                let first_output = outputs.len();
+                let value = self.may_retract().then(|| Box::new(event.clone()));
                 self.run(event, first_step, &mut run, services, outputs).await;
+                if let Some(value) = value {
+                    Box::pin(self.retract(&value, first_output, &mut run, services, outputs)).await;
+                }
+
                 if run.stored_ms.is_none() {
                     return run.newest_ms.or(run.input_time_ms);
                 }
@@ -169,6 +179,43 @@ impl Stage {
             run.stored_ms = Some(stored_ms);
         } else {
             run.input_time_ms = Some(run.stamp.time_ms);
+        }
+    }
+
+    fn may_retract(&self) -> bool {
+        let is_last = self.steps.end == self.plan.steps().len();
+        self.compacted_targets.as_ref().is_some_and(|targets| !is_last || !targets.is_empty())
+    }
+
+    /// Deletes the key of a compacted source's value wherever its outputs, from `first_output` on, do not replace it.
+    async fn retract(
+        &self,
+        value: &Event,
+        first_output: usize,
+        run: &mut Run,
+        services: &impl Services,
+        outputs: &mut Outputs,
+    ) {
+        let Some(step) = self.plan.steps().get(self.steps.end).and_then(|step| step.stateful())
+        else {
+            let compacted = self.compacted_targets.as_deref().unwrap_or_default();
+            let deletions =
+                retraction::for_targets(&self.plan, compacted, value, &outputs[first_output..]);
+            outputs.extend(deletions);
+            return;
+        };
+
+        let is_dropped_row = outputs.len() == first_output
+            && !step.facts().has_changes
+            && step
+                .sides()
+                .is_some_and(|sides| sides.is_of_table(&View::new(value), run.topic.as_deref()));
+        if is_dropped_row
+            && let Some(deletion) = retraction::deletion(&self.plan, value)
+            && self.shuffle(step, &deletion, run, services, outputs).await.is_err()
+        {
+            // A key or a time that cannot be read has not become a row either.
+            outputs.truncate(first_output);
         }
     }
 

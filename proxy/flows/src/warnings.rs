@@ -3,7 +3,7 @@
 use events::rule::Start;
 
 use crate::field::Field;
-use crate::sides::{TOPIC_SOURCE, pattern_sources};
+use crate::sides::{TOPIC_SOURCE, listed_sources};
 use crate::source::{Source, SourceKind};
 use crate::steps::Step;
 
@@ -54,12 +54,12 @@ pub(crate) fn of(source: &Source, steps: &[Step], fields: &[Field<'_>]) -> Vec<S
     warnings
 }
 
-/// The values for `source` in the patterns of a join that look like a topic, but stand for none of the flow.
-fn wrong_sources<'a>(source: &Source, step: &Field<'a>) -> Vec<&'a str> {
+/// The values for `source` in the conditions of a join that look like a topic, but stand for none of the flow.
+fn wrong_sources(source: &Source, step: &Field<'_>) -> Vec<String> {
     let is_plain = source.kind == SourceKind::Rocketmq && source.namespace.is_none();
     let join = step.get("join").filter(|_| is_plain);
 
-    let mut values = join.as_ref().map(pattern_sources).unwrap_or_default();
+    let mut values = join.as_ref().map(listed_sources).unwrap_or_default();
     values.retain(|value| match value.strip_prefix(TOPIC_SOURCE) {
         Some(name) => source.find(name).is_none(),
         None => source.find(value).is_some(),

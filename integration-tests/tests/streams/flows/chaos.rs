@@ -42,7 +42,7 @@ const FLOW: &str = "
 flows:
   - name: chaos
     source: {type: rocketmq, config: {topic: chaos-in, start: earliest}}
-    time: {path: $.data.at, idle: 1h}
+    time: {path: $.data.at, lateness: 0s, idle: 1h}
     steps:
       - filter: {pattern: {data: {keep: [true]}}}
       - js: |

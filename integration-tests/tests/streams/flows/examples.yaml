@@ -42,7 +42,7 @@ flows:
 
   - name: best-sellers
     source: {type: rocketmq, config: {topic: sales}}
-    time: {path: $.data.at}
+    time: {path: $.data.at, lateness: 0s}
     steps:
       - window:
           size: 1h

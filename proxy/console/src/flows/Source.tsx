@@ -105,9 +105,13 @@ function Buses() {
   return <Text name="bus" label={t.sourceBus} notation={names} suggestions={useBuses()} hint={t.severalHint} />;
 }
 
+const sidesOf = (step: Json) => [get(step, ["join", "left"]), get(step, ["join", "right"])];
+
 export function Settings({ name, isSaved, fields }: { name: string; isSaved: boolean; fields: SampleField[] }) {
   const { value } = useValue();
   const hasTime = items(get(value, ["steps"])).some(isStateful) || get(value, ["time"]) !== undefined;
+  const timeOwners = [value, ...items(get(value, ["steps"])).flatMap(sidesOf)];
+  const hasEventTime = timeOwners.some((owner) => get(owner, ["time", "path"]) !== undefined);
   const readsDatabase = ["postgres", "mysql"].includes(typeOf(get(value, ["source"])));
   return (
     <Card title={t.nameAndSettings} padded>
@@ -121,7 +125,7 @@ export function Settings({ name, isSaved, fields }: { name: string; isSaved: boo
             <div class="fields">
               <Scope at={["time"]} fields={fields}>
                 <Text name="path" label={t.timePath} paths placeholder={t.storeTime} />
-                <Text name="lateness" label={t.lateness} placeholder="0s" />
+                <Text name="lateness" label={t.lateness} placeholder={hasEventTime ? "5s" : "0s"} />
                 <Text name="idle" label={t.idle} placeholder="5s" />
                 <Choice name="unit" label={t.timeUnit} options={literally("ms", "s", "us", "ns")} />
                 <Text name="format" label={t.timeFormat} notation={plain} placeholder="%d/%b/%Y:%T %z" />

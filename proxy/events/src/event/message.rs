@@ -188,6 +188,18 @@ impl Event {
         (self.attribute(KEYS).is_some() || is_tombstone()) && self.key().is_some()
     }
 
+    /// The deletion of this event's key, with the event's attributes. It is `None` without a key.
+    pub fn to_deletion(&self) -> Option<Self> {
+        let mut deletion =
+            Self { data: None, datacontenttype: None, dataschema: None, ..self.clone() };
+        let record = deletion.record_mut();
+        record.document = None;
+        record.no_data = NoData::Null;
+
+        deletion.show_key();
+        deletion.is_deletion().then_some(deletion)
+    }
+
     /// Whether the event was read from a Kafka record.
     pub fn is_of_kafka(&self) -> bool {
         self.record.as_ref().is_some_and(|record| record.is_kafka)

@@ -29,18 +29,27 @@ impl CompactedTopics {
         Self { brokers, runtime, answers: RefCell::default() }
     }
 
-    /// While the brokers do not answer, their last answer holds, because an existing topic keeps its cleanup policy.
     pub(crate) async fn contains(&self, message: &TopicMessage) -> Result<bool, SinkError> {
         let TopicMessage { topic, name, .. } = message;
+        self.is_compacted(topic, name).await?.ok_or_else(|| missing(name))
+    }
+
+    /// Returns `None` for a missing topic that the flow may not create. While the brokers do not answer, their last
+    /// answer holds, because an existing topic keeps its cleanup policy.
+    pub(crate) async fn is_compacted(
+        &self,
+        topic: &str,
+        name: &Name,
+    ) -> Result<Option<bool>, SinkError> {
         let known = self.answers.borrow().get(topic).copied();
         if let Some((is_compacted, _)) = known.filter(|(_, at)| at.elapsed() < ANSWER_PERIOD) {
-            return Ok(is_compacted);
+            return Ok(Some(is_compacted));
         }
 
-        let asking = self.runtime.spawn(ask(self.brokers.clone(), topic.clone()));
+        let asking = self.runtime.spawn(ask(self.brokers.clone(), topic.to_owned()));
         let is_compacted = match (asking.await.map_err(SinkError::retryable)?, known) {
             (Ok(Some(is_compacted)), _) | (Err(_), Some((is_compacted, _))) => is_compacted,
-            (Ok(None), _) => return Err(missing(name)),
+            (Ok(None), _) => return Ok(None),
             (Err(failed), None) => {
                 let reason =
                     format!("cannot read the settings of the target topic `{name}`: {failed}");
@@ -52,8 +61,8 @@ impl CompactedTopics {
         if answers.len() >= TOPICS_MAX {
             answers.clear();
         }
-        answers.insert(topic.clone(), (is_compacted, clock::instant()));
-        Ok(is_compacted)
+        answers.insert(topic.to_owned(), (is_compacted, clock::instant()));
+        Ok(Some(is_compacted))
     }
 }
 

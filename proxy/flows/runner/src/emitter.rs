@@ -479,6 +479,24 @@ impl Emitter {
         check(&self.formats).or_else(|_| check(&self.instance.shared.context.services.formats()))
     }
 
+    /// The indexes of the targets that write one compacted topic of this cluster.
+    pub(crate) async fn compacted_targets(&self) -> Result<Vec<usize>, SinkError> {
+        let mut compacted = Vec::new();
+        for (index, target) in self.targets.iter().enumerate() {
+            let Some(name) = target.as_ref().and_then(|inside| inside.target.topic()) else {
+                continue;
+            };
+            let topic = match name.is_translated() {
+                true => self.target_names.resolve(&name).await?,
+                false => name.stored().to_owned(),
+            };
+            if self.compacted.is_compacted(&topic, &name).await? == Some(true) {
+                compacted.push(index);
+            }
+        }
+        Ok(compacted)
+    }
+
     /// Whether a target may store an event in a compacted topic.
     async fn keeps_keys(&self, index: usize, event: &Event) -> worker::Result<bool> {
         let target =

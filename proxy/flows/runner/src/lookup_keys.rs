@@ -15,11 +15,11 @@ const KINDS_MAX: usize = 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Form {
     Text,
-    /// Text that has fields, such as Debezium's `{"id":7}`.
-    Object,
     Binary,
     /// The key begins like Confluent's prefix with this id, as many integers do too.
     Prefixed(u32),
+    /// Text that has fields, such as Debezium's `{"id":7}`, with a hash of their names.
+    Object(u64),
 }
 
 #[derive(Debug, Clone)]
@@ -65,11 +65,17 @@ fn classify(stored: &str) -> (Form, usize) {
         Some((id, _)) => Form::Prefixed(id),
         None if !is_text => Form::Binary,
         None if bytes.starts_with(b"{") && str::from_utf8(&bytes).is_ok_and(is_object) => {
-            Form::Object
+            Form::Object(names_hash(&String::from_utf8_lossy(&bytes)))
         }
         None => Form::Text,
     };
     (form, if matches!(bytes.len(), 4 | 8) { bytes.len() } else { 0 })
+}
+
+/// A hash of the names of an object's fields, in any order.
+fn names_hash(object: &str) -> u64 {
+    let hashes = scan::members(object).map(|member| protocol::fnv::hash64(member.raw_key.bytes()));
+    hashes.fold(0, u64::wrapping_add)
 }
 
 fn is_object(text: &str) -> bool {
@@ -119,15 +125,11 @@ async fn recognized_forms(
 
     for kind in kinds {
         let outcome = match kind.form {
-            Form::Text => Ok(None),
-            Form::Object => {
-                let example = key_bytes(kind.example.as_bytes());
-                match shaped_like(&String::from_utf8_lossy(&example), key) {
-                    // Without a schema, the keys of a topic need not have the same fields.
-                    Err(_) if is_object(key) => Ok(None),
-                    shaped => shaped.map(Some),
-                }
+            // Without a schema, the keys can have more sets of fields than are compared here.
+            Form::Text | Form::Object(_) if kinds.len() >= KINDS_MAX => {
+                Ok(text_like(kind, key).ok().flatten())
             }
+            Form::Text | Form::Object(_) => text_like(kind, key),
             Form::Binary | Form::Prefixed(_) => encoded(schemas, topic, kind, key).await.map(Some),
         };
         match outcome {
@@ -144,6 +146,28 @@ async fn recognized_forms(
 
     // A few stray keys neither make a table of text binary, nor a table of integers text.
     if forms.len() == 1 && others > comparable { Err(problem) } else { Ok(forms) }
+}
+
+/// The form of a key among text keys of this kind, if that differs from the key.
+fn text_like(kind: &Kind, key: &str) -> Result<Option<String>, String> {
+    let example = key_bytes(kind.example.as_bytes());
+    let example = String::from_utf8_lossy(&example);
+    match kind.form {
+        Form::Object(names) => {
+            let shaped = shaped_like(&example, key)?;
+            if names_hash(&shaped) != names {
+                return Err(format!(
+                    "the key has more fields than the topic's keys, such as {example:.200}; remove them from `key`"
+                ));
+            }
+            Ok(Some(shaped))
+        }
+        _ if is_object(key) => Err(format!(
+            "the topic's keys have no fields, as in `{example:.200}`; write `key` as one value, such as \
+             `$.data.customer`"
+        )),
+        _ => Ok(None),
+    }
 }
 
 /// Encodes a key with the schema of a kind of keys.
@@ -223,6 +247,24 @@ fn typed_like(example: &str, value: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_with_other_fields_than_those_of_its_topic_is_an_error() {
+        for (stored, key, reason) in [
+            (r#"{"id":1}"#, r#"{"id":7}"#, None),
+            (r#"{"id":1}"#, r#"{"idd":7}"#, Some("names of these fields")),
+            (r#"{"id":1}"#, r#"{"id":7,"shop":1}"#, Some("more fields")),
+            ("1", r#"{"id":7}"#, Some("as one value")),
+            ("1", "7", None),
+        ] {
+            let mut kinds = Kinds::default();
+            kinds.add(&key_text(stored.as_bytes()));
+
+            let error = text_like(&kinds.examples()[0], key).err();
+            assert_eq!(error.is_some(), reason.is_some(), "{key}");
+            assert!(error.unwrap_or_default().contains(reason.unwrap_or_default()), "{key}");
+        }
+    }
 
     #[test]
     fn a_lookup_key_gets_the_order_and_the_types_of_the_keys_of_its_topic() {

@@ -128,6 +128,20 @@ impl Cluster {
         Ok(None)
     }
 
+    /// Returns `None` while the settings of a new topic are unknown. RocketMQ 4.x refuses the question.
+    pub(crate) async fn is_compacted(&self, topic: &str) -> Result<Option<bool>, Failed> {
+        match self.backend()?.topic(topic).await {
+            Ok(config) => Ok(config.map(|config| config.is_compacted())),
+            Err(failed)
+                if self.is_denied(&failed)
+                    || failed.has_code(ReplyCode::RequestCodeNotSupported) =>
+            {
+                Ok(Some(false))
+            }
+            Err(failed) => Err(failed),
+        }
+    }
+
     /// The age up to which a topic keeps replaced values, if it is compacted. Another cluster may not permit the question.
     pub(crate) async fn compaction_lag_ms(&self, topic: &str) -> Result<Option<i64>, Failed> {
         match self.backend()?.topic(topic).await {

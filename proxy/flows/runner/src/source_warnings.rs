@@ -6,7 +6,7 @@ use backend::{Backend, Failed, PullResult};
 use bytes::Bytes;
 use events::review::Sample;
 use events::rule::Start;
-use flow::Plan;
+use flow::{AbsentKey, Plan};
 use protocol::attributes::KEY_PARTITIONER;
 use protocol::kafka::records::to_record;
 use registry::{Formats, Key, KeyFormat};
@@ -33,6 +33,7 @@ pub(crate) async fn find(
 ) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut sample = Sample::default();
+    let mut absent_key = AbsentKey::new(plan);
     let searching = async {
         warnings.extend(expiring_copies(source, local, plan).await.unwrap_or_default());
         if let Some(step) = plan.step_that_needs_history().filter(|_| is_new) {
@@ -43,9 +44,9 @@ pub(crate) async fn find(
         if plan.compares_stored_keys() {
             warnings.extend(different_keys(source, plan, formats).await);
         }
-        if plan.review().needs_sample() {
+        if plan.review().needs_sample() || absent_key.needs_sample() {
             for name in &plan.source().names {
-                add_newest(source, name, &mut sample).await;
+                add_newest(source, name, &mut sample, &mut absent_key).await;
             }
         }
     };
@@ -54,11 +55,17 @@ pub(crate) async fn find(
     }
 
     warnings.extend(plan.review().missing_attributes(&sample));
+    warnings.extend(absent_key.warning());
     warnings
 }
 
 /// Adds the newest messages of a topic or a bus, whether or not the source's filter selects them.
-async fn add_newest(source: &Source, name: &str, sample: &mut Sample) -> Option<()> {
+async fn add_newest(
+    source: &Source,
+    name: &str,
+    sample: &mut Sample,
+    absent_key: &mut AbsentKey<'_>,
+) -> Option<()> {
     let backend = source.cluster.backend().ok()?;
     for queue in source.queues(name).await.ok()? {
         let end = offsets::max(&backend, &queue).await.ok()?;
@@ -69,7 +76,10 @@ async fn add_newest(source: &Source, name: &str, sample: &mut Sample) -> Option<
             let (records, next_offset) = pull(source, &queue, from, SAMPLED_MESSAGES).await.ok()?;
             let events =
                 topics::decode(&records).filter_map(|record| decode(&record, &records).ok());
-            events.for_each(|event| sample.add(&event));
+            for event in events {
+                sample.add(&event);
+                absent_key.add(&event);
+            }
 
             from = next_offset;
             if from >= end {

@@ -73,6 +73,8 @@ pub(crate) struct Steps {
     role: Role,
     /// The name in the flow's source that a source task reads.
     source_name: Option<String>,
+    /// The topic of a source task, until it is known whether the topic is compacted. It is `None` if that does not matter.
+    unchecked_topic: Option<String>,
     /// The number of the stage.
     number: usize,
     stage: Stage,
@@ -170,7 +172,9 @@ impl Steps {
             .map(|(_, place)| place)
             .collect();
 
+        let reads_topic = matches!(role, Role::Source(_)) && plan.source().outside.is_none();
         Ok(Self {
+            unchecked_topic: (reads_topic && plan.may_drop_values()).then(|| queue.topic.clone()),
             source_name: instance.source.name_of(&queue.topic).map(str::to_owned),
             current,
             stuck,
@@ -209,6 +213,9 @@ impl Steps {
 
         if !job.pulls.is_empty() || !job.chunks.is_empty() {
             self.prepare_for_input();
+            if self.unchecked_topic.is_some() || self.stage.compacted_targets.is_some() {
+                Box::pin(self.find_compacted_targets()).await?;
+            }
         }
         if let (Role::Source(_), Some(_), Some(pulled)) =
             (&self.role, &self.reporter, job.pulls.last())
@@ -267,6 +274,25 @@ impl Steps {
                     || !self.emitter.readers.is_empty()
                     || self.emitter.formats.registry().enforces(Owner::Cluster));
         }
+    }
+
+    /// Tells the stage where the values of a compacted source that it drops must be deleted. A target topic can be
+    /// created at any time, whereas the source topic exists and keeps its cleanup policy.
+    async fn find_compacted_targets(&mut self) -> worker::Result<()> {
+        if let Some(topic) = self.unchecked_topic.clone() {
+            let cluster = self.instance.source.cluster.clone();
+            let asking =
+                self.services.runtime.spawn(async move { cluster.is_compacted(&topic).await });
+            let is_compacted = asking.await.map_err(|stopped| stopped.to_string())??;
+            self.unchecked_topic.take_if(|_| is_compacted.is_some());
+            if is_compacted != Some(true) {
+                return Ok(());
+            }
+        }
+
+        let targets = self.emitter.compacted_targets().await.map_err(|error| error.message)?;
+        self.stage.compacted_targets = Some(targets);
+        Ok(())
     }
 
     /// Does one piece of work. Returns false if there is none.

@@ -33,7 +33,7 @@ impl Attributes {
     }
 
     /// All values are computed from the event as it was before the step.
-    pub(super) fn apply(&self, event: &Event) -> Result<Event, Failure> {
+    pub(crate) fn apply(&self, event: &Event) -> Result<Event, Failure> {
         let view = View::new(event);
         let mut result = event.clone();
         for (name, expression) in &self.0 {

@@ -137,7 +137,7 @@ impl Parse {
 
     /// The event without the schema in its key, if this step removes one. A deletion needs that too,
     /// or it would no longer have the key of the rows that it deletes.
-    pub(super) fn with_plain_key(&self, event: &Event) -> Result<Option<Event>, Failure> {
+    pub(crate) fn with_plain_key(&self, event: &Event) -> Result<Option<Event>, Failure> {
         let is_wanted = matches!(self.format, Format::Debezium) && self.path.is_none();
         let Some(key) = event.key().filter(|_| is_wanted) else { return Ok(None) };
         let key = String::from_utf8_lossy(&key);

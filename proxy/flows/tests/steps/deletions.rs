@@ -93,3 +93,68 @@ fn a_deletion_reaches_each_target_that_may_have_its_key() {
     ]));
     assert_eq!(run(&plan.unwrap(), deletions()).targets, [&deletions()[..], &deletions(), &[]]);
 }
+
+/// The outputs of a value of the key 7 from a compacted source, if all targets are compacted too.
+fn from_compacted_source(fields: &[&str]) -> String {
+    let plan = compile(&file(fields)).unwrap();
+    let mut stage = plan.stage(0).unwrap();
+    stage.compacted_targets = Some((0..plan.targets().len()).collect());
+
+    let extensions = vec![("keys".into(), "7".into())];
+    let mut event =
+        Event { extensions, ..event(r#"{"id":7,"owner":8,"active":false,"items":[]}"#) };
+    plan.mark_topic(&mut event, "in");
+    let input =
+        Input::Event { event, stored_ms: 0, first_step: 0, late_before_ms: 0, queue: 0, offset: 0 };
+    let mut outputs = Vec::new();
+    ready(stage.process(input, &Mock::default(), &mut outputs));
+
+    let shown = outputs.iter().map(|output| match output {
+        Output::Target { index, .. } => format!("value>{index}"),
+        Output::Deletion { index, event } if event.is_deletion() => {
+            format!("delete {}>{index}", event.attribute("keys").unwrap())
+        }
+        Output::Shuffle { .. } => "shuffle".to_owned(),
+        _ => "other".to_owned(),
+    });
+    Vec::from_iter(shown).join(", ")
+}
+
+#[test]
+fn a_dropped_value_of_a_compacted_source_deletes_its_key() {
+    const ACTIVE: &str = "filter: {expr: $.data.active}";
+    let join = "join: {left: {when: {tags: l}, key: $.data.k}, right: {topic: in, key: $.data.id, \
+                when: {expr: $.data.active}}, into: $.data.r}";
+    for (steps, expected) in [
+        (ACTIVE, "delete 7>0"),
+        ("filter: {expr: NOT $.data.active}", "value>0"),
+        ("filter: {pattern: {type: [other]}}", "delete 7>0"),
+        ("js: 'export default () => []'", "delete 7>0"),
+        ("split: $.data.items", "delete 7>0"),
+        ("lookup: {topic: t, key: $.data.id, into: $.data.x, onMissing: drop}", "delete 7>0"),
+        (&format!("{ACTIVE}, set: {{keys: 'eu-${{$.keys}}'}}"), "delete eu-7>0"),
+        (&format!("{ACTIVE}, set: {{keys: $.data.id}}"), "delete 7>0"),
+        (join, "shuffle"),
+        // The target has other keys, or no value of this key has ever reached it.
+        (&format!("{ACTIVE}, set: {{keys: $.data.owner}}"), ""),
+        ("filter: {expr: \"$.source = '/other' AND $.data.active\"}", ""),
+        ("filter: {pattern: {keys: ['8']}}", ""),
+        ("filter: {expr: $.data IS NOT NULL AND $.data.active}", ""),
+        // A dead letter can still be redriven.
+        ("map: $.data.absent", "other"),
+    ] {
+        assert_eq!(from_compacted_source(&[&format!("steps: [{steps}]")]), expected, "{steps}");
+    }
+}
+
+#[test]
+fn a_value_that_moves_to_another_target_is_deleted_only_in_other_topics() {
+    let target = |name: &str, when: &str, topic: &str| {
+        format!("- {{name: {name}, when: {when}, type: rocketmq, config: {{topic: {topic}}}}}")
+    };
+    let active = target("a", "{expr: $.data.active}", "active");
+    for (topic, expected) in [("rest", "value>1, delete 7>0"), ("active", "value>1")] {
+        let rest = target("b", "otherwise", topic);
+        assert_eq!(from_compacted_source(&["targets:", &active, &rest]), expected);
+    }
+}

@@ -115,3 +115,33 @@ fn a_response_is_cached_until_it_expires_or_the_cache_is_full() {
     }
     assert_eq!([requests(60_000, "k11999"), requests(60_000, "k0")], [0, 1]);
 }
+
+#[test]
+fn a_misspelled_field_in_the_key_of_a_lookup_makes_a_dead_letter() {
+    for (key, option, data, dead) in [
+        ("$.data.customerId", "", r#"{"customer_id":"known"}"#, 1),
+        ("$.data.customerId", "", r#"{"customer":"known"}"#, 1),
+        ("$.data.order.custmer", "", r#"{"order":{"customer":"known"}}"#, 1),
+        ("{id: $.data.cutsomer}", "", r#"{"customer":"known"}"#, 1),
+        ("$.data.customerId", "onMissing: keep", r#"{"customer":"guest"}"#, 0),
+        ("$.data.customerId", "", r#"{"customerId":null,"customer":"guest"}"#, 0),
+        ("$.data.address2", "", r#"{"address":"a","address1":"b"}"#, 0),
+        ("$.data.after.id", "", r#"{"after":null}"#, 0),
+    ] {
+        let plan = plan(&format!("lookup: {{topic: t, key: {key}, into: $.data.v, {option}}}"));
+        assert_eq!(outcome(&plan, data).1, dead, "{key} {data}");
+    }
+}
+
+#[test]
+fn a_lookup_key_that_no_sampled_message_has_is_reported() {
+    let plan = plan("lookup: {topic: t, key: $.data.buyer, into: $.data.v}");
+    let mut absent = flow::AbsentKey::new(&plan);
+    assert_eq!(absent.warning(), None);
+
+    absent.add(&event(r#"{"customer":7}"#));
+    assert!(absent.warning().unwrap().starts_with("step 1 looks up `$.data.buyer`"));
+
+    absent.add(&event(r#"{"buyer":7}"#));
+    assert_eq!(absent.warning(), None);
+}

@@ -158,16 +158,20 @@ fn the_time_may_be_revealed_or_removed_by_earlier_steps() {
         ("split: $.data.l", r#"{"t":1000,"l":[{},{"t":2000}]}"#),
     ] {
         let steps = format!("steps: [{steps}, {COUNT}, map: $.data.start]");
-        let result =
-            run(&compile(&file(&["time: {path: $.data.t}", &steps])).unwrap(), [event(data)]);
+        let result = run(
+            &compile(&file(&["time: {path: $.data.t, lateness: 0s}", &steps])).unwrap(),
+            [event(data)],
+        );
         assert_eq!(texts(&result.targets[0]), ["1970-01-01T00:00:01Z", "1970-01-01T00:00:02Z"]);
     }
 }
 
 #[test]
 fn late_future_and_missing_times_are_dead_letters_that_do_not_move_the_watermark() {
-    let plan =
-        compile(&file(&["time: {path: $.data.t}", &format!("steps: [{COUNT}, map: $.data.n]")]));
+    let plan = compile(&file(&[
+        "time: {path: $.data.t, lateness: 0s}",
+        &format!("steps: [{COUNT}, map: $.data.n]"),
+    ]));
     let at = |offset_ms: i64| format!(r#"{{"t":{}}}"#, STORED_MS + offset_ms);
     let inputs =
         [at(0), at(3_600_001), at(1), at(-5000), "{}".into(), r#"{"t":"2026-01-31 16:15"}"#.into()];

@@ -31,12 +31,16 @@ fn join(left: &str, right: &str) -> String {
 #[test]
 fn a_side_has_the_events_of_its_topic_whatever_their_source_is() {
     let by_source = |topic: &str| format!("when: {{pattern: {{source: [/topics/{topic}]}}}}, ");
+    let by_expr = |test: &str| format!("when: {{expr: \"$.source {test}\"}}, ");
     for (before, left, right) in [
         ("", "topic: shop.orders, ".to_owned(), String::new()),
         ("", "topic: shop%orders, ".to_owned(), "topic: items, ".to_owned()),
         ("dedupe: {key: $.data}, ", "topic: shop.orders, ".to_owned(), "topic: items, ".to_owned()),
         ("", by_source("shop.orders"), String::new()),
         ("", by_source("shop.orders"), by_source("items")),
+        ("", by_expr("= '/topics/shop.orders'"), String::new()),
+        ("", by_expr("IN ('/topics/shop.orders')"), by_expr("= '/topics/items'")),
+        ("", by_expr("LIKE '%/shop.orders'"), by_expr("LIKE '%items'")),
     ] {
         let step = join(&format!("{left}key: $.data.k"), &format!("{right}key: $.data.k"));
         let plan = two_topics(&[&format!("steps: [{before}{step}]")]).unwrap();
@@ -67,6 +71,10 @@ fn a_pattern_keeps_the_events_that_it_selects_by_their_first_topic() {
         read_from(&plan, "items", "/topics/items", r#"{"k":7}"#),
     ];
     assert_eq!(texts(&run(&plan, inputs).targets[0]), [r#"{"k":7,"r":{"k":7,"v":1}}"#]);
+
+    let by_expr = join("when: {expr: \"$.source = '/topics/raw'\"}, key: $.id", "key: $.id");
+    let plan = two_topics(&[&format!("steps: [{by_expr}]")]).unwrap();
+    assert!(plan.warnings()[0].contains("`/topics/raw`, which stands for no topic"));
 
     let later = format!("steps: [dedupe: {{}}, {}]", join(left, "key: $.data.k"));
     assert!(two_topics(&[&later]).unwrap().warnings()[0].contains("that a flow has written"));

@@ -106,8 +106,11 @@ impl Services for Mock {
 /// Runs one test of a flow with these steps. The event time is `$.data.t`, and the test is the inside of a YAML mapping.
 #[track_caller]
 pub(crate) fn check_timed(steps: &str, test: &str) {
-    let fields =
-        ["time: {path: $.data.t}", &format!("steps: [{steps}]"), &format!("tests: [{{{test}}}]")];
+    let fields = [
+        "time: {path: $.data.t, lateness: 0s}",
+        &format!("steps: [{steps}]"),
+        &format!("tests: [{{{test}}}]"),
+    ];
     let plan = compile(&file(&fields)).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(flow::run_tests(&plan)[0].failures, [""; 0], "{steps}");
 }

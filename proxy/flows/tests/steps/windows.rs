@@ -138,7 +138,7 @@ fn window(fields: &str) -> Definition {
     let steps = format!(
         "steps: [window: {{size: 1s, fields: {{{fields}}}}}, map: [$.data.a, $.data.m, $.data.z, $.data.partial]]"
     );
-    read_file(&file(&["time: {path: $.data.t}", &steps])).unwrap().remove(0)
+    read_file(&file(&["time: {path: $.data.t, lateness: 0s}", &steps])).unwrap().remove(0)
 }
 
 /// Shuffles an event with one plan, and gives it to a stage that may have another.
@@ -196,7 +196,8 @@ fn an_added_aggregate_keeps_the_others_and_marks_the_results_that_lack_events() 
 fn a_wrong_time_does_not_move_the_watermark() {
     let steps =
         "steps: [filter: {pattern: {data: {ok: [true]}}}, window: {size: 1s, fields: {n: count}}]";
-    let mut stage = compile(&file(&["time: {path: $.data.t}", steps])).unwrap().stage(0).unwrap();
+    let mut stage =
+        compile(&file(&["time: {path: $.data.t, lateness: 0s}", steps])).unwrap().stage(0).unwrap();
     let mut reached = |time_ms: i64, is_kept: bool| {
         let event = event(format!(r#"{{"t":{time_ms},"ok":{is_kept}}}"#));
         let input = Input::Event {
@@ -213,4 +214,19 @@ fn a_wrong_time_does_not_move_the_watermark() {
     assert_eq!((reached(900, false), reached(100, true)), (i64::MIN, 100));
     // Dropped events still move the watermark, to the earliest of them.
     assert_eq!((0..64).map(|index| reached(300 - index, false)).max(), Some(237));
+}
+
+#[test]
+fn times_in_events_may_be_five_seconds_out_of_order_by_default() {
+    let steps = "steps: [window: {gap: 1m, fields: {n: count}}, map: $.data.n]";
+    for (time, count, late) in
+        [("{path: $.data.t}", "3", 1), ("{path: $.data.t, lateness: 0s}", "1", 3)]
+    {
+        let plan = compile(&file(&[&format!("time: {time}"), steps])).unwrap();
+        let inputs = [10_000, 9800, 5000, 4999].map(|time| event(format!(r#"{{"t":{time}}}"#)));
+        let result = crate::support::run(&plan, inputs);
+        assert_eq!(crate::support::texts(&result.targets[0]), [count], "{time}");
+        assert_eq!(result.dead.len(), late, "{time}");
+    }
+    assert_eq!(compile(&file(&[steps])).unwrap().lateness_ms(None), 0);
 }

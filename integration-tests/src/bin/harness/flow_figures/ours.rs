@@ -183,7 +183,7 @@ pub(crate) fn definition(job: Job, name: &str, source: &str) -> Value {
         "targets": [{"name": "out", "type": "rocketmq", "config": {"topic": "out"}}]});
     if matches!(job, Job::Window | Job::Join) {
         // As in Kafka Streams, a window then stays open between the rounds.
-        flow["time"] = json!({"path": "$.data.at", "idle": "1h"});
+        flow["time"] = json!({"path": "$.data.at", "lateness": "0s", "idle": "1h"});
     }
     flow
 }

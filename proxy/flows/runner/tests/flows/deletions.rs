@@ -23,16 +23,20 @@ async fn messages(cluster: &Cluster, topic: &str) -> Vec<String> {
     lines.collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deletion_reaches_a_compacted_topic_with_the_key_of_its_value() {
-    let cluster = Cluster::start(1).await;
-    for topic in ["in", "copy", "keyed"] {
+async fn create_compacted(cluster: &Cluster, topics: &[&str]) {
+    for topic in topics {
         let attributes = Some("+cleanup.policy=COMPACTION".to_owned());
         let request = CreateTopic { attributes, ..CreateTopic::plain(topic, 1) };
         cluster.backend.ask("broker-0", &request, Vec::new()).await.unwrap();
         wait_until("the topic has its route", async || cluster.queues(topic).await.len() == 1)
             .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deletion_reaches_a_compacted_topic_with_the_key_of_its_value() {
+    let cluster = Cluster::start(1).await;
+    create_compacted(&cluster, &["in", "copy", "keyed"]).await;
     cluster.create("log", 1).await;
     let proxy = Proxy::start(&cluster, "proxy");
     let definition = "
@@ -61,4 +65,36 @@ targets:
     }
     let null = String::from_utf8_lossy(protocol::kafka::EMPTY_BODY);
     assert_eq!(messages(&cluster, "log").await[1], format!("7={null}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_filter_between_compacted_topics_deletes_a_value_that_no_longer_matches() {
+    let cluster = Cluster::start(1).await;
+    create_compacted(&cluster, &["in", "active"]).await;
+    cluster.create("log", 1).await;
+    let proxy = Proxy::start(&cluster, "proxy");
+    let definition = "
+name: active
+source: {type: rocketmq, config: {topic: in, start: earliest}}
+steps: [filter: {expr: $.data.on}]
+targets:
+  - {name: active, type: rocketmq, config: {topic: active}}
+  - {name: log, type: rocketmq, config: {topic: log}}";
+    proxy.create(definition).await;
+
+    let queue = cluster.queues("in").await.remove(0);
+    for (key, value, expected) in [
+        ("7", r#"{"on":true}"#, r#"7={"on":true}"#),
+        ("7", r#"{"on":false}"#, "7="),
+        ("8", r#"{"on":true}"#, r#"8={"on":true}"#),
+    ] {
+        cluster.send_to(&queue, &[entry(&[("KEYS", key)], value)]).await;
+        let is_last =
+            async || messages(&cluster, "active").await.pop().as_deref() == Some(expected);
+        wait_until(&format!("the target ends with {expected}"), is_last).await;
+    }
+
+    let has_both =
+        async || messages(&cluster, "log").await == [r#"7={"on":true}"#, r#"8={"on":true}"#];
+    wait_until("the ordinary topic has only the matching values", has_both).await;
 }

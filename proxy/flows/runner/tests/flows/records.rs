@@ -115,7 +115,7 @@ async fn a_window_uses_the_timestamps_of_records_and_gives_its_key_to_its_result
 name: windows
 source: {type: rocketmq, config: {topic: in, start: earliest}}
 partitions: 1
-time: {path: $.time}
+time: {path: $.time, lateness: 0s}
 steps: [window: {key: $.keys, size: 1m, fields: {born: {max: $.bornTime}}}]
 targets: [{name: out, type: rocketmq, config: {topic: out}}]";
     proxy.create(definition).await;
@@ -144,7 +144,7 @@ async fn the_born_time_is_the_timestamp_even_if_a_header_is_named_time() {
 name: windows
 source: {type: rocketmq, config: {topic: in, start: earliest}}
 partitions: 1
-time: {path: $.bornTime}
+time: {path: $.bornTime, lateness: 0s}
 steps: [window: {key: $.keys, size: 1m, fields: {n: count}}]
 targets: [{name: out, type: rocketmq, config: {topic: out}}]";
     proxy.create(definition).await;

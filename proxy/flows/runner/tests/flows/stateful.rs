@@ -33,7 +33,7 @@ async fn the_last_window_closes_behind_another_stateful_step_and_an_empty_queue(
 name: counts
 partitions: 3
 source: {type: rocketmq, config: {topic: in, start: earliest}}
-time: {path: $.data.at, idle: 500ms}
+time: {path: $.data.at, lateness: 0s, idle: 500ms}
 steps:
   - dedupe: {key: $.data.id, ttl: 1h}
   - window: {size: 1s, fields: {events: count}}

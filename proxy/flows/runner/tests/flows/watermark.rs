@@ -17,7 +17,7 @@ fn counting(idle: &str, rest: &str) -> String {
 name: counts
 partitions: 2
 source: {{type: rocketmq, config: {{topic: in, start: earliest}}}}
-time: {{path: $.data.at, idle: {idle}}}
+time: {{path: $.data.at, lateness: 0s, idle: {idle}}}
 targets: [{{name: out, type: rocketmq, config: {{topic: out}}}}]
 {rest}"
     )
