@@ -67,6 +67,9 @@ pub fn info(context: &Context<'_>) -> Outcome {
     if let Some(refusal) = broker.store.refusal() {
         put(&mut table, "storeTrouble", refusal);
     }
+    if refuses_sends(broker, now_ms) {
+        put(&mut table, "refusesSends", true);
+    }
     let config = broker.config.load();
     if config.tls.client_enabled && !config.tls.client.verify {
         put(&mut table, "tlsAcceptsAnyServer", true);
@@ -239,6 +242,13 @@ fn replication_trouble(broker: &Broker, now_ms: i64) -> Option<String> {
     let refuses = leader.lacks().map(|lack| format!("refuses writes: {lack}"));
     let refuses = refuses.or_else(|| leader.lacks_failover.lock().clone());
     refuses.or_else(|| (!leader.ask(|set| set.is_complete())).then(|| too_few.to_owned()))
+}
+
+/// Whether a master refuses every message. Other figures have the reason.
+fn refuses_sends(broker: &Broker, now_ms: i64) -> bool {
+    broker_core::commit::may_begin(broker).is_err()
+        || broker.store.refusal().is_some()
+        || broker.config.load().accept_sends_from_ms > now_ms
 }
 
 /// The slaves of a master with fixed roles that are absent or behind, as `ID=ADDRESS` with spaces between them.

@@ -78,9 +78,13 @@ pub struct BrokerCheck {
 #[serde(rename_all = "camelCase")]
 pub enum BrokerCondition {
     Serving,
+    /// The master refuses every message.
+    Refusing,
     Drained,
     InSync,
     OutOfSync,
+    /// The broker runs, and waits for the controllers to name a master.
+    Waiting,
     Unreachable,
 }
 
@@ -302,8 +306,15 @@ fn conditions(
         for (id, address) in members {
             let report = reports.iter().find(|it| it.address == address);
             let is_alone = !group.broker_addrs.contains_key(&0);
+            let refuses = report.is_some_and(|it| it.runtime.contains_key("refusesSends"))
+                || found(Code::SendsRefused).next().is_some();
+            let is_waiting = found(Code::BrokerUnreachable).any(|it| {
+                it.values.get("waiting").is_some() && it.name("address") == Some(address.as_str())
+            });
             let state = match report.map(|it| it.runtime.contains_key("replicationTrouble")) {
+                None if is_waiting => BrokerCondition::Waiting,
                 None => BrokerCondition::Unreachable,
+                Some(_) if id == 0 && refuses => BrokerCondition::Refusing,
                 Some(_) if id == 0 && found(Code::BrokerDrained).next().is_some() => {
                     BrokerCondition::Drained
                 }
@@ -377,6 +388,9 @@ async fn dial(cluster: &Cluster, broker: &BrokerData, id: i64) -> (Finding, Opti
                 if is_waiting(&error) { format!("broker {name} (waiting)") } else { subject };
             let advice = "start the broker, open its port, or set `brokerIP1` to an address that clients can reach";
             values["error"] = error.to_string().into();
+            if is_waiting(&error) {
+                values["waiting"] = true.into();
+            }
             (failed(subject, message, &error, advice).coded(Code::BrokerUnreachable, values), None)
         }
     }
@@ -644,6 +658,28 @@ mod tests {
         assert_eq!(severity(&[2, 3]), Some(Severity::Problem));
         assert_eq!(severity(&[0, 2]), Some(Severity::Warning));
         assert_eq!(severity(&[0]), Some(Severity::Warning));
+    }
+
+    #[test]
+    fn a_master_that_refuses_sends_and_a_replica_that_waits_have_their_own_conditions() {
+        let state = |id: i64, reports: &[BrokerReport], findings: &[Finding]| {
+            let broker_addrs = [(id, "h:1".to_owned())].into();
+            let group = BrokerData { broker_addrs, ..Default::default() };
+            let table = [("b".to_owned(), group)].into();
+            let info = ClusterInfo { broker_addr_table: table, ..Default::default() };
+            conditions(&info, reports, findings).last().unwrap().state
+        };
+        let master =
+            |pairs: &[(&str, &str)]| [BrokerReport { address: "h:1".to_owned(), ..broker(pairs) }];
+        let failed =
+            |values| [Finding::problem("b", "", "").coded(Code::BrokerUnreachable, values)];
+
+        assert_eq!(state(0, &master(&[]), &[]), BrokerCondition::Serving);
+        assert_eq!(state(0, &master(&[("refusesSends", "true")]), &[]), BrokerCondition::Refusing);
+        let dead = failed(json!({"broker": "b", "address": "h:1"}));
+        assert_eq!(state(3, &[], &dead), BrokerCondition::Unreachable);
+        let waiting = failed(json!({"broker": "b", "address": "h:1", "waiting": true}));
+        assert_eq!(state(3, &[], &waiting), BrokerCondition::Waiting);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures_util::future::{join, join_all};
 use protocol::body::{BrokerData, ReplicaIdentity, ReplicasInfo};
 use protocol::perm;
+use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -38,7 +39,7 @@ pub struct BrokerGroup {
 pub enum BrokerGroupState {
     /// The group has no master, or its master does not answer.
     NoMaster,
-    /// A replica does not answer, is out of sync, or reports a problem.
+    /// The master refuses sends, or a replica does not answer, is out of sync, or reports a problem.
     Degraded,
     Drained,
     Ok,
@@ -75,8 +76,12 @@ pub struct Replica {
     pub log_end: Option<i64>,
     pub oldest_message_ms: Option<i64>,
     pub tiering: Option<Tiering>,
-    /// The replication problem that the broker reports.
+    /// The problem with its replication or its store that the broker reports.
     pub problem: Option<String>,
+    /// Whether this master refuses every message.
+    pub refusing: bool,
+    /// Whether the broker runs, and waits for the controllers to name a master. `error` names the replicas that are needed.
+    pub waiting: bool,
     pub error: Option<String>,
 }
 
@@ -193,7 +198,9 @@ fn add_out_of_sync(replicas: &mut Vec<Replica>, data: &BrokerData, slaves: &str)
 impl BrokerGroup {
     /// Whether producers can send to this group.
     pub fn is_writable(&self) -> bool {
-        self.state != BrokerGroupState::NoMaster && !self.drained
+        self.state != BrokerGroupState::NoMaster
+            && !self.drained
+            && !self.replicas.iter().any(|it| it.refusing)
     }
 
     /// Adds the controller's view, which includes the replicas that have left the nameservers.
@@ -219,6 +226,7 @@ impl BrokerGroup {
         let has_problem = |it: &Replica| {
             it.error.is_some()
                 || it.problem.is_some()
+                || it.refusing
                 || it.in_sync == Some(false)
                 || it.tiering.as_ref().is_some_and(|tiering| tiering.problem.is_some())
         };
@@ -244,7 +252,10 @@ impl Replica {
         let replica = Self { address, master, ..Self::default() };
         let table = match table {
             Ok(table) => table,
-            Err(error) => return Self { error: Some(error.to_string()), ..replica },
+            Err(error) => {
+                let waiting = error.is(ReplyCode::ServiceNotAvailable);
+                return Self { error: Some(error.to_string()), waiting, ..replica };
+            }
         };
         let text = |name: &str| table.get(name).filter(|it| !it.is_empty()).cloned();
         let integer = |name: &str| table.get(name)?.parse::<i64>().ok();
@@ -278,7 +289,8 @@ impl Replica {
                 waiting_bytes: bytes("tieredStoreWaitingBytes"),
                 problem: text("tieredStoreTrouble"),
             }),
-            problem: text("replicationTrouble"),
+            problem: text("storeTrouble").or_else(|| text("replicationTrouble")),
+            refusing: master && table.contains_key("refusesSends"),
             ..replica
         }
     }

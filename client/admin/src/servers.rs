@@ -135,7 +135,7 @@ impl Admin {
                 role: if it.master { "master" } else { "replica" },
                 id: ids.clone().find(|(_, address)| **address == it.address).map_or(-1, |it| *it.0),
                 address: it.address,
-                state: if it.error.is_some() { "dead" } else { state },
+                state: if it.error.is_some() && !it.waiting { "dead" } else { state },
                 in_sync: it.in_sync,
                 behind_bytes: it.behind_bytes,
                 sends_wait_for: it.sends_wait_for,

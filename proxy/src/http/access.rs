@@ -52,7 +52,15 @@ impl api::Users for Users {
     ) -> BoxFuture<'a, api::Result<()>> {
         Box::pin(async move {
             let found = self.0.gateway.backend.user(name, visit).await;
-            found.map_err(|failed| api::Error::unavailable(failed.to_string()))
+            // A replica that may lack changes could admit a user who was disabled, so it does not answer.
+            found.map_err(|failed| {
+                api::Error::unavailable(format!(
+                    "the user cannot be checked, because the brokers store the users, and no broker with current \
+                     data answers; start the brokers, or sign in with the access key and the secret key of \
+                     `innerClientAuthenticationCredentials`: {failed}"
+                ))
+                .code("usersUnavailable")
+            })
         })
     }
 
