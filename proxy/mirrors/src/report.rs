@@ -198,7 +198,7 @@ pub enum ProblemKind {
     Stopped,
     /// A request to the source fails, and the mirror repeats it.
     Source,
-    /// A request to the target or to the home broker fails, and the mirror repeats it.
+    /// A request to the target, or to a home broker outside the source, fails, and the mirror repeats it.
     Target,
     /// The mirror continues, but leaves something out.
     Warning,

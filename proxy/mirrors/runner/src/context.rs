@@ -7,6 +7,7 @@ use mirror::checkpoint::Former;
 use mirror::definition::{Definition, Side};
 use mirror::map::Retired;
 use mirror::names;
+use mirror::report::ProblemKind;
 use parking_lot::Mutex;
 use remoting::process::Shutdown;
 use tokio::sync::watch;
@@ -120,6 +121,15 @@ impl Context {
 
     pub(crate) fn definition(&self) -> &Definition {
         &self.mirror.definition
+    }
+
+    /// The kind of problem that a failure of the home broker is.
+    pub(crate) fn home_problem(&self) -> ProblemKind {
+        match self.mirror.identity.home_cluster {
+            HomeCluster::Source => ProblemKind::Source,
+            HomeCluster::Local if self.definition().from.is_local() => ProblemKind::Source,
+            HomeCluster::Local | HomeCluster::Target => ProblemKind::Target,
+        }
     }
 
     pub(crate) fn id(&self) -> &str {

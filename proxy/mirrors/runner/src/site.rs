@@ -30,12 +30,13 @@ use remoting::process::Shutdown;
 use serde::de::DeserializeOwned;
 
 use access::Access;
-pub(crate) use mistakes::drop_misleading;
+pub(crate) use mistakes::{blame_source, drop_misleading};
 
 /// The timeout of a request that is not a long poll. The link may be slow and busy with pulls.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the kind of a broker is remembered. An operator may replace RocketMQ by FerroMQ under the same name.
 const KIND_LIFETIME: Duration = Duration::from_secs(60);
+const CREDENTIALS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Access to a cluster. Requests take full names; see [`Site::full_name`].
 #[derive(Debug)]
@@ -99,6 +100,15 @@ impl Site {
     /// The full name of the group in whose name the mirror pulls. It commits no offsets.
     pub(crate) fn reader_group(&self) -> String {
         self.full_name(self.side.stored_group().as_deref().unwrap_or(names::GROUP))
+    }
+
+    /// Resolves when a connection that this side names has got other credentials.
+    pub(crate) async fn credentials_changed(&self) {
+        let secrets = || access::Secrets::of(&self.connectors, &self.side).ok();
+        let first = secrets();
+        while secrets() == first {
+            tokio::time::sleep(CREDENTIALS_PERIOD).await;
+        }
     }
 
     /// The brokers. Do not keep the result: it is replaced after an outage, and when the credentials change.

@@ -37,9 +37,9 @@ pub(crate) async fn status(context: &Arc<Context>, gauge: &Gauge, local: &Backen
     // These parts fail together with the checkpoints, and one reason is enough.
     let failure = [groups.as_ref().err(), held.as_ref().err(), switch.as_ref().err()];
     if let Some(reason) = failure.into_iter().flatten().next()
-        && status.problems.iter().all(|problem| problem.kind != ProblemKind::Target)
+        && status.problems.iter().all(|problem| problem.kind != context.home_problem())
     {
-        status.problems.push(problem(ProblemKind::Target, reason.clone()));
+        status.problems.push(problem(context.home_problem(), reason.clone()));
     }
     status.groups = groups.unwrap_or_default();
     status.groups.retain(GroupStatus::is_notable);
@@ -51,6 +51,7 @@ pub(crate) async fn status(context: &Arc<Context>, gauge: &Gauge, local: &Backen
         .extend(flows.into_iter().flatten().filter(|_| !context.mirror.phase.has_ended()));
     status.held = held.unwrap_or_default();
     status.switch = journal::current(&context.mirror, switch.ok().flatten());
+    site::blame_source(&mut status.problems, context.source.name());
     site::drop_misleading(&mut status.problems);
     status.problems = bulletin::condense(status.problems);
     status.state = State::of(status.phase, status.topic_count(), &status.problems);
@@ -65,10 +66,11 @@ async fn progress(context: &Arc<Context>, gauge: &Gauge, local: &Backend) -> Sta
         problems(context, local),
         limited(gauge.load(context)),
     );
+    site::blame_source(&mut problems, context.source.name());
     let positions = match positions {
         Ok(positions) => positions,
         Err(reason) => {
-            problems.push(problem(ProblemKind::Target, reason));
+            problems.push(problem(context.home_problem(), reason));
             return Status { phase, problems, ..Status::default() };
         }
     };

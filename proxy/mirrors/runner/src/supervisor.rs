@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Backend;
-use mirror::report::{Phase, ProblemKind};
+use mirror::report::Phase;
 use tracing::debug;
 use worker::{Members, Seat, SharedTask, Stop, Supervisor};
 
@@ -46,11 +46,31 @@ pub(crate) async fn run(shared: Arc<Shared>, context: Arc<Context>, gauge: Arc<G
     let seat = shared.members.seat(&home);
     // The tasks must know the stopped topics when they begin. `follow_maps` reports a failure.
     let _ = Box::pin(gaps::load(&context)).await;
-    tokio::join!(
-        supervise(&shared, &context, &gauge, &home),
-        Box::pin(follow_maps(&context)),
-        Box::pin(publish(&context, &seat))
-    );
+    let supervising = async {
+        loop {
+            tokio::select! {
+                () = Box::pin(supervise(&shared, &context, &gauge, &home)) => {}
+                () = corrected(&context) => {}
+            }
+            coordinator::PARTS.iter().for_each(|part| context.problems.clear_task(part));
+            context.problems.clear_task("copy");
+        }
+    };
+    tokio::join!(supervising, Box::pin(follow_maps(&context)), Box::pin(publish(&context, &seat)));
+}
+
+/// Resolves when the credentials of a mirror with problems change. Its tasks must then start again, because they take a
+/// refusal for a missing permission, and repeat such a request only after a long pause.
+async fn corrected(context: &Context) {
+    loop {
+        tokio::select! {
+            () = context.source.credentials_changed() => {}
+            () = context.target.credentials_changed() => {}
+        }
+        if !context.problems.all().is_empty() {
+            return;
+        }
+    }
 }
 
 /// Runs a task for each link, and the coordinator, which has no link.
@@ -111,7 +131,7 @@ async fn follow_maps(context: &Arc<Context>) {
     loop {
         match tokio::try_join!(gaps::load(context), discovery::load(context)) {
             Ok(_) => context.problems.clear(MAPS),
-            Err(reason) => context.problems.set(MAPS, ProblemKind::Target, None, reason),
+            Err(reason) => context.problems.set(MAPS, context.home_problem(), None, reason),
         }
         tokio::time::sleep(PERIOD).await;
     }

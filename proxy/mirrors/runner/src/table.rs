@@ -236,7 +236,8 @@ impl Table {
     }
 
     fn describe(&self, verb: &str, reason: impl std::fmt::Display) -> worker::Error {
-        format!("cannot {verb} the mirror's state on the broker `{}`: {reason}", self.stored.broker)
+        let (broker, site) = (&self.stored.broker, self.site.name());
+        format!("cannot {verb} the mirror's state on the broker `{broker}` of the site `{site}`: {reason}")
             .into()
     }
 }

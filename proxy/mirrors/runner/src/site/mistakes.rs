@@ -61,6 +61,17 @@ impl Site {
     }
 }
 
+/// Gives the failures of the site `source` their kind. Tasks that write to the target also read from the source, and
+/// the state of a mirror can be stored there.
+pub(crate) fn blame_source(problems: &mut [Problem], source: &str) {
+    let named = format!("the site `{source}`");
+    for problem in problems {
+        if problem.kind == ProblemKind::Target && problem.message.contains(&named) {
+            problem.kind = ProblemKind::Source;
+        }
+    }
+}
+
 /// Removes the warnings while a site refuses the credentials, because their advice is about permissions.
 pub(crate) fn drop_misleading(problems: &mut Vec<Problem>) {
     let is_refusal = |it: &Problem| {
@@ -69,5 +80,24 @@ pub(crate) fn drop_misleading(problems: &mut Vec<Problem>) {
     };
     if problems.iter().any(is_refusal) {
         problems.retain(|it| it.kind != ProblemKind::Warning);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failure_of_the_source_is_no_problem_of_the_target() {
+        for (message, expected) in [
+            ("cannot read the schemas: a request to the site `a` failed", ProblemKind::Source),
+            ("a request to the site `b` failed", ProblemKind::Target),
+        ] {
+            let message = message.to_owned();
+            let kind = ProblemKind::Target;
+            let mut problems = [Problem { kind, topic: None, message, since_ms: 0 }];
+            blame_source(&mut problems, "a");
+            assert_eq!(problems[0].kind, expected);
+        }
     }
 }
