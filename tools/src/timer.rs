@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use admin::Admin;
 use admin::pending::{CancelPlan, PendingTimer, Selection};
+use admin::text::counted;
 use anyhow::Result;
 use clap::{Args as ClapArgs, Subcommand};
 use cli::failure::Failure;
 use cli::output::{Format, Table};
-use cli::printable::one_line;
 use cli::time::Moment;
 use remoting::clock;
 use serde_json::json;
@@ -119,7 +119,7 @@ pub(crate) async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
             let warnings = cli::missing_groups(&cluster, &[]).await;
             args.watch.clear(out)?;
             match args.output {
-                Format::Table => write!(out, "{}", table(&waiting, now_ms))?,
+                Format::Table => print_for_people(&waiting, now_ms, out)?,
                 format => fields(&waiting).print(format, out)?,
             }
             out.flush()?;
@@ -210,17 +210,21 @@ fn fields(waiting: &Waiting) -> Table {
     table
 }
 
-fn table(waiting: &Waiting, now_ms: i64) -> String {
-    let mut text = format!("{} wait\n", waiting.pending);
+fn print_for_people(waiting: &Waiting, now_ms: i64, out: &mut dyn Write) -> std::io::Result<()> {
+    writeln!(out, "{} pending", counted(waiting.pending, "delayed message"))?;
+    let mut table = Table::new("dueIn topic id keys bytes broker");
     for PendingTimer { due_ms, topic, id, keys, bytes, broker, .. } in &waiting.timers {
         let left = Duration::from_millis((due_ms - now_ms).max(0).unsigned_abs());
-        let keys = keys.join(" ");
-        let left = rounded(left);
-        let line = format!("in {left:>9}  {topic}  {id}  {keys}  {bytes} bytes  {broker}");
-        text += &one_line(&line);
-        text.push('\n');
+        table.row([
+            json!(rounded(left)),
+            json!(topic),
+            json!(id),
+            json!(keys.join(" ")),
+            json!(bytes),
+            json!(broker),
+        ]);
     }
-    text
+    if table.is_empty() { Ok(()) } else { table.print(Format::Table, out) }
 }
 
 /// Rounds up to seconds, or to minutes from one hour on.

@@ -14,6 +14,7 @@ use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::query::message_count;
+use crate::text::counted;
 
 /// A name that no topic has, for a list of registrations without positions.
 pub(crate) const NO_TOPIC: &str = GROUP;
@@ -153,7 +154,7 @@ pub(crate) fn describe_count(
     (topic, broker): (&str, &str),
     count: i64,
 ) -> String {
-    format!("in {topic} on {broker}, {count} messages for the {}", title(mirror))
+    format!("in {topic} on {broker}, {} for the {}", counted(count, "message"), title(mirror))
 }
 
 /// The hazard of removing all messages of these topics. Other hazards name a master that does not answer.

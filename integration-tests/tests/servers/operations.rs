@@ -187,7 +187,7 @@ fn a_watched_list_of_timers_shows_a_new_one() {
     let server = Standalone::start(data.path(), &[]).unwrap();
     let watching =
         Process::start(command(server.nameserver, "message timer list --watch 1s")).unwrap();
-    watching.line(|line| line.find("0 wait")).unwrap();
+    watching.line(|line| line.find("0 delayed messages pending")).unwrap();
     run(server.nameserver, "pub t x -k reminder --delay 1h");
     watching.line(|line| line.find("reminder")).unwrap();
 }

@@ -23,6 +23,7 @@ use crate::error::Error;
 use crate::mirrors::{self, NO_TOPIC};
 use crate::query::is_internal;
 use crate::setup::{self, Kind, Setup};
+use crate::text::counted;
 
 /// The most offsets in one request.
 const OFFSETS_MAX: usize = 20_000;
@@ -187,7 +188,7 @@ impl Spread {
         if !self.topics.is_empty() {
             progress("setting the first offsets of consumer groups");
             self.set_first_offsets(from, to).await?;
-            progress(&format!("creating {} topics on {}", self.topics.len(), to.name));
+            progress(&format!("creating {} on {}", counted(self.topics.len(), "topic"), to.name));
             let names: Vec<&str> = self.topics.keys().map(String::as_str).collect();
             let writer = Writer::new(cluster, address, Kind::Topic, &setup, &|_| ()).await?;
             let edits = |name: &str| crate::update::additions(&self.topics[name].attributes);

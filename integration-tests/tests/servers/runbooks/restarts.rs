@@ -153,7 +153,7 @@ fn watched_commands_outlast_their_servers() {
         watcher
     });
     let timers = site.spawn("message timer list --watch 1s");
-    expect(&timers, "0 wait");
+    expect(&timers, "0 delayed messages pending");
 
     proxy.kill();
     expect(&of_proxy, "trying again");

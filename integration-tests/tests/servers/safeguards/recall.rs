@@ -107,7 +107,8 @@ fn a_cancelled_message_is_not_counted_again() {
     assert_eq!(server.ok("message timer cancel -t reminders many"), "70 cancelled\n");
     server.refuses("message timer cancel -t reminders many", "", NONE);
     server.refuses("message timer cancel -t reminders many --dry-run", "", NONE);
-    assert!(server.ok("message timer list --topic reminders").starts_with("1 wait\n"));
+    let listed = server.ok("message timer list --topic reminders");
+    assert!(listed.starts_with("1 delayed message pending\nDUE IN "), "{listed}");
 
     assert_eq!(server.ok("message timer cancel -t reminders 0A01"), "1 cancelled\n");
     server.refuses("message timer cancel -t reminders 0A01", "", NONE);

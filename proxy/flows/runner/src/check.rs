@@ -273,7 +273,10 @@ async fn check_target(
         flow::is_copy(target) && plan.passes_unchanged(index) && plan.may_select(index, &it.probe)
     };
     let tables: Vec<SourceTable> = tables.iter().flatten().filter(is_copied).cloned().collect();
-    let subject = format!("target `{}`", target.name);
+    let subject = match target.name.as_str() {
+        "target" => "target".to_owned(),
+        name => format!("target `{name}`"),
+    };
     let asking = async {
         let compiled = Arc::new(shared.host.compile_target(plan.name(), target)?);
         context.connection(&compiled).map_err(|error| error.message)?;

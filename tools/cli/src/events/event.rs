@@ -293,7 +293,7 @@ fn history_lines(answer: &Value) -> Vec<String> {
     for rule in list(&answer["rules"]) {
         out.push(format!("rule {}: {}", text(&rule["rule"]), text(&rule["reason"])));
         for (target, state) in rule["targets"].as_object().into_iter().flatten() {
-            out.push(format!("  target {target}: {}", text(state)));
+            out.push(format!("  to {target}: {}", text(state)));
         }
     }
     for line in list(&answer["attempts"]) {

@@ -234,7 +234,11 @@ fn print_preview(server: &Server, preview: &FlowPreview<Raw, Value>) -> Result<(
         section(&show::place(Some(it.step), &it.kind, None), &it.events)?;
     }
     for target in &preview.targets {
-        section(&format!("target {}", target.name), &target.events)?;
+        let title = match target.name.as_str() {
+            "target" => "target".to_owned(),
+            name => format!("target {name}"),
+        };
+        section(&title, &target.events)?;
         for (number, request) in (1..).zip(&target.requests) {
             if let Some(error) = request["error"].as_str() {
                 say(&format!("    event {number} would be refused: {error}"))?;

@@ -86,7 +86,7 @@ fn print_figures(it: &Figures) -> Result<()> {
     }
     say(&format!("state size: {} bytes", it.state_bytes))?;
     for FlowSnapshot { table, rows } in &it.snapshots {
-        say(&format!("snapshot:   {table}, {rows} rows read"))?;
+        say(&format!("snapshot:   {table}, {} read", counted(rows, "row")))?;
     }
     for omission in &it.omitted {
         say(&format!("left out:   {}", omission.reason))?;

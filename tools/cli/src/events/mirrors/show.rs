@@ -231,10 +231,13 @@ pub(super) fn report(server: &Server, report: &SwitchReport, limit: usize) -> Re
     }
     let uncopied = report.uncopied_messages;
     say(&match (report.is_failover, report.source_seen_ms.map(rfc3339)) {
-        (false, _) => format!("not copied: {uncopied} messages"),
+        (false, _) => format!("not copied: {}", counted(uncopied, "message")),
         (true, None) => "not copied: unknown, because the source has never answered".to_owned(),
         (true, Some(seen)) => {
-            format!("not copied: {uncopied} messages, and any that the source stored after {seen}")
+            format!(
+                "not copied: {}, and any that the source stored after {seen}",
+                counted(uncopied, "message")
+            )
         }
     })?;
     say(&format!("scheduled:  {} delayed messages", report.scheduled_messages))?;
