@@ -106,7 +106,8 @@ impl Routes {
             shutdown: context.shutdown.clone(),
         };
         let gate = Gate::new(Box::new(access::Users(proxy.clone())), settings)?;
-        let api = Arc::new(Service::new(table(proxy, &context, events, catalogs), gate));
+        let api = Service::new(table(proxy, &context, events, catalogs), gate);
+        let api = Arc::new(api.with_notices(notices::annotate));
         Ok(Self { proxy: proxy.clone(), probes: proxy.health.routes(), api })
     }
 

@@ -17,7 +17,7 @@ use serde::Serialize;
 use crate::error::{Error, Result};
 use crate::route::{Content, JSON, Route};
 
-const LINES: &str = "application/x-ndjson";
+pub(crate) const LINES: &str = "application/x-ndjson";
 const BYTES: &str = "application/octet-stream";
 
 /// The time in which the last line of a failed stream is written, before the connection is aborted.

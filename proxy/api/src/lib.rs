@@ -13,6 +13,7 @@ pub mod guard;
 mod json;
 mod manifest;
 mod names;
+mod notices;
 pub mod oidc;
 mod openapi;
 mod origin;
@@ -41,6 +42,7 @@ pub use gate::{Features, Gate, NoUsers, Port, Settings, Users};
 pub use json::{Exact, Raw};
 pub use manifest::{List, Manifest, only_lists};
 pub use names::Topics;
+pub use notices::Annotate;
 pub use origin::is_cross_origin;
 pub use page::{Key, ListQuery, Missing, Page, Sort};
 pub use permission::{

@@ -26,6 +26,7 @@ use crate::cookie::Cookie;
 use crate::error::{Error, Result};
 use crate::gate::{Gate, Port, Proof, amazon_operation};
 use crate::names::Translations;
+use crate::notices::{self, Annotate};
 use crate::owners::{self, Neighbours};
 use crate::permission::Permission;
 use crate::route::{Effect, Input, JSON, Route};
@@ -48,6 +49,7 @@ const AUDITED_BYTES_MAX: usize = 256 * 1024;
 pub struct Service {
     gate: Arc<Gate>,
     routes: Vec<Arc<Route>>,
+    annotate: Option<Annotate>,
 }
 
 /// The routes that the OpenAPI document describes, and its text after the first request.
@@ -62,6 +64,7 @@ struct Endpoint {
     gate: Arc<Gate>,
     route: Arc<Route>,
     port: Port,
+    annotate: Option<Annotate>,
 }
 
 impl Service {
@@ -85,7 +88,12 @@ impl Service {
         }));
         own.get("/v1/openapi.json", "Describe the API", Permission::AnyUser, document);
         routes.extend(shared(own.into()));
-        Self { gate, routes }
+        Self { gate, routes, annotate: None }
+    }
+
+    /// Gives the requests that ask for them the notices that `annotate` finds.
+    pub fn with_notices(self, annotate: Annotate) -> Self {
+        Self { annotate: Some(annotate), ..self }
     }
 
     /// The routes for one kind of port.
@@ -93,7 +101,9 @@ impl Service {
         let sign_in = (port != Port::Metrics).then(|| sign_in_routes(&self.gate, port));
         let routes = self.routes.iter().cloned().chain(sign_in.unwrap_or_default());
         routes.fold(Router::new(), |router, route| {
-            router.merge(&Arc::new(Endpoint { gate: self.gate.clone(), route, port }).router())
+            let gate = self.gate.clone();
+            let endpoint = Endpoint { gate, route, port, annotate: self.annotate };
+            router.merge(&Arc::new(endpoint).router())
         })
     }
 }
@@ -137,6 +147,7 @@ impl Endpoint {
         let is_browser =
             origin::is_from_console(&request) || Cookie::read(&request.headers).is_some();
         let is_amazon = amazon_operation(&request).is_some();
+        let annotate = self.annotate.filter(|_| notices::are_wanted(&request));
         let mut names = Translations::default();
         let mut reply = match self.admit(request, &mut names).await {
             Ok(input) => self.answer(input, &names).await,
@@ -146,6 +157,9 @@ impl Endpoint {
                 refusal(error, is_amazon, is_browser)
             }
         };
+        if let Some(annotate) = annotate {
+            reply = Box::pin(notices::attach(reply, annotate)).await;
+        }
         if self.route.effect != Effect::Messages || is_browser {
             for (name, value) in [
                 (CACHE_CONTROL, "no-store"),
