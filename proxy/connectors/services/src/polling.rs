@@ -54,6 +54,12 @@ const PARAMETERS: &[Parameter] = &[
         .checked(check_header_value),
     path("items", "The path of the array of items in a JSON response. Without it, the response is one item.")
         .with_example("$.orders"),
+    Parameter::setting(
+        "omitsEmpty",
+        ValueKind::Boolean,
+        "Whether the API leaves out `items` in an empty page. Otherwise, the flow waits at such a page rather than skip it.",
+    )
+    .with_default("false"),
     path("id", "The path of the event's id in an item. Without it, the id is a hash of the item."),
     path("cursor", "The path of the cursor in a response, such as `$.next` or `$.orders[-1].id`."),
     Parameter::setting("cursorParameter", ValueKind::Text, "The query parameter that takes the cursor."),
@@ -113,7 +119,7 @@ impl Source for Poller {
         Box::pin(async {
             match self.first_page().await {
                 Err(error) => vec![Finding::error(error)],
-                Ok(page) if page.lacks_items => {
+                Ok(page) if page.lacks_items && !self.layout.omits_empty => {
                     vec![Finding::warning("the response has no value at the path `items`")]
                 }
                 Ok(page) => {
@@ -170,6 +176,7 @@ impl Poller {
                 let hint = "; if the cursor has expired, reset the flow or set `onGap: skip`";
                 let hint = if is_gone && position.cursor.is_some() { hint } else { "" };
                 let page = self.page(&url, &answer, hint)?;
+                self.layout.check_items(&page, position.cursor.as_deref()).map_err(SourceError)?;
                 chunk = self.emit(&page, position, outlet).await;
                 has_more = position.advance(&page, &answer.headers);
             }

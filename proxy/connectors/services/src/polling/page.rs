@@ -24,6 +24,7 @@ pub(super) struct Layout {
     cursor: Option<Path>,
     next: Option<Path>,
     follows_header: bool,
+    pub(super) omits_empty: bool,
 }
 
 #[derive(Debug, Default)]
@@ -31,6 +32,8 @@ pub(super) struct Page {
     pub(super) items: Vec<Item>,
     /// Whether the response has nothing at the path of the items.
     pub(super) lacks_items: bool,
+    /// If the response lacks even the path of the items, whether it has another list that is not empty.
+    without_path: Option<bool>,
     /// A fingerprint of all items. Other parts of the response, such as a request id, do not change it.
     pub(super) digest: u64,
     pub(super) cursor: Option<String>,
@@ -60,7 +63,24 @@ impl Layout {
             cursor: path("cursor")?,
             next: path("next")?,
             follows_header: settings.text("next") == Some("link"),
+            omits_empty: settings.flag("omitsEmpty"),
         })
+    }
+
+    /// Refuses a page without the path of the items if they may be elsewhere in it, or if reading would move past it.
+    /// `cursor` is the one with which the page was requested.
+    pub(super) fn check_items(&self, page: &Page, cursor: Option<&str>) -> Result<(), String> {
+        let moves =
+            page.link.is_some() || page.cursor.as_deref().is_some_and(|new| Some(new) != cursor);
+        match (&self.items, page.without_path) {
+            (Some(path), Some(has_list)) if !self.omits_empty && (moves || has_list) => {
+                Err(format!(
+                    "the response has no value at `{}`; correct `items`, or set `omitsEmpty: true` if the API leaves out an empty list",
+                    path.text()
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(super) fn page(&self, answer: &Answer) -> Result<Page, String> {
@@ -95,8 +115,9 @@ impl Layout {
         let found = self.items.as_ref().map(|path| path.find(&root));
         let items = match found.as_ref().map(|found| found.as_deref()) {
             None => std::slice::from_ref(&root),
-            Some(None | Some(Json { value: Value::Null, .. })) => {
+            Some(found @ (None | Some(Json { value: Value::Null, .. }))) => {
                 page.lacks_items = true;
+                page.without_path = found.is_none().then(|| has_list(&root));
                 &[][..]
             }
             Some(Some(Json { value: Value::Array(items), .. })) => &items[..],
@@ -146,6 +167,14 @@ fn fingerprint(bytes: &[u8]) -> u64 {
     context.finish().as_ref()[..8].iter().fold(0, |sum, byte| (sum << 8) | u64::from(*byte))
 }
 
+fn has_list(json: &Json<'_>) -> bool {
+    match &json.value {
+        Value::Array(items) => !items.is_empty(),
+        Value::Object(members) => members.iter().any(|member| has_list(&member.value)),
+        _ => false,
+    }
+}
+
 /// The number or the non-empty string at a path.
 fn scalar(path: Option<&Path>, root: &Json<'_>) -> Option<String> {
     match &path?.find(root)?.value {
@@ -172,13 +201,33 @@ pub(super) mod tests {
 
     use super::*;
 
-    pub(in crate::polling) fn page(body: &str) -> Page {
+    fn layout() -> Layout {
         let config =
             json!({"items": "$.list", "id": "$.id", "cursor": "$.cursor", "next": "$.next"});
         let settings = Settings::of(crate::polling::SOURCE.parameters, config).unwrap();
+        Layout::new(&settings, String::new()).unwrap()
+    }
+
+    pub(in crate::polling) fn page(body: &str) -> Page {
         let answer =
             Answer { status: 200, headers: http::HeaderMap::new(), body: body.to_owned().into() };
-        Layout::new(&settings, String::new()).unwrap().page(&answer).unwrap()
+        layout().page(&answer).unwrap()
+    }
+
+    #[test]
+    fn a_page_without_the_path_of_its_items_is_never_skipped() {
+        for (body, is_accepted) in [
+            (r#"{"cursor": 2}"#, false),
+            (r#"{"next": "/2"}"#, false),
+            (r#"{"data": {"orders": [{"id": 1}]}, "cursor": 1}"#, false),
+            (r#"{"cursor": 1}"#, true),
+            (r#"{"list": [], "cursor": 2}"#, true),
+            (r#"{"list": null, "cursor": 2}"#, true),
+        ] {
+            let page = page(body);
+            assert_eq!(layout().check_items(&page, Some("1")).is_ok(), is_accepted, "{body}");
+            assert!(Layout { omits_empty: true, ..layout() }.check_items(&page, None).is_ok());
+        }
     }
 
     #[test]
