@@ -72,3 +72,21 @@ fn a_target_sets_its_options_and_waits_for_a_missing_right() {
     cluster.wait_for_reason("forbidden", "not authorized");
     assert_eq!(cluster.json("dead list --flow forbidden"), json!([]));
 }
+
+#[test]
+#[ignore = "needs Mosquitto"]
+fn a_message_that_matches_two_filters_becomes_one_event() {
+    let server = Mosquitto::start("");
+    let cluster = connected(Cluster::standalone(&[]));
+    save_source(&cluster, &server, "plant", json!({"topics": ["plant/#", "+/alarm"]}), "stop");
+    wait_until_subscribed(&cluster, "plant");
+
+    let topics = ["plant/alarm", "plant/alarm", "office/alarm", "plant/end"];
+    topics.iter().for_each(|topic| server.publish(topic, topic, &[]));
+    let mut bodies = cluster.wait("plant", "the last message", || {
+        let bodies = cluster.read("plant");
+        (bodies.len() >= topics.len() && bodies.contains(&"plant/end".to_owned())).then_some(bodies)
+    });
+    bodies.sort();
+    assert_eq!(bodies, ["office/alarm", "plant/alarm", "plant/alarm", "plant/end"]);
+}

@@ -35,6 +35,9 @@ pub(super) struct Client {
     pub(super) is_resumed: bool,
     pub(super) in_flight_max: usize,
     pub(super) packet_bytes_max: usize,
+    pub(super) allows_retain: bool,
+    /// Whether a message names the subscriptions through which it comes.
+    pub(super) has_identifiers: bool,
 }
 
 impl Client {
@@ -49,6 +52,8 @@ impl Client {
             is_resumed: false,
             in_flight_max: if session.is_v5 { IN_FLIGHT_MAX.into() } else { IN_FLIGHT_V3 },
             packet_bytes_max: PACKET_BYTES_MAX,
+            allows_retain: true,
+            has_identifiers: session.is_v5,
         };
         client.queue(connect_packet(session, dialer.user()))?;
         let Incoming::Connected(answer) = client.packet().await? else { return Err(malformed()) };
@@ -66,6 +71,8 @@ impl Client {
         if let Some(bytes) = limits.max_packet_size {
             self.packet_bytes_max = PACKET_BYTES_MAX.min(bytes as usize);
         }
+        self.allows_retain = limits.retain_available != Some(0);
+        self.has_identifiers = limits.subscription_identifiers_available != Some(0);
         if limits.max_qos == Some(0) {
             return Err(SinkError::retryable(
                 "the server does not allow QoS 1; raise its maximum QoS",

@@ -1,6 +1,7 @@
 //! MQTT 5 and 3.1.1: the rows of the source and the target.
 
 mod client;
+mod copies;
 mod names;
 mod packet;
 mod source;

@@ -13,10 +13,11 @@ use futures_util::future::BoxFuture;
 use remoting::clock;
 use rumqttc_v5::{
     Packet, PubAck, Publish, QoS, RetainForwardRule, Subscribe, SubscribeFilter,
-    SubscribeReasonCode, Unsubscribe,
+    SubscribeProperties, SubscribeReasonCode, Unsubscribe,
 };
 
 use super::client::{Client, SCHEMES, Session};
+use super::copies::{LastMessage, overlapping};
 use super::packet::Incoming;
 use crate::message::{Message, random_id};
 use crate::server::{Server, gap};
@@ -48,6 +49,9 @@ struct Subscriber {
     client: Client,
     uri: String,
     filters: Vec<String>,
+    /// The server's answers for the filters so far.
+    codes: Vec<SubscribeReasonCode>,
+    last: LastMessage,
     wants_retained: bool,
     /// MQTT has no message ids, so an event's id is this random prefix and a count.
     prefix: String,
@@ -96,12 +100,28 @@ impl MqttSource {
             },
             ..SubscribeFilter::new(path, QoS::AtLeastOnce)
         };
-        let request =
-            Subscribe { pkid: 1, filters: filters.iter().map(filter).collect(), properties: None };
-        client.queue(Packet::Subscribe(request))?;
-        let uri = self.server.uri();
-        let prefix = random_id();
-        Ok(Subscriber { client, uri, filters, wants_retained, prefix, count: 0 })
+        // An identifier holds for a whole request.
+        let is_marked = client.has_identifiers && overlapping(&filters).is_some();
+        let size = if is_marked { 1 } else { filters.len().max(1) };
+        for (identifier, paths) in (1u16..).zip(filters.chunks(size)) {
+            let properties =
+                SubscribeProperties { id: Some(identifier.into()), user_properties: Vec::new() };
+            client.queue(Packet::Subscribe(Subscribe {
+                pkid: identifier,
+                filters: paths.iter().map(filter).collect(),
+                properties: is_marked.then_some(properties),
+            }))?;
+        }
+        Ok(Subscriber {
+            client,
+            uri: self.server.uri(),
+            filters,
+            codes: Vec::new(),
+            last: LastMessage::default(),
+            wants_retained,
+            prefix: random_id(),
+            count: 0,
+        })
     }
 
     /// Connects with the persistent session, which the server creates if it has none.
@@ -111,7 +131,7 @@ impl MqttSource {
         filters.retain(|filter| !self.filters.contains(filter));
         if !filters.is_empty() {
             client.queue(Packet::Unsubscribe(Unsubscribe {
-                pkid: 2,
+                pkid: u16::MAX,
                 filters,
                 properties: None,
             }))?;
@@ -162,6 +182,18 @@ impl MqttSource {
         let client = self.connect(&format!("ferromq{}", random_id()), None).await?;
         self.subscribe(client, self.filters.iter().map(unshared).collect(), true)
     }
+
+    async fn inspect(&self) -> Result<Vec<Finding>, SinkError> {
+        let mut subscriber = self.observe().await?;
+        subscription::confirm(&mut subscriber).await?;
+        let unmarked = overlapping(&self.filters).filter(|_| !subscriber.client.has_identifiers);
+        Ok(Vec::from_iter(unmarked.map(|(first, second)| {
+            Finding::warning(format!(
+                "the filters `{first}` and `{second}` overlap, and the server may send a copy of a message for each"
+            ))
+            .fixed_by("use filters that do not overlap, or MQTT 5 with subscription identifiers")
+        })))
+    }
 }
 
 impl Source for MqttSource {
@@ -173,8 +205,7 @@ impl Source for MqttSource {
     }
 
     fn check(&self) -> BoxFuture<'_, Vec<Finding>> {
-        let checked = async { subscription::confirm(&mut self.observe().await?).await };
-        Box::pin(async { self.server.findings(checked.await.map(|()| Vec::new())) })
+        Box::pin(async { self.server.findings(self.inspect().await) })
     }
 
     fn sample(&self, count: usize) -> BoxFuture<'_, Result<Vec<Event>, SourceError>> {
@@ -194,7 +225,7 @@ impl Source for MqttSource {
 impl Subscriber {
     fn delivered(&mut self, publish: Publish, oversized: Option<usize>) -> Item {
         let tag = (publish.qos != QoS::AtMostOnce).then_some(u64::from(publish.pkid));
-        if publish.retain && !self.wants_retained {
+        if (publish.retain && !self.wants_retained) || self.last.is_copy(&publish, &self.filters) {
             return Item::Delivered(None, tag);
         }
         self.count += 1;
@@ -225,11 +256,11 @@ impl Subscriber {
         Item::Delivered(Some(Box::new(message)), tag)
     }
 
-    fn subscribed(&self, codes: &[SubscribeReasonCode]) -> Result<Item, SinkError> {
-        if codes.len() != self.filters.len() {
+    fn subscribed(&self) -> Result<Item, SinkError> {
+        if self.codes.len() != self.filters.len() {
             return Err(malformed());
         }
-        for (filter, code) in self.filters.iter().zip(codes) {
+        for (filter, code) in self.filters.iter().zip(&self.codes) {
             let why = match code {
                 SubscribeReasonCode::Success(QoS::AtMostOnce) => {
                     "it grants only QoS 0, which loses messages".to_owned()
@@ -255,7 +286,13 @@ impl Subscription for Subscriber {
             return Ok(Some(match packet {
                 Incoming::Message(publish) => self.delivered(*publish, None),
                 Incoming::Oversized(publish, bytes) => self.delivered(*publish, Some(bytes)),
-                Incoming::Subscribed(codes) => self.subscribed(&codes)?,
+                Incoming::Subscribed(codes) => {
+                    self.codes.extend(codes);
+                    if self.codes.len() < self.filters.len() {
+                        continue;
+                    }
+                    self.subscribed()?
+                }
                 _ => continue,
             }));
         }

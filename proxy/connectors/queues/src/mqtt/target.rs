@@ -67,6 +67,20 @@ impl MqttPublisher {
             _ => Ok(packet),
         }
     }
+
+    /// MQTT 3.1.1 announces no limits, and a server enforces them by closing the connection.
+    fn explain<'m>(
+        &self,
+        error: SinkError,
+        unacknowledged: impl Iterator<Item = &'m Publication>,
+    ) -> SinkError {
+        match unacknowledged.map(|message| message.outgoing.body.len()).max() {
+            Some(bytes) if !self.is_v5 => SinkError::retryable(format!(
+                "{error}; if this repeats, check that the server accepts a message of {bytes} bytes, or set `version: v5`"
+            )),
+            _ => error,
+        }
+    }
 }
 
 impl Publisher for MqttPublisher {
@@ -134,7 +148,17 @@ impl Publisher for MqttPublisher {
             if in_flight.is_empty() {
                 return Ok(outcomes);
             }
-            let Incoming::Acknowledged(id, code) = client.packet().await? else { continue };
+            let (id, code) = match client.packet().await {
+                Ok(Incoming::Acknowledged(id, code)) => (id, code),
+                Ok(_) => continue,
+                Err(error) => {
+                    // The acknowledged messages are not sent again.
+                    let error = self.explain(error, in_flight.values().map(|at| &messages[*at]));
+                    in_flight.values().for_each(|at| outcomes[*at] = Err(error.clone()));
+                    outcomes.resize(messages.len(), Err(error));
+                    return Ok(outcomes);
+                }
+            };
             let index = in_flight.remove(&id).ok_or_else(malformed)?;
             if code >= 0x80 {
                 let topic = &messages[index].outgoing.head;
@@ -155,8 +179,13 @@ impl Publisher for MqttPublisher {
         client: &mut Client,
     ) -> Result<Vec<Finding>, SinkError> {
         client.disconnect().await?;
-        let silent =
-            "with MQTT 3.1.1, a server may acknowledge a message that it drops for lack of rights";
+        if self.retains && !client.allows_retain {
+            let forbidden = Finding::error("the server does not allow retained messages");
+            return Ok(vec![
+                forbidden.fixed_by("set `retain: false`, or allow them at the server"),
+            ]);
+        }
+        let silent = "with MQTT 3.1.1, a server may acknowledge a message that it drops for its size or for lack of rights";
         Ok((!self.is_v5)
             .then(|| Finding::warning(silent).fixed_by("set `version: v5`"))
             .into_iter()
