@@ -129,6 +129,25 @@ fn removed_messages_and_a_recreated_stream_stop_the_flow_until_it_may_skip() {
 
 #[test]
 #[ignore = "needs NATS"]
+fn a_stream_with_one_consumer_and_one_message_for_each_subject_is_read() {
+    let setup = Setup::start(JETSTREAM, "");
+    setup.python("await create('s', max_consumers=1)");
+    setup.python("await create('kv', max_msgs_per_subject=1)");
+    setup.publish("s", &["old"]);
+    setup.source(json!({"stream": "s"}), "stop");
+    setup.publish("s", &["new"]);
+    setup.expect(&["new"]);
+
+    setup.cluster.ok("flow delete t --yes", "");
+    setup.publish("kv", &["1"]);
+    setup.source(json!({"stream": "kv", "start": "earliest"}), "stop");
+    setup.expect(&["new", "1"]);
+    setup.while_paused(|| setup.publish("kv", &["2", "3", "4"]));
+    setup.expect(&["new", "1", "4"]);
+}
+
+#[test]
+#[ignore = "needs NATS"]
 fn odd_headers_and_large_messages_do_not_stop_a_stream() {
     let setup = Setup::start(&format!("{JETSTREAM}\nmax_payload: 6MB"), "");
     setup.python(

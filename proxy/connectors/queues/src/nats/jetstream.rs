@@ -15,7 +15,7 @@ use crate::server::gap;
 use crate::subscription::PING_INTERVAL;
 use crate::wire::{Wire, malformed};
 
-/// The server deletes a consumer that gets no request for this long.
+/// The server deletes a consumer that gets no request for this long, unless the stream has a lower limit.
 const CONSUMER_IDLE_MAX: Duration = Duration::from_secs(45);
 /// The longest wait for a new message, after which the stream is examined again.
 const WAIT: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ impl Reader<'_> {
                 self.stream
             )));
         }
-        StreamInfo::parse(&info).ok_or_else(malformed)
+        StreamInfo::parse(&info, clock::now_ms()).ok_or_else(malformed)
     }
 
     /// `start_ms` is the time at which a flow without a position begins, unless it begins at the first message.
@@ -61,14 +61,24 @@ impl Reader<'_> {
         mut outlet: Outlet,
     ) -> Result<Infallible, SinkError> {
         let mut info = self.info().await?;
-        let mut position = self.start(&reading, start_ms, &info).await?;
-        let mut consumer = self.consumer_after(position.sequence).await?;
+        let (mut position, mut consumer, mut pulled) = match start_ms {
+            Some(start_ms) if reading.position.is_none() => self.start_at(start_ms, &info).await?,
+            _ => {
+                let position = self.start(&reading, &info)?;
+                let consumer = self.consumer_after(position.sequence, &info).await?;
+                (position, consumer, Vec::new())
+            }
+        };
         let mut count = 16;
         let mut waits = false;
         loop {
             let before = info;
             let asked = if waits { 1 } else { count };
-            let messages = self.pull(&mut consumer, asked, waits).await?;
+            let messages = if pulled.is_empty() {
+                self.pull(&mut consumer, asked, waits).await?
+            } else {
+                std::mem::take(&mut pulled)
+            };
             // The server skips removed messages silently, so the stream is examined after each request.
             info = self.info().await?;
             if info.created != before.created {
@@ -104,8 +114,8 @@ impl Reader<'_> {
                 self.client.round_trip().await?;
             }
             outlet.send(Chunk { position: position.text(), is_at_end: waits, ..chunk }).await;
-            if paused.elapsed() > CONSUMER_IDLE_MAX / 2 {
-                consumer = self.consumer_after(position.sequence).await?;
+            if paused.elapsed() > idle_max(&info) / 2 {
+                consumer = self.consumer_after(position.sequence, &info).await?;
             }
         }
     }
@@ -114,7 +124,7 @@ impl Reader<'_> {
         let info = self.info().await?;
         // The newest messages may all have other subjects, so a filtered sample begins at the first message.
         let after = if self.subject.is_some() { 0 } else { info.last.saturating_sub(count as u64) };
-        let mut consumer = self.consumer_after(after).await?;
+        let mut consumer = self.consumer_after(after, &info).await?;
         let messages = self.pull(&mut consumer, count.clamp(1, CHUNK_EVENTS_MAX), false).await?;
         Ok(messages.into_iter().take(count).map(|stored| stored.message.event).collect())
     }
@@ -128,18 +138,12 @@ impl Reader<'_> {
         Ok(())
     }
 
-    async fn start(
-        &mut self,
-        reading: &Reading,
-        start_ms: Option<i64>,
-        info: &StreamInfo,
-    ) -> Result<Position, SinkError> {
-        let position = match (&reading.position, start_ms) {
-            (Some(text), _) => {
+    fn start(&self, reading: &Reading, info: &StreamInfo) -> Result<Position, SinkError> {
+        let position = match &reading.position {
+            Some(text) => {
                 Position::parse(text).ok_or_else(|| gap("the stored position is invalid"))?
             }
-            (None, Some(start_ms)) => self.position_at(start_ms, info).await?,
-            (None, None) => Position::before_first(info),
+            None => Position::before_first(info),
         };
         match position.replacement(info).or_else(|| position.gap(u64::MAX, info)) {
             Some(what) => self.skip(reading, &what).map(|()| Position::before_first(info)),
@@ -147,28 +151,44 @@ impl Reader<'_> {
         }
     }
 
-    async fn position_at(&mut self, at_ms: i64, info: &StreamInfo) -> Result<Position, SinkError> {
+    /// Finds the position of a time by pulling one message. Reading continues with that message and the same
+    /// consumer, because a stream may allow only one.
+    async fn start_at(
+        &mut self,
+        at_ms: i64,
+        info: &StreamInfo,
+    ) -> Result<(Position, Consumer, Vec<Stored>), SinkError> {
         let config =
             json!({"deliver_policy": "by_start_time", "opt_start_time": clock::rfc3339(at_ms)});
-        let mut consumer = self.consumer(config).await?;
-        Ok(match self.pull(&mut consumer, 1, false).await?.first() {
-            // The message can be newer than `info`, which must not look like a rollback.
-            Some(next) => Position {
-                sequence: next.sequence.saturating_sub(1).min(info.last),
-                stored_ms: next.stored_ms,
-            },
+        let mut consumer = self.consumer(config, info).await?;
+        let pulled = self.pull(&mut consumer, 1, false).await?;
+        let position = match pulled.first() {
+            Some(next) => {
+                Position { sequence: next.sequence.saturating_sub(1), stored_ms: next.stored_ms }
+            }
             None => Position { sequence: info.last, stored_ms: info.last_ms },
-        })
+        };
+        Ok((position, consumer, pulled))
     }
 
-    async fn consumer_after(&mut self, sequence: u64) -> Result<Consumer, SinkError> {
-        self.consumer(json!({"deliver_policy": "by_start_sequence", "opt_start_seq": sequence.saturating_add(1)})).await
+    async fn consumer_after(
+        &mut self,
+        sequence: u64,
+        info: &StreamInfo,
+    ) -> Result<Consumer, SinkError> {
+        let first = sequence.saturating_add(1);
+        let config = json!({"deliver_policy": "by_start_sequence", "opt_start_seq": first});
+        self.consumer(config, info).await
     }
 
-    async fn consumer(&mut self, mut config: Value) -> Result<Consumer, SinkError> {
+    async fn consumer(
+        &mut self,
+        mut config: Value,
+        info: &StreamInfo,
+    ) -> Result<Consumer, SinkError> {
         config["ack_policy"] = "none".into();
         config["mem_storage"] = true.into();
-        config["inactive_threshold"] = (CONSUMER_IDLE_MAX.as_nanos() as u64).into();
+        config["inactive_threshold"] = (idle_max(info).as_nanos() as u64).into();
         if let Some(subject) = self.subject {
             config["filter_subject"] = subject.into();
         }
@@ -223,6 +243,10 @@ impl Reader<'_> {
     }
 }
 
+fn idle_max(info: &StreamInfo) -> Duration {
+    info.idle_max.map_or(CONSUMER_IDLE_MAX, |limit| limit.min(CONSUMER_IDLE_MAX))
+}
+
 /// The reply subject has the stream's and the consumer's sequence number, the time and the backlog.
 fn stored(received: Received, consumer: &mut Consumer, uri: &str) -> Result<Stored, SinkError> {
     let tokens: Vec<&str> = received.reply.split('.').collect();
@@ -260,7 +284,7 @@ pub fn fuzz(input: &[u8]) -> bool {
             !received.status_line().is_empty()
         } else {
             let answer = serde_json::from_slice::<Value>(&received.body).unwrap_or_default();
-            StreamInfo::parse(&answer).is_some_and(|info| {
+            StreamInfo::parse(&answer, 0).is_some_and(|info| {
                 let position = Position::before_first(&info);
                 position.replacement(&info).or_else(|| position.gap(u64::MAX, &info)).is_none()
             })

@@ -1,5 +1,7 @@
 //! The position in a JetStream stream, and the rules that find missing messages and recreated streams.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 #[derive(Debug, Default)]
@@ -11,6 +13,11 @@ pub(super) struct StreamInfo {
     /// The store times of the first and the last message. They can be 0 if the stream is empty.
     first_ms: i64,
     pub(super) last_ms: i64,
+    /// A message that was stored after this time can leave only when a newer one of its subject replaces it, as in
+    /// a key-value bucket.
+    only_replaced_after_ms: Option<i64>,
+    /// The longest time for which the stream lets a consumer be idle.
+    pub(super) idle_max: Option<Duration>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -22,7 +29,15 @@ pub(super) struct Position {
 }
 
 impl StreamInfo {
-    pub(super) fn parse(info: &Value) -> Option<Self> {
+    pub(super) fn parse(info: &Value, now_ms: i64) -> Option<Self> {
+        let config = &info["config"];
+        let limit = |value: &Value| value.as_u64().filter(|limit| *limit > 0);
+        let has_size_limit = config["discard"] != "new"
+            && limit(&config["max_msgs"]).or(limit(&config["max_bytes"])).is_some();
+        let replaces = limit(&config["max_msgs_per_subject"]).is_some() && !has_size_limit;
+        let expired_ms =
+            limit(&config["max_age"]).map_or(-1, |ns| now_ms - (ns / 1_000_000) as i64);
+
         let state = &info["state"];
         let time = |name: &str| {
             let time: jiff::Timestamp = state[name].as_str()?.parse().ok()?;
@@ -35,6 +50,9 @@ impl StreamInfo {
             last: state["last_seq"].as_u64()?,
             first_ms,
             last_ms: time("last_ts")?.max(first_ms),
+            only_replaced_after_ms: replaces.then_some(expired_ms),
+            idle_max: limit(&config["consumer_limits"]["inactive_threshold"])
+                .map(Duration::from_nanos),
         })
     }
 }
@@ -68,12 +86,16 @@ impl Position {
     pub(super) fn gap(&self, next: u64, info: &StreamInfo) -> Option<String> {
         let from = self.sequence.saturating_add(1);
         let to = next.min(info.first);
-        (from < to).then(|| format!("no longer has the unread messages {from} to {}", to - 1))
+        let is_replaced = info.only_replaced_after_ms.is_some_and(|after| self.stored_ms > after);
+        (from < to && !is_replaced)
+            .then(|| format!("no longer has the unread messages {from} to {}", to - 1))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     const POSITION: Position = Position { sequence: 5, stored_ms: 1_769_847_300_250 };
@@ -89,6 +111,24 @@ mod tests {
         let gap = |next, first| POSITION.gap(next, &StreamInfo { first, ..StreamInfo::default() });
         assert_eq!((gap(9, 6), gap(6, 15)), (None, None));
         assert!(gap(9, 8).unwrap().contains("6 to 7"));
+    }
+
+    #[test]
+    fn a_replaced_message_is_no_gap_unless_another_limit_may_have_removed_it() {
+        let time = "2026-01-31T08:15:00Z";
+        let state = json!({"messages": 1, "first_seq": 9, "last_seq": 9, "first_ts": time, "last_ts": time});
+        for (config, is_gap) in [
+            (json!({"max_msgs_per_subject": -1}), true),
+            (json!({"max_msgs_per_subject": 1, "max_msgs": -1, "max_age": 0}), false),
+            (json!({"max_msgs_per_subject": 1, "max_bytes": 99, "discard": "new"}), false),
+            (json!({"max_msgs_per_subject": 1, "max_bytes": 99, "discard": "old"}), true),
+            (json!({"max_msgs_per_subject": 1, "max_age": 61_000_000_000_u64}), false),
+            (json!({"max_msgs_per_subject": 1, "max_age": 59_000_000_000_u64}), true),
+        ] {
+            let info = json!({"created": time, "config": config, "state": state});
+            let info = StreamInfo::parse(&info, POSITION.stored_ms + 60_000).unwrap();
+            assert_eq!(POSITION.gap(9, &info).is_some(), is_gap, "{config}");
+        }
     }
 
     #[test]
