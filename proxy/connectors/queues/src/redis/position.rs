@@ -53,7 +53,10 @@ impl StreamInfo {
             return Some(format!("was deleted, recreated or rolled back after the entry {id}"));
         }
         (has_passed && removed > position.count).then(|| {
-            format!("lost {} unread entries after {id} by trimming", removed - position.count)
+            let count = removed - position.count;
+            format!(
+                "lost {count} unread entries after {id}, which were trimmed or deleted with XDEL"
+            )
         })
     }
 }
