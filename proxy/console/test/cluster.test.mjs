@@ -21,11 +21,11 @@ test("a setting that differs is shown, and four clicks change it on every replic
   await tab.fill("Find a setting", "fileReservedTime");
   await tab.click("fileReservedTime");
   await tab.fill("fileReservedTime", "soon");
-  await tab.see("48 → soon");
-  await tab.see("49 → soon");
-  await tab.page.keyboard.press("Enter");
-  await tab.page.getByRole("dialog").getByRole("alert").waitFor();
+  await tab.page.locator(".dry-run [role=alert]", { hasText: "soon" }).waitFor();
+  assert.equal(await tab.control("Save").isDisabled(), true);
   await tab.fill("fileReservedTime", "24");
+  await tab.see("48 → 24");
+  await tab.see("49 → 24");
   await tab.page.getByRole("dialog").getByRole("alert").waitFor({ state: "detached" });
   assert.equal(await tab.command(), "ferromq cluster broker config broker-a fileReservedTime 24");
   await tab.audit("broker-setting", { english: /fileReservedTime/ });

@@ -1,6 +1,7 @@
 // Sends requests to the HTTP API and turns every failure into an ApiError.
 import { signal } from "@preact/signals";
 import { learnNames } from "./kafkaNames";
+import { condition, versionIn, withVersion } from "./versions";
 
 const TIMEOUT_MS = 30_000;
 
@@ -17,6 +18,10 @@ export interface RequestOptions {
   /** A body that is sent unchanged. */
   raw?: BodyInit;
   headers?: Record<string, string>;
+  /** The version that the object must have. In an `ActionDialog`, the version of its dry run takes precedence. */
+  version?: string;
+  /** The object must not exist. */
+  isNew?: boolean;
   /** A request with a signal has no time limit of its own. */
   signal?: AbortSignal;
   /** Keeps numbers that JavaScript would change, such as 19.90, as `JSON.rawJSON` values. */
@@ -51,11 +56,18 @@ export function apiUrl(route: string, { path = {}, query = {} }: RequestOptions 
 /** Sends a request and returns the response if its status is a success. */
 export async function send(method: Method, route: string, options: RequestOptions = {}): Promise<Response> {
   const json = options.body !== undefined;
+  const url = apiUrl(route, options);
+  const { tag, answered } = condition(method, route, new URL(url), options.version);
   let response: Response;
   try {
-    response = await fetch(apiUrl(route, options), {
+    response = await fetch(url, {
       method,
-      headers: { "x-ferromq": "console", ...(json && { "content-type": "application/json" }), ...options.headers },
+      headers: {
+        "x-ferromq": "console",
+        ...(json && { "content-type": "application/json" }),
+        ...(options.isNew ? { "if-none-match": "*" } : tag && { "if-match": tag }),
+        ...options.headers,
+      },
       body: json ? JSON.stringify(options.body) : options.raw,
       signal: options.signal ?? AbortSignal.timeout(TIMEOUT_MS),
       cache: "no-store",
@@ -63,6 +75,7 @@ export async function send(method: Method, route: string, options: RequestOption
   } catch (error) {
     throw asApiError(error);
   }
+  answered(response);
   if (response.ok) return response;
   if (response.status === 401 && route !== "/v1/sign-in") refusals.value++;
   const answer = await response.json().catch(() => null);
@@ -76,7 +89,7 @@ export async function request<T>(method: Method, route: string, options: Request
   const text = await response.text().catch((error) => Promise.reject(asApiError(error)));
   const answer = text === "" ? undefined : JSON.parse(text, options.exact ? keepNumber : undefined);
   learnNames(route, answer);
-  return answer;
+  return withVersion(answer, versionIn(route, response));
 }
 
 function keepNumber(_key: string, value: unknown, context?: { source?: string }): unknown {

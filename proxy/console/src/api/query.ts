@@ -2,6 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, type RequestOptions, request } from "./http";
 import type { Answer, Options, Route } from "./routes";
+import { isConfirming } from "./versions";
 
 const REFRESH_MS = 5000;
 const TIMEOUT_MS = 20_000;
@@ -61,7 +62,10 @@ export function useQuery<T>(
       } catch (error) {
         // The figures of an object that no longer exists are not worth keeping.
         const gone = error instanceof ApiError && error.status === 404;
-        if (!own.signal.aborted) setState((old) => (old.id === id && !gone ? { ...old, error } : { id, error }));
+        // The page stays below a dialog, which would otherwise close and lose its input. The dialog reports the conflict.
+        const stays = gone && refreshMs > 0 && isConfirming();
+        const failed = (old: typeof state) => (old.id === id && !gone ? { ...old, error } : { id, error });
+        if (!own.signal.aborted) setState((old) => (stays && old.id === id && old.data ? old : failed(old)));
       }
       if (refreshMs > 0 && !own.signal.aborted) timer = setTimeout(() => document.hidden || run(), refreshMs);
     };

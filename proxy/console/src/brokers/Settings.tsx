@@ -116,6 +116,7 @@ export function Settings({ name, differences }: { name: string; differences: num
 function SettingDialog({ name, setting }: { name: string; setting: Setting }) {
   const { key, value: old, others, effect } = setting;
   const [value, setValue] = useState(old ?? "");
+  const isFixed = effect === "start";
   const call = (dryRun: boolean, signal?: AbortSignal) =>
     put("/v1/brokers/{broker}/settings/{key}", {
       path: { broker: name, key },
@@ -131,10 +132,10 @@ function SettingDialog({ name, setting }: { name: string; setting: Setting }) {
       title={t.settingTitle(name)}
       action={t.save}
       needs={UPDATE}
-      disabled={value === (old ?? "") && !others.some(({ broker }) => broker === name)}
-      command={ferromq("cluster broker config", [name, key, value])}
+      disabled={isFixed || (value === (old ?? "") && !others.some(({ broker }) => broker === name))}
+      command={isFixed ? undefined : ferromq("cluster broker config", [name, key, value])}
       dryRun={{
-        key,
+        key: isFixed ? null : [key, value],
         load: (signal) => call(true, signal),
         show: ({ before }) => (
           <Facts
@@ -150,11 +151,11 @@ function SettingDialog({ name, setting }: { name: string; setting: Setting }) {
       onClose={() => setParams({ setting: null })}
     >
       {effect === "none" && <Notice tone="warn">{t.ignoredText}</Notice>}
-      {effect === "start" && <Notice>{t.startText}</Notice>}
+      {isFixed && <Notice tone="warn">{t.startText}</Notice>}
       {setting.description && <p>{describe(setting)}</p>}
       {setting.default != null && <Facts facts={[[t.defaultValue, <code key={key}>{setting.default}</code>]]} />}
-      <Field label={key} hint={t.settingHint}>
-        <TextInput mono value={value} onChange={setValue} suggestions={[...new Set(suggestions)]} />
+      <Field label={key} hint={isFixed ? undefined : t.settingHint}>
+        <TextInput mono disabled={isFixed} value={value} onChange={setValue} suggestions={[...new Set(suggestions)]} />
       </Field>
     </ActionDialog>
   );

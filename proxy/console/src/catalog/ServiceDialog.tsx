@@ -49,7 +49,7 @@ export function ServiceDialog({ service, onClose }: { service?: Schema<"CatalogS
     addresses: lines("addresses"),
     sends: stored?.sends ?? [],
     receives: stored?.receives ?? [],
-    revision: stored?.revision ?? 0,
+    revision: (stored?.revision ?? 0) as number | undefined,
   }));
   const name = stored?.name ?? form.name.trim();
   const declaration = {
@@ -69,6 +69,7 @@ export function ServiceDialog({ service, onClose }: { service?: Schema<"CatalogS
       action={t.save}
       needs="super"
       command={declareCommand("services", declaration)}
+      onContinue={stored && (() => bind("revision").onChange(undefined))}
       run={() => declare("services", declaration)}
       onDone={() => go(serviceHref(name))}
       onClose={onClose}

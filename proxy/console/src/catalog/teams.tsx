@@ -115,7 +115,7 @@ export function TeamPage({ name }: { name: string }) {
 }
 
 export function TeamDialog({ team, onClose }: { team?: Team["declaration"]; onClose: () => void }) {
-  const [form, bind] = useValues(() => ({ name: "", contact: "", revision: 0, ...team }));
+  const [form, bind] = useValues(() => ({ name: "", contact: "", revision: 0 as number | null | undefined, ...team }));
   const name = team?.name ?? form.name.trim();
   const declaration = { name, contact: form.contact.trim() || undefined, revision: form.revision };
   return (
@@ -124,6 +124,7 @@ export function TeamDialog({ team, onClose }: { team?: Team["declaration"]; onCl
       action={t.save}
       needs="super"
       command={declareCommand("teams", declaration)}
+      onContinue={team && (() => bind("revision").onChange(undefined))}
       run={() => declare("teams", declaration)}
       onDone={() => go(teamHref(name))}
       onClose={onClose}

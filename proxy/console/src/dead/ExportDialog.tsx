@@ -8,7 +8,7 @@ import { t } from "./texts";
 
 export function ExportDialog(props: { consumer: Consumer; selection: Selection; onClose: () => void }) {
   const { consumer, selection } = props;
-  const [list, request] = listRequest(consumer, selection);
+  const [list, request] = listRequest({ ...consumer, name: shownName(consumer.name) }, selection);
   const [route, name] = [`${list}/export`, `${shownName(consumer.name)}-dead-letters.jsonl`];
   return (
     <ActionDialog

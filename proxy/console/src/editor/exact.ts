@@ -1,7 +1,17 @@
 // Requests and commands whose JSON contains users' definitions or events, and so must keep its text.
 
 import { indentJson } from "../body/json";
-import { type Answer, type Method, type Options, type RequestOptions, type Route, type Schema, send } from "../kit";
+import {
+  type Answer,
+  type Method,
+  type Options,
+  type RequestOptions,
+  type Route,
+  type Schema,
+  send,
+  versionIn,
+  withVersion,
+} from "../kit";
 import { type Json, type JsonObject, parse, stringify } from "./json";
 
 /** A type of the API in which events, definitions and free values keep their text. */
@@ -17,8 +27,9 @@ export type Exact<T> = unknown extends T
 export async function exactAt<T>(method: Method, route: string, options: RequestOptions & { json?: Json }): Promise<T> {
   const { json, ...rest } = options;
   const body = json === undefined ? {} : { raw: stringify(json), headers: { "content-type": "application/json" } };
-  const text = await (await send(method, route, { ...rest, ...body })).text();
-  return (text === "" ? undefined : parse(text)) as T;
+  const response = await send(method, route, { ...rest, ...body });
+  const text = await response.text();
+  return withVersion(text === "" ? undefined : parse(text), versionIn(route, response)) as T;
 }
 
 export function exact<M extends Method, P extends Route<Lowercase<M>>>(

@@ -1,6 +1,7 @@
 // Saves a draft. A dry run comes first, and a change that loses data or replaces other work needs a confirmation.
 
 import { useState } from "preact/hooks";
+import { type Condition, isTaken, reread } from "../editor/current";
 import type { Draft } from "../editor/draft";
 import { applyCommand, exact } from "../editor/exact";
 import { type JsonObject, type Mistake, stringify, textOf } from "../editor/json";
@@ -21,10 +22,10 @@ const flagsOf = ({ discardsState, discardsPositions }: Change) =>
 
 export function useSaving(definition: JsonObject, draft: Draft, saved: Saved | undefined, onMistake: () => void) {
   const [refused, setRefused] = useState<{ of: JsonObject; mistake?: Mistake }>();
-  const [pending, setPending] = useState<Change & { replacesOther: boolean }>();
+  const [pending, setPending] = useState<Change & { replacesOther: boolean; condition: Condition }>();
   const flow = textOf(definition.name);
-  const put = (query: { dryRun?: boolean; resetState?: boolean; resetPositions?: boolean }) =>
-    exact("PUT", "/v1/flows/{flow}", { path: { flow }, query, json: definition });
+  const put = (condition: Condition, query: { dryRun?: boolean; resetState?: boolean; resetPositions?: boolean }) =>
+    exact("PUT", "/v1/flows/{flow}", { path: { flow }, query, json: definition, ...condition });
   const finish = ({ warnings }: Change) => {
     draft.forget();
     toast((saved ? t.flowSaved : t.flowCreated)(flow));
@@ -40,17 +41,16 @@ export function useSaving(definition: JsonObject, draft: Draft, saved: Saved | u
     if (gap) return refuse(gap);
     if (!/^[\w-]{1,64}$/.test(flow)) return refuse({ field: "name", reason: t.badName });
     if (saved && flow !== saved.name) return refuse({ field: "name", reason: shared.nameIsFixed });
-    const change = await put({ dryRun: true, resetState: true, resetPositions: true });
-    if (!saved && change.change !== "create") return refuse({ field: "name", reason: t.nameTaken(flow) });
-    const current = saved && change.change === "update" ? await loadFlow(flow) : saved;
+    const { current, condition } = await reread<Saved>(saved, () => loadFlow(flow));
+    const change = await put(condition, { dryRun: true, resetState: true, resetPositions: true });
     const replacesOther = stringify(current?.definition) !== stringify(saved?.definition);
     if (change.discardsState || change.discardsPositions || change.losses.length > 0 || replacesOther)
-      setPending({ ...change, replacesOther });
-    else finish(await put({}));
+      setPending({ ...change, replacesOther, condition });
+    else finish(await put(condition, {}));
   };
   const { run, busy, error } = useAction(() =>
     attempt().catch((error) => {
-      const mistake = mistakeOf(error);
+      const mistake = isTaken(error) ? { field: "name", reason: t.nameTaken(flow) } : mistakeOf(error);
       if (!mistake) throw error;
       refuse(mistake);
     }),
@@ -60,7 +60,9 @@ export function useSaving(definition: JsonObject, draft: Draft, saved: Saved | u
       title={t.saveTitle(flow)}
       action={shared.saveAnyway}
       danger
-      run={() => put({ resetState: pending.discardsState, resetPositions: pending.discardsPositions })}
+      run={() =>
+        put(pending.condition, { resetState: pending.discardsState, resetPositions: pending.discardsPositions })
+      }
       command={applyCommand("flows", definition, flagsOf(pending))}
       onDone={finish}
       onClose={() => setPending(undefined)}

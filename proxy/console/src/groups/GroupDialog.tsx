@@ -12,6 +12,7 @@ import {
   type Schema,
   TextInput,
   toast,
+  versionOf,
 } from "../kit";
 import { type Pair, PairList, repeatedName } from "../messages/PairList";
 import { attributeFlags, changedAttributes, nameProblem } from "./settings";
@@ -20,9 +21,9 @@ import { t } from "./texts";
 const NAME_BYTES_MAX = 120;
 const ATTRIBUTES = ["priority.factor", "lite.bind.topic", "lite.sub.model", "lite.sub.client.quota"];
 
-export function GroupDialog(props: { name: string; settings?: Schema<"GroupSettings">; onClose: () => void }) {
-  const editing = props.settings !== undefined;
-  const [before] = useState(props.settings ?? { retries: 16, ordered: false, attributes: {} });
+export function GroupDialog(props: { name: string; group?: Schema<"GroupDetail">; onClose: () => void }) {
+  const editing = props.group !== undefined;
+  const [before] = useState(props.group?.settings ?? { retries: 16, ordered: false, attributes: {} });
   const [typed, setTyped] = useState(props.name);
   const [retries, setRetries] = useState<number | undefined>(before.retries);
   const [ordered, setOrdered] = useState(before.ordered);
@@ -43,6 +44,7 @@ export function GroupDialog(props: { name: string; settings?: Schema<"GroupSetti
       action={editing ? t.save : t.createAction}
       command={unchanged ? undefined : ferromq(editing ? "group update" : "group create", [name || "NAME"], flags)}
       disabled={problem || repeatedName(pairs) || unchanged}
+      basis={versionOf(props.group)}
       run={() => put("/v1/groups/{group}", { path: { group: name }, body })}
       onDone={() => {
         toast(editing ? t.saved(name) : t.created(name));

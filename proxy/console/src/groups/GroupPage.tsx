@@ -160,7 +160,7 @@ export function GroupPage(props: { name: string; tab: string }) {
         </LoadedTab>
       </Split>
       {dialog === "reset" && group && <ResetDialog group={group} onClose={close} />}
-      {dialog === "edit" && group && <GroupDialog name={shown} settings={group.settings} onClose={close} />}
+      {dialog === "edit" && group && <GroupDialog name={shown} group={group} onClose={close} />}
       {dialog === "retention" && <DeadLetterRetention group={name} onClose={close} />}
       {dialog === "delete" && <DeleteGroup name={name} onClose={close} />}
     </Page>

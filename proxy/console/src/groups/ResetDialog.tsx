@@ -182,9 +182,14 @@ export function ResetDialog({ group, onClose }: { group: Schema<"GroupDetail">; 
 export function SkipDialog(props: { group: string; message: Schema<"UnackedMessage">; onClose: () => void }) {
   const { topic, broker, queue, offset, keys, id } = props.message;
   const body = { topic, offsets: [{ broker, queue, offset: offset + 1 }] };
+  const reset = resetting(props.group, body);
+  // The offset is absolute, so it would move a group back that has consumed the message in the meantime.
+  const isPast = ({ queues }: Move) => queues.some(({ before, start }) => (before ?? start) > offset);
+  const show = (move: Move) => (isPast(move) ? <p>{t.alreadyPast}</p> : <Effect {...move} />);
   return (
     <ActionDialog
-      {...resetting(props.group, body)}
+      {...reset}
+      dryRun={{ ...reset.dryRun, show, refuses: isPast }}
       title={t.skipTitle(keys || id || format.count(offset))}
       action={t.skipAction}
       command={offsetsCommand(props.group, topic, body.offsets)}

@@ -2,11 +2,14 @@
 import { X } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { withShownNames } from "../api/names";
 import { useAction, useQuery } from "../api/query";
+import { ANY_VERSION, expecting, type Seen, type Version } from "../api/versions";
 import type { Permission } from "../frame/session";
 import { t } from "../texts";
 import { Button, classes } from "./Button";
 import { Command } from "./Command";
+import { Conflict, conflictOf } from "./Conflict";
 import { Field, TextInput } from "./fields";
 import { ErrorNote, Loaded } from "./states";
 
@@ -32,6 +35,8 @@ interface DialogProps {
 interface FormDialogProps extends Omit<DialogProps, "onClose"> {
   /** Without it, the dialog has no button to close it, and ignores Escape. */
   onClose?: () => void;
+  /** What the user must see before submitting. It stays in view while the children scroll. */
+  outcome?: ComponentChildren;
   footer?: ComponentChildren;
   onSubmit?: () => void;
   onInput?: () => void;
@@ -70,11 +75,12 @@ export function Dialog(props: FormDialogProps) {
       <form onSubmit={submit} onInput={props.onInput}>
         <div class="row dialog-head">
           <h2 id={id} class="grow" tabIndex={stays ? -1 : undefined}>
-            {props.title}
+            {withShownNames(props.title)}
           </h2>
           {!stays && <Button kind="quiet" icon={X} label={t.close} onClick={props.onClose} />}
         </div>
         <div class="stack dialog-body">{props.children}</div>
+        <div class="stack dialog-outcome">{props.outcome}</div>
         {props.footer && <div class="row wrap dialog-foot">{props.footer}</div>}
       </form>
     </dialog>
@@ -101,6 +107,10 @@ interface ActionDialogProps<Result, Preview> extends DialogProps {
   command?: string;
   /** The change can be made only after its dry run has been shown. */
   dryRun?: DryRun<Preview>;
+  /** The version of the object with which the form began; see `versionOf`. The change fails if it has another one. */
+  basis?: Version;
+  /** Is called when the user chooses to apply the input to an object that has changed. */
+  onContinue?: () => void;
   /** A name that the user must type, for a deletion. */
   confirmName?: string;
   danger?: boolean;
@@ -108,24 +118,44 @@ interface ActionDialogProps<Result, Preview> extends DialogProps {
   disabled?: boolean | string;
 }
 
-/** A form for one change. Its children are the fields. After an error, the form keeps its input. */
+/**
+ * A form for one change. Its children are the fields. After an error, the form keeps its input.
+ *
+ * The change applies to the state that its `basis` and its dry run showed, or the dialog reports a conflict.
+ */
 export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<Result, Preview>) {
   const { dryRun, confirmName } = props;
   const [typed, setTyped] = useState("");
+  const [seen] = useState<Seen>(() => ({ basis: props.basis, dryRuns: new Map() }));
+  useLayoutEffect(() => expecting(seen), []);
+  const [acceptsAnyEffect, setAcceptsAnyEffect] = useState(false);
+  seen.acceptsAnyEffect = acceptsAnyEffect;
+  // After a conflict, the dry run shows the current state.
+  const [round, setRound] = useState(0);
   const preview = useQuery(
-    dryRun ? dryRun.key : null,
+    dryRun && dryRun.key !== null ? [dryRun.key, round] : null,
     async (signal) => ({ value: (await dryRun?.load(signal)) as Preview }),
     { refreshMs: 0, delayMs: 150 },
   );
   const change = useAction(async () => {
-    const result = await props.run();
+    const result = await props.run().catch((error) => {
+      if (conflictOf(error)) setRound((count) => count + 1);
+      throw error;
+    });
     props.onClose();
     props.onDone?.(result);
   });
   // An error is about the input that was submitted, so it disappears when the input changes.
   const [outdated, setOutdated] = useState<unknown>(undefined);
-  const failure = useRef<HTMLDivElement>(null);
-  useLayoutEffect(() => void failure.current?.scrollIntoView({ block: "nearest" }), [change.error]);
+  const [settled, setSettled] = useState<unknown>(undefined);
+  const conflict = conflictOf(preview.error) ?? (change.error === settled ? undefined : conflictOf(change.error));
+  const hasBasis = (seen.basis && seen.basis.tag !== ANY_VERSION) || props.onContinue;
+  const proceed = () => {
+    seen.basis &&= { ...seen.basis, tag: ANY_VERSION };
+    props.onContinue?.();
+    setSettled(change.error);
+    setRound(round + 1);
+  };
   const unchecked = dryRun && (!preview.data || dryRun.refuses?.(preview.data.value));
   const blocked = unchecked || (confirmName !== undefined && typed.trim() !== confirmName);
   const footer = (
@@ -142,18 +172,10 @@ export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<R
       </Button>
     </>
   );
-  return (
-    <Dialog
-      title={props.title}
-      wide={props.wide}
-      onClose={props.onClose}
-      onSubmit={change.run}
-      onInput={() => setOutdated(change.error)}
-      footer={footer}
-    >
-      {props.children}
-      {dryRun && dryRun.key !== null && (
-        <div class="dry-run" aria-live="polite">
+  const outcome = (
+    <>
+      {dryRun && dryRun.key !== null && !conflictOf(preview.error) && (
+        <div class="dry-run" aria-live="polite" tabIndex={0}>
           <p class="muted small">{t.dryRun}</p>
           <Loaded query={preview} rows={1}>
             {({ value }) => <div>{dryRun.show(value)}</div>}
@@ -165,12 +187,30 @@ export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<R
           <TextInput mono value={typed} onChange={setTyped} />
         </Field>
       )}
-      {props.command && <Command text={props.command} />}
-      {Boolean(change.error) && change.error !== outdated && (
-        <div ref={failure}>
-          <ErrorNote error={change.error} />
-        </div>
+      {conflict && (
+        <Conflict
+          code={conflict}
+          hasPreview={Boolean(dryRun)}
+          onContinue={hasBasis ? proceed : undefined}
+          acceptsAnyEffect={acceptsAnyEffect}
+          onAcceptAnyEffect={setAcceptsAnyEffect}
+        />
       )}
+      {change.error !== outdated && !conflictOf(change.error) && <ErrorNote error={change.error} />}
+    </>
+  );
+  return (
+    <Dialog
+      outcome={outcome}
+      title={props.title}
+      wide={props.wide}
+      onClose={props.onClose}
+      onSubmit={change.run}
+      onInput={() => setOutdated(change.error)}
+      footer={footer}
+    >
+      {props.children}
+      {props.command && <Command text={props.command} />}
     </Dialog>
   );
 }

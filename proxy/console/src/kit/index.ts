@@ -6,6 +6,7 @@ export * from "../api/names";
 export * from "../api/query";
 export * from "../api/rates";
 export * from "../api/routes";
+export { ANY_VERSION, type Version, versionIn, versionOf, withVersion } from "../api/versions";
 export type { PageProps } from "../frame/pages";
 export { language, locale, narrow, save, saved, theme } from "../frame/preferences";
 export * from "../frame/router";

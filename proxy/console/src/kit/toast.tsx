@@ -2,6 +2,7 @@
 import { signal } from "@preact/signals";
 import { CircleAlert, CircleCheck, X } from "lucide-preact";
 import { useEffect, useRef } from "preact/hooks";
+import { withShownNames } from "../api/names";
 import { t } from "../texts";
 
 interface Notice {
@@ -51,7 +52,7 @@ export function Toasts() {
         return (
           <div key={text} class="toast row">
             <Icon class={`icon ${tone}`} aria-hidden="true" />
-            <span class="grow">{text}</span>
+            <span class="grow">{withShownNames(text)}</span>
             {action && (
               <button type="button" class="button compact" onClick={follow}>
                 {action.label}

@@ -39,7 +39,8 @@ export function ExportDialog({ topic, scope, onClose }: { topic: string; scope: 
   // An export reads forwards, so only the offset at which such a list begins applies to it.
   const offset = scope.oldestFirst ? scope.offset : undefined;
   const query = { q, broker, queue, offset, ...period };
-  const request = { path: { topic }, query: { ...query, limit } };
+  // The server names the file as the path names the topic.
+  const request = { path: { topic: shownName(topic) }, query: { ...query, limit } };
   const name = `${shownName(topic)}.${kind}`;
   const run = async () => {
     // The browser does not report the failure of a download to the page, so a search checks the request first.
@@ -97,7 +98,7 @@ async function buildCsv(request: RequestOptions, fields: string[], progress: (co
     const rows = lines.filter(Boolean).map((line) => {
       const message = JSON.parse(line);
       if (message.error) throw new ApiError(message.error, 503, message.code, message.values);
-      return csvRow(message, fields);
+      return csvRow({ ...message, topic: shownName(message.topic) }, fields);
     });
     const text = rows.join("");
     characters += text.length;

@@ -24,6 +24,7 @@ import {
   type Schema,
   toast,
   useQuery,
+  versionOf,
 } from "../kit";
 import { reportText } from "../texts/reports";
 import { canSkip, hasEnded, type Mirror, mirrorHref, mistakeOf } from "./model";
@@ -97,13 +98,15 @@ export function PauseDialog({ mirror: { name }, onClose }: DialogProps) {
 }
 
 /** Resuming also cancels a promotion that still waits. */
-export function ResumeDialog({ mirror: { name, phase }, onClose }: DialogProps) {
-  const [cancels] = useState(phase === "promoting");
+export function ResumeDialog({ mirror, onClose }: DialogProps) {
+  const { name } = mirror;
+  const [cancels] = useState(mirror.phase === "promoting");
+  const [version] = useState(versionOf(mirror)?.tag);
   return (
     <ActionDialog
       title={cancels ? t.cancelTitle(name) : t.resumeTitle(name)}
       action={cancels ? t.cancelPromotion : shared.resume}
-      run={() => post("/v1/mirrors/{mirror}/resume", { path: { mirror: name } })}
+      run={() => post("/v1/mirrors/{mirror}/resume", { path: { mirror: name }, version })}
       command={ferromq("mirror resume", [name])}
       onDone={() => {
         toast(cancels ? t.cancelRequested : t.mirrorResumed(name));

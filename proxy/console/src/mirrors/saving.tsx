@@ -1,6 +1,7 @@
 // Checks or saves a draft. A dry run comes first, and a change with warnings needs a confirmation.
 
 import { useState } from "preact/hooks";
+import { type Condition, reread } from "../editor/current";
 import type { Draft } from "../editor/draft";
 import { showMistake } from "../editor/EditorPage";
 import { applyCommand, exact } from "../editor/exact";
@@ -13,17 +14,18 @@ import { Sentences } from "./parts";
 import { reachOf } from "./SideForm";
 import { t } from "./texts";
 
-type Pending = "check" | { warnings: string[]; replacesOther: boolean };
+type Pending = "check" | { warnings: string[]; replacesOther: boolean; condition: Condition };
 
 export function useSaving(definition: JsonObject, draft: Draft, saved: Mirror | undefined) {
   const [refused, setRefused] = useState<{ of: JsonObject; mistake: Mistake }>();
   const [pending, setPending] = useState<Pending>();
   const name = textOf(definition.name);
-  const put = (dryRun?: boolean) =>
+  const put = ({ version }: Condition, dryRun?: boolean) =>
     exact("PUT", "/v1/mirrors/{mirror}", {
       path: { mirror: name },
       query: { createOnly: !saved, dryRun },
       json: definition,
+      version,
     });
   const finish = () => {
     draft.forget();
@@ -40,11 +42,11 @@ export function useSaving(definition: JsonObject, draft: Draft, saved: Mirror | 
   const check = () => (missing ? refuse(missing) : setPending("check"));
   const attempt = async () => {
     if (missing) return refuse(missing);
-    const { change, warnings } = await put(true);
-    const current = saved && change === "update" ? await loadMirror(name) : saved;
+    const { current, condition } = await reread(saved, () => loadMirror(name));
+    const { warnings } = await put(condition, true);
     const replacesOther = JSON.stringify(current?.definition) !== JSON.stringify(saved?.definition);
-    if (warnings.length > 0 || replacesOther) return setPending({ warnings, replacesOther });
-    await put();
+    if (warnings.length > 0 || replacesOther) return setPending({ warnings, replacesOther, condition });
+    await put(condition);
     finish();
   };
   const save = useAction(() =>
@@ -64,7 +66,7 @@ export function useSaving(definition: JsonObject, draft: Draft, saved: Mirror | 
           title={t.saveTitle(name)}
           action={shared.saveAnyway}
           danger
-          run={() => put()}
+          run={() => put(pending.condition)}
           command={applyCommand("mirrors", definition)}
           onDone={finish}
           onClose={close}

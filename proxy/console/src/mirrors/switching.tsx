@@ -2,8 +2,9 @@
 
 import { useState } from "preact/hooks";
 import { ActionDialog, Checkbox, Field, ferromq, format, go, Notice, post, Select, toast } from "../kit";
+import { reportText } from "../texts/reports";
 import type { DialogProps } from "./dialogs";
-import { hasLag, type Mirror, mirrorHref } from "./model";
+import { hasLag, type Mirror, mirrorHref, type Status } from "./model";
 import { Effects, Sentences, Warnings } from "./parts";
 import { t } from "./texts";
 
@@ -46,7 +47,7 @@ export function PromoteDialog({ mirror: { name, definition }, onClose }: DialogP
 /** What a promotion would have to wait for. */
 function Obstacles({ mirror: { status } }: { mirror: Mirror }) {
   if (!status) return <p>{t.noStatus}</p>;
-  const { blockers = [], warnings = [] } = status.switch ?? {};
+  const { blockers = [] } = status.switch ?? {};
   const summary = `${blockers.length > 0 ? "" : t.nothingBlocks} ${t.willSchedule(status.held.messages)}`.trim();
   return (
     <div class="stack">
@@ -57,9 +58,22 @@ function Obstacles({ mirror: { status } }: { mirror: Mirror }) {
           <Sentences texts={blockers} />
         </div>
       )}
-      <Warnings texts={warnings} />
+      <Warnings texts={switchWarnings(status).filter((text) => !blockers.some((it) => it.includes(text)))} />
     </div>
   );
+}
+
+/** The warnings that `ferromq mirror promote --dry-run` and `failover --dry-run` print. */
+function switchWarnings({ problems, groups = [], followers = [], switch: report }: Status): string[] {
+  const noted = (name: string, note: string | null | undefined) => (note ? [`${name}: ${reportText(note)}`] : []);
+  return [
+    ...problems.map(({ message }) => message),
+    ...groups
+      .toSorted((a, b) => Number(a.state === "synchronized") - Number(b.state === "synchronized"))
+      .flatMap(({ group, note }) => noted(t.ofGroup(group), note)),
+    ...followers.flatMap(({ name, note }) => noted(`“${name}”`, note)),
+    ...(report?.warnings ?? []),
+  ];
 }
 
 export function FailoverDialog({ mirror: { name, definition }, onClose }: DialogProps) {
@@ -94,6 +108,7 @@ function Losses({ mirror: { status } }: { mirror: Mirror }) {
         {t.willSchedule(status.held.messages)}
       </p>
       {isLagCurrent && <Notice tone="warn">{t.sourceAnswers}</Notice>}
+      <Warnings texts={switchWarnings(status)} />
     </div>
   );
 }

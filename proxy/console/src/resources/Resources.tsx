@@ -3,6 +3,7 @@
 import { type LucideIcon, Plus } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
+import { isTaken } from "../editor/current";
 import { DraftForm, useDraft } from "../editor/draft";
 import { exactAt } from "../editor/exact";
 import { Choice, literally, Text } from "../editor/inputs";
@@ -14,6 +15,7 @@ import {
   ApiError,
   Button,
   type Column,
+  Dialog,
   Empty,
   ErrorNote,
   type Fact,
@@ -31,6 +33,7 @@ import {
   usePagedList,
   useParam,
   useQuery,
+  versionOf,
 } from "../kit";
 import { BusFilter, ofBuses } from "../rules/List";
 import { mistakeOf } from "../rules/model";
@@ -95,18 +98,18 @@ export function Resources({ resource }: { resource: Resource }) {
       : (await exactAt<Record<string, Item[]>>("GET", `/v1/${name}`, { ...VISIBLE, signal }))[name];
     return { ...pageOf(all ?? [], parameters, { name: (item) => item.name }), all };
   });
-  const [dialog, setDialog] = useState<"edit" | "delete">();
+  const [dialog, setDialog] = useState<{ kind: "edit" | "delete"; item: Item }>();
   const keyOf = (item: JsonObject) => (isOnBus ? `${item.bus}/${item.name}` : textOf(item.name));
   const item = list.data?.all?.find((one) => keyOf(one) === param("name"));
   const footer = item && (
     <>
       {Actions && <Actions item={item} />}
       <span class="end" />
-      <Button compact needs={resource.needs("Delete", item)} onClick={() => setDialog("delete")}>
+      <Button compact needs={resource.needs("Delete", item)} onClick={() => setDialog({ kind: "delete", item })}>
         {shared.delete}
       </Button>
       {!resource.isFixed && (
-        <Button compact needs={resource.needs("Update", item)} onClick={() => setDialog("edit")}>
+        <Button compact needs={resource.needs("Update", item)} onClick={() => setDialog({ kind: "edit", item })}>
           {shared.edit}
         </Button>
       )}
@@ -129,6 +132,7 @@ export function Resources({ resource }: { resource: Resource }) {
     isOnBus && { title: t.bus, class: "mono muted", cell: (one) => textOf(one.bus) },
     ...resource.columns(),
   ];
+  const select = (saved: JsonObject) => setParams({ name: keyOf(saved) });
   const close = () => {
     setDialog(undefined);
     setParams({ create: null, rule: null, type: null, archive: null });
@@ -149,16 +153,35 @@ export function Resources({ resource }: { resource: Resource }) {
           </Empty>
         }
       />
-      {(param("create") || (dialog === "edit" && item)) && (
-        <SaveDialog
-          resource={resource}
-          saved={dialog === "edit" ? item : undefined}
-          onSaved={(saved) => setParams({ name: keyOf(saved) })}
-          onClose={close}
-        />
-      )}
-      {dialog === "delete" && item && <DeleteDialog resource={resource} item={item} onClose={close} />}
+      {param("create") && <SaveDialog resource={resource} onSaved={select} onClose={close} />}
+      {dialog && <StoredDialog resource={resource} {...dialog} onSaved={select} onClose={close} />}
     </Split>
+  );
+}
+
+/** Edits or deletes an item. It reads the item again, because a list has no versions. */
+function StoredDialog({
+  kind,
+  item,
+  ...props
+}: {
+  resource: Resource;
+  kind: "edit" | "delete";
+  item: Item;
+  onSaved: (item: JsonObject) => void;
+  onClose: () => void;
+}) {
+  const { route, path } = routeOf(props.resource, item);
+  const query = useQuery(path, (signal) => exactAt<Item>("GET", route, { path, signal }), { refreshMs: 0 });
+  // A user may have the permission to list and to change an item, but not to read it.
+  const stored = query.error instanceof ApiError && query.error.status === 403 ? item : query.data;
+  if (stored)
+    return kind === "edit" ? <SaveDialog {...props} saved={stored} /> : <DeleteDialog {...props} item={stored} />;
+  if (!query.error) return null;
+  return (
+    <Dialog title={item.name} onClose={props.onClose}>
+      <ErrorNote error={query.error} retry={query.reload} />
+    </Dialog>
   );
 }
 
@@ -184,19 +207,14 @@ export function SaveDialog(props: {
   const [refused, setRefused] = useState<{ of: JsonObject; mistake?: Mistake }>();
   const { route, path } = routeOf(resource, draft.root);
   const save = async () => {
-    const exists = () =>
-      exactAt("GET", route, { path }).then(
-        () => true,
-        () => false,
-      );
     let mistake = firstInvalid(draft.root);
     if (!/^(?!\.)[\w.-]{1,64}$/.test(path.name) && !saved) mistake = { field: "name", reason: t.badName };
-    else if (!saved && (await exists())) mistake = { field: "name", reason: t.nameInUse(path.name) };
     try {
       if (mistake) throw new ApiError(`${mistake.field}: ${mistake.reason}`, 400);
-      return await exactAt<JsonObject>("PUT", route, { path, json: draft.root });
+      return await exactAt<JsonObject>("PUT", route, { path, json: draft.root, isNew: !saved });
     } catch (error) {
-      setRefused({ of: draft.root, mistake: mistakeOf(error) });
+      const taken = { field: "name", reason: t.nameInUse(path.name) };
+      setRefused({ of: draft.root, mistake: isTaken(error) ? taken : mistakeOf(error) });
       throw error;
     }
   };
@@ -218,6 +236,7 @@ export function SaveDialog(props: {
           show: (text: string) => text,
         }
       }
+      basis={versionOf(saved)}
       run={save}
       command={resource.saveCommand({ name: "NAME", ...draft.root })}
       onDone={done}
@@ -252,6 +271,7 @@ function DeleteDialog({ resource, item, onClose }: { resource: Resource; item: I
       action={shared.delete}
       confirmName={item.name}
       dryRun={(users || loss) && { key: path, load, show: (text: string) => text }}
+      basis={versionOf(item)}
       run={() => exactAt("DELETE", route, { path })}
       command={resource.deleteCommand(item)}
       onDone={() => toast(t.deleted(item.name))}

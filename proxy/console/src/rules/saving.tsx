@@ -1,19 +1,20 @@
 // Saves a draft. A change that discards waiting events or replaces other work needs a confirmation.
 
 import { useState } from "preact/hooks";
+import { type Condition, isTaken, reread } from "../editor/current";
 import type { Draft } from "../editor/draft";
 import { applyCommand, exactAt } from "../editor/exact";
 import { firstInvalid, get, items, type JsonObject, type Mistake, stringify, textOf } from "../editor/json";
 import { unfinishedTarget } from "../editor/Target";
 import { t as shared } from "../editor/texts";
-import { ActionDialog, ApiError, format, go, Notice, toast, useAction } from "../kit";
+import { ActionDialog, format, go, Notice, toast, useAction } from "../kit";
 import { reportText } from "../texts/reports";
 import { lossList } from "./dialogs";
 import { loadRule, mistakeOf, type Rule, ruleHref, rulePath, writable } from "./model";
 import { t } from "./texts";
 
 type Saved = { warnings?: string[]; losses?: string[] };
-type Pending = { json: JsonObject; removed: string[]; losses: string[]; replacesOther: boolean };
+type Pending = { json: JsonObject; condition: Condition; removed: string[]; losses: string[]; replacesOther: boolean };
 
 /** The first part of a draft that the user has not finished. */
 export function unfinished({ targets, ...rest }: JsonObject): Mistake | undefined {
@@ -24,15 +25,13 @@ export function unfinished({ targets, ...rest }: JsonObject): Mistake | undefine
 const targetNames = (rule: JsonObject | undefined) =>
   items(rule?.targets).map((target) => textOf(get(target, ["name"])));
 const withoutState = (rule: JsonObject) => stringify({ ...writable(rule), state: undefined });
-const orNothing = (error: unknown) =>
-  error instanceof ApiError && error.status === 404 ? undefined : Promise.reject(error);
 
 export function useSaving(definition: JsonObject, draft: Draft, saved: Rule | undefined, onMistake: () => void) {
   const [refused, setRefused] = useState<{ of: JsonObject; mistake: Mistake }>();
   const [pending, setPending] = useState<Pending>();
   const rule = { bus: textOf(definition.bus), name: textOf(definition.name) };
-  const put = (json: JsonObject, query: { dryRun?: boolean; force?: boolean } = {}) =>
-    exactAt<Saved>("PUT", "/v1/buses/{bus}/rules/{rule}", { path: rulePath(rule), query, json });
+  const put = (json: JsonObject, condition: Condition, query: { dryRun?: boolean; force?: boolean } = {}) =>
+    exactAt<Saved>("PUT", "/v1/buses/{bus}/rules/{rule}", { path: rulePath(rule), query, json, ...condition });
   const finish = ({ warnings = [] }: Saved) => {
     draft.forget();
     toast((saved ? t.ruleSaved : t.ruleCreated)(rule.name));
@@ -50,22 +49,21 @@ export function useSaving(definition: JsonObject, draft: Draft, saved: Rule | un
     if (saved && (rule.name !== saved.name || rule.bus !== saved.bus)) {
       return refuse({ field: rule.bus === saved.bus ? "name" : "bus", reason: shared.nameIsFixed });
     }
-    const current = await loadRule(rule).catch(orNothing);
-    if (current && !saved) return refuse({ field: "name", reason: t.nameTaken(rule.name) });
+    const { current, condition } = await reread(saved, () => loadRule(rule));
     // A rule that was paused or resumed while the form was open stays so.
     const json = current && definition.state === saved?.state ? { ...definition, state: current.state } : definition;
     const isDisabled = json.state === "disabled" && current?.state !== "disabled";
     const removed = targetNames(current).filter((name) => isDisabled || !targetNames(json).includes(name));
     const replacesOther = Boolean(current && saved && withoutState(current) !== withoutState(saved));
-    const { losses = [] } = current ? await put(json, { dryRun: true }) : {};
+    const { losses = [] } = current ? await put(json, condition, { dryRun: true }) : {};
     if (removed.length > 0 || losses.length > 0 || replacesOther) {
-      return setPending({ json, removed, losses, replacesOther });
+      return setPending({ json, condition, removed, losses, replacesOther });
     }
-    finish(await put(json));
+    finish(await put(json, condition));
   };
   const { run, busy, error } = useAction(() =>
     attempt().catch((error) => {
-      const mistake = mistakeOf(error);
+      const mistake = isTaken(error) ? { field: "name", reason: t.nameTaken(rule.name) } : mistakeOf(error);
       if (!mistake) throw error;
       refuse(mistake);
     }),
@@ -75,7 +73,7 @@ export function useSaving(definition: JsonObject, draft: Draft, saved: Rule | un
       title={t.saveTitle(rule.name)}
       action={shared.saveAnyway}
       danger
-      run={() => put(pending.json, { force: pending.losses.length > 0 })}
+      run={() => put(pending.json, pending.condition, { force: pending.losses.length > 0 })}
       command={applyCommand("rules", pending.json, " --yes")}
       onDone={finish}
       onClose={() => setPending(undefined)}

@@ -20,6 +20,8 @@ import {
   Page,
   Table,
   useQuery,
+  versionOf,
+  withVersion,
 } from "../kit";
 import { DeleteDialog, SettingsDialog, VersionDialog } from "./dialogs";
 import { FORMATS, GLOBAL, isOfFormat, ROUTE, type Row, subjectHref, t, updating, type Version } from "./model";
@@ -31,7 +33,7 @@ async function load(name: string, signal: AbortSignal) {
   do {
     const page = await get("/v1/subjects", { query: { q: subject.name, after }, signal });
     const row = page.items.find((it) => it.name === subject.name);
-    if (row) return { row, versions: subject.versions ?? [] };
+    if (row) return { row: withVersion(row, versionOf(subject)), versions: subject.versions ?? [] };
     after = page.next ?? undefined;
   } while (after);
   throw new Error(t.noVersions);

@@ -1,8 +1,10 @@
 // The dialogs that change a subject.
+import { useState } from "preact/hooks";
 import { indentJson } from "../body/json";
 import { useValues } from "../catalog/parts";
 import { t as catalog } from "../catalog/texts";
 import { Impact, MODES, useSettled } from "../catalog/type/SchemaDialog";
+import { isTaken } from "../editor/current";
 import { literally, Rows } from "../editor/inputs";
 import {
   ActionDialog,
@@ -21,12 +23,15 @@ import {
   TextArea,
   TextInput,
   toast,
+  versionOf,
 } from "../kit";
 import { FORMATS, isOfFormat, ROUTE, type Row, subjectHref, t, updating, type Version } from "./model";
 
 type Props = { row: Row; onClose: () => void };
 type Reference = Schema<"SchemaReference">;
 const NEWEST = -1;
+
+const ifTaken = (error: unknown) => (isTaken(error) ? Promise.reject(error) : undefined);
 
 /** Without a row, the dialog also asks for the name of the subject. */
 export function VersionDialog({
@@ -78,11 +83,17 @@ export function VersionDialog({
       command={curl("PUT", ROUTE, request)}
       dryRun={{
         key: subject.trim() && body.schema.trim() ? key : null,
-        load: (signal) => post("/v1/catalog/impact", { body: { ...request.path, ...body }, signal }),
+        load: async (signal) => {
+          // A change of nothing only checks the name.
+          if (!row)
+            await put(ROUTE, { ...request, body: {}, query: { dryRun: true }, isNew: true, signal }).catch(ifTaken);
+          return post("/v1/catalog/impact", { body: { ...request.path, ...body }, signal });
+        },
         show: (impact) => <Impact impact={impact} mode={row?.compatibility ?? ""} isBinary={body.format !== "json"} />,
         refuses: (impact) => impact.faults.length > 0,
       }}
-      run={() => put(ROUTE, request)}
+      basis={versionOf(row)}
+      run={() => put(ROUTE, { ...request, isNew: !row })}
       onDone={(saved) => {
         toast(catalog.schemaSaved);
         go(subjectHref(saved.name));
@@ -113,7 +124,8 @@ export function VersionDialog({
   );
 }
 
-export function SettingsDialog({ row, onClose }: Props) {
+export function SettingsDialog({ row: shown, onClose }: Props) {
+  const [row] = useState(shown);
   const { name, channel, compatibility, enforce } = row;
   const [form, bind] = useValues(() => ({ compatibility, enforce }));
   // An unchanged level is not sent, so that the subject keeps following the registry's default.
@@ -125,6 +137,7 @@ export function SettingsDialog({ row, onClose }: Props) {
       action={t.save}
       needs={updating(row)}
       command={ferromq("schema update", [], { subject: name, ...body })}
+      basis={versionOf(row)}
       run={() => put(ROUTE, { path: { subject: name }, body })}
       onClose={onClose}
     >

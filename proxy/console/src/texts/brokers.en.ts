@@ -79,7 +79,8 @@ export default {
   description: "Description",
   defaultValue: "Default",
   ignoredText: "FerroMQ accepts this setting of RocketMQ, but ignores it. Changing it has no effect.",
-  startText: "The broker reads this setting only when it starts.",
+  startText:
+    "The broker reads this setting only when it starts. Change it in the configuration file, and restart the broker.",
   savedIgnored: (key: string) => `The setting ${key} was saved, but it has no effect.`,
   key: "Key",
   value: "Value",

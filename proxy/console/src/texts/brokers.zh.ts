@@ -83,11 +83,11 @@ export default {
   description: "说明",
   defaultValue: "默认值",
   ignoredText: "FerroMQ 接受 RocketMQ 的这个配置项，但会忽略它。修改它没有效果。",
-  startText: "Broker 只在启动时读取此配置项。",
+  startText: "Broker 只在启动时读取此配置项。请在配置文件中修改，然后重启 Broker。",
   savedIgnored: (key) => `已保存配置项 ${key}，但它没有效果。`,
   noDifferences: "所有 Broker 的配置一致。",
   settingTitle: (name) => `修改 ${name} 的配置`,
-  settingHint: "该值对此组的所有副本生效，并覆盖配置文件。填写 (configured) 可撤销修改。部分配置需要重启后生效。",
+  settingHint: "该值对此组的所有副本生效，并覆盖配置文件。填写 (configured) 可撤销修改。",
   save: "保存",
   saved: (key) => `配置项 ${key} 已保存。`,
 

@@ -7,6 +7,11 @@ type Sentences = Record<string, (values: Record<string, unknown>) => string>;
 
 const en: Sentences = {
   "console.unreachable": () => "The server cannot be reached. Check that it is running.",
+  deleted: ({ kind, name }) =>
+    `Nothing was saved, because the ${kind} ${name} has been deleted since you opened it. Your input is kept until you leave.`,
+  changed: ({ kind, name }) =>
+    `Nothing was changed, because the ${kind} ${name} has been changed since you saw it. Check it, and try again.`,
+  effectChanged: ({ name }) => `Nothing was changed, because the effect on ${name} is no longer that of the preview.`,
   "console.timeout": () => "The server did not answer in time.",
   "console.status": ({ status }) => `The server answered with HTTP status ${status}.`,
   forbidden: ({ resource, actions }) => `You need the permission ${[actions].flat().join(" or ")} on ${resource}.`,
@@ -64,6 +69,9 @@ const zh: Sentences = {
   groupPaused: ({ group }) => `消费者组“${group}”已暂停。`,
   notConfirmed: () => "Broker 没有及时确认这条消息。它可能已经保存，请先查询再重发。",
   "console.unreachable": () => "无法连接服务器。请检查服务器是否正在运行。",
+  deleted: ({ name }) => `未保存：在你打开之后，“${name}”已被删除。在你离开之前，输入的内容会一直保留。`,
+  changed: ({ name }) => `未做任何修改：在你查看之后，“${name}”已被修改。请检查后重试。`,
+  effectChanged: ({ name }) => `未做任何修改：对“${name}”的效果已与预览不同。`,
   "console.timeout": () => "服务器没有及时响应。",
   "console.status": ({ status }) => `服务器返回了 HTTP 状态码 ${status}。`,
 };

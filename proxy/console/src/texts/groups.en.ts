@@ -298,6 +298,7 @@ export default {
   skip: "Skip this message",
   skipTitle: (name: string) => `Skip the message ${name}`,
   skipAction: "Skip",
+  alreadyPast: "The group is already past this message, so there is nothing to skip.",
   skipText: (group: string) =>
     `The group ${group} continues with the next message of this queue. The skipped message stays in its topic, and does not become a dead letter.`,
 };

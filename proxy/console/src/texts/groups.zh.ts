@@ -258,5 +258,6 @@ export default {
   skip: "跳过此消息",
   skipTitle: (name) => `跳过消息 ${name}`,
   skipAction: "跳过",
+  alreadyPast: "消费者组已越过这条消息，无需跳过。",
   skipText: (group) => `消费者组 ${group} 将从该队列的下一条消息继续消费。被跳过的消息仍保留在主题中，不会成为死信。`,
 } satisfies typeof en;

@@ -129,7 +129,7 @@ export default {
   promote: "Promote",
   promoteTitle: (name: string) => `Promote the mirror ${name}`,
   promoteNote: (from: string, to: string) =>
-    `A promotion is the planned switch from ${from} to ${to}. It loses nothing. Stop the producers and consumers at ${from} first.`,
+    `A promotion is the planned switch from ${from} to ${to}. It loses no message. Stop the producers and consumers at ${from} first.`,
   promoteEffects: [
     "It waits until every message is copied, and names what blocks it.",
     "It sets the offsets of the groups for the last time, and schedules the held delayed messages.",
@@ -141,6 +141,7 @@ export default {
   forceNote: "Messages that arrive at the source later are not copied, and groups may receive messages at both sites.",
   cancelRequested: "The promotion ends, unless it has already begun to stop the queues.",
   willSchedule: (messages: number) => (messages ? `${plural(messages, "held message")} will be scheduled.` : ""),
+  ofGroup: (group: string) => `Group “${group}”`,
   nothingBlocks: "Nothing blocks the promotion now.",
   wouldWait: "The promotion would wait for these reasons:",
   cancelPromotion: "Cancel the promotion",

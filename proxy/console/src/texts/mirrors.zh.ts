@@ -124,8 +124,7 @@ export default {
 
   promote: "计划切换",
   promoteTitle: (name) => `对镜像 ${name} 执行计划切换`,
-  promoteNote: (from, to) =>
-    `计划切换把业务从 ${from} 切换到 ${to}，不会丢失任何内容。请先停止 ${from} 的生产者和消费者。`,
+  promoteNote: (from, to) => `计划切换把业务从 ${from} 切换到 ${to}，不会丢失消息。请先停止 ${from} 的生产者和消费者。`,
   promoteEffects: [
     "等待所有消息复制完成，并列出阻碍切换的原因。",
     "最后一次设置消费者组的位点，并让暂存的定时消息开始计时。",
@@ -137,6 +136,7 @@ export default {
   forceNote: "之后到达源集群的消息不会被复制，消费者组可能在两个站点都收到消息。",
   cancelRequested: "计划切换即将结束，除非它已开始停止各队列。",
   willSchedule: (messages) => (messages ? `${count(messages)} 条暂存的消息将开始计时。` : ""),
+  ofGroup: (group) => `消费者组“${group}”`,
   nothingBlocks: "目前没有阻碍计划切换的因素。",
   wouldWait: "计划切换会因以下原因而等待：",
   cancelPromotion: "取消计划切换",

@@ -17,6 +17,7 @@ import {
   Select,
   TextInput,
   toast,
+  versionOf,
 } from "../kit";
 import { type Pair, PairList, repeatedName } from "../messages/PairList";
 import { reportText } from "../texts/reports";
@@ -107,6 +108,7 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
       command={editing && unchanged ? undefined : command}
       danger={warned && !unchanged}
       disabled={problem || limits.problem || repeatedName(form.pairs)}
+      basis={versionOf(props.topic)}
       dryRun={editing ? dryRun : undefined}
       run={() => put("/v1/topics/{topic}", { path, body: { ...body, force: warned } })}
       onDone={() => {

@@ -194,7 +194,7 @@ export function TopicPage(props: { name: string; tab: string }) {
       {dialog === "send" && <SendDialog topic={name} onClose={close} onSent={sent} />}
       {dialog === "edit" && topic && <TopicDialog name={shown} topic={topic} onClose={close} />}
       {dialog === "retention" && topic && (
-        <RetentionDialog name={shown} title={t.retentionOf(shown)} retention={topic.retention} onClose={close} />
+        <RetentionDialog name={shown} title={t.retentionOf(shown)} topic={topic} onClose={close} />
       )}
       {dialog === "purge" && <PurgeTopic name={shown} onDone={sent} onClose={close} />}
       {dialog === "delete" && <DeleteTopic name={shown} onClose={close} />}

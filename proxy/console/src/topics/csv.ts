@@ -9,9 +9,10 @@ const NOT_TEXT =
   /^(true|false|[\d%-]*(\de-?\d|(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-z]*-?\d|\d-?[a-z]{3})?[\d%-]*)$/i;
 
 export function topicsCsv(topics: readonly Topic[]): string[] {
+  const asText = (name: string) => (NOT_TEXT.test(name) ? `'${name}` : name);
   const line = (topic: Topic) =>
     csvLine([
-      NOT_TEXT.test(topic.name) ? `'${topic.name}` : topic.name,
+      asText(topic.kafkaName ?? topic.name),
       ...FIELDS.map((field) => String(topic[field] ?? "")),
       topic.lastStoredMs == null ? "" : new Date(topic.lastStoredMs).toISOString(),
       String(topic.bytes ?? ""),

@@ -16,6 +16,7 @@ import {
   TextInput,
   toast,
   useGet,
+  versionOf,
 } from "../kit";
 import { useHazards } from "./hazards";
 import { t } from "./texts";
@@ -127,12 +128,13 @@ export function RetentionFields(props: { before: Limits; value: Limits; onChange
 export function RetentionDialog(props: {
   name: string;
   title: string;
-  retention: Retention | null | undefined;
+  /** It is absent if the change creates the topic. */
+  topic: Topic | undefined;
   onClose: () => void;
 }) {
   const [{ before, first }] = useState(() => {
-    const current = limitsOf(props.retention);
-    const stored = exact(props.retention?.unappliedMs, TIME_UNITS);
+    const current = limitsOf(props.topic?.retention);
+    const stored = exact(props.topic?.retention?.unappliedMs, TIME_UNITS);
     if (!stored) return { before: current, first: current };
 
     // No choice equals this one, so the default is sent too, and discards the stored time.
@@ -161,6 +163,7 @@ export function RetentionDialog(props: {
       command={key ? ferromq("topic update", [props.name], flags) : undefined}
       danger={hazards.force}
       disabled={problem}
+      basis={versionOf(props.topic)}
       dryRun={{ key, load, show, refuses: hazards.refuses }}
       run={() => put("/v1/topics/{topic}", { path, body: { ...body, force: hazards.force } })}
       onDone={() => toast(t.retentionSaved)}
@@ -178,7 +181,7 @@ export function DeadLetterRetention({ group, onClose }: { group: string; onClose
   const isMissing = query.error instanceof ApiError && query.error.status === 404;
 
   if (query.data || isMissing) {
-    return <RetentionDialog name={name} title={t.deadRetention} retention={query.data?.retention} onClose={onClose} />;
+    return <RetentionDialog name={name} title={t.deadRetention} topic={query.data} onClose={onClose} />;
   }
   return (
     <Dialog title={t.deadRetention} onClose={onClose}>

@@ -3,6 +3,7 @@ import { Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import {
   ActionDialog,
+  ANY_VERSION,
   type Answer,
   Button,
   can,
@@ -100,7 +101,8 @@ export function RoleDialog({ role = NEW, onClose }: { role?: Role; onClose: () =
     const path = { role: name };
     const current = body.policies && !create ? (await get(ROLE, { path, signal })).policies : [];
     const policies = body.policies && rebased(old.policies, body.policies, current);
-    return put(ROLE, { path, query: { create, dryRun }, body: { ...body, policies }, signal });
+    const version = create ? undefined : ANY_VERSION;
+    return put(ROLE, { path, query: { create, dryRun }, version, body: { ...body, policies }, signal });
   };
   return (
     <ActionDialog

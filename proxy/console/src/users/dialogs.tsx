@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import {
   ActionDialog,
+  ANY_VERSION,
   type Answer,
   Button,
   Checkbox,
@@ -23,6 +24,7 @@ import {
   TextInput,
   toast,
   useGet,
+  versionOf,
 } from "../kit";
 import { policyCommands } from "./commands";
 import { allowing, cleaned, Entries, type Entry, entryText, incomplete, rebased } from "./Entries";
@@ -64,7 +66,7 @@ export function CreateDialog({ onClose }: { onClose: () => void }) {
       : policyCommands(name || "NAME", [], policies);
   const run = async () => {
     await put(ROUTE, { path: { user: name }, query: { create: true }, body: { password, superUser, policies } });
-    if (kind === "role") await put(ROLE, { path: { role }, body: { grant: { users: [name] } } });
+    if (kind === "role") await put(ROLE, { path: { role }, version: ANY_VERSION, body: { grant: { users: [name] } } });
   };
   return (
     <ActionDialog
@@ -140,7 +142,7 @@ function saving({ user, onClose }: Props, body: Body) {
   const call = async (dryRun: boolean, signal?: AbortSignal) => {
     const policies =
       body.policies && rebased(user.policies, body.policies, (await get(ROUTE, { path, signal })).policies);
-    return put(ROUTE, { path, query: { dryRun }, body: { ...body, policies }, signal });
+    return put(ROUTE, { path, query: { dryRun }, version: ANY_VERSION, body: { ...body, policies }, signal });
   };
   return {
     dryRun: {
@@ -190,7 +192,8 @@ export function EnableDialog(props: Props) {
   );
 }
 
-export function PasswordDialog({ user: { name }, onClose }: Props) {
+export function PasswordDialog({ user, onClose }: Props) {
+  const { name } = user;
   const [password, setPassword] = useState("");
   return (
     <ActionDialog
@@ -198,6 +201,7 @@ export function PasswordDialog({ user: { name }, onClose }: Props) {
       action={t.changePassword}
       danger
       command={ferromq("user password", [name])}
+      basis={versionOf(user)}
       run={() => put(ROUTE, { path: { user: name }, body: { password } })}
       onDone={() => toast(t.saved(name))}
       onClose={onClose}

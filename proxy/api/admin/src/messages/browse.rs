@@ -180,7 +180,7 @@ pub(crate) async fn export(state: Arc<State>, call: Call<MessageQuery>) -> Resul
     let view = state.view(View::WHOLE, &scope.topic, &call.caller).await;
     let view = view.with_key_format(call.query.key_format);
     let filter = filter.with_key_forms(|key| view.key_forms(key));
-    let file_name = format!("{}.jsonl", scope.topic);
+    let file_name = format!("{}.jsonl", call.written("topic"));
     let selection = Arc::new((view, filter));
     let slot = state.transfers.take().await?;
     let export = state.context.admin()?.export_messages(scope, call.query.offset).await?;

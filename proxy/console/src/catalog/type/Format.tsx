@@ -17,6 +17,8 @@ import {
   TextArea,
   TextInput,
   toast,
+  useQuery,
+  versionOf,
 } from "../../kit";
 import { chooseFile } from "../../messages/files";
 import { declaring, isBus, nameOf, onChannel, type TypeDetail, typeLabel } from "../model";
@@ -36,17 +38,27 @@ const kindOf = (format: Format | undefined): Kind => (format?.avro == null ? "pr
 
 export function FormatCard({ detail }: { detail: TypeDetail }) {
   const [dialog, setDialog] = useState<"edit" | "remove">();
+  const [opened, setOpened] = useState(0);
   const own = detail.declaration?.format;
   const stored = own ?? detail.channelFormat ?? undefined;
   const scope: Scope = stored && !own ? "channel" : "type";
-  const props = { detail, stored, scope, onClose: () => setDialog(undefined) };
+  // The type has no version of its format. A dry run of the removal has one, together with the format.
+  const query = { channel: detail.channel, ...(scope === "type" && { type: detail.type }), dryRun: "true" };
+  const load = (signal: AbortSignal) => request<Format>("DELETE", `${ROUTE}?${new URLSearchParams(query)}`, { signal });
+  const current = useQuery(dialog ? opened : null, async (signal) => (stored ? load(signal) : null), { refreshMs: 0 });
+  const isReady = dialog && !current.loading;
+  const props = { detail, stored: current.data ?? stored, scope, onClose: () => setDialog(undefined) };
+  const show = (kind: typeof dialog) => () => {
+    setOpened(opened + 1);
+    setDialog(kind);
+  };
   const actions = (
     <>
-      <Button compact icon={Pencil} {...declaring(detail.channel)} onClick={() => setDialog("edit")}>
+      <Button compact icon={Pencil} {...declaring(detail.channel)} onClick={show("edit")}>
         {stored ? t.binary.edit : t.binary.add}
       </Button>
       {stored && (
-        <Button compact icon={Trash2} {...declaring(detail.channel)} onClick={() => setDialog("remove")}>
+        <Button compact icon={Trash2} {...declaring(detail.channel)} onClick={show("remove")}>
           {t.binary.remove}
         </Button>
       )}
@@ -62,8 +74,8 @@ export function FormatCard({ detail }: { detail: TypeDetail }) {
           <p class="muted">{t.binary.none}</p>
         )}
       </Card>
-      {dialog === "edit" && <EditDialog {...props} />}
-      {dialog === "remove" && <RemoveDialog {...props} />}
+      {isReady && dialog === "edit" && <EditDialog {...props} />}
+      {isReady && dialog === "remove" && <RemoveDialog {...props} />}
     </>
   );
 }
@@ -103,7 +115,7 @@ function EditDialog({ detail: { channel, type }, stored, onClose, ...props }: Pr
       action={t.save}
       needs={onChannel("Update", channel)}
       command={curl("PUT", ROUTE, { body })}
-      run={() => request("PUT", ROUTE, { body })}
+      run={() => request("PUT", ROUTE, { body, version: scope === props.scope ? versionOf(stored)?.tag : undefined })}
       onDone={() => toast(t.binary.saved)}
       onClose={onClose}
     >
@@ -179,7 +191,7 @@ function Imports({ imports, onChange }: { imports: [string, string][]; onChange:
   );
 }
 
-function RemoveDialog({ detail: { channel, type }, scope, onClose }: Props) {
+function RemoveDialog({ detail: { channel, type }, stored, scope, onClose }: Props) {
   const query = new URLSearchParams({ channel, ...(scope === "type" && { type }) });
   const place = { [isBus(channel) ? "bus" : "topic"]: nameOf(channel) };
   return (
@@ -189,6 +201,7 @@ function RemoveDialog({ detail: { channel, type }, scope, onClose }: Props) {
       action={t.delete}
       needs={onChannel("Update", channel)}
       command={ferromq("schema delete", scope === "type" ? [type] : [], place)}
+      basis={versionOf(stored)}
       // The option `query` would omit the empty type of messages without a tag.
       run={() => request("DELETE", `${ROUTE}?${query}`)}
       onDone={() => toast(t.binary.removed)}

@@ -61,7 +61,10 @@ export function SchemaDialog({ adopts, ...props }: Props & { adopts: boolean }) 
   return <Form {...props} title={t.adopt} hint={hint} initial={stringify(annotated(schema, stored))} />;
 }
 
-function Form({ detail, onClose, ...props }: Props & { title: string; initial: string; hint?: string }) {
+function Form({ onClose, ...props }: Props & { title: string; initial: string; hint?: string }) {
+  // The page refreshes the type, but the edit began with this revision.
+  const [opened, setOpened] = useState<TypeDetail | undefined>(props.detail);
+  const detail = opened ?? props.detail;
   const { channel, type } = detail;
   const storedMode: string = detail.compatibility ?? "backward";
   const [form, bind] = useValues(() => ({ text: indentJson(props.initial), compatibility: storedMode }));
@@ -80,6 +83,7 @@ function Form({ detail, onClose, ...props }: Props & { title: string; initial: s
         load: (signal) => exact("POST", "/v1/catalog/impact", { json: { channel, type, schema }, signal }),
         show: (impact) => <Impact impact={impact} mode={storedMode} />,
       }}
+      onContinue={() => setOpened(undefined)}
       run={() => declare("types", declaration)}
       onDone={() => toast(t.schemaSaved)}
       onClose={onClose}

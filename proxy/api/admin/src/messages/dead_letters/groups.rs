@@ -86,7 +86,7 @@ pub(crate) async fn export(
     if let Some((_, error)) = first.missing.first() {
         return Err(error.clone().into());
     }
-    let file_name = format!("{group}-dead-letters.jsonl");
+    let file_name = format!("{}-dead-letters.jsonl", call.written("group"));
     let left = first.total;
     let shared = Arc::new((admin, group, selection, filter, view, slot));
     let pages = stream::try_unfold((Some(first), left), move |(page, left)| {
