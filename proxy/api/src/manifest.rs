@@ -64,6 +64,8 @@ impl List {
 pub struct Manifest {
     /// The whole JSON object.
     pub text: Bytes,
+    /// The user who applies the manifest.
+    pub author: Option<String>,
     entries: BTreeMap<&'static str, Vec<Range<usize>>>,
 }
 
@@ -76,7 +78,7 @@ impl Manifest {
             let names = unreadable_entries(&text, lists).map(|it| it + ": ").unwrap_or_default();
             Error::invalid(format!("{names}the request body is invalid: {error}"))
         })?;
-        Ok(Self { text, entries })
+        Ok(Self { text, author: None, entries })
     }
 
     /// The JSON text of each entry of a list.

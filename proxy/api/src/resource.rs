@@ -161,7 +161,10 @@ pub fn apply_route<S: Send + Sync + 'static>(
 }
 
 async fn apply(table: Arc<Vec<Resource>>, call: Call<ForceQuery>) -> Result<Json<AppliedManifest>> {
-    let manifest = Arc::new(Manifest::read(&call.request.body, &all_lists(&table))?);
+    let mut manifest = Manifest::read(&call.request.body, &all_lists(&table))?;
+    manifest.author = call.caller.name().map(str::to_owned);
+    let manifest = Arc::new(manifest);
+
     let mut counts = BTreeMap::new();
     let mut whole = Plan::default();
     let mut planned = Vec::new();

@@ -6,6 +6,7 @@ mod access;
 mod adoption;
 mod api;
 mod archives;
+mod authors;
 mod bridge;
 mod bus;
 mod control;

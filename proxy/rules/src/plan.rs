@@ -32,7 +32,7 @@ use tracing::warn;
 use crate::archives::definition::{Archive, CompiledArchive};
 use crate::names::{CONFIG, RETRY_TOPIC, Reader};
 use crate::plan::compiled::CompiledRule;
-use crate::plan::keys::{ADDED_TARGETS, ARCHIVE, AddedTargets, CLAIM, read};
+use crate::plan::keys::{ADDED_TARGETS, ARCHIVE, AUTHORS, AddedTargets, CLAIM, read};
 use crate::plan::standby::Standby;
 use crate::plan::tokens::SourceTokens;
 
@@ -116,8 +116,8 @@ impl Plan {
     /// or changed.
     pub(crate) fn change(&mut self, key: &str, value: Option<Exact>) -> Vec<Arc<CompiledTarget>> {
         let parts: Vec<&str> = key.split('/').collect();
-        // The time at which a schedule last fired does not affect the plan.
-        if parts[0] == CLAIM {
+        // The time at which a schedule last fired does not affect the plan, and neither do authors.
+        if matches!(parts[0], CLAIM | AUTHORS) {
             return Vec::new();
         }
 

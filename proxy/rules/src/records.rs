@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use worker::Versioned;
 
+use crate::authors;
 use crate::plan::Configuration;
 use crate::plan::configuration::Snapshot;
 use crate::plan::keys::key;
@@ -104,6 +105,16 @@ impl Records {
         record: Option<&T>,
     ) -> Result<bool> {
         self.configuration.replace(&self.key(name), record, slot.revision).await
+    }
+
+    /// Records that a user has saved these definitions.
+    pub async fn add_author(&self, user: Option<&str>, names: &[&str]) -> Result<()> {
+        let keys = Vec::from_iter(names.iter().map(|name| self.key(name)));
+        authors::record(&self.configuration, user, &keys).await
+    }
+
+    pub async fn forget_authors(&self, name: &str) -> Result<()> {
+        authors::forget(&self.configuration, &self.key(name)).await
     }
 
     /// The error for a change that other requests have overtaken.

@@ -6,6 +6,7 @@ pub mod common;
 mod contents;
 pub mod context;
 pub(crate) mod dead_letters;
+mod definitions;
 mod found;
 pub mod group;
 pub mod level;

@@ -55,3 +55,29 @@ fn a_user_can_save_only_flows_whose_sources_targets_and_functions_are_permitted(
         ada.fails("apply -f -", &file.replace(end, kafka), &["Connection:theirs"]);
     }
 }
+
+#[test]
+fn the_deletion_of_a_user_lists_its_rules_and_flows_and_can_pause_them() {
+    let first = r#"{"username":"boss","password":"open-sesame"}"#;
+    let (_server, anonymous) =
+        start(&[("auth.enabled", "true"), ("initAuthenticationUser", first)]);
+    let boss = anonymous.signed_in("boss", "open-sesame");
+    let ada = Shell { user: Some(("ada", "her-own-secret")), ..anonymous };
+    boss.ok("user create ada --admin", "her-own-secret\n");
+
+    let rule = "rules: [{name: export, targets: [{name: out, type: stdout}]}]";
+    wait_until("the user", || ada.run("apply -f -", rule).status.success());
+    ada.ok("apply -f -", &flow_file("hers", "[]"));
+    boss.ok("apply -f -", &flow_file("his", "[]"));
+
+    let dry_run = boss.run("user delete ada --dry-run", "");
+    let said = String::from_utf8_lossy(&dry_run.stderr);
+    for command in ["ferromq rule pause export", "ferromq flow pause hers"] {
+        assert!(said.contains(command) && !said.contains("pause his"), "{said}");
+    }
+
+    boss.ok("user delete ada --pause --yes", "");
+    assert!(boss.ok("rule list", "").contains("paused"));
+    assert_eq!(boss.json("flow show hers")["paused"], true);
+    assert_eq!(boss.json("flow show his")["paused"], false);
+}

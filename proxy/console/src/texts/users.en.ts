@@ -116,6 +116,10 @@ export default {
   delete: "Delete user",
   deleteTitle: (name: string) => `Delete ${name}`,
   deleted: (name: string) => `The user ${name} was deleted.`,
+  keepRunning: (titles: string[]) => `These keep running, although this user has saved them: ${titles.join(", ")}.`,
+  savedRule: (name: string) => `the rule ${name}`,
+  savedFlow: (name: string) => `the flow ${name}`,
+  pauseThem: "Pause these rules and flows",
   effects: {
     none: "Nothing changes.",
     deleted: "The user is deleted, and its clients are refused.",

@@ -115,6 +115,10 @@ export default {
   delete: "删除用户",
   deleteTitle: (name) => `删除 ${name}`,
   deleted: (name) => `用户 ${name} 已删除。`,
+  keepRunning: (titles) => `该用户保存的以下内容将继续运行：${titles.join("、")}。`,
+  savedRule: (name) => `规则 ${name}`,
+  savedFlow: (name) => `数据流 ${name}`,
+  pauseThem: "暂停这些规则和数据流",
   effects: {
     none: "没有任何变化。",
     deleted: "用户将被删除，其客户端将被拒绝。",

@@ -17,6 +17,7 @@ import {
   Notice,
   type Options,
   type Permission,
+  post,
   put,
   refusal,
   Segments,
@@ -215,6 +216,13 @@ export function PasswordDialog({ user, onClose }: Props) {
 export function DeleteDialog({ user: { name }, onClose }: Props) {
   const call = (dryRun: boolean, signal?: AbortSignal) =>
     del(ROUTE, { path: { user: name }, query: { dryRun }, signal });
+  const running = useRunning(name);
+  const [pauses, setPauses] = useState(false);
+  // The pauses come first, because users can delete themselves.
+  const run = async () => {
+    if (pauses) for (const one of running) await one.pause();
+    return call(false);
+  };
   const done = () => {
     toast(t.deleted(name));
     go(href(["users"]));
@@ -224,13 +232,36 @@ export function DeleteDialog({ user: { name }, onClose }: Props) {
       title={t.deleteTitle(name)}
       action={t.delete}
       confirmName={name}
-      command={ferromq("user delete", [name])}
+      command={`${ferromq("user delete", [name])}${pauses ? " --pause" : ""}`}
       dryRun={{ key: name, load: (signal) => call(true, signal), show: (change) => <Difference change={change} /> }}
-      run={() => call(false)}
+      run={run}
       onDone={done}
       onClose={onClose}
-    />
+    >
+      {running.length > 0 && (
+        <>
+          <Notice tone="warn">{t.keepRunning(running.map((one) => one.title))}</Notice>
+          <Checkbox label={t.pauseThem} value={pauses} onChange={setPauses} />
+        </>
+      )}
+    </ActionDialog>
   );
+}
+
+/** The running rules and flows that a user has saved. */
+function useRunning(user: string) {
+  const { rules = [], flows = [] } = useGet("/v1/users/{user}/definitions", { path: { user } }).data ?? {};
+  const ofRules = rules.map(({ bus, name, running }) => ({
+    running,
+    title: t.savedRule(`${bus}/${name}`),
+    pause: () => post("/v1/buses/{bus}/rules/{rule}/{state}", { path: { bus, rule: name, state: "pause" } }),
+  }));
+  const ofFlows = flows.map(({ name, running }) => ({
+    running,
+    title: t.savedFlow(name),
+    pause: () => post("/v1/flows/{flow}/pause", { path: { flow: name } }),
+  }));
+  return [...ofRules, ...ofFlows].filter((one) => one.running);
 }
 
 function Difference({ change: { before, after, isCaller, missing } }: { change: Answer<typeof ROUTE, "put"> }) {

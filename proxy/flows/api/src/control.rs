@@ -106,7 +106,7 @@ impl Control {
             let id = &entry.record.identity.id;
             warn!(flow = name, id, error, "the flow is deleted, but some of its topics remain");
         }
-        Ok(())
+        self.store.records.forget_authors(name).await
     }
 
     /// Describes the events that a reset would drop together with the state.

@@ -27,7 +27,8 @@ pub fn resource(flows: &Arc<Flows>) -> Resource {
 async fn apply(flows: Arc<Flows>, manifest: Arc<Manifest>, dry_run: bool) -> Result<Vec<String>> {
     flows.catalog.refresh().await;
     let options = Options { dry_run, ..Options::default() };
-    let outcomes = flows.control.save(&request::definitions(&manifest.text)?, options).await?;
+    let definitions = request::definitions(&manifest.text)?;
+    let outcomes = flows.control.save_as(manifest.author.as_deref(), &definitions, options).await?;
     Ok(outcomes.iter().flat_map(Outcome::named_warnings).collect())
 }
 

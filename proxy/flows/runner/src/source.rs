@@ -132,12 +132,8 @@ impl Cluster {
     pub(crate) async fn is_compacted(&self, topic: &str) -> Result<Option<bool>, Failed> {
         match self.backend()?.topic(topic).await {
             Ok(config) => Ok(config.map(|config| config.is_compacted())),
-            Err(failed)
-                if self.is_denied(&failed)
-                    || failed.has_code(ReplyCode::RequestCodeNotSupported) =>
-            {
-                Ok(Some(false))
-            }
+            Err(Failed::Refused { .. }) if self.is_remote() => Ok(Some(false)),
+            Err(failed) if failed.has_code(ReplyCode::RequestCodeNotSupported) => Ok(Some(false)),
             Err(failed) => Err(failed),
         }
     }

@@ -40,7 +40,7 @@ fn effect(request: &Request) -> Effect {
     }
 }
 
-async fn serve(bridge: Arc<Bridge>, Call { request, .. }: Call) -> Result<Reply> {
+async fn serve(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> Result<Reply> {
     let operation = request.header("x-amz-target").and_then(|name| name.strip_prefix(PREFIX));
     let Some(operation) = operation else {
         let message = "the path `/` serves Amazon EventBridge's JSON API and requires the header `X-Amz-Target: AWSEvents.OPERATION`";
@@ -50,7 +50,9 @@ async fn serve(bridge: Arc<Bridge>, Call { request, .. }: Call) -> Result<Reply>
         Ok(Value::Object(input)) if operation == "PutEvents" => {
             put_events(&bridge, &Input(input), &request).await
         }
-        Ok(Value::Object(input)) => answer(&bridge, operation, &Input(input)).await,
+        Ok(Value::Object(input)) => {
+            answer_user(&bridge, operation, &Input(input), caller.name()).await
+        }
         _ => Err(Error::invalid("the request body must be a JSON object")),
     };
     let kind = "application/x-amz-json-1.1";
@@ -120,6 +122,23 @@ fn set_region(answer: &mut Value, region: &str) {
         }
         _ => {}
     }
+}
+
+/// Like [`answer`], and records who has saved a rule or its targets.
+async fn answer_user(
+    bridge: &Arc<Bridge>,
+    operation: &str,
+    input: &Input,
+    user: Option<&str>,
+) -> Result<Value> {
+    let output = answer(bridge, operation, input).await?;
+    let rule = match operation {
+        "PutRule" => input.need("Name")?,
+        "PutTargets" => input.need("Rule")?,
+        _ => return Ok(output),
+    };
+    bridge.control.add_author(user, input.bus("EventBusName"), rule).await?;
+    Ok(output)
 }
 
 async fn answer(bridge: &Arc<Bridge>, operation: &str, input: &Input) -> Result<Value> {

@@ -94,17 +94,22 @@ fn answer(bridge: &Bridge, outcome: Result<Value, Failure>) -> Reply {
     }
 }
 
-async fn manage(bridge: Arc<Bridge>, Call { request, .. }: Call) -> Result<Reply> {
+async fn manage(bridge: Arc<Bridge>, Call { request, caller, .. }: Call) -> Result<Reply> {
     // An operation without parameters may be sent with an empty body.
     let body: &[u8] = if request.body.is_empty() { b"{}" } else { &request.body };
     let outcome = match Exact::parse(body).map(|it| it.marked()) {
-        Ok(Value::Object(input)) => serve(&bridge, &request, &Input(input)).await,
+        Ok(Value::Object(input)) => serve(&bridge, &request, &Input(input), caller.name()).await,
         _ => Err(Error::invalid("the request body must be a JSON object").into()),
     };
     Ok(answer(&bridge, outcome))
 }
 
-async fn serve(bridge: &Arc<Bridge>, request: &Request, input: &Input) -> Result<Value, Failure> {
+async fn serve(
+    bridge: &Arc<Bridge>,
+    request: &Request,
+    input: &Input,
+    user: Option<&str>,
+) -> Result<Value, Failure> {
     let path = request.path.trim_start_matches('/');
     let (subject, operation) = path.split_once('/').unwrap_or_default();
     match subject {
@@ -117,7 +122,14 @@ async fn serve(bridge: &Arc<Bridge>, request: &Request, input: &Input) -> Result
         "connection" => connections::serve_connection(bridge, operation, input).await,
         "api-destination" => connections::serve_destination(bridge, operation, input).await,
         "bus" => serve_bus(bridge, operation, input).await,
-        _ => serve_rule(bridge, operation, input).await,
+        _ => {
+            let output = serve_rule(bridge, operation, input).await?;
+            if operation.starts_with("create") || operation.starts_with("update") {
+                let bus = input.need("eventBusName")?;
+                bridge.control.add_author(user, bus, input.need("eventRuleName")?).await?;
+            }
+            Ok(output)
+        }
     }
 }
 

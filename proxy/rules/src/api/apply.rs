@@ -239,7 +239,11 @@ async fn plan_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<Plan
 async fn save_rules(bridge: Arc<Bridge>, manifest: Arc<Manifest>) -> Result<()> {
     for rule in interpreted_rules(&bridge, &manifest)? {
         // The route has checked the hazards of the plan.
-        bridge.control.save_rule(rule, IfWaiting::Drop).await?;
+        let saved = bridge.control.save_rule(rule, IfWaiting::Drop).await?;
+        bridge
+            .control
+            .add_author(manifest.author.as_deref(), &saved.rule.bus, &saved.rule.name)
+            .await?;
     }
     Ok(())
 }

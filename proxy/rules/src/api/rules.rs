@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::handler::{Answer, Named, Rows, from_fields, named, named_fields};
 use super::needs;
+use crate::authors::{self, UserDefinitions};
 use crate::bridge::Bridge;
 use crate::bus::review::Reviewer;
 use crate::control::references::References;
@@ -33,6 +34,8 @@ pub(super) fn routes(rows: &mut Rows) {
     rows.add(Method::POST, "/v1/buses/{bus}/rules/{rule}/{state}", "Change the state of a rule: `enable`, `disable`, `pause` or `resume`", On(Kind::Rule, UPDATE), set_state)
         .id("setRuleState").dry_run();
     rows.add(Method::GET, "/v1/buses/{bus}/rules/{rule}/waiting", "Count the undelivered events for each target of a rule", On(Kind::Rule, GET), waiting).id("getRuleWaiting");
+    rows.add(Method::GET, "/v1/users/{user}/definitions", "List the rules and flows that a user has saved, even a deleted user", On(Kind::Cluster, UPDATE), of_user)
+        .id("listUserDefinitions").always_signed();
     rows.add(Method::PUT, target, "Create or replace a target of a rule", needs::save_target(connectors), save_target)
         .id("putTarget").accepts::<Named<Target>>().dry_run();
     rows.add(Method::DELETE, target, "Remove a target from a rule", On(Kind::Rule, UPDATE), delete_target)
@@ -136,7 +139,17 @@ async fn save(bridge: Arc<Bridge>, call: Call<ForceQuery>) -> Answer<SavedRule> 
         true => try_saving(&bridge, rule)?,
         false => bridge.control.save_rule(rule, if_waiting(&call.query)).await?.rule.clone(),
     };
+    add_author(&bridge, &rule, &call).await?;
     with_warnings(&bridge, rule, &json!(given), &call).await
+}
+
+async fn add_author(bridge: &Bridge, rule: &Rule, call: &Call<ForceQuery>) -> Result<()> {
+    let user = call.caller.name().filter(|_| !call.dry_run);
+    bridge.control.add_author(user, &rule.bus, &rule.name).await
+}
+
+async fn of_user(bridge: Arc<Bridge>, call: Call) -> Answer<UserDefinitions> {
+    Ok(Json(authors::definitions_of(&bridge.configuration, call.param("user"))))
 }
 
 async fn with_warnings(
@@ -222,6 +235,7 @@ async fn save_target(bridge: Arc<Bridge>, call: Call<ForceQuery>) -> Answer<Save
         Ok(())
     };
     let rule = change(&bridge, &call, &set).await?;
+    add_author(&bridge, &rule, &call).await?;
     with_warnings(&bridge, rule, &Value::Null, &call).await
 }
 

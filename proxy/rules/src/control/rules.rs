@@ -11,6 +11,7 @@ use remoting::clock;
 use worker::offsets;
 use worker::topics::{self, Queue};
 
+use crate::authors;
 use crate::bus::past::queues_of;
 use crate::bus::search;
 use crate::control::references::References;
@@ -127,6 +128,11 @@ impl Control {
         self.configuration.update(&key(ADDED_TARGETS, &[&new.rule.bus, &new.rule.name]), add).await
     }
 
+    /// Records that a user has saved a rule or one of its targets.
+    pub(crate) async fn add_author(&self, user: Option<&str>, bus: &str, name: &str) -> Result<()> {
+        authors::record(&self.configuration, user, &[key("rule", &[bus, name])]).await
+    }
+
     /// Checks that a rule could be saved now. The bus need not exist yet.
     pub(crate) fn try_rule(&self, rule: &Rule, references: &References<'_>) -> Result<Trial<Rule>> {
         check(self.configuration.connectors, rule)?;
@@ -234,6 +240,7 @@ impl Control {
         if_waiting.check(&self.buses, &compiled, None).await?;
         self.configuration.delete(&key("rule", &[bus, name])).await?;
         self.configuration.delete(&key(ADDED_TARGETS, &[bus, name])).await?;
+        authors::forget(&self.configuration, &key("rule", &[bus, name])).await?;
         self.configuration.delete(&key(CLAIM, &[bus, name])).await
     }
 

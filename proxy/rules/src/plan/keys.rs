@@ -14,6 +14,9 @@ pub(crate) const ADDED_TARGETS: &str = "added-targets";
 /// The times at which targets were added to an existing rule, by their names.
 pub(crate) type AddedTargets = BTreeMap<String, i64>;
 
+/// The key prefix of the records that name the users who have saved a rule or a flow.
+pub(crate) const AUTHORS: &str = "authors";
+
 /// The key prefix of the records of archives.
 pub(crate) const ARCHIVE: &str = "archive";
 

@@ -66,11 +66,11 @@ impl TopicRequest {
     }
 }
 
-fn items(list: &Value) -> &[Value] {
+pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-async fn answering_proxy(admin: &Admin, target: &Target) -> Option<Server> {
+pub(super) async fn answering_proxy(admin: &Admin, target: &Target) -> Option<Server> {
     let proxy = Box::pin(Server::discovered(admin, target)).await.ok().flatten()?;
     proxy.require_response(PROXY_WAIT).ok()?;
     Some(proxy)

@@ -10,12 +10,13 @@ use admin::policies::UserSpec;
 use admin::text::counted;
 use admin::users::UserChange;
 use auth::{Action, Secret};
+use protocol::reply::ReplyCode;
 use serde_json::json;
 
 use super::common::{Args, Common, Output};
 use super::permissions::Permissions;
 use super::readers::warn_of_readers;
-use super::role;
+use super::{definitions, role};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::secret;
@@ -68,9 +69,15 @@ pub enum UserCommand {
         #[arg(long, group = "change")]
         admin: Option<bool>,
     },
-    /// Delete a user
+    /// Delete a user, and list the running rules and flows that the user has saved
     #[command(visible_alias = "rm")]
-    Delete(UserName),
+    Delete {
+        #[command(flatten)]
+        name: UserName,
+        /// Pause these rules and flows, which otherwise keep running
+        #[arg(long)]
+        pause: bool,
+    },
     /// Allow actions on resources. The user's existing permissions and denials remain
     Allow(GrantArgs),
     /// Deny actions on resources. A denial overrides a permission for the same resource
@@ -182,7 +189,7 @@ async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> R
                 let spec = UserSpec { revoked, ..spec };
                 (user, UserChange::Update(spec), format!("changed the user {user}"))
             }
-            UserCommand::Delete(UserName { user }) => {
+            UserCommand::Delete { name: UserName { user }, .. } => {
                 (user, UserChange::Delete, format!("deleted {user}"))
             }
             UserCommand::Allow(it) => it.change(true),
@@ -191,7 +198,14 @@ async fn manage(common: &Common, command: UserCommand, out: &mut dyn Write) -> R
         let plan = admin.plan_user_change(user, change).await?;
         let text = format!("{text} on {}", counted(plan.masters.len(), "broker"));
         let deletion = plan.after.is_none().then(|| format!("delete the user {user}"));
-        if !common.guard(deletion.as_deref(), &plan.hazards)? {
+        let proceeds = common.guard(deletion.as_deref(), &plan.hazards)?;
+        // This precedes the deletion, because a caller can delete itself. A refused deletion must pause nothing.
+        if let UserCommand::Delete { pause, .. } = &command
+            && !plan.validate().await.is_err_and(|error| error.is(ReplyCode::InvalidParameter))
+        {
+            Box::pin(definitions::settle(admin, common, user, *pause)).await?;
+        }
+        if !proceeds {
             plan.validate().await?;
             return Ok(Output::dry_run(&format!("would have {text}"), &plan.hazards));
         }

@@ -114,6 +114,19 @@ impl Control {
         Ok(outcomes)
     }
 
+    /// Like [`Self::save`], and records the user as an author of the flows.
+    pub(crate) async fn save_as(
+        &self,
+        user: Option<&str>,
+        definitions: &[Definition],
+        options: Options,
+    ) -> Result<Vec<Outcome>> {
+        let outcomes = self.save(definitions, options).await?;
+        let names = Vec::from_iter(definitions.iter().map(|definition| definition.name.as_str()));
+        self.store.records.add_author(user.filter(|_| !options.dry_run), &names).await?;
+        Ok(outcomes)
+    }
+
     /// A definition with the stored secrets that the user left masked.
     pub(crate) fn with_stored_secrets(&self, definition: &Definition) -> Result<Definition> {
         let stored =

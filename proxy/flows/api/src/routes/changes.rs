@@ -65,13 +65,16 @@ fn options(call: &Call<SaveQuery>) -> Options {
 
 pub(super) async fn save(flows: Arc<Flows>, call: Call<SaveQuery>) -> Answer<Outcome> {
     let definitions = [request::definition(&call.request)?];
-    let outcome = flows.control.save(&definitions, options(&call)).await?.pop();
+    let outcome =
+        flows.control.save_as(call.caller.name(), &definitions, options(&call)).await?.pop();
     Ok(Json(outcome.expect("each definition has an outcome")))
 }
 
 pub(super) async fn save_all(flows: Arc<Flows>, call: Call<SaveQuery>) -> Answer<FlowChangeList> {
     let definitions = request::definitions(&call.request.body)?;
-    Ok(Json(FlowChangeList { flows: flows.control.save(&definitions, options(&call)).await? }))
+    Ok(Json(FlowChangeList {
+        flows: flows.control.save_as(call.caller.name(), &definitions, options(&call)).await?,
+    }))
 }
 
 pub(super) async fn delete(
