@@ -1,6 +1,7 @@
 //! Serves the log to `ferromq backup`. A session fixes the end of the log, and protects its files from retention.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome};
@@ -8,6 +9,7 @@ use broker_core::broker::Broker;
 use broker_core::consume::offsets::write_pending;
 use broker_state::backup_sessions::Session;
 use broker_state::error::{failed, invalid, unreadable};
+use broker_state::pops::{Kind, journal};
 use machine::STEP_BYTES;
 use protocol::body::backup::{
     BackupBegin, BackupEnd, BackupPart, BackupRead, BackupSession, READ_BYTES_MAX,
@@ -81,9 +83,28 @@ pub(crate) fn begin(context: &Context<'_>) -> Outcome {
 /// Moves the offsets and acknowledgements that wait in memory into the log. A full disk must not prevent a backup.
 fn write_progress(broker: &Broker) {
     let pops = broker.state.pops.journal.flush(&broker.store, clock::now_ms());
-    if let Err(error) = pops.map_err(failed).and_then(|()| write_pending(broker)) {
+    let offsets = pops.map_err(failed).and_then(|()| write_pending(broker));
+    if let Err(error) = offsets.and_then(|()| write_popped(broker)) {
         warn!(%error, "the backup lacks the latest progress of consumers, so they would receive some messages again");
     }
+}
+
+/// Writes the offsets of the groups that pop, because the restore of a topic does not read the pop journal.
+fn write_popped(broker: &Broker) -> Result<(), Refusal> {
+    let store = &broker.store;
+    let end = store.find_queue(journal::TOPIC, 0).map_or(0, |queue| store.next_offset(queue));
+    if broker.backed_up_pops.load(Ordering::Relaxed) == end {
+        return Ok(());
+    }
+
+    let mut queues = Vec::new();
+    for subscription in broker.state.pops.all() {
+        let own = subscription.pop_queues().into_iter().filter(|it| it.kind == Kind::Topic);
+        queues.extend(own.map(|it| (subscription.group.clone(), it.queue)));
+    }
+    crate::readers::record_popped(broker, &queues)?;
+    broker.backed_up_pops.store(end, Ordering::Relaxed);
+    Ok(())
 }
 
 /// Code 300131.

@@ -26,6 +26,7 @@ use tracing::{error, warn};
 
 use self::idleness::{Observation, Verdict};
 use self::marks::Marks;
+pub(crate) use self::marks::record_popped;
 
 /// A field of FerroMQ in request 300. With it, the body lists the groups through which rules read the topic.
 pub(crate) const OF_RULES: &str = "readersOfRules";

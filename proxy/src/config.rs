@@ -341,6 +341,7 @@ impl Values {
             check_message_type: self.get("enableTopicMessageTypeCheck", d.check_message_type)?,
             ignored_namespaces: Ignored::parse(self.text("ignoredNamespaces").unwrap_or_default()),
             invisible_default_ms: self.get("defaultInvisibleTimeMills", d.invisible_default_ms)?,
+            renew_max_ms: self.get("renewMaxTimeMillis", d.renew_max_ms)?,
             invisible_on_receive_min_ms: self
                 .get("minInvisibleTimeMillsForRecv", d.invisible_on_receive_min_ms)?,
             invisible_max_ms: self.get("maxInvisibleTimeMills", d.invisible_max_ms)?,

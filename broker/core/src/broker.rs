@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::AtomicI64;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -60,6 +60,9 @@ use crate::per_thread::PerThread;
 use crate::placement::claims::Claims;
 use crate::produce::rounds::Rounds;
 use crate::transaction::pending::Transactions;
+
+/// A new group reads all of a queue whose first message is younger than this.
+const RECENT_MS: i64 = 24 * 3_600_000;
 
 /// The generation of the topic table that each nameserver has, where it is known.
 pub type Reached = BTreeMap<String, Option<u64>>;
@@ -122,8 +125,8 @@ pub struct Broker {
     pub rejection: Mutex<Option<String>>,
     pub forwarding: InFlight,
     pub store_host: SocketAddr,
-    /// The end of the log in which a first message counts as recent: what the store has in memory of it. Tests lower it.
-    pub recent_bytes: AtomicU64,
+    /// The age below which the first message of a queue counts as recent. Tests lower it.
+    pub recent_ms: AtomicI64,
     pub started_ms: i64,
     started: Instant,
     /// How many connections each user has.
@@ -141,6 +144,8 @@ pub struct Broker {
     pub light_queues: light_queues::Quota,
     pub lite: Lite,
     pub backups: Sessions,
+    /// The end of the pop journal when a backup last had the offsets of popping groups written.
+    pub backed_up_pops: AtomicI64,
     unique_ids: Mutex<UniqueIds>,
 }
 
@@ -200,7 +205,7 @@ impl Broker {
             master: watch::Sender::new(None),
             forwarding: InFlight::default(),
             store_host,
-            recent_bytes: config.store_settings().hot_bytes_max.into(),
+            recent_ms: RECENT_MS.into(),
             started_ms: clock::now_ms(),
             started: clock::instant(),
             connections: Arc::default(),
@@ -212,6 +217,7 @@ impl Broker {
             light_queues: light_queues::Quota::default(),
             lite: Lite::default(),
             backups: Sessions::default(),
+            backed_up_pops: AtomicI64::new(0),
             unique_ids: Mutex::new(UniqueIds::new(store_host.ip(), std::process::id(), 0)),
             config: ArcSwap::from_pointee(config),
         };

@@ -11,5 +11,6 @@ pub mod many;
 mod queues;
 pub mod requests;
 pub mod retries;
+mod selection;
 pub mod take;
 mod wait;

@@ -15,7 +15,7 @@ use broker_state::grpc_consumers::{COORDINATOR, FROM_COORDINATOR, REPORT_BYTES_M
 use protocol::body::{
     ClientList, ClientQuery, Connection, ConsumerConnection, GetConsumerStatusBody, GroupList,
     MessageModel, ProducerConnection, ProducerInfo, ProducerTableInfo,
-    QuerySubscriptionResponseBody, TopicList,
+    QuerySubscriptionResponseBody, SimpleSubscriptionData, TopicList,
 };
 use protocol::fields::{Fields, Sink};
 use protocol::frame::Command;
@@ -49,7 +49,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn consumers(context: &Context<'_>) -> Outcome {
     let group = context.header::<GetConsumerConnectionList>()?.consumer_group;
     let direct = context.broker.clients.consumer_group(&group).map(|known| ConsumerConnection {
-        connection_set: known.members.values().map(connection).collect(),
+        connection_set: known.members.values().map(consumer).collect(),
         consume_from_where: known.consume_from_where,
         consume_type: known.consume_type,
         message_model: known.message_model,
@@ -61,7 +61,7 @@ pub fn consumers(context: &Context<'_>) -> Outcome {
         return Err(Refusal::new(ReplyCode::ConsumerNotOnline, remark));
     };
     let sight = sight(context);
-    all.subscription_table.retain(|topic, _| sight.topic(topic));
+    all.retain_topics(|topic| sight.topic(topic));
     body(&all)
 }
 
@@ -124,6 +124,11 @@ pub fn producers(context: &Context<'_>) -> Outcome {
 
 fn user_of(member: &Member) -> Option<&str> {
     member.principal.as_ref().map(auth::Principal::name)
+}
+
+fn consumer(member: &Member) -> Connection {
+    let own = member.topics.values().map(|it| SimpleSubscriptionData::from(&it.data));
+    Connection { own_subscriptions: Some(own.collect()), ..connection(member) }
 }
 
 fn connection(member: &Member) -> Connection {

@@ -8,6 +8,7 @@ use broker_core::access::quotas::queues;
 use broker_core::answer::{Context, Outcome, body, done};
 use broker_core::broker::Broker;
 use broker_core::capacity;
+use broker_core::consume::subscribed;
 use broker_core::lite::Rules;
 use broker_state::error::{failed, invalid};
 use broker_state::events::Event;
@@ -64,7 +65,7 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
     let mut events = Vec::new();
     let mut new = 0;
     let mut new_of_users = 0;
-    for wanted in wanted {
+    for wanted in wanted.into_iter().map(SubscriptionGroupConfig::normalized) {
         let group = wanted.group_name.clone();
         name::check_group(&group).map_err(invalid)?;
         if !(0..=QUEUES_MAX).contains(&wanted.retry_queue_nums) {
@@ -92,7 +93,11 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
             )));
         }
         new += usize::from(known.is_none());
-        new_of_users += usize::from(known.is_none() && !internal::is_group(&config.group_name));
+        let is_new_of_user = known.is_none() && !internal::is_group(&config.group_name);
+        new_of_users += usize::from(is_new_of_user);
+        if is_new_of_user && !is_for_kafka {
+            events.push(subscribed::creation(broker, &config.group_name));
+        }
         if expires || known.is_none_or(|known| *known != config) {
             events.extend(broker.retry_topic_of(&config));
             events.push(Event::Group(config));

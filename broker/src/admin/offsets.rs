@@ -12,8 +12,8 @@ use broker_state::events::Event;
 use broker_state::stats::kind;
 use broker_state::topics::Topic;
 use protocol::body::{
-    ConsumeStats, ConsumeStatsList, ConsumerOffsetFile, DataVersion, MessageQueue, OffsetWrapper,
-    QueryConsumeTimeSpanBody, QueryCorrectionOffsetBody, QueueTimeSpan,
+    ConsumeStats, ConsumeStatsList, ConsumerOffsetFile, DataVersion, MessageModel, MessageQueue,
+    OffsetWrapper, QueryConsumeTimeSpanBody, QueryCorrectionOffsetBody, QueueTimeSpan,
 };
 use protocol::header::offset::{CloneGroupOffset, QueryCorrectionOffset};
 use protocol::header::stats::{GetConsumeStats, GetConsumeStatsInBroker, QueryConsumeTimeSpan};
@@ -50,11 +50,12 @@ pub fn all(context: &Context<'_>) -> Outcome {
     body(&ConsumerOffsetFile { data_version, group_topic_map, offset_table, pull_offset_table })
 }
 
-/// Whether a group that is there has nothing to do with a topic any more.
+/// Whether the connected members of a group do not use its offsets in a topic.
 fn unsubscribed(broker: &Broker, group: &str, topic: &str) -> bool {
     let online = broker.clients.consumer_group(group);
     online.is_some_and(|online| {
-        !online.subscriptions.is_empty() && !online.subscriptions.contains_key(topic)
+        online.message_model == MessageModel::Broadcasting
+            || !online.subscriptions.is_empty() && !online.subscriptions.contains_key(topic)
     })
 }
 

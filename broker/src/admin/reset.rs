@@ -86,6 +86,11 @@ fn here(broker: &Broker, request: &ResetOffset) -> Outcome {
         return Err(failed("No queues to reset."));
     }
     broker_core::group_usage::keep(broker, group);
+    // Broadcasting members never commit, so a stored offset would be a lag that only grows.
+    if broker.clients.reset_broadcast(group, topic, &offsets) {
+        info!(group, topic, ?offsets, "offsets of broadcasting consumers reset");
+        return body(&ResetOffsetBody { offset_table: by_queue(broker, topic, offsets) });
+    }
     subscribed::record_start(broker, group, topic);
     let mut events = Vec::new();
     for (queue_id, offset) in offsets.iter().map(|(queue_id, offset)| (*queue_id, *offset)) {

@@ -56,18 +56,7 @@ impl Marks {
             }
         }
 
-        for some in moved.chunks(EVENTS_MAX) {
-            // The offsets are read under the journal's lock, so that none follows a reset or a deletion in the log.
-            let event = |(group, queue): &(Box<str>, QueueRef)| {
-                let (topic, queue_id) = store.queue_name(*queue);
-                let offset = state.offsets.committed(group, topic, queue_id)?;
-                let group = group.to_string();
-                Some(Event::Popped { group, topic: topic.to_owned(), queue_id, offset })
-            };
-            let events = OnceCell::<Vec<Event>>::new();
-            let take = || events.get_or_init(|| some.iter().filter_map(event).collect()).as_slice();
-            state.journal.catch_up(store, clock::now_ms(), take).map_err(unwritten)?;
-        }
+        record_popped(broker, &moved)?;
         self.popped = told;
         Ok(())
     }
@@ -110,6 +99,27 @@ impl Marks {
         }
         Ok(())
     }
+}
+
+/// Writes the offsets of groups in queues that they pop, which are otherwise only in the pop journal.
+pub(crate) fn record_popped(
+    broker: &Broker,
+    queues: &[(Box<str>, QueueRef)],
+) -> Result<(), Refusal> {
+    let Broker { state, store, .. } = broker;
+    for some in queues.chunks(EVENTS_MAX) {
+        // The offsets are read under the journal's lock, so that none follows a reset or a deletion in the log.
+        let event = |(group, queue): &(Box<str>, QueueRef)| {
+            let (topic, queue_id) = store.queue_name(*queue);
+            let offset = state.offsets.committed(group, topic, queue_id)?;
+            let group = group.to_string();
+            Some(Event::Popped { group, topic: topic.to_owned(), queue_id, offset })
+        };
+        let events = OnceCell::<Vec<Event>>::new();
+        let take = || events.get_or_init(|| some.iter().filter_map(event).collect()).as_slice();
+        state.journal.catch_up(store, clock::now_ms(), take).map_err(unwritten)?;
+    }
+    Ok(())
 }
 
 /// The first offset from `start` on whose target has not passed it, or else `end`.

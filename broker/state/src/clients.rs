@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use auth::Principal;
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ pub const CLIENT_ID_BYTES_MAX: usize = 1024;
 /// Bytes of a producer group, and of each name in a lock.
 pub const NAME_BYTES_MAX: usize = 255;
 
+use crate::filters::Selector;
 use crate::small_map::SmallMap;
 
 /// One client of a group.
@@ -41,6 +43,33 @@ pub struct Member {
     pub joined_ms: i64,
     /// A digest of a consumer's topics and filters, by which the members of a group are compared.
     pub subscriptions: u32,
+    /// A consumer's own subscriptions, by topic.
+    pub topics: Arc<SmallMap<String, Subscribed>>,
+    /// The offsets to which a reset sends a broadcasting consumer, by topic and queue.
+    resets: BTreeMap<(String, i32), i64>,
+}
+
+/// The subscription of one member to one topic.
+#[derive(Debug)]
+pub struct Subscribed {
+    pub data: SubscriptionData,
+    selector: Arc<Selector>,
+}
+
+impl Member {
+    /// Whether this member selects all messages of `other`, and more of one of its topics.
+    fn is_wider_than(&self, other: &Self) -> bool {
+        let mut is_wider = false;
+        for (topic, narrow) in other.topics.iter() {
+            match self.topics.get(topic) {
+                Some(wide) if wide.selector.covers(&narrow.selector) => {
+                    is_wider |= wide.selector != narrow.selector;
+                }
+                _ => return false,
+            }
+        }
+        is_wider
+    }
 }
 
 /// A consumer group with members.
@@ -52,6 +81,8 @@ pub struct ConsumerGroup {
     pub subscriptions: SmallMap<String, SubscriptionData>,
     /// The digest of `subscriptions`, to compare with that of a member.
     digest: u32,
+    /// The connection of one member for each different set of subscriptions.
+    variants: Vec<u64>,
     /// By the id of the member's connection.
     pub members: SmallMap<u64, Member>,
 }
@@ -60,6 +91,8 @@ pub struct ConsumerGroup {
 #[derive(Debug, Default)]
 pub struct Clients {
     table: Mutex<Table>,
+    /// At least the number of pending resets of members. While it is 0, a pull needs no lookup.
+    resets: AtomicUsize,
 }
 
 #[derive(Debug, Default)]
@@ -87,6 +120,8 @@ pub struct Changed {
 #[derive(Debug, Default)]
 pub struct Heard {
     pub changed: Vec<Changed>,
+    /// The groups that the client has joined as a push consumer with an SQL92 filter.
+    pub joined_with_sql: Vec<String>,
     /// A beat without subscriptions came from a client whose subscriptions are not known.
     pub full_beat_wanted: bool,
     /// What is probably a mistake: messages go to whoever does not want them, or to nobody.
@@ -98,7 +133,7 @@ pub struct Heard {
 pub enum Mismatch {
     /// Two connections say the same client id, so that queues are shared out as if they were one.
     SameId { group: String, client: String, at: [SocketAddr; 2] },
-    /// One member subscribes to something else than the others; the last one to speak decides for all.
+    /// One member subscribes to something else than the others.
     OtherSubscription { group: String, client: String, at: SocketAddr, topic: String },
 }
 
@@ -113,7 +148,7 @@ impl std::fmt::Display for Mismatch {
             Self::OtherSubscription { group, client, at, topic } => write!(
                 f,
                 "client {client} at {at} has a different subscription to {topic} than the rest of group {group}, \
-                 so members can skip messages that other members subscribe to; move the client to its own group"
+                 so some queues may wait until the members agree; unless this is a rolling deployment, give the client its own group"
             ),
         }
     }
@@ -139,22 +174,47 @@ impl ConsumerGroup {
             consume_from_where: data.consume_from_where,
             subscriptions: SmallMap::default(),
             digest: 0,
+            variants: Vec::new(),
             members: SmallMap::default(),
         }
     }
 
-    /// Whether the group's subscriptions are those of the member on a connection, or of all members if it has none.
-    fn agrees_with(&self, peer_id: u64) -> bool {
-        let agrees = |member: &Member| member.subscriptions == self.digest;
-        self.members.get(&peer_id).map_or_else(|| self.members.values().all(agrees), agrees)
+    /// Adds or replaces a member. Returns the digest that it had, unless it is new.
+    fn insert(&mut self, member: &Member, data: &ConsumerData) -> Option<u32> {
+        let subscriptions = digest(data.subscription_data_set.iter());
+        let mut topics = SmallMap::default();
+        for data in &data.subscription_data_set {
+            let selector = Arc::new(Selector::of(data));
+            topics.insert(data.topic.clone(), Subscribed { data: data.clone(), selector });
+        }
+
+        let topics = Arc::new(topics);
+        let known = self.members.get(&member.peer.id).unwrap_or(member);
+        let joined_ms = known.joined_ms;
+        let resets = known.resets.clone();
+        let member = Member { joined_ms, subscriptions, topics, resets, ..member.clone() };
+        let before = self.members.insert(member.peer.id, member).map(|it| it.subscriptions);
+        if before != Some(subscriptions) {
+            self.find_variants();
+        }
+        before
     }
 
-    /// Adds or replaces a member. Returns whether it is new.
-    fn insert(&mut self, member: &Member, data: &ConsumerData) -> bool {
-        let subscriptions = digest(data.subscription_data_set.iter());
-        let joined_ms = self.members.get(&member.peer.id).unwrap_or(member).joined_ms;
-        let member = Member { joined_ms, subscriptions, ..member.clone() };
-        self.members.insert(member.peer.id, member).is_none()
+    fn find_variants(&mut self) {
+        let digests = self.members.iter().map(|(id, member)| (member.subscriptions, *id));
+        self.variants = BTreeMap::from_iter(digests).into_values().collect();
+    }
+
+    /// One member for each different set of subscriptions. Broadcasting members share no messages,
+    /// so they are not compared.
+    fn variants(&self) -> impl Iterator<Item = &Member> {
+        let shares = self.message_model != MessageModel::Broadcasting;
+        self.variants.iter().filter(move |_| shares).filter_map(|id| self.members.get(id))
+    }
+
+    fn filters(&self, topic: &str) -> Vec<Arc<Selector>> {
+        let subscribed = self.variants().filter_map(|member| member.topics.get(topic));
+        subscribed.map(|it| it.selector.clone()).collect()
     }
 
     /// Takes what a member says; true when that is news. The newest subscription of a topic holds,
@@ -209,12 +269,22 @@ impl ConsumerGroup {
     }
 
     pub fn client_ids(&self) -> Vec<String> {
-        let mut ids: Vec<String> =
-            self.members.values().map(|member| member.client_id.clone()).collect();
-        ids.sort_unstable();
-        ids.dedup();
-        ids
+        ids(self.members.values())
     }
+
+    /// The members among which the queues are divided. While one selects more than another, only the
+    /// wider one gets queues, because the other could not pass the additional messages.
+    pub fn assignable_ids(&self) -> Vec<String> {
+        let is_narrow = |member: &&Member| self.variants().any(|it| it.is_wider_than(member));
+        let narrow =
+            BTreeSet::from_iter(self.variants().filter(is_narrow).map(|it| it.subscriptions));
+        ids(self.members.values().filter(|member| !narrow.contains(&member.subscriptions)))
+    }
+}
+
+fn ids<'m>(members: impl Iterator<Item = &'m Member>) -> Vec<String> {
+    let ids = BTreeSet::from_iter(members.map(|member| member.client_id.clone()));
+    ids.into_iter().collect()
 }
 
 impl Clients {
@@ -241,6 +311,8 @@ impl Clients {
             fingerprint: data.heartbeat_fingerprint,
             joined_ms: now_ms,
             subscriptions: 0,
+            topics: Arc::default(),
+            resets: BTreeMap::new(),
         };
         for consumer in &data.consumer_data_set {
             let known = table.consumers.get_mut(&consumer.group_name);
@@ -262,13 +334,20 @@ impl Clients {
             group.consume_type = consumer.consume_type;
             group.message_model = consumer.message_model;
             group.consume_from_where = consumer.consume_from_where;
-            let joined = group.insert(&member, consumer);
-            if joined {
+            let before = group.insert(&member, consumer);
+            let is_new_filter = before != group.members.get(&peer.id).map(|it| it.subscriptions);
+            if before.is_none() {
+                let mut subscriptions = consumer.subscription_data_set.iter();
+                if consumer.consume_type == ConsumeType::Passively
+                    && subscriptions.any(|it| it.expression_type == "SQL92")
+                {
+                    heard.joined_with_sql.push(consumer.group_name.clone());
+                }
                 heard.doubts.extend(group.doubts(consumer, &member));
                 let groups = table.groups_of.entry(peer.id).or_default();
                 groups.consumers.insert(consumer.group_name.clone());
             }
-            if group.subscribe(consumer) || joined {
+            if group.subscribe(consumer) || is_new_filter {
                 let members = group.peers();
                 heard.changed.push(Changed { group: consumer.group_name.clone(), members });
             }
@@ -328,7 +407,8 @@ impl Clients {
         Some((group.message_model, group.subscriptions.get(topic).cloned()))
     }
 
-    /// Like [`Self::subscription`], and whether the member that pulls on this connection has the group's subscriptions.
+    /// Like [`Self::subscription`], but prefers the subscription of the member on a connection. The flag says whether
+    /// the result is certain to be that of the client that pulls.
     pub fn subscription_for_pull(
         &self,
         group: &str,
@@ -337,11 +417,69 @@ impl Clients {
     ) -> Option<(MessageModel, Option<SubscriptionData>, bool)> {
         let table = self.table.lock();
         let group = table.consumers.get(group)?;
-        Some((
-            group.message_model,
-            group.subscriptions.get(topic).cloned(),
-            group.agrees_with(peer_id),
-        ))
+        let own = group.members.get(&peer_id).and_then(|member| member.topics.get(topic));
+        let data = own.map(|it| &it.data).or_else(|| group.subscriptions.get(topic));
+        let is_own =
+            own.is_some() || group.members.values().all(|it| it.subscriptions == group.digest);
+        Some((group.message_model, data.cloned(), is_own))
+    }
+
+    /// The filters of a group's members for a topic.
+    pub fn filters(&self, group: &str, topic: &str) -> Vec<Arc<Selector>> {
+        self.table.lock().consumers.get(group).map(|it| it.filters(topic)).unwrap_or_default()
+    }
+
+    /// The filter of the member on a connection, and those of the members if they differ. It is `None` for a member
+    /// that selects all messages or broadcasts.
+    pub fn filters_for_pull(
+        &self,
+        group: &str,
+        topic: &str,
+        peer_id: u64,
+    ) -> Option<(Arc<Selector>, Vec<Arc<Selector>>)> {
+        let table = self.table.lock();
+        let group = table.consumers.get(group)?;
+        let own = &group.members.get(&peer_id)?.topics.get(topic)?.selector;
+        if own.is_all() || group.message_model == MessageModel::Broadcasting {
+            return None;
+        }
+        let all = if group.variants.len() > 1 { group.filters(topic) } else { Vec::new() };
+        Some((own.clone(), all))
+    }
+
+    /// If the group broadcasts, sends each member to these offsets with its next pull, and returns true.
+    pub fn reset_broadcast(&self, group: &str, topic: &str, offsets: &BTreeMap<i32, i64>) -> bool {
+        let mut table = self.table.lock();
+        let group = table.consumers.get_mut(group);
+        let Some(group) = group.filter(|it| it.message_model == MessageModel::Broadcasting) else {
+            return false;
+        };
+
+        for id in Vec::from_iter(group.members.keys().copied()) {
+            let Some(member) = group.members.get_mut(&id) else { continue };
+            for (queue_id, offset) in offsets {
+                if member.resets.insert((topic.to_owned(), *queue_id), *offset).is_none() {
+                    self.resets.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+        }
+        true
+    }
+
+    /// The offset to which [`Self::reset_broadcast`] sends the member on a connection. It is returned once.
+    #[inline]
+    pub fn take_reset(&self, group: &str, topic: &str, queue_id: i32, peer_id: u64) -> Option<i64> {
+        if self.resets.load(Ordering::Relaxed) == 0 {
+            return None;
+        }
+        let mut table = self.table.lock();
+        let member = table.consumers.get_mut(group)?.members.get_mut(&peer_id)?;
+        if member.resets.is_empty() {
+            return None;
+        }
+        let offset = member.resets.remove(&(topic.to_owned(), queue_id))?;
+        self.resets.fetch_sub(1, Ordering::Relaxed);
+        Some(offset)
     }
 
     /// Whether a member of the group subscribes to the topic.
@@ -448,6 +586,7 @@ impl Table {
         self.forget(peer_id, |groups| groups.consumers.remove(group));
         let consumers = self.consumers.get_mut(group)?;
         consumers.members.remove(&peer_id)?;
+        consumers.find_variants();
         let changed = Changed { group: group.to_owned(), members: consumers.peers() };
         if consumers.members.is_empty() {
             self.consumers.remove(group);

@@ -50,7 +50,7 @@ impl Groups {
 
     pub fn insert(&self, config: SubscriptionGroupConfig, now_ms: i64) {
         let name: Arc<str> = config.group_name.as_str().into();
-        self.by_name.write().insert(name.clone(), Arc::new(config));
+        self.by_name.write().insert(name.clone(), Arc::new(config.normalized()));
         self.names.insert(name);
         self.version.lock().next_version(0, now_ms);
     }

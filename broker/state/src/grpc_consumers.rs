@@ -1,7 +1,7 @@
 //! The gRPC consumers that proxies report, and the Kafka members that their coordinator reports. They take no part in
 //! rebalancing. Tools show them, and notices about a consumer go to the proxies that report it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -100,6 +100,22 @@ impl GrpcConsumers {
         let table = self.table.lock();
         let reports = table.reports.values().filter_map(|of_proxy| of_proxy.get(group));
         reports.map(|report| report.members.clone()).collect()
+    }
+
+    /// The different filters of a group's members for a topic, each with its kind.
+    pub fn filters(&self, group: &str, topic: &str) -> BTreeSet<(String, String)> {
+        let table = self.table.lock();
+        let mut filters = BTreeSet::new();
+        for report in table.reports.values().filter_map(|of_proxy| of_proxy.get(group)) {
+            let common = report.members.subscription_table.get(topic);
+            filters.extend(common.map(|it| (it.expression_type.clone(), it.sub_string.clone())));
+
+            let members = report.members.connection_set.iter();
+            let own = members.flat_map(|member| member.own_subscriptions.iter().flatten());
+            let own = own.filter(|it| it.topic == topic);
+            filters.extend(own.map(|it| (it.expression_type.clone(), it.expression.clone())));
+        }
+        filters
     }
 
     /// Visits each subscription with the name of its group.

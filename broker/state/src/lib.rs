@@ -12,6 +12,7 @@ pub mod events;
 pub mod expiring_groups;
 pub mod figures;
 pub mod files;
+pub mod filters;
 pub mod floors;
 pub mod follower_tables;
 pub mod groups;
@@ -482,6 +483,7 @@ impl State {
                 self.groups.remove(group, now_ms);
                 self.request_modes.forget_group(group);
                 self.readers.forget_reader(group, None);
+                self.subscriptions.forget_group(group, Some(subscriptions::CREATION));
             }
             Event::Forbidden { group, topic, bits } => {
                 self.groups.set_forbidden(group, topic, *bits, now_ms);

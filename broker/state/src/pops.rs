@@ -14,7 +14,8 @@
 //! | early | in a hold marked `early` | done; due if an earlier one is redelivered |
 //! | done | before `next`, in no hold | none |
 //!
-//! `InvisibleTimeChanged` gives a message in flight a new end of its invisible time. A message is
+//! `InvisibleTimeChanged` gives a message in flight a new end of its invisible time. It also makes a
+//! message due, with no attempt used, that a pop has left for members with other filters. A message is
 //! early if an ordered consumer has acknowledged it before an earlier one; it is done when all
 //! earlier ones are. `Advanced` makes all messages before an offset done. `Moved` drops all holds
 //! and sets `next`, as a reset of the group does; it can make a done message new again.
@@ -70,6 +71,7 @@ use tracing::warn;
 
 use crate::deliveries::Deliveries;
 use crate::error::unwritten;
+use crate::filters::PopFilters;
 use crate::journal::JournalError;
 use cancellations::Cancellations;
 use event::{Event, put};
@@ -120,6 +122,7 @@ pub struct PopSubscription {
     /// Where requests wait for messages.
     pub wait_queues: WaitQueues,
     pub last_request: Mutex<LastRequest>,
+    pub filters: Mutex<PopFilters>,
 }
 
 /// The pop state of one group for one queue.
@@ -194,6 +197,7 @@ impl Pops {
             turn: AtomicU32::new(0),
             wait_queues: WaitQueues::default(),
             last_request: Mutex::default(),
+            filters: Mutex::default(),
         });
         topics.insert(topic.into(), subscription.clone());
 

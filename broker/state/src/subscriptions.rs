@@ -6,6 +6,9 @@ use parking_lot::RwLock;
 
 use super::events::Event;
 
+/// In place of a topic, it marks the moment at which an operator created the group.
+pub const CREATION: &str = "*";
+
 /// The moment at which a group began to consume a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Since {

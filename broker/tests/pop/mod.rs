@@ -1,5 +1,6 @@
 //! Messages taken one by one, as remoting clients do it: popped, acknowledged, hidden anew, delivered again.
 
+mod filters;
 mod handles;
 
 use std::collections::BTreeMap;
@@ -243,10 +244,10 @@ async fn tags_are_filtered_and_what_is_not_wanted_is_passed_over() {
     stage.send(0, "5", "x").await;
     stage.send(0, "6", "y").await;
     let sql = PopMessage { exp_type: Some("SQL92".to_owned()), ..exp("TAGS = 'y'") };
-    assert_eq!(stage.pop_raw(&sql).await.code, 1, "it has to be allowed");
-    let allow = request(25, Fields::default(), b"enablePropertyFilter=true");
-    assert_eq!(stage.call(allow).await.code, 0);
     assert_eq!(bodies(&stage.pop(&sql).await), ["6"]);
+    let forbid = request(25, Fields::default(), b"enablePropertyFilter=false");
+    assert_eq!(stage.call(forbid).await.code, 0);
+    assert_eq!(stage.pop_raw(&sql).await.code, 1);
     stage.end().await;
 }
 

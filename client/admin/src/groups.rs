@@ -25,7 +25,7 @@ use crate::update::{attribute_edits, put_group};
 use crate::{names, validate};
 
 /// The allowed number of retries of a group.
-pub const RETRIES: RangeInclusive<i64> = -1..=10_000;
+pub const RETRIES: RangeInclusive<i64> = 0..=10_000;
 
 /// A group in the list of all groups.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -78,7 +78,7 @@ pub struct Member {
     pub address: String,
     pub language: String,
     pub version: String,
-    /// The subscriptions of the group, each as `topic:expression`.
+    /// The member's own subscriptions, each as `topic:expression`.
     pub subscriptions: Vec<String>,
     /// The assignment of a Kafka member, each partition as `topic:number`.
     pub partitions: Vec<String>,
@@ -152,21 +152,20 @@ impl Admin {
             }
             result => result?,
         };
-        let subscriptions = connection.subscription_table.values();
-        let subscriptions: Vec<_> =
-            subscriptions.map(|it| format!("{}:{}", it.topic, it.sub_string)).collect();
-        let members = connection.connection_set.into_iter().map(|it| {
+        let members = connection.connection_set.iter().map(|it| {
+            let own = connection.subscriptions_of(it).into_iter();
+            let subscriptions = own.map(|it| format!("{}:{}", it.topic, it.expression)).collect();
             let (language, version) = it.software();
             let assigned = it.kafka_partitions.iter().flatten();
             let partitions = assigned
                 .flat_map(|(topic, all)| all.iter().map(move |it| format!("{topic}:{it}")))
                 .collect();
             Member {
-                client: it.client_id,
-                address: it.client_addr,
+                client: it.client_id.clone(),
+                address: it.client_addr.clone(),
                 language,
                 version,
-                subscriptions: subscriptions.clone(),
+                subscriptions,
                 partitions,
             }
         });

@@ -178,6 +178,9 @@ impl Setup {
             });
         }
         for (name, group) in &mut self.groups {
+            if let Some(policy) = &mut group.retry_policy {
+                policy.infer_type();
+            }
             let Some(old) = current.groups.get(name) else { continue };
             group.retry_queues = group.retry_queues.or(old.retry_queues);
             group.retry_policy = group.retry_policy.take().or_else(|| old.retry_policy.clone());

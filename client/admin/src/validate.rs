@@ -45,6 +45,10 @@ pub(crate) fn group(
 ) -> Result<(), String> {
     name::check_group(&new.group_name).map_err(|error| error.to_string())?;
     queues("retryQueues", new.retry_queue_nums)?;
+    if new.retry_max_times < 0 {
+        let retries = new.retry_max_times;
+        return Err(format!("retries is {retries}; it must be 0 or more, and is 16 if omitted"));
+    }
     attributes::alter(&attributes::GROUP, current, &new.attributes).map(drop)
 }
 

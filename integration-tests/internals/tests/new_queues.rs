@@ -58,7 +58,7 @@ impl Stage {
         let config = Config::new(settings.map(|(key, value)| (key.to_owned(), value))).unwrap();
         let shutdown = Shutdown::new();
         let running = self.runtime.block_on(process::start(config, shutdown.clone())).unwrap();
-        running.broker.recent_bytes.store(0, Ordering::Relaxed);
+        running.broker.recent_ms.store(-60_000, Ordering::Relaxed);
         wait_until("the registration", || {
             let mut wire = Wire::connect(self.nameserver.1).unwrap();
             let listed = wire.ask_plain(RequestCode::GetBrokerClusterInfo, Vec::new()).unwrap();
@@ -233,6 +233,24 @@ fn a_new_group_skips_older_messages_in_every_queue_and_no_later_ones() {
     assert_eq!(stage.offset("a", "pushing", 1), Some(3));
     stage.run("tools admin deleteSubGroup -c DefaultCluster -g slow -r true");
     assert_eq!(stage.pop("a", "slow", 1), ["2"], "a deleted group is new again");
+}
+
+#[test]
+fn a_created_group_gets_the_later_messages_of_an_old_queue() {
+    let mut stage = Stage::new(&["a"]);
+    stage.set_queues("a", 1, 1);
+    stage.send("a", 0, &["old"]);
+    for group in ["popping", "pushing"] {
+        ask::make_group(&mut stage.wire("a"), group).unwrap();
+    }
+    stage.send("a", 0, &["1", "2", "3"]);
+    stage.stop("a");
+    stage.start("a");
+
+    assert_eq!(stage.pop("a", "popping", -1), ["1", "2", "3"]);
+    let mut member = stage.wire("a");
+    assert_eq!(member.call(ask::heartbeat("c", "pushing", "t")).unwrap().code, 0);
+    assert_eq!(stage.offset("a", "pushing", 0), Some(1));
 }
 
 #[test]

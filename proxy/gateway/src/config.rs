@@ -31,6 +31,8 @@ pub struct Config {
     pub invisible_on_receive_min_ms: i64,
     pub invisible_max_ms: i64,
     pub auto_renew: bool,
+    /// A receipt is not renewed once it has been held for this long.
+    pub renew_max_ms: i64,
     /// A client that has said nothing for so long has left.
     pub client_silent_max: Duration,
     /// How often receipts and silent clients are looked at.
@@ -89,6 +91,7 @@ impl Default for Config {
             invisible_on_receive_min_ms: 10_000,
             invisible_max_ms: 43_200_000,
             auto_renew: true,
+            renew_max_ms: 10_800_000,
             client_silent_max: Duration::from_secs(120),
             renew_period: Duration::from_secs(5),
             polling_max: Duration::from_secs(20),

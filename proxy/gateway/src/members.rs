@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use backend::Failed;
 use futures_util::future::join_all;
-use protocol::body::{Connection, ConsumeType, ConsumerConnection, SubscriptionData};
+use protocol::body::{
+    Connection, ConsumeType, ConsumerConnection, SimpleSubscriptionData, SubscriptionData,
+};
 use protocol::frame::Command;
 use protocol::grpc::settings::PubSub;
 use protocol::grpc::{ClientType, FilterType, SubscriptionEntry};
@@ -34,6 +36,9 @@ pub(crate) const REPORT_DELAY: Duration = Duration::from_millis(300);
 const MEMBERS_MAX: usize = 10_000;
 /// Limit (Reports of clients): Subscriptions of one group that a proxy lists for tools.
 const SUBSCRIPTIONS_MAX: usize = 1024;
+/// Limit (Reports of clients): Subscriptions of single members, where they differ from those of their group, that a
+/// proxy lists for one group. Further members are listed without subscriptions.
+const OWN_SUBSCRIPTIONS_MAX: usize = 4096;
 /// Limit (Reports of clients): Client id in a proxy's list of consumers. A longer id is shortened.
 ///
 /// Ids and filters are shortened so that a report fits into a frame.
@@ -54,16 +59,29 @@ pub(crate) fn list(clients: &Clients, wanted: impl Fn(&str) -> bool) -> Groups {
             add(group, &id, &client);
         }
     }
+    groups.values_mut().for_each(limit_own_subscriptions);
     groups
 }
 
+fn limit_own_subscriptions(group: &mut ConsumerConnection) {
+    group.omit_common_subscriptions();
+    let mut count = 0;
+    for own in group.connection_set.iter_mut().filter_map(|it| it.own_subscriptions.as_mut()) {
+        count += own.len();
+        if count > OWN_SUBSCRIPTIONS_MAX {
+            own.clear();
+        }
+    }
+}
+
 fn add(group: &mut ConsumerConnection, id: &str, client: &Client) {
+    let own = subscriptions(client);
     group.connection_set.push(Connection {
         client_addr: client.remote.clone(),
         client_id: shortened(id, CLIENT_ID_BYTES_MAX).to_owned(),
         kafka_partitions: None,
         language: language(&client.language).name().to_owned(),
-        own_subscriptions: None,
+        own_subscriptions: Some(own.values().map(SimpleSubscriptionData::from).collect()),
         // RocketMQ's proxy also shows its own release if it does not know the client's.
         version: version::ordinal(&client.version).unwrap_or(version::OURS),
     });
@@ -71,15 +89,21 @@ fn add(group: &mut ConsumerConnection, id: &str, client: &Client) {
         ClientType::PushConsumer | ClientType::LitePushConsumer => ConsumeType::Passively,
         _ => ConsumeType::Actively,
     };
-    let pub_sub = client.settings.as_deref().and_then(|settings| settings.pub_sub.as_ref());
-    let Some(PubSub::Subscription(subscribed)) = pub_sub else { return };
-    let table = &mut group.subscription_table;
-    for entry in &subscribed.subscriptions {
-        let Some(topic) = &entry.topic else { continue };
-        if table.len() < SUBSCRIPTIONS_MAX && !table.contains_key(&topic.name) {
-            table.insert(topic.name.clone(), subscription(&topic.name, entry));
+    for (topic, data) in own {
+        if group.subscription_table.len() < SUBSCRIPTIONS_MAX {
+            group.subscription_table.entry(topic).or_insert(data);
         }
     }
+}
+
+fn subscriptions(client: &Client) -> BTreeMap<String, SubscriptionData> {
+    let pub_sub = client.settings.as_deref().and_then(|settings| settings.pub_sub.as_ref());
+    let Some(PubSub::Subscription(subscribed)) = pub_sub else { return BTreeMap::new() };
+    let named = subscribed.subscriptions.iter().filter_map(|entry| {
+        let topic = &entry.topic.as_ref()?.name;
+        Some((topic.clone(), subscription(topic, entry)))
+    });
+    named.take(SUBSCRIPTIONS_MAX).collect()
 }
 
 fn language(name: &str) -> Language {

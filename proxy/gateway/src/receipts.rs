@@ -13,7 +13,7 @@
 //! | renewing | a request is at the broker | held by `renewed` or `failed` |
 //! | former | it was renewed and is no longer held | gone after ten minutes |
 //!
-//! `due` drops a receipt that has expired, has been held for [`HELD_MAX_MS`], or whose response was
+//! `due` drops a receipt that has expired, has been held for too long, or whose response was
 //! lost. `abandon`, `leave` and `end` remove receipts that are held or renewing.
 //!
 //! # Invariant
@@ -41,8 +41,6 @@ use crate::http2::Arrival;
 
 /// A receipt is renewed this long before its message would become visible.
 pub const AHEAD_MS: i64 = 10_000;
-/// No message is hidden from other consumers for longer than this.
-pub const HELD_MAX_MS: i64 = 3 * 60 * 60 * 1000;
 /// Limit (gRPC): Receipt handles that one proxy renews. Further messages keep the invisible time
 /// with which they were received.
 pub const RECEIPTS_MAX: usize = 1_000_000;
@@ -203,6 +201,7 @@ impl Receipts {
     pub fn due(
         &mut self,
         now_ms: i64,
+        held_max_ms: i64,
         skipped: impl Fn(&str) -> bool,
     ) -> HashMap<String, Vec<Renewal>> {
         let mut due: HashMap<String, Vec<Renewal>> = HashMap::new();
@@ -217,7 +216,7 @@ impl Receipts {
                 if held.busy || held.visible_at_ms - now_ms > AHEAD_MS {
                     return true;
                 }
-                let has_ended = now_ms - held.taken_ms >= HELD_MAX_MS
+                let has_ended = now_ms - held.taken_ms >= held_max_ms
                     || held.visible_at_ms <= now_ms
                     || held.arrival.is_lost();
                 let handle = Handle::parse(&held.newest).ok().filter(|_| !has_ended);
@@ -354,6 +353,7 @@ impl Receipts {
 mod tests {
     use super::*;
 
+    const HELD_MAX_MS: i64 = 3_600_000;
     /// A handle as the consumer got it, and one that the broker gave later.
     const H: &str = "7 1 60000 3 0 b 2 7";
     const NEWER: &str = "7 2 60000 3 0 b 2 7";
@@ -373,7 +373,7 @@ mod tests {
 
     /// What is due at every broker.
     fn due(receipts: &mut Receipts, now_ms: i64) -> Vec<Renewal> {
-        receipts.due(now_ms, |_| false).into_values().flatten().collect()
+        receipts.due(now_ms, HELD_MAX_MS, |_| false).into_values().flatten().collect()
     }
 
     /// The one renewal that is due, begun.
@@ -434,9 +434,9 @@ mod tests {
             brokers.sort();
             brokers
         };
-        let all = brokers(receipts.due(55_000, |_| false));
+        let all = brokers(receipts.due(55_000, HELD_MAX_MS, |_| false));
         assert_eq!(all, [("b".to_owned(), 1), ("other".to_owned(), 1)]);
-        let one = brokers(receipts.due(55_000, |broker| broker == "b"));
+        let one = brokers(receipts.due(55_000, HELD_MAX_MS, |broker| broker == "b"));
         assert_eq!(one, [("other".to_owned(), 1)]);
     }
 

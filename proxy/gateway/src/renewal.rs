@@ -37,10 +37,11 @@ pub async fn run(gateway: Arc<Gateway>, served: Shutdown) {
 
         renewing.retain(|_, task| !task.is_finished());
         // Each broker has its own task, so one that does not respond delays only its own receipts.
-        let due = gateway
-            .receipts
-            .lock()
-            .due(gateway.running_ms(), |broker| renewing.contains_key(broker));
+        let due = gateway.receipts.lock().due(
+            gateway.running_ms(),
+            gateway.config.renew_max_ms,
+            |broker| renewing.contains_key(broker),
+        );
         for (broker, renewals) in due {
             renewing.insert(broker, tokio::spawn(renew_all(gateway.clone(), renewals)));
         }

@@ -131,6 +131,8 @@ static KEYS: &[Setting] = &[
         .help("The host name or address, without a port, that the proxy advertises to remoting clients"),
     Setting::new("remotingListenPort", Int, "8080")
         .help("The proxy's port for remoting clients"),
+    Setting::new("renewMaxTimeMillis", Long, "10800000")
+        .help("Milliseconds after which the proxy stops renewing a message that a push consumer has not acknowledged"),
     Setting::new("renewSchedulePeriodMillis", Long, "5000")
         .help("The interval in milliseconds at which the proxy checks for receipt handles to renew"),
     Setting::new("rocketMQClusterName", Text, "DefaultCluster")
@@ -228,7 +230,6 @@ static KEYS: &[Setting] = &[
     Setting::without_effect("remotingWaitTimeMillsInUpdateOffsetQueue", Long, "3000"),
     Setting::without_effect("renewAheadTimeMillis", Long, "10000"),
     Setting::without_effect("renewMaxThreadPoolNums", Int, "4"),
-    Setting::without_effect("renewMaxTimeMillis", Long, "10800000"),
     Setting::without_effect("renewThreadPoolNums", Int, "2"),
     Setting::without_effect("renewThreadPoolQueueCapacity", Int, "300"),
     Setting::without_effect("returnHandleGroupThreadPoolNums", Int, "2"),

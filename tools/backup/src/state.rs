@@ -103,11 +103,11 @@ impl Tables {
             ("purged", &[topic, queue_id, offset]) => {
                 self.topic(topic).purged.insert(queue_id.parse().ok()?, offset.parse().ok()?);
             }
-            ("offset", &[group, topic, queue_id, offset]) => {
+            ("offset" | "popped", &[group, topic, queue_id, offset]) => {
                 let offsets = self.topic(topic).offsets.entry(group.to_owned()).or_default();
                 offsets.insert(queue_id.parse().ok()?, offset.parse().ok()?);
             }
-            // Only snapshots have the offsets of a group that pops.
+            // A group that pops has offsets only in snapshots, and at the end of a backup.
             ("subscribed", &[group, topic, ..]) => {
                 self.topic(topic).offsets.entry(group.to_owned()).or_default();
             }

@@ -89,7 +89,7 @@ pub async fn assigned(
     let queues = if request.message_model == MessageModel::Broadcasting || !is_balanced_here {
         queues
     } else {
-        let members = broker.clients.consumer_group(group)?.client_ids();
+        let members = broker.clients.consumer_group(group)?.assignable_ids();
         let strategy = Strategy::named(&request.strategy_name)?;
         match mode.mode {
             MessageRequestMode::Pull => strategy.share(client_id, &queues, &members),

@@ -1,8 +1,9 @@
 //! Heartbeats, unregistering, consumer lists and queue locks.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use broker_state::clients::{CLIENT_ID_BYTES_MAX, GROUPS_PER_CLIENT_MAX, NAME_BYTES_MAX};
+use broker_state::clients::{CLIENT_ID_BYTES_MAX, Changed, GROUPS_PER_CLIENT_MAX, NAME_BYTES_MAX};
 use broker_state::error::invalid;
 use protocol::body::{
     CheckClientRequestBody, GetConsumerListByGroupResponseBody, HeartbeatData,
@@ -22,6 +23,9 @@ use tracing::{debug, warn};
 use crate::answer::{Context, Outcome};
 use crate::consume::filter::MessageFilter;
 use crate::readers;
+
+/// The time in which a starting client sends its first heartbeat to all brokers.
+const FIRST_HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// Code 34. Creates the groups that the heartbeat names, and their retry topics.
 pub fn heartbeat(context: &Context<'_>) -> Outcome {
@@ -91,7 +95,7 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
         request.version,
         clock::now_ms(),
     );
-    broker.notify_changed(heard.changed);
+    notify(context, heard.changed, &heard.joined_with_sql);
 
     for doubt in &heard.doubts {
         warn!("{doubt}");
@@ -107,6 +111,26 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
         reply.fields.put("IS_SUB_CHANGE", wanted.as_bytes());
     }
     Ok(reply)
+}
+
+/// Tells the members of groups of a change. A new member of the groups `joined_with_sql` is told
+/// later: Java's client loses the heartbeat of a rebalance that starts during its first one, and
+/// pulls with an SQL92 filter are refused until the next.
+fn notify(context: &Context<'_>, mut changes: Vec<Changed>, joined_with_sql: &[String]) {
+    let mut later = Vec::new();
+    for change in changes.iter_mut().filter(|it| joined_with_sql.contains(&it.group)) {
+        change.members.retain(|peer| peer.id != context.peer.id);
+        later.push(Changed { group: change.group.clone(), members: vec![context.peer.clone()] });
+    }
+    context.broker.notify_changed(changes);
+
+    if !later.is_empty() {
+        let broker = context.broker.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(FIRST_HEARTBEAT).await;
+            broker.notify_changed(later);
+        });
+    }
 }
 
 /// Limits a name that the broker keeps in memory for each group or queue of a client.
@@ -153,7 +177,7 @@ pub fn check_config(context: &Context<'_>) -> Outcome {
 pub fn consumer_list(context: &Context<'_>) -> Outcome {
     let request: GetConsumerListByGroup = context.header()?;
     let group = request.consumer_group;
-    let ids = context.broker.clients.consumer_group(&group).map(|group| group.client_ids());
+    let ids = context.broker.clients.consumer_group(&group).map(|group| group.assignable_ids());
     match ids {
         Some(consumer_id_list) if !consumer_id_list.is_empty() => {
             let body = GetConsumerListByGroupResponseBody { consumer_id_list };

@@ -133,7 +133,7 @@ fn first(context: &Context<'_>) -> Outcome {
     } else if wants_start {
         starter.decide(Access::Blocking)?
     } else if fields.get(OR_START) == Some("true") {
-        Some(starter.by_subscription()?)
+        Some(starter.by_creation()?)
     } else {
         None
     };

@@ -2,6 +2,7 @@
 //! are none.
 
 mod check;
+mod selection;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use auth::CopyCheck;
 use broker_state::compaction::SnapshotLost;
+use broker_state::filters::Selection;
 use broker_state::metrics::tiered;
 use broker_state::pops::pulled::PullFrom;
 use broker_state::segments;
@@ -32,7 +34,7 @@ use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::cold::{self, meters::Turn};
 use crate::consume::conversion::Reader;
-use crate::consume::filter::MessageFilter;
+use crate::consume::filter::{MessageFilter, Tags};
 use crate::consume::long_polling::{Ticket, WAITING_MAX};
 use crate::consume::readable::{self, Readable};
 use crate::consume::subscribed;
@@ -63,6 +65,11 @@ struct Pull {
     queue: QueueRef,
     topic: Arc<Topic>,
     filter: MessageFilter,
+    /// The client's subscription is newer than its heartbeat. It gets all messages, and applies its
+    /// tags itself.
+    is_ahead: bool,
+    /// The connection, which identifies the member.
+    peer_id: u64,
     passage: Passage,
     reader: Option<Reader>,
     copies: CopyCheck,
@@ -237,19 +244,37 @@ impl Pull {
     /// Answers with messages of an earlier segment, which the broker group `earlier` stores.
     async fn read_from(self, earlier: String) -> Chunk {
         let PullMessage { consumer_group: group, topic, .. } = &self.request;
+        let shared = self.selection();
         let pulling = async {
             let _permit = self.threads.permit().await;
             deliveries::turn_within(&self.broker, group, topic, quotas::WAIT_MAX).await?;
             self.waiter.check(&self.broker, group, topic)?;
             let mut request = self.request.clone();
+            if shared.is_some() || self.is_ahead {
+                request.expression_type = None;
+                request.subscription = None;
+            } else if request.sys_flag & flag::SUBSCRIPTION == 0
+                && let Some((_, Some(own), _)) =
+                    self.broker.clients.subscription_for_pull(group, topic, self.peer_id)
+            {
+                request.expression_type = Some(own.expression_type);
+                request.subscription = Some(own.sub_string);
+            }
             let portion = deliveries::portion(&self.broker, group, topic).messages;
             request.max_msg_nums = request.max_msg_nums.min(portion.try_into().unwrap_or(i32::MAX));
             reads::pull(&self.broker, &earlier, self.segment_end, request).await
         };
-        let pulled = match pulling.await {
+        let mut pulled = match pulling.await {
             Ok(pulled) => pulled,
             Err(refusal) => return Chunk::refusal(self.to, &refusal),
         };
+
+        if let Some(shared) = &shared {
+            selection::stop_forwarded(shared, &mut pulled);
+            if pulled.next_offset <= self.request.queue_offset {
+                return Chunk::refusal(self.to, &selection::waits_for_others());
+            }
+        }
 
         let mut messages = 0;
         let mut rest = pulled.records.as_slice();
@@ -291,7 +316,17 @@ impl Pull {
         let PullMessage { consumer_group: group, topic, queue_id, queue_offset, .. } =
             &self.request;
         let offsets = &self.broker.state.offsets;
-        offsets.record_pull(group, topic, *queue_id, *queue_offset..next, &self.passage, given_ms);
+        let is_own = self.selection().is_none();
+        let passage = if is_own { &self.passage } else { &Passage::OtherSubscription };
+        offsets.record_pull(group, topic, *queue_id, *queue_offset..next, passage, given_ms);
+    }
+
+    /// It is looked up for each read, because a member can join while a pull waits.
+    fn selection(&self) -> Option<Selection> {
+        if matches!(self.filter, MessageFilter::Tags(Tags::All)) {
+            return None;
+        }
+        selection::of(&self.broker, &self.request, self.peer_id)
     }
 
     fn readable(&self) -> Readable<'_> {
@@ -321,7 +356,12 @@ impl Pull {
         };
 
         let begun = tiered::begin(access == Access::Blocking);
-        let read = self.readable().read(offset, limits, access, &self.filter);
+        let shared = self.selection();
+        let read = match &shared {
+            _ if self.is_ahead => self.readable().read(offset, limits, access, store::All),
+            Some(shared) => self.readable().read(offset, limits, access, shared),
+            None => self.readable().read(offset, limits, access, &self.filter),
+        };
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
             let PullMessage { consumer_group, topic, .. } = &self.request;
             let took = begun.map_or(Duration::ZERO, |begun| begun.elapsed());
@@ -335,6 +375,11 @@ impl Pull {
             Refusal::new(code, remark)
         })?;
         readable::cut(&mut read, self.segment_end);
+        if let Some(shared) = &shared {
+            let PullMessage { consumer_group: group, topic, queue_id, .. } = &self.request;
+            let popped_to = self.broker.state.pops.next(group, topic, *queue_id).unwrap_or(0);
+            selection::stop(shared, popped_to, &mut read, offset);
+        }
         self.copies.records(&read.slices)?;
 
         if access == Access::Cached && !self.threads.fits(read.slices.iter().map(Bytes::len).sum())
@@ -520,7 +565,9 @@ impl Pull {
     /// true if it has answered.
     fn follow_reset(&self, chunk: &mut Chunk) -> bool {
         let PullMessage { consumer_group, topic, queue_id, .. } = &self.request;
-        let reset = self.broker.state.offsets.take_reset(consumer_group, topic, *queue_id);
+        let Broker { state, clients, .. } = &*self.broker;
+        let of_member = || clients.take_reset(consumer_group, topic, *queue_id, self.peer_id);
+        let reset = state.offsets.take_reset(consumer_group, topic, *queue_id).or_else(of_member);
         if let Some(offset) = reset {
             let reply = PullMessageReply { next_begin_offset: offset, ..self.positions() };
             chunk.reply_with_code(self.to, ReplyCode::PullOffsetMoved, &reply, &[]);

@@ -1,17 +1,18 @@
 //! Where a group starts in a queue in which it has no offset.
 //!
-//! A group is new only if it consumes no queue of the topic on any broker group. Any other group
-//! receives the messages that were stored after it began.
+//! A group receives the messages that were stored after an operator created it, or after it began
+//! to consume the topic on any broker group. It also receives all of a recent queue.
 
 use std::sync::atomic::Ordering;
 
 use broker_state::error::unreadable;
-use broker_state::subscriptions::Since;
+use broker_state::subscriptions::{CREATION, Since};
 use broker_state::topics::Topic;
 use protocol::name;
+use protocol::record::Record;
 use protocol::reply::Refusal;
 use remoting::clock;
-use store::{Access, Boundary, Limits, QueueRef, ReadError, Status, Store};
+use store::{Access, Boundary, EvenDamaged, Limits, QueueRef, ReadError, Status, Store};
 use tokio::runtime::Handle;
 
 use super::readable::Readable;
@@ -57,7 +58,7 @@ impl Starter<'_> {
         if is_recent {
             return Ok(Some(Start::Recent));
         }
-        may_block.then(|| self.by_subscription()).transpose()
+        may_block.then(|| self.by_creation()).transpose()
     }
 
     /// Whether the part of the queue on this broker is recent.
@@ -67,7 +68,21 @@ impl Starter<'_> {
     }
 
     /// The decision without regard to how recent the queue is. It blocks.
-    pub(crate) fn by_subscription(self) -> Result<Start, Refusal> {
+    pub(crate) fn by_creation(self) -> Result<Start, Refusal> {
+        let created = self.broker.state.subscriptions.since(self.group, CREATION);
+        let by_creation = created.map_or(Ok(Start::New), |since| self.start_since(since))?;
+        if matches!(by_creation, Start::First(_)) {
+            return Ok(by_creation);
+        }
+
+        Ok(match (by_creation, self.by_subscription()?) {
+            (Start::Within(one), Start::Within(other)) => Start::Within(one.min(other)),
+            (start, Start::New) | (_, start) => start,
+        })
+    }
+
+    /// The start that follows from the moment at which the group began to consume the topic.
+    fn by_subscription(self) -> Result<Start, Refusal> {
         let Self { broker, group, .. } = self;
         if name::retry_group(&self.topic.name) == Some(group) {
             return self.start_since(Since::ALWAYS);
@@ -194,36 +209,31 @@ pub(crate) fn is_recent(
     first: i64,
     access: Access,
 ) -> Result<bool, ReadError> {
-    begins_lately(&broker.store, queue, first, broker.recent_bytes.load(Ordering::Relaxed), access)
+    let after_ms = clock::now_ms() - broker.recent_ms.load(Ordering::Relaxed);
+    begins_after(&broker.store, queue, first, after_ms, access)
 }
 
-/// Whether a queue has all it ever had from the offset `first` on, and its first message lies
-/// within the newest bytes of the log. The page cache is ignored, because a read would change its
-/// contents.
-fn begins_lately(
+/// Whether a queue has all it ever had from the offset `first` on, and none of it was stored at or
+/// before `after_ms`.
+fn begins_after(
     store: &Store,
     queue: QueueRef,
     first: i64,
-    recent_bytes: u64,
+    after_ms: i64,
     access: Access,
 ) -> Result<bool, ReadError> {
-    // A queue whose first messages are in an object store is not recent.
-    let min = store.disk_min_offset(queue);
+    let min = store.oldest_offset(queue);
     if min > first && !store.is_first_offset(min) {
         return Ok(false);
     }
 
-    let recent_from = store.appended_position().saturating_sub(recent_bytes);
-    if store.min_position() >= recent_from && min == store.local_min_offset(queue) {
-        return Ok(true);
-    }
-
-    // The filter rejects everything, so only the queue entry of the first message is read.
     let one = Limits { messages: 1, bytes: 1, scan: 1 };
-    if store.read(queue, first, one, access, |_| false)?.status == Status::Cold {
+    let read = store.read(queue, first.max(min), one, access, EvenDamaged)?;
+    if read.status == Status::Cold {
         return Err(ReadError::Cold);
     }
-    Ok(store.position_from(queue, first)?.is_none_or(|position| position >= recent_from))
+    let oldest = read.records().next().and_then(|(_, bytes)| Record::decode(bytes).ok());
+    Ok(oldest.is_none_or(|(record, _)| record.store_timestamp > after_ms))
 }
 
 #[cfg(test)]
@@ -231,24 +241,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whether_a_queue_begins_lately_follows_from_how_much_came_since() {
+    fn only_the_time_of_its_first_message_makes_a_queue_recent() {
         let dir = tempfile::tempdir().unwrap();
         let clock = store::Clock::new(|| 0, || 0);
         let config = store::Config { maintenance: false, ..store::Config::new(dir.path(), clock) };
         let store = Store::open(config).unwrap();
         let [old, new, empty] = ["old", "new", "empty"].map(|topic| store.queue(topic, 0).unwrap());
-        let mut batch = store::Batch::new();
-        for queue in [old, old, new] {
+        for (queue, now_ms) in [(old, 1000), (new, 2000), (old, 3000)] {
+            let mut batch = store::Batch::new();
             let message = store::NewMessage::plain(([127, 0, 0, 1], 1).into(), 0, &[7; 1000]);
             store.push(&mut batch, queue, &message).unwrap();
+            store.append(&mut batch, now_ms).unwrap();
         }
-        store.append(&mut batch, 0).unwrap();
-        for access in [Access::Cached, Access::Blocking] {
-            let lately = |queue, bytes| begins_lately(&store, queue, 0, bytes, access).unwrap();
-            let all = |bytes| [old, new, empty].map(|queue| lately(queue, bytes));
-            assert_eq!(all(1 << 20), [true, true, true]);
-            assert_eq!(all(2000), [false, true, true]);
-            assert_eq!(all(100), [false, false, true]);
-        }
+
+        let is_after = |queue, ms| begins_after(&store, queue, 0, ms, Access::Blocking).unwrap();
+        let all = |after_ms| [old, new, empty].map(|queue| is_after(queue, after_ms));
+        assert_eq!(all(999), [true, true, true]);
+        assert_eq!(all(1000), [false, true, true]);
+        assert_eq!(all(2000), [false, false, true]);
     }
 }

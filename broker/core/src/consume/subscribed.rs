@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use broker_state::events::Event;
 use broker_state::groups::GROUPS_MAX;
-use broker_state::subscriptions::Since;
+use broker_state::subscriptions::{CREATION, Since};
 use broker_state::topics;
 use protocol::fields::Fields;
 use protocol::frame::Command;
@@ -101,6 +101,11 @@ pub(crate) fn record_start_before_creation(broker: &Broker, group: &str, topic: 
     {
         record_start(broker, group, topic);
     }
+}
+
+/// The event that makes a group receive the messages that are stored from now on, in any topic.
+pub fn creation(broker: &Broker, group: &str) -> Event {
+    event(group, CREATION, aged(broker, 0, 0))
 }
 
 pub fn event(group: &str, topic: &str, since: Since) -> Event {

@@ -46,20 +46,13 @@ pub(crate) struct Pulled {
     pub(crate) min_offset: i64,
 }
 
-/// Pulls from the broker group `group`, whose segment ends at `end`.
+/// Pulls from the broker group `group`, whose segment ends at `end`. The request must have its filter.
 pub(crate) async fn pull(
     broker: &Broker,
     group: &str,
     end: i64,
     mut request: PullMessage,
 ) -> Result<Pulled, Refusal> {
-    if request.sys_flag & BRINGS_SUBSCRIPTION == 0
-        && let Some((_, Some(known))) =
-            broker.clients.subscription(&request.consumer_group, &request.topic)
-    {
-        request.expression_type = Some(known.expression_type);
-        request.subscription = Some(known.sub_string);
-    }
     (request.consumer_group, request.sys_flag) = (GROUP.to_owned(), BRINGS_SUBSCRIPTION);
     let reply = peers::call(broker, group, forwarded(&request)).await?;
     let code = match ReplyCode::from_wire(reply.code) {

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use broker_state::filters::Selection;
 use broker_state::pops::ledger::Runs;
 use broker_state::pops::{Kind, PopQueue};
 use bytes::Bytes;
@@ -53,12 +54,14 @@ pub(super) struct PopBatch {
     /// The earliest time at which another attempt can find a message that this one could not take.
     pub(super) due_ms: Option<i64>,
     pub(super) cold: Cold,
-    /// A queue has cold messages, and the group has used up its allowance for cold reads.
+    /// A queue has messages that must wait, for the group's allowance of cold reads or for another member.
     pub(super) is_held_back: bool,
     /// The scan of a queue reached its limit without finding a matching message.
     pub(super) more: bool,
     pub(super) dead: Vec<Dead>,
     pub(super) part: Part,
+    /// `None` if the request takes all messages.
+    pub(super) selection: Option<Selection>,
 }
 
 /// The messages that are taken from a queue.
@@ -104,8 +107,12 @@ struct TakenMessage {
 pub(super) struct Taken {
     pub(super) again: Runs,
     pub(super) fresh: Runs,
-    /// Messages in flight that the queue no longer has.
+    /// Messages in flight that the queue no longer has, or that no member selects any longer.
     pub(super) gone: Runs,
+    /// The messages among `fresh` that are left for other members.
+    pub(super) left: Vec<i64>,
+    /// No further message may be taken, because the request is full or must keep the order.
+    pub(super) is_closed: bool,
     pub(super) dead: Vec<Exhausted>,
     pub(super) bytes: usize,
     pub(super) slices: SmallVec<[Bytes; 4]>,
@@ -113,6 +120,11 @@ pub(super) struct Taken {
 }
 
 impl Taken {
+    /// The number of messages for the response.
+    pub(super) fn count(&self) -> usize {
+        self.messages.len()
+    }
+
     pub(super) fn push(&mut self, offset: i64, record: Bytes, before: i32) {
         self.bytes += record.len();
         self.messages.push(TakenMessage { offset, bytes: record.len() as u32, times: before });
@@ -147,6 +159,7 @@ impl PopBatch {
             more: false,
             dead: Vec::new(),
             part: Part::All,
+            selection: None,
         }
     }
 
@@ -159,7 +172,12 @@ impl PopBatch {
         batch
     }
 
-    /// Records that a queue has cold messages which the group may read after `wait_ms`.
+    /// The number of messages that a request for `max` can still take.
+    pub(super) fn room(&self, max: usize) -> usize {
+        max.min(self.messages_max) - self.messages.len()
+    }
+
+    /// Records that a queue has messages which the request may take after `wait_ms`.
     pub(super) fn hold_back(&mut self, wait_ms: i64) {
         self.is_held_back = true;
         self.due_ms = Some(self.due_ms.unwrap_or(i64::MAX).min(self.now_ms + wait_ms));

@@ -18,6 +18,7 @@ use protocol::reply::Refusal;
 use store::{Access, Filter, Limits, Read, Status};
 
 use super::batch::{ColdRead, Dead, Exhausted, Part, PopBatch, Taken, delivered_again};
+use super::selection::{self, Due, LEFT_MAX};
 use super::take::{Pop, SCAN_MAX};
 use crate::consume::cold::{self, Allowance};
 use crate::consume::{readable, whole_batch};
@@ -52,7 +53,11 @@ pub(super) fn take(
         pop.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
     }
 
-    let want = pop.max.min(batch.messages_max) - batch.messages.len();
+    let mut want = batch.room(pop.max);
+    if want > 0 && batch.selection.is_some() {
+        // The first messages that are due may be for other members.
+        want += LEFT_MAX;
+    }
     let mut offer = match batch.part {
         Part::Fresh => ledger.offer_fresh(now_ms, want),
         Part::All | Part::Again => pop.offer(&ledger, now_ms, want),
@@ -94,16 +99,17 @@ fn deliver(
     let mut taken = Taken::default();
 
     for (run, attempts) in &offer.again {
-        if pop.order && !batch.cold.is_empty() {
+        if taken.is_closed || pop.order && !batch.cold.is_empty() {
             break;
         }
         redeliver(pop, batch, pop_queue, *run, *attempts, offer.retaken, &mut taken)?;
     }
 
-    let full = batch.bytes + taken.bytes >= batch.bytes_max;
+    let full = taken.is_closed || batch.bytes + taken.bytes >= batch.bytes_max;
+    let count = offer.fresh.min(batch.room(pop.max).saturating_sub(taken.count()));
     let mut next = ledger.next();
-    if offer.fresh > 0 && next < max_offset && !full && batch.cold.is_empty() {
-        next = match read_new(pop, batch, pop_queue, ledger, offer.fresh, &mut taken) {
+    if count > 0 && next < max_offset && !full && batch.cold.is_empty() {
+        next = match read_new(pop, batch, pop_queue, ledger, count, &mut taken) {
             // A damaged message must not hold back the redeliveries before it.
             Err(_) if !taken.again.is_empty() || !taken.dead.is_empty() => ledger.next(),
             next => next?,
@@ -128,8 +134,18 @@ fn deliver(
             next,
         });
         pop.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
-        let passage = if pop_queue.kind == Kind::Topic { &pop.passage } else { &Passage::All };
+        let passage = match pop_queue.kind {
+            Kind::Retry => &Passage::All,
+            Kind::Topic if taken.left.is_empty() => &pop.passage,
+            Kind::Topic => &Passage::OtherSubscription,
+        };
         pop_queue.deliveries.lock().record(from..next, passage);
+    }
+
+    for &offset in &taken.left {
+        let event =
+            Event::InvisibleTimeChanged { offset, at_ms: now_ms, invisible_ms: 0, suspended: true };
+        pop.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
     }
 
     hold_dead_letters(pop, batch, pop_queue, ledger, std::mem::take(&mut taken.dead))?;
@@ -247,8 +263,23 @@ fn redeliver(
             _ => continue,
         };
         found |= bit;
-        if run.bits & bit == 0 || batch.bytes + taken.bytes >= batch.bytes_max {
+        taken.is_closed |= taken.count() >= batch.room(pop.max);
+        if run.bits & bit == 0 || taken.is_closed || batch.bytes + taken.bytes >= batch.bytes_max {
             continue;
+        }
+
+        let filters = batch.selection.as_ref().filter(|_| !retaken);
+        let selected_by = filters.map(|filters| filters.selected_by(record));
+        match selected_by.map(|by| selection::decide_due(pop, by, pop_queue.kind, attempts)) {
+            None | Some(Due::Deliver) => {}
+            Some(Due::Leave) => {
+                taken.is_closed = pop.order;
+                continue;
+            }
+            Some(Due::Skip) => {
+                taken.gone.push(Run { first: offset, bits: 1 });
+                continue;
+            }
         }
 
         let before = i32::from(attempts) - i32::from(retaken);
@@ -279,6 +310,9 @@ fn read_new(
     let bytes = batch.bytes_max - (batch.bytes + taken.bytes).min(batch.bytes_max);
     let broker = &pop.broker;
     let group = &pop.subscription.group;
+    let shared = batch.selection.as_ref().filter(|it| it.has_others()).cloned();
+    let has_room = shared.is_some() && !pop.order;
+    let room = if has_room { LEFT_MAX.saturating_sub(ledger.ready(batch.now_ms)) } else { 0 };
 
     // The read is repeated if retention has deleted the messages at the ledger's offset.
     for _ in 0..3 {
@@ -298,20 +332,19 @@ fn read_new(
         }
 
         let end = pop.end_in_order(pop_queue.kind, pop_queue.queue_id, ledger.next());
-        let limits = Limits { messages: count, bytes: bytes.max(1), scan };
-        let mut read = match pop_queue.kind {
-            Kind::Topic => {
-                read_queue(pop, batch, pop_queue, ledger.next(), limits, &pop.filter, None)?
+        let limits = Limits { messages: count + room, bytes: bytes.max(1), scan };
+        let from = ledger.next();
+        let mut read = match (pop_queue.kind, shared.as_ref()) {
+            (Kind::Topic, None) => {
+                read_queue(pop, batch, pop_queue, from, limits, &pop.filter, None)?
             }
-            Kind::Retry => read_queue(
-                pop,
-                batch,
-                pop_queue,
-                ledger.next(),
-                limits,
-                OfTopic(&pop.subscription.topic),
-                None,
-            )?,
+            (Kind::Topic, Some(shared)) => {
+                read_queue(pop, batch, pop_queue, from, limits, shared, None)?
+            }
+            (Kind::Retry, _) => {
+                let of_topic = OfTopic(&pop.subscription.topic);
+                read_queue(pop, batch, pop_queue, from, limits, of_topic, None)?
+            }
         };
         readable::cut(&mut read, end);
 
@@ -319,6 +352,11 @@ fn read_new(
             Status::Found => {
                 if allowance != Allowance::Unlimited {
                     cold::popped(broker, group, pop_queue.queue, &read);
+                }
+                if let Some(shared) = &shared {
+                    let kind = pop_queue.kind;
+                    let next = selection::divide(shared, &read, kind, (count, room), batch, taken);
+                    return Ok(next.min(end));
                 }
                 let next = read.next_offset.min(end);
                 taken.fresh = runs(read.entries.iter().map(|entry| entry.queue_offset));

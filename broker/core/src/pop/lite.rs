@@ -121,6 +121,7 @@ impl LitePop {
             topic: broker.topic(queue)?,
             broker: broker.clone(),
             filter: MessageFilter::Tags(Tags::All),
+            selector: None,
             passage: Passage::All,
             queue_id: light::QUEUE_ID,
             max: self.max,

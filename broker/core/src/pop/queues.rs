@@ -11,8 +11,8 @@ use remoting::blocking::spawn_blocking;
 use store::{Access, QueueRef};
 
 use super::batch::{ColdRead, Dead, Part, PopBatch};
-use super::deliver;
 use super::take::{Attempt, Pop};
+use super::{deliver, selection};
 use crate::consume::start::Starter;
 use crate::consume::subscribed;
 use crate::moved::progress::Progress;
@@ -23,6 +23,7 @@ impl Pop {
     pub fn try_take(&self, access: Access) -> Result<Attempt, Refusal> {
         let PopSubscription { group, topic, .. } = &*self.subscription;
         let mut batch = PopBatch::within_quota(&self.broker, group, topic, access);
+        batch.selection = selection::of(self, batch.now_ms);
         let turn = self.subscription.turn.fetch_add(1, Ordering::Relaxed);
         // One attempt in five starts with the retries, so that neither kind of message starves.
         let retries_first = turn.is_multiple_of(5);

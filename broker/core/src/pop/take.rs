@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use broker_state::deliveries;
 use broker_state::error::{invalid, unreadable};
+use broker_state::filters::Selector;
 use broker_state::pops::ledger::{Ledger, Offer};
 use broker_state::pops::wait_queues::WaitQueue;
 use broker_state::pops::{Kind, PopSubscription};
@@ -40,6 +41,11 @@ pub(super) const WAIT_MS_MAX: i64 = 300_000;
 /// A waiting client gets its answer this long before its own timeout.
 pub(super) const ANSWER_EARLIER_MS: i64 = 50;
 
+/// A member counts as live for this long after the end of its poll.
+pub(super) const LIVE_MS: i64 = 60_000;
+/// A member may need its invisible time for its messages, so it is live for that time, up to this limit.
+const LIVE_MS_MAX: i64 = 300_000;
+
 /// A pop request that has passed validation.
 #[derive(Debug)]
 pub struct Pop {
@@ -47,6 +53,8 @@ pub struct Pop {
     pub(super) subscription: Arc<PopSubscription>,
     pub(super) topic: Arc<Topic>,
     pub(super) filter: MessageFilter,
+    /// The same filter, for the comparison with other members. A request that takes no messages has none.
+    pub(super) selector: Option<Arc<Selector>>,
     pub(super) passage: Passage,
     /// The queue to pop, or a negative number for all queues.
     pub(super) queue_id: i32,
@@ -92,10 +100,16 @@ pub enum Attempt {
 }
 
 impl Pop {
-    /// Validates a pop request and records it for the group's statistics.
+    /// Validates a pop request, and records it for the group's statistics and its other members.
     pub fn check(broker: &Arc<Broker>, request: &PopMessage) -> Result<Self, Refusal> {
-        let pop = Self::validate(broker, request)?;
-        pop.subscription.last_request.lock().record(request, clock::now_ms());
+        let mut pop = Self::validate(broker, request)?;
+        let now_ms = clock::now_ms();
+        pop.subscription.last_request.lock().record(request, now_ms);
+
+        let (kind, text) = filter_of(request);
+        let live_ms = pop.wait_ms.max(0) + pop.invisible_ms.clamp(LIVE_MS, LIVE_MS_MAX);
+        let selector = pop.subscription.filters.lock().record(kind, text, now_ms + live_ms);
+        pop.selector = Some(selector);
         Ok(pop)
     }
 
@@ -137,8 +151,7 @@ impl Pop {
             return Err(disabled(group));
         }
 
-        let kind = request.exp_type.as_deref().unwrap_or("TAG");
-        let text = request.exp.as_deref().unwrap_or("*");
+        let (kind, text) = filter_of(request);
         let filter = MessageFilter::parse(kind, text, config.property_filter)?;
 
         let attempt = request.attempt_id.as_deref().filter(|attempt| !attempt.is_empty());
@@ -153,6 +166,7 @@ impl Pop {
             broker: broker.clone(),
             topic,
             filter,
+            selector: None,
             passage: deliveries::read_with(kind, text),
             queue_id: *queue_id,
             max: usize::try_from(request.max_msg_nums).unwrap_or(0).max(1),
@@ -283,6 +297,11 @@ impl Pop {
         }
         Ok(self.reply(batch))
     }
+}
+
+/// The kind and the expression of a request's filter.
+fn filter_of(request: &PopMessage) -> (&str, &str) {
+    (request.exp_type.as_deref().unwrap_or("TAG"), request.exp.as_deref().unwrap_or("*"))
 }
 
 /// Counts delivered messages in the statistics and the quota of the group.

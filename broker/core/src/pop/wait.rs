@@ -19,6 +19,7 @@ use remoting::process::Shutdown;
 use store::{Access, Limits};
 
 use super::batch::{Cold, ColdRead};
+use super::selection;
 use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
 use crate::access::quotas::deliveries;
 use crate::access::waiting::Waiter;
@@ -243,9 +244,9 @@ impl Pop {
 
             if ticket.is_none() {
                 // Only a request with the same attempt id can take an ordered delivery again, so it
-                // must be woken itself. Filters do not matter: any request skips the messages that
-                // do not match, for the whole group.
-                let particular = self.order && self.attempt != 0;
+                // must be woken itself. So must a request whose filter differs from another one.
+                let particular = self.order && self.attempt != 0
+                    || selection::requests_differ(&self, clock::now_ms());
                 let all = &self.broker.state.pops.waiting;
                 let here_max = self.broker.config.load().pop_polling_size;
                 ticket = Ticket::take(all, here_max, &self.subscription, &wait_queue, particular);

@@ -8,6 +8,7 @@ use broker_state::metrics::names::{self, labels};
 use broker_state::offsets;
 use broker_state::pops::Kind;
 use broker_state::stats::counted_as;
+use protocol::body::MessageModel;
 use protocol::name;
 use remoting::clock;
 use store::{Backlog, QueueRef};
@@ -162,7 +163,8 @@ fn pulled(broker: &Broker, group: &str) -> Vec<(String, Vec<offsets::Standing>)>
     let mut topics = broker.state.offsets.of_group(group);
     let online = broker.clients.consumer_group(group);
     if let Some(online) = online.filter(|online| !online.subscriptions.is_empty()) {
-        topics.retain(|(topic, _)| online.subscriptions.contains_key(topic));
+        let commits = online.message_model != MessageModel::Broadcasting;
+        topics.retain(|(topic, _)| commits && online.subscriptions.contains_key(topic));
     }
     topics.retain(|(topic, _)| broker.state.pops.find(group, topic).is_none());
     topics.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));

@@ -179,6 +179,7 @@ mod tests {
             turn: AtomicU32::default(),
             wait_queues: WaitQueues::default(),
             last_request: Default::default(),
+            filters: Default::default(),
         });
         let all = Arc::default();
         let wait_queue = subscription.wait_queues.wait_queue(0, false);

@@ -189,8 +189,7 @@ fn of_group(group: &GroupRow, cause: Option<&LagCause>) -> Vec<Finding> {
     }
     findings.extend(losing(group));
     if group.subscriptions_differ {
-        let message =
-            "the members have different subscriptions, so they can skip each other's messages";
+        let message = "the members have different subscriptions, so a message can wait for the few members that select it";
         let advice =
             "give all members the same topics and filters, or move some of them to another group";
         findings.push(

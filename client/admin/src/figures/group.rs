@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use protocol::body::{
     ConsumeType, ConsumerConnection, ConsumerRunningInfo, FiguresRequest, GroupFigures,
-    InFlightList, InFlightRequest, MessageQueue, ProcessQueueInfo, SubscriptionData,
+    InFlightList, InFlightRequest, MessageQueue, ProcessQueueInfo, SimpleSubscriptionData,
     SubscriptionGroupConfig,
 };
 use protocol::header::client::GetConsumerRunningInfo;
@@ -66,9 +66,9 @@ impl Admin {
         // After one broker's timeout, there is no time left to wait for members.
         let asked_at = found.iter().find(|(_, it)| !it.members.connection_set.is_empty());
         let asked_at = asked_at.filter(|_| missing.is_empty()).map(|(it, _)| it.address.as_str());
-        // A broker reports one filter for the group, and a limited broker cannot tell whether all members have it.
-        let is_uniform = !row.subscriptions_differ
-            && (all.connection_set.len() < 2 || found.iter().all(|(_, it)| !it.source.is_limited));
+        // A limited broker reports one filter for the group, and cannot tell whether all members have it.
+        let knows_own =
+            all.connection_set.len() < 2 || found.iter().all(|(_, it)| !it.source.is_limited);
         if missing.is_empty() && cluster.route(COORDINATOR_TOPIC).await.is_ok() {
             Box::pin(kafka::add_partitions(&cluster, &all, &mut queue_list)).await;
             Box::pin(self.add_transactions(&cluster, &mut row)).await;
@@ -79,7 +79,7 @@ impl Admin {
         kafka::add_names(&mut row, &names);
 
         let (member_list, tried) =
-            members(&cluster, asked_at, group, all, is_uniform, &mut queue_list).await;
+            members(&cluster, asked_at, group, all, knows_own, &mut queue_list).await;
         row.members = Some(i32::try_from(member_list.len()).unwrap_or(i32::MAX));
         let is_tried =
             |it: &GroupQueue| tried.contains(&MessageQueue::new(&*it.topic, &*it.broker, it.queue));
@@ -211,7 +211,7 @@ async fn members(
     address: Option<&str>,
     group: &str,
     all: ConsumerConnection,
-    is_uniform: bool,
+    knows_own: bool,
     queues: &mut [GroupQueue],
 ) -> (Vec<GroupMember>, BTreeSet<MessageQueue>) {
     let cluster = &cluster.with_timeout(MEMBER_TIMEOUT);
@@ -229,11 +229,11 @@ async fn members(
     let mut members = Vec::new();
     let mut owners = BTreeMap::new();
     let has_owners = all.has_partition_owners();
-    for member in all.connection_set {
+    for member in all.connection_set.iter().cloned() {
         let info = answers.next().flatten();
         let subscriptions = match &info {
-            Some(info) => filters(info.subscription_set.iter()),
-            None if is_uniform => filters(all.subscription_table.values()),
+            Some(info) => filters(info.subscription_set.iter().map(SimpleSubscriptionData::from)),
+            None if knows_own => filters(all.subscriptions_of(&member).into_iter()),
             None => BTreeMap::new(),
         };
         let assigned = info.map(|it| it.mq_table);
@@ -288,11 +288,11 @@ fn is_retry(topic: &str) -> bool {
     name::retry_group(topic).is_some()
 }
 
-fn filters<'s>(
-    subscriptions: impl Iterator<Item = &'s SubscriptionData>,
+fn filters(
+    subscriptions: impl Iterator<Item = SimpleSubscriptionData>,
 ) -> BTreeMap<String, String> {
     let own = subscriptions.filter(|it| !is_retry(&it.topic));
-    own.map(|it| (it.topic.clone(), it.sub_string.clone())).collect()
+    own.map(|it| (it.topic, it.expression)).collect()
 }
 
 /// Reads the id and keys of a message from a broker that has not reported them.

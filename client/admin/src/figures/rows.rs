@@ -142,7 +142,7 @@ pub enum GroupState {
     Broadcasting,
     /// No message has waited for more than 20 seconds.
     KeepsUp,
-    /// No message has waited for long, but the members have different subscriptions, so they may drop messages.
+    /// No message has waited for long, but the members have different subscriptions, so some may get no messages.
     SubscriptionsDiffer,
     /// The lag is shrinking.
     CatchingUp,
@@ -236,7 +236,7 @@ pub struct GroupRow {
     pub members: Option<i32>,
     /// The group has members, or has requested messages or advanced in the last 20 seconds.
     pub active: bool,
-    /// Members have different subscriptions, so they can skip each other's messages.
+    /// Members have different subscriptions, so a message can wait for the few that select it.
     pub subscriptions_differ: bool,
     /// Kafka and RocketMQ consumers use the group at the same time.
     #[serde(skip)]

@@ -166,7 +166,6 @@ fn bad_requests_are_refused_with_the_reason() {
         ("groups/g/receive?topic=jobs&invisibleMs=1", 400, "from 10000"),
         ("groups/g/receive?topic=jobs&filter=paid,refunded", 400, "not with commas"),
         ("groups/g/receive?topic=jobs&filterType=sql", 400, "is empty"),
-        ("groups/g/receive?topic=jobs&filterType=sql&filter=a%3D1", 501, "enablePropertyFilter"),
         ("groups/paused/receive?topic=jobs", 409, "is paused"),
         ("groups/g/ack", 400, "receipts"),
     ] {

@@ -179,7 +179,7 @@ export default {
   deletedUnread: (n: number) => `Retention has deleted ${messages(n)} that this group had not consumed.`,
   expires: (time: string) => `Retention may delete the oldest unread message in ${time}.`,
   expired: "Retention may delete the oldest unread message at any time now.",
-  differText: "The members have different subscriptions, so they can skip each other's messages.",
+  differText: "The members have different subscriptions, so a message can wait for the few that select it.",
   compareMembers: "Compare them",
   broadcasting: "Each member receives all messages and keeps its own offsets, so the brokers do not know the lag.",
   hadDeadLetters: (n: number, when: string) => `This group has given up on ${messages(n)}, most recently ${when}.`,

@@ -142,7 +142,7 @@ export default {
   deletedUnread: (n) => `有 ${count(n)} 条消息在该组消费之前已因过期被删除。`,
   expires: (time) => `最早的未消费消息可能在 ${time}后因过期被删除。`,
   expired: "最早的未消费消息随时可能因过期被删除。",
-  differText: "成员的订阅关系不一致，可能会跳过彼此的消息。",
+  differText: "成员的订阅关系不一致，消息可能要等待订阅了它的少数成员。",
   compareMembers: "比较成员",
   broadcasting: "每个成员都会收到所有消息并各自保存消费位点，因此 Broker 不知道堆积量。",
   hadDeadLetters: (n, when) => `该组已将 ${count(n)} 条消息转为死信，最近一次：${when}。`,

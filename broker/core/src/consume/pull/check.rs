@@ -92,6 +92,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         let filter = MessageFilter::parse(kind, text, by_properties).inspect(record);
         filter.map(|filter| (filter, deliveries::read_with(kind, text)))
     };
+    let mut is_ahead = false;
     let (filter, passage) = if request.sys_flag & flag::SUBSCRIPTION != 0 {
         let kind = request.expression_type.as_deref().unwrap_or("TAG");
         let text = request.subscription.as_deref().unwrap_or("*");
@@ -115,7 +116,11 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         let Some(subscription) = subscription else {
             return Err(missing("the consumer's subscription not exist").into());
         };
-        if subscription.sub_version < request.sub_version {
+        // Java's client raises the version at each rebalance, and omits the heartbeat if it is just
+        // sending one. A refusal would stop it until its next heartbeat, 30 seconds later.
+        is_ahead = subscription.sub_version < request.sub_version;
+        let kinds = [Some(&*subscription.expression_type), request.expression_type.as_deref()];
+        if is_ahead && kinds.contains(&Some("SQL92")) {
             let remark = "the consumer's subscription not latest";
             return Err(Refusal::new(ReplyCode::SubscriptionNotLatest, remark).into());
         }
@@ -145,6 +150,8 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         queue,
         topic,
         filter,
+        is_ahead,
+        peer_id: context.peer.id,
         passage,
         reader: Reader::of(context.request),
         suggest_broker_id: 0,

@@ -1,0 +1,239 @@
+//! Compares the filters of the members of a group, which differ during a rolling deployment.
+//!
+//! A group skips a message only if none of its live members selects it. A member that meets a
+//! message which only others select leaves that message to them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use protocol::body::SubscriptionData;
+use protocol::properties::{self, name as property};
+use protocol::record::Record;
+use protocol::sql::Sql;
+
+/// Limit (Consuming): Different filters with which one group pops one topic. A further one replaces
+/// the filter that would expire first.
+const FILTERS_MAX: usize = 32;
+/// The filters of the connected members are looked up again after this time.
+const CONNECTED_MS: i64 = 1000;
+
+/// A filter that compares the text of tags, as client libraries do. The store compares only hashes.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub enum Selector {
+    #[default]
+    All,
+    Tags(BTreeSet<String>),
+    Sql(Sql),
+}
+
+impl Selector {
+    /// An invalid expression selects nothing, because its requests are refused.
+    pub fn parse(kind: &str, expression: &str) -> Self {
+        if kind == "SQL92" {
+            return Sql::parse(expression).map_or(Self::Tags(BTreeSet::new()), Self::Sql);
+        }
+        if matches!(expression.trim(), "" | "*") {
+            return Self::All;
+        }
+        let tags = expression.split("||").map(str::trim).filter(|tag| !tag.is_empty());
+        Self::Tags(tags.map(str::to_owned).collect())
+    }
+
+    pub fn of(data: &SubscriptionData) -> Self {
+        Self::parse(&data.expression_type, &data.sub_string)
+    }
+
+    pub fn is_all(&self) -> bool {
+        matches!(self, Self::All)
+    }
+
+    /// Whether this filter is known to select every message that `other` selects.
+    pub fn covers(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Tags(own), Self::Tags(other)) => own.is_superset(other),
+            _ => self.is_all() || self == other,
+        }
+    }
+
+    fn selects(&self, properties: &[u8]) -> bool {
+        match self {
+            Self::All => true,
+            Self::Tags(tags) => properties::get_str(properties, property::TAGS)
+                .is_some_and(|tag| tags.contains(tag)),
+            Self::Sql(sql) => sql.wants(properties),
+        }
+    }
+}
+
+/// The members that select a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SelectedBy {
+    /// The member that asks, and perhaps others.
+    Requester,
+    /// Only other members.
+    Others,
+    NoMember,
+}
+
+/// The filter of one request, and the filters of other members that may select more.
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    own: Arc<Selector>,
+    others: Vec<Arc<Selector>>,
+}
+
+impl Selection {
+    pub fn new(own: Arc<Selector>, all: impl IntoIterator<Item = Arc<Selector>>) -> Self {
+        let others = all.into_iter().filter(|other| !own.covers(other)).collect();
+        Self { own, others }
+    }
+
+    pub fn own(&self) -> &Selector {
+        &self.own
+    }
+
+    pub fn has_others(&self) -> bool {
+        !self.others.is_empty()
+    }
+
+    /// A record that cannot be decoded goes to the requester, which reports it.
+    pub fn selected_by(&self, record: &[u8]) -> SelectedBy {
+        let Ok((Record { properties, .. }, _)) = Record::decode(record) else {
+            return SelectedBy::Requester;
+        };
+        if self.own.selects(properties) {
+            SelectedBy::Requester
+        } else if self.others.iter().any(|other| other.selects(properties)) {
+            SelectedBy::Others
+        } else {
+            SelectedBy::NoMember
+        }
+    }
+}
+
+/// Reads the messages that any member selects.
+impl store::Filter for &Selection {
+    fn by_tags(&mut self, _tags_code: i64) -> bool {
+        true
+    }
+
+    fn wants_records(&self) -> bool {
+        true
+    }
+
+    fn by_record(&mut self, record: &[u8]) -> bool {
+        self.selected_by(record) != SelectedBy::NoMember
+    }
+}
+
+/// The different filters in a list of members, if there are at least two.
+///
+/// A single one is of no use: some clients announce `*`, and send their real filter only with each
+/// request.
+pub fn if_different(all: impl IntoIterator<Item = Arc<Selector>>) -> Vec<Arc<Selector>> {
+    let mut distinct = Vec::new();
+    for selector in all {
+        if !distinct.contains(&selector) {
+            distinct.push(selector);
+        }
+    }
+    if distinct.len() > 1 { distinct } else { Vec::new() }
+}
+
+/// The filters of the live members of a group that pops a topic.
+#[derive(Debug, Default)]
+pub struct PopFilters {
+    requested: Vec<Requested>,
+    /// The filters of the connected members, which may not have sent a request for a long time.
+    connected: Vec<Arc<Selector>>,
+    connected_at_ms: i64,
+}
+
+#[derive(Debug)]
+struct Requested {
+    is_sql: bool,
+    expression: Box<str>,
+    selector: Arc<Selector>,
+    until_ms: i64,
+}
+
+impl PopFilters {
+    /// Records the filter of a request, whose member counts as live until `until_ms`.
+    pub fn record(&mut self, kind: &str, expression: &str, until_ms: i64) -> Arc<Selector> {
+        let is_sql = kind == "SQL92";
+        let mut known = self.requested.iter_mut();
+        if let Some(known) = known.find(|it| it.is_sql == is_sql && *it.expression == *expression) {
+            known.until_ms = known.until_ms.max(until_ms);
+            return known.selector.clone();
+        }
+
+        if self.requested.len() >= FILTERS_MAX {
+            self.requested.sort_by_key(|it| it.until_ms);
+            self.requested.remove(0);
+        }
+        let selector = Arc::new(Selector::parse(kind, expression));
+        let expression = expression.into();
+        self.requested.reserve_exact(1);
+        self.requested.push(Requested { is_sql, expression, selector: selector.clone(), until_ms });
+        selector
+    }
+
+    /// The filters of recent requests.
+    pub fn requested(&self, now_ms: i64) -> impl Iterator<Item = &Arc<Selector>> {
+        self.requested.iter().filter(move |it| it.until_ms > now_ms).map(|it| &it.selector)
+    }
+
+    /// Whether the caller should look up the connected members, and call [`Self::set_connected`].
+    pub fn lacks_connected(&self, now_ms: i64) -> bool {
+        !(0..CONNECTED_MS).contains(&(now_ms - self.connected_at_ms))
+    }
+
+    pub fn set_connected(&mut self, filters: Vec<Arc<Selector>>, now_ms: i64) {
+        self.connected = filters;
+        self.connected_at_ms = now_ms;
+    }
+
+    pub fn selection(&self, own: &Arc<Selector>, now_ms: i64) -> Selection {
+        let live = self.requested(now_ms).chain(&self.connected);
+        Selection::new(own.clone(), live.filter(|it| !Arc::ptr_eq(it, own)).cloned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_filter_covers_another_only_if_that_is_certain() {
+        let parse =
+            |text: &str| Selector::parse(if text.contains('>') { "SQL92" } else { "TAG" }, text);
+        for (wide, narrow, covers) in [
+            ("*", "a > 1", true),
+            ("b || a", "a||b", true),
+            ("a||b", "a", true),
+            ("a > 1", "a>1", true),
+            ("a", "a||b", false),
+            ("a", "*", false),
+            ("a > 0", "a > 1", false),
+            // These tags have the same hash.
+            ("Aa", "BB", false),
+        ] {
+            assert_eq!(parse(wide).covers(&parse(narrow)), covers, "{wide}, {narrow}");
+        }
+    }
+
+    #[test]
+    fn the_filter_of_a_request_counts_until_it_expires() {
+        let mut filters = PopFilters::default();
+        let old = filters.record("TAG", "paid", 900);
+        let new = filters.record("TAG", "paid||refunded", 500);
+
+        assert!(filters.selection(&old, 499).has_others());
+        assert!(!filters.selection(&new, 499).has_others());
+        assert!(!filters.selection(&old, 500).has_others());
+
+        filters.set_connected(if_different([old.clone(), new.clone()]), 500);
+        assert!(filters.selection(&old, 500).has_others());
+        assert!(if_different([new.clone(), new]).is_empty());
+    }
+}
