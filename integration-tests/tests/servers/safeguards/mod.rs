@@ -14,5 +14,6 @@ mod retention;
 mod retention_commands;
 mod rules;
 mod server;
+mod subscriptions;
 mod transactions;
 mod waiting;
