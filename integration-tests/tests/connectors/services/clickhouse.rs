@@ -126,11 +126,13 @@ fn rows_for_many_partitions_arrive_and_failing_expressions_make_dead_letters() {
     );
     let mut rows = Vec::from_iter((0..=210).map(|n| format!(r#"{{"n":{n}}}"#)));
     rows.insert(0, r#"{"n":1,"x.a":[1],"x.b":[1,2]}"#.to_owned());
+    rows.push(r#"{"n":9223372036854775808}"#.to_owned());
     cluster.publish_bytes("rows", &rows);
     let config = json!({"url": server.0.url(), "table": "t"});
     script::save_target(&cluster, "rows", "clickhouse", &config);
     cluster.wait("rows", "all rows", || server.sql("SELECT n FROM t").lines().count() == 210);
-    let dead = script::dead_letters(&cluster, "rows", 2);
+    let dead = script::dead_letters(&cluster, "rows", 3);
+    assert!(dead.contains("the column `n` of the type Int64 cannot hold"), "{dead}");
     assert!(dead.contains("Division by zero") && dead.contains("Nested"), "{dead}");
 }
 

@@ -98,8 +98,9 @@ impl Sink for ClickHouse {
             if self.is_copy() {
                 Box::pin(changes::write(self, batch)).await?;
             } else {
-                let (statement, rows) = self.insert(batch)?;
-                self.send(&statement, rows, &token(batch)).await?;
+                let (table, rows) = self.rows(batch)?;
+                table::check_integers(self, &table, &rows).await?;
+                self.send(&self.statement(&table), rows, &token(batch)).await?;
             }
             Ok(Receipt { status: Some(200), ..Receipt::default() })
         })
@@ -109,7 +110,8 @@ impl Sink for ClickHouse {
         let (head, rows) = if self.is_copy() {
             changes::preview(self, delivery)?
         } else {
-            self.insert(&[*delivery])?
+            let (table, rows) = self.rows(&[*delivery])?;
+            (self.statement(&table), rows)
         };
         Ok(Outgoing { head, body: rows.into(), ..Outgoing::default() })
     }
@@ -193,8 +195,8 @@ impl ClickHouse {
         format!("database = {database} AND {column} = {}", quoted(table, '\''))
     }
 
-    /// The statement and the rows of a batch.
-    fn insert(&self, batch: &[Delivery<'_>]) -> Result<(String, String), SinkError> {
+    /// The table and the rows of a batch.
+    fn rows(&self, batch: &[Delivery<'_>]) -> Result<(String, String), SinkError> {
         let target = &self.server.target;
         let mut first = None;
         let mut rows = String::new();
@@ -208,8 +210,11 @@ impl ClickHouse {
             rows += &text::object_line(&target.document(&event)?)?;
             rows.push('\n');
         }
-        let table = self.qualified(&first.unwrap_or_default());
-        Ok((format!("INSERT INTO {table} FORMAT JSONEachRow"), rows))
+        Ok((first.unwrap_or_default(), rows))
+    }
+
+    fn statement(&self, table: &str) -> String {
+        format!("INSERT INTO {} FORMAT JSONEachRow", self.qualified(table))
     }
 
     fn qualified(&self, table: &str) -> String {

@@ -1,4 +1,4 @@
-//! Reads the definition of a table for the mode `cdc`, and checks that it can hold a copy.
+//! Reads the definition of a table, and checks that it can hold a copy or the values of a batch.
 
 use std::collections::BTreeMap;
 
@@ -187,6 +187,40 @@ impl Column {
             )
         })
     }
+}
+
+/// Refuses rows with an integer that the server would wrap around. `rows` has one JSON object in each line.
+pub(super) async fn check_integers(
+    sink: &ClickHouse,
+    table: &str,
+    rows: &str,
+) -> Result<(), SinkError> {
+    let query = format!(
+        "SELECT groupArray([name, type]) AS columns FROM system.columns WHERE {} \
+         AND match(type, '^(LowCardinality[(]|Nullable[(])*U?Int[0-9]')",
+        sink.condition("table", table),
+    );
+    let mut answer = sink.select(&query).await?;
+    let columns: Vec<(String, String)> = answer
+        .get_mut("columns")
+        .and_then(|it| serde_json::from_value(it.take()).ok())
+        .unwrap_or_default();
+    let columns: Vec<Column> =
+        columns.into_iter().map(|(name, kind)| Column { name, kind }).collect();
+    if columns.is_empty() {
+        return Ok(());
+    }
+
+    for row in rows.lines() {
+        for field in cdc::parse_row(row.as_bytes()).map_err(SinkError::refused)? {
+            let digits = field.value.text().unwrap_or_default().trim_start_matches('-');
+            let is_integer = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
+            if is_integer && let Some(column) = columns.iter().find(|it| it.name == field.name) {
+                column.check(&field).map_err(SinkError::refused)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Reports what keeps the target's tables from being copies of the source's tables.
