@@ -233,10 +233,18 @@ impl<'a> Incremental<'a> {
         let may_try = |oid: u32| {
             self.settled == Lsn(0) && self.failures.get(&oid).is_none_or(|it| !it.is_recent)
         };
-        let has_room = output.snapshots.progress().status().tables.len() < JOBS_MAX;
+        let jobs = output.snapshots.progress().status().tables;
+        // A job waits while its table is due, so such a table must begin however many jobs exist.
+        let has_job = |table: &Candidate| jobs.iter().any(|(name, _)| *name == table.name);
+        let has_room = |table: &Candidate| {
+            jobs.len() < JOBS_MAX || tables.iter().any(|it| it.root == table.root && has_job(it))
+        };
         // The snapshot of a table includes its children.
         let due = tables.iter().find(|it| {
-            is_due(&it.oid) && (!it.is_child() || !is_due(&it.root)) && may_try(it.oid) && has_room
+            is_due(&it.oid)
+                && (!it.is_child() || !is_due(&it.root))
+                && may_try(it.oid)
+                && has_room(it)
         });
         let undescribed = self.undescribed.iter().filter(|it| !is_due(it)).take(DEFINITIONS_MAX);
         let undescribed: Vec<u32> = undescribed.copied().collect();
