@@ -303,7 +303,7 @@ fn tables_of_the_same_name_share_a_copy_only_on_request(target: &Target<'_>) {
     };
     let rows = "SELECT * FROM t ORDER BY id";
     target.sql("CREATE TABLE t (id int PRIMARY KEY, n int)");
-    target.save(json!({}));
+    target.save(json!({"table": "t"}));
     target.publish(&[row("shop", 1, 1), row("archive", 1, 2), row("shop", 2, 3)]);
     target.expect_wait("archive.t and shop.t have the same copy");
     target.expect(rows, "1|1");

@@ -255,6 +255,11 @@ fn a_table_of_the_same_name_in_another_schema_overwrites_no_rows() {
         let findings = printed(&cluster.run(&format!("flow test --connections {name}"), ""));
         assert!(findings.contains("have the same copy"), "{findings}");
 
+        let mut constant = flow.clone();
+        constant["flows"][0]["targets"][0]["config"]["table"] = "t".into();
+        let findings = printed(&cluster.run("flow test --connections -f -", &constant.to_string()));
+        assert!(findings.contains("have the same copy"), "{findings}");
+
         flow["flows"][0]["source"]["config"]["mergeSchemas"] = true.into();
         cluster.apply(&flow.to_string());
         expect("1|2");

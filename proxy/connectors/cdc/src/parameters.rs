@@ -82,8 +82,8 @@ pub const SCHEMA_CHANGES: Parameter = Parameter::setting(
 pub const MERGE_SCHEMAS: Parameter = Parameter::setting(
     "mergeSchemas",
     ValueKind::Boolean,
-    "Whether tables of the same name in several schemas or databases may share a copy whose name \
-     is computed, as shards do. Rows with equal keys then overwrite each other.",
+    "Whether tables of the same name in several schemas or databases may share a copy, as \
+     shards do. Rows with equal keys then overwrite each other.",
 )
 .with_default("false");
 

@@ -68,7 +68,7 @@ pub const SOURCE: SourceConnector = SourceConnector {
             "mergeSchemas",
             ValueKind::Boolean,
             "Whether the changes of tables with the same name in several schemas or databases may \
-             share a copy whose name is computed, as shards do.",
+             share a copy, as shards do.",
         )
         .with_default("false"),
     ],

@@ -26,8 +26,8 @@ use crate::delivery::Deliverer;
 use crate::parcel::Parcel;
 use crate::{names, namesakes};
 
-/// Limit (Running flows): Tables whose changes one copy with a computed name gets from topics,
-/// unless the source has `mergeSchemas: true`.
+/// Limit (Running flows): Tables whose changes one copy gets from topics, unless the
+/// source has `mergeSchemas: true`.
 const TABLES_MAX: usize = 4096;
 
 /// The tables that one task has accepted or refused.
@@ -47,7 +47,7 @@ impl Claims {
     ) -> worker::Result<bool> {
         let plan = &deliverer.instance.flow.plan;
         let target = &plan.targets()[deliverer.index].target;
-        if !plan.options().claims_copies || !namesakes::has_computed_copies(target) {
+        if !plan.options().claims_copies || !flow::is_copy(target) {
             return Ok(false);
         }
 

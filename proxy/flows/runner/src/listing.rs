@@ -8,7 +8,7 @@ use crate::outside::Outside;
 use crate::shared::Instance;
 
 /// The parameters that can name a copy. The first one that a target has applies.
-pub(crate) const PLACES: [&str; 3] = ["table", "index", "key"];
+const PLACES: [&str; 3] = ["table", "index", "key"];
 
 /// A server's cursor can be used only once and can expire, so a position has only a name for it.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! Keeps tables of the same name in different schemas from overwriting each other's rows in a copy.
 //!
-//! A target such as `table: $.data.source.table` means one copy for each table. No target stores
-//! which table came first, so the source's tables decide, and either table can be refused.
+//! Only `mergeSchemas` lets such tables share a copy, whether its name is computed or constant. No
+//! target stores which table came first, so the source's tables decide, and either can be refused.
 //! Changes from a topic are checked in `claims.rs`.
 
 use std::collections::{BTreeMap, HashSet};
@@ -9,7 +9,6 @@ use std::sync::Arc;
 
 use connector::{CompiledTarget, Context, Database, SinkError, TableName};
 use events::event::Event;
-use events::rule::Target;
 use flow::Plan;
 use parking_lot::Mutex;
 
@@ -112,7 +111,7 @@ impl Namesakes {
 
 impl Route<'_> {
     pub(crate) fn needs_check(&self) -> bool {
-        self.database.separates_namesakes() && has_computed_copies(&self.target.target)
+        self.database.separates_namesakes() && flow::is_copy(&self.target.target)
     }
 
     /// The tables that the target gets, by their name without the namespace and by their copy.
@@ -131,12 +130,6 @@ impl Route<'_> {
         }
         sharers
     }
-}
-
-/// A constant name says that all tables are meant to share the copy.
-pub(crate) fn has_computed_copies(target: &Target) -> bool {
-    let name = listing::PLACES.iter().find_map(|key| target.config.get(*key));
-    flow::is_copy(target) && name.is_some_and(|name| name.constant().is_none())
 }
 
 pub(crate) fn place(target: &CompiledTarget, event: &Event) -> Option<Place> {
