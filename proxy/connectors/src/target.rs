@@ -14,6 +14,7 @@ use events::rule::{Batch, DEFAULT_TIMEOUT_MS, Invalid, Order, Parameter, Rule, T
 use events::secrets::HasSecrets as _;
 use events::transform::edit::Edits;
 use events::transform::{Context, Output, Segment, Transform};
+use protocol::naming::Name;
 
 use crate::connector::Connector;
 use crate::settings::Settings;
@@ -241,7 +242,7 @@ impl CompiledTarget {
                 return Err(SinkError::refused("topic: the field is null in this event"));
             }
         }
-        self.required("topic", event)
+        self.required("topic", event).map(|topic| with_plain_table(topic, event))
     }
 
     /// A copy in which the parameters with these `keys`, and those that read the data, have the
@@ -347,4 +348,48 @@ fn is_content_type(key: &str) -> bool {
     let name = key.split_once('.').map_or(key, |(_, name)| name);
     let name = name.replace(['-', '_'], "").to_ascii_lowercase();
     matches!(name.as_str(), "contenttype" | "cecontenttype" | "cedatacontenttype")
+}
+
+/// Replaces the characters that a topic cannot have by `_`, as Debezium does, if they come from the
+/// names of a changed table. A value of the row stays, because different values would be merged.
+fn with_plain_table(topic: String, event: &Event) -> String {
+    let is_change = ["postgres.", "mysql."].iter().any(|source| event.kind.starts_with(source));
+    let names = event.subject.as_deref().filter(|_| is_change).and_then(|it| it.split_once('.'));
+    let Some((schema, table)) = names.filter(|_| Name::topic(&topic).is_err()) else {
+        return topic;
+    };
+
+    let plain = |name: &str| -> String {
+        let is_allowed = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
+        let letter = |unit: u16| u8::try_from(unit).ok().filter(is_allowed).map_or('_', char::from);
+        name.encode_utf16().map(letter).collect()
+    };
+    // One name can be a part of the other.
+    let mut names = [schema, table];
+    names.sort_by_key(|name| std::cmp::Reverse(name.len()));
+    names.into_iter().fold(topic, |topic, name| topic.replace(name, &plain(name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_a_table_are_fitted_to_a_topic() {
+        for (kind, subject, topic, expected) in [
+            (
+                "postgres.insert",
+                "public.Order Details",
+                "a.public.Order Details",
+                "a.public.Order_Details",
+            ),
+            ("mysql.tombstone", "订.订单$😀", "a.订.订单$😀", "a._._____"),
+            ("mysql.insert", "shop.a%b", "of-a%b", "of-a%b"),
+            ("mysql.insert", "shop.orders", "orders-北京", "orders-北京"),
+            ("order.placed", "shop.a b", "a b", "a b"),
+        ] {
+            let event = Event { subject: Some(subject.into()), ..Event::new("1", "/db", kind) };
+            assert_eq!(with_plain_table(topic.into(), &event), expected);
+        }
+    }
 }

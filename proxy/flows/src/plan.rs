@@ -217,6 +217,12 @@ impl Plan {
         }
     }
 
+    /// The number and the kind of the first step that needs the whole rows of a database's changes.
+    pub fn step_with_changes(&self) -> Option<(usize, &'static str)> {
+        let (number, _) = self.facts().find(|(_, facts)| facts.has_changes)?;
+        Some((number, self.steps()[number - 1].kind))
+    }
+
     pub(crate) fn has_side_topics(&self) -> bool {
         self.sides().is_some_and(Sides::has_topics)
     }

@@ -17,7 +17,7 @@ use crate::outside::{INSPECTION_TIMEOUT, Outside, limited};
 use crate::shared::Shared;
 use crate::source::Source;
 use crate::topology::refusal_of_stock;
-use crate::{namesakes, schemas, source_warnings};
+use crate::{namesakes, schemas, source_warnings, table_findings};
 
 /// The period whose messages give the rate of a source, and the shortest one if the topic is younger.
 const RATE_PERIOD_MS: i64 = 3_600_000;
@@ -140,7 +140,12 @@ async fn check_outside(
         return Vec::new();
     };
     let findings = match opened.and_then(|it| it.check_connection().map(|()| it)) {
-        Ok(opened) => limited(INSPECTION_TIMEOUT, opened.source.check()).await,
+        Ok(opened) => {
+            let checking = limited(INSPECTION_TIMEOUT, opened.source.check());
+            let finding = table_findings::find(&*shared.host, Some(&*opened), plan, TABLES_TIMEOUT);
+            let (checked, of_tables) = tokio::join!(checking, Box::pin(finding));
+            checked.map(|findings| [findings, of_tables].concat())
+        }
         Err(reason) => Err(reason),
     };
     let findings = findings.unwrap_or_else(|reason| vec![Finding::error(reason)]);

@@ -64,6 +64,7 @@ mod steps;
 mod store;
 mod stream;
 mod supervisor;
+mod table_findings;
 mod tables;
 mod tally;
 mod target_names;

@@ -38,7 +38,7 @@ use crate::threads::Threads;
 use crate::topology::{Kind, Spec, Topology, refusal_of_stock};
 use crate::{
     check, dead_letters, inspect, journal, leftovers, names, outside, snapshots, source_log,
-    source_warnings, status, supervisor, verify,
+    source_warnings, status, supervisor, table_findings, verify,
 };
 
 /// Runs flows. Without flows it starts no thread and sends no request.
@@ -332,12 +332,20 @@ impl Runner {
         Box::pin(check::check(&self.shared, &context, plan, identity)).await
     }
 
-    /// The problems that the stored messages of its source cause for a plan. A new flow begins at its `start`.
+    /// The problems that the stored messages or the tables of its source cause for a plan. A new flow begins at its `start`.
     pub async fn source_warnings(&self, plan: &Plan, is_new: bool) -> Vec<String> {
         let context = &self.shared.context;
         let source = Source::new(plan, context, &self.shared.host);
         let formats = context.services.formats();
-        Box::pin(source_warnings::find(&source, &context.backend, plan, &formats, is_new)).await
+        let finding = source_warnings::find(&source, &context.backend, plan, &formats, is_new);
+        let mut warnings = Box::pin(finding).await;
+
+        let host = &*self.shared.host;
+        let opened = outside::Outside::open(host, context, plan, None).and_then(Result::ok);
+        let limit = table_findings::SAVE_TIMEOUT;
+        let findings = Box::pin(table_findings::find(host, opened.as_deref(), plan, limit)).await;
+        warnings.extend(findings.iter().map(ToString::to_string));
+        warnings
     }
 
     /// Returns up to `count` of the newest events of a plan's source with their store times, oldest first.
