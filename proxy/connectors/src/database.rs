@@ -93,6 +93,7 @@ pub struct SnapshotStatus {
 
 /// A table that a source does not read, although the user can expect that. Positions store it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredOmission", into = "StoredOmission")]
 pub struct Omission {
     pub table: TableName,
     pub cause: OmissionCause,
@@ -107,6 +108,18 @@ pub enum OmissionCause {
     KeyDropped,
     /// It was read under another name, which the source may no longer know.
     Renamed(Option<TableName>),
+    /// It is a system-versioned table of MariaDB, whose changes cannot be read.
+    #[serde(skip)]
+    Versioned { was_read: bool },
+}
+
+/// A versioned table is stored as one without a key, which every proxy of a cluster can read.
+#[derive(Serialize, Deserialize)]
+struct StoredOmission {
+    table: TableName,
+    cause: OmissionCause,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    versioned: bool,
 }
 
 impl Omission {
@@ -116,7 +129,30 @@ impl Omission {
 
     /// Whether the table was read earlier, so that its copies are out of date.
     pub fn is_stale(&self) -> bool {
-        self.cause != OmissionCause::Keyless
+        !matches!(self.cause, OmissionCause::Keyless | OmissionCause::Versioned { was_read: false })
+    }
+
+    pub fn is_versioned(&self) -> bool {
+        matches!(self.cause, OmissionCause::Versioned { .. })
+    }
+}
+
+impl From<StoredOmission> for Omission {
+    fn from(StoredOmission { table, cause, versioned }: StoredOmission) -> Self {
+        let was_read = cause != OmissionCause::Keyless;
+        Self { table, cause: if versioned { OmissionCause::Versioned { was_read } } else { cause } }
+    }
+}
+
+impl From<Omission> for StoredOmission {
+    fn from(omission: Omission) -> Self {
+        let versioned = omission.is_versioned();
+        let cause = match omission.cause {
+            OmissionCause::Versioned { was_read: true } => OmissionCause::KeyDropped,
+            OmissionCause::Versioned { was_read: false } => OmissionCause::Keyless,
+            cause => cause,
+        };
+        Self { table: omission.table, cause, versioned }
     }
 }
 
@@ -129,6 +165,11 @@ impl fmt::Display for Omission {
                 out,
                 "{table} has no primary key, so the flow leaves it out; add a primary key, or list \
                  the table in `exclude`"
+            ),
+            OmissionCause::Versioned { .. } => write!(
+                out,
+                "{table} is system-versioned, which the source does not support, so the flow \
+                 leaves it out; list the table in `exclude`, or drop its system versioning"
             ),
             OmissionCause::Renamed(former) => write!(
                 out,
@@ -190,5 +231,24 @@ pub struct SourceTable {
 impl fmt::Debug for dyn Copies + '_ {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Copies")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_versioned_table_is_stored_as_one_without_a_key() {
+        for (cause, stored) in [
+            (OmissionCause::Keyless, r#""keyless""#),
+            (OmissionCause::Versioned { was_read: false }, r#""keyless","versioned":true"#),
+            (OmissionCause::Versioned { was_read: true }, r#""keyDropped","versioned":true"#),
+        ] {
+            let omission = Omission { table: TableName("a".into(), "b".into()), cause };
+            let stored = format!(r#"{{"table":["a","b"],"cause":{stored}}}"#);
+            assert_eq!(serde_json::to_string(&omission).unwrap(), stored);
+            assert_eq!(serde_json::from_str::<Omission>(&stored).unwrap(), omission);
+        }
     }
 }

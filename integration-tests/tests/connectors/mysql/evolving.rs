@@ -292,6 +292,44 @@ fn a_copy_may_round_its_generated_columns_but_no_others() {
     assert_eq!(server.sql("shop_copy", "SELECT net FROM t WHERE id = 200"), "9.99");
 }
 
+#[test]
+#[ignore = "needs MariaDB"]
+fn a_system_versioned_table_is_left_out_while_the_others_continue() {
+    let server = &Server::MySql(Database::start(Flavor::MariaDb));
+    let cluster = &cluster();
+    let create = |name: &str, option: &str| {
+        let statements = format!(
+            "CREATE TABLE {name} (id int PRIMARY KEY) {option}; INSERT INTO {name} VALUES (1)"
+        );
+        server.sql("shop", &statements);
+    };
+    let expect = |table: &str, rows: &str| {
+        cluster.wait("shop", rows, || {
+            server.sql("shop_copy", &format!("SHOW TABLES LIKE '{table}'")) == table
+                && server.sql("shop_copy", &format!("SELECT id FROM {table} ORDER BY id")) == rows
+        });
+    };
+    server.create("shop");
+    server.create("shop_copy");
+    create("early", "WITH SYSTEM VERSIONING");
+    create("t", "");
+    cluster.apply(&flow("shop", server, server, true).to_string());
+    expect("t", "1");
+
+    create("late", "WITH SYSTEM VERSIONING");
+    server.sql("shop", "UPDATE late SET id = 2; DELETE FROM early; INSERT INTO t VALUES (2)");
+    expect("t", "1\n2");
+    let shown = cluster.ok("flow show shop", "");
+    for table in ["early", "late"] {
+        assert!(shown.contains(&format!("shop.{table} is system-versioned")), "{shown}");
+    }
+
+    server.sql("shop", "ALTER TABLE late DROP SYSTEM VERSIONING");
+    expect("late", "2");
+    server.sql("shop", "ALTER TABLE t ADD SYSTEM VERSIONING; INSERT INTO t VALUES (3)");
+    cluster.wait_for_reason("shop", "shop.t is system-versioned");
+}
+
 /// Each server with the name of its source database.
 fn both_servers() -> [(&'static str, Server); 2] {
     [

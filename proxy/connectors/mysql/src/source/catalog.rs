@@ -32,6 +32,7 @@ enum Described {
     Ignored,
     /// The binlog has no column names, and the table has been altered since.
     Outdated(TableName),
+    Versioned(TableName),
     Unreadable(String),
 }
 
@@ -105,6 +106,9 @@ impl<'a> Catalog<'a> {
             (Some(Described::Outdated(name)), _) => {
                 log.change(event, Content::Outdated(name.clone()))
             }
+            (Some(Described::Versioned(name)), _) => {
+                log.change(event, Content::Versioned(name.clone()));
+            }
             (Some(Described::Unreadable(reason)), _) => log.unreadable(event, reason),
             (None, _) => log.unreadable(event, "a row event refers to no table"),
         }
@@ -148,6 +152,10 @@ impl<'a> Catalog<'a> {
             true => (self.definitions.current(name, &log.boundary).await?, Columns::Kept),
             false => self.definitions.compared(name, &log.boundary, &self.transaction).await?,
         };
+        // MariaDB logs such a table as one with a longer key.
+        if table.as_ref().is_some_and(|it| it.kind == VERSIONED) {
+            return Ok(Described::Versioned(name.clone()));
+        }
         let is_appended = later == Columns::Appended;
         if later == Columns::Changed
             || is_appended && table.as_ref().is_some_and(|it| it.hidden > 0)
@@ -161,10 +169,6 @@ impl<'a> Catalog<'a> {
         let hints =
             Hints { table, is_appended, signs_years: log.signs_years, is_excluded: &is_excluded };
         Ok(match TableMap::parse(body, &self.facts.dialect, &hints) {
-            // MariaDB logs such a table as one with a longer key.
-            Ok(_) if table.is_some_and(|it| it.kind == VERSIONED) => Described::Unreadable(
-                format!("table {name}: system-versioned tables are not supported"),
-            ),
             Ok(map) if self.is_sequence(&map) => Described::Ignored,
             Ok(map) => Described::Captured(Arc::new(self.captured(name, map, table))),
             Err(reason) => Described::Unreadable(format!("table {name}: {reason}")),

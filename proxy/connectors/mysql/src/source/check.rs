@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use connector::{Database as _, Finding, Omission, Shape};
+use connector::{Database as _, Finding, Omission, OmissionCause, Shape};
 
 use super::capture::Capture;
 use super::facts::Facts;
-use super::layout::{KEYLESS, Layout};
+use super::layout::{KEYLESS, Layout, versioned_tables};
 use super::log::Log;
 use crate::column::TableName;
 use crate::session::{Failure, Session, quote, quote_account};
@@ -37,6 +37,13 @@ pub(super) async fn check(capture: &Capture) -> Result<Vec<Finding>, Failure> {
         check.risky_settings().await;
     }
     unmatched.iter().for_each(|pattern| check.unmatched(pattern));
+    for table in versioned_tables(&mut check.session).await?.iter().filter(|it| tables.contains(it))
+    {
+        let cause = OmissionCause::Versioned { was_read: false };
+        let finding = Finding::error(Omission { table: table.into(), cause });
+        let is_warning = !capture.patterns.names(&table.database, &table.table);
+        check.findings.push(Finding { is_warning, ..finding });
+    }
     for table in tables.iter().take(EXAMINED_TABLES_MAX) {
         check.table(table).await?;
         check.cascades(table).await;

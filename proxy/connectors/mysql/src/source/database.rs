@@ -8,6 +8,7 @@ use remoting::clock;
 use super::capture::Capture;
 use super::convert::Converter;
 use super::facts::Facts;
+use super::layout::versioned_tables;
 use super::position::{Boundary, Position};
 use super::start;
 use crate::session::Failure;
@@ -15,8 +16,10 @@ use crate::session::Failure;
 impl Database for Capture {
     fn tables(&self) -> Asked<'_, Vec<TableName>> {
         Box::pin(async {
-            let (tables, _) = self.list_tables(&mut self.session().await?).await?;
-            Ok(tables.iter().map(Into::into).collect())
+            let session = &mut self.session().await?;
+            let (tables, _) = self.list_tables(session).await?;
+            let versioned = versioned_tables(session).await?;
+            Ok(tables.iter().filter(|it| !versioned.contains(it)).map(Into::into).collect())
         })
     }
 

@@ -12,7 +12,7 @@ use super::capture::{Capture, SpareSession};
 use super::cascades::Cascades;
 use super::convert::Record;
 use super::facts::Facts;
-use super::layout::{KEYLESS, Layout};
+use super::layout::{KEYLESS, Layout, versioned_tables};
 use super::output::Output;
 use super::position::Boundary;
 use crate::column::TableName;
@@ -151,6 +151,9 @@ impl<'a> Incremental<'a> {
             self.facts.settle(&mut session, &output.position.at, SETTLE_TIMEOUT).await?;
         }
         let layout = Layout::begin(self.capture, self.facts, &mut session, name).await?;
+        if layout.is_none() && versioned_tables(&mut session).await?.contains(name) {
+            output.omit_versioned(name).map_err(Failure::new)?;
+        }
         let found = Some((name.clone(), layout.as_ref().map(|it| it.shape.clone())));
         match layout.zip(step).filter(|_| found == self.table) {
             Some((layout, Step::Page { after, truncates })) => {

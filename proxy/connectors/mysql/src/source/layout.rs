@@ -25,9 +25,16 @@ pub(super) struct Layout {
     pub read_ms: i64,
 }
 
+/// The system-versioned tables that the account can see.
+pub(super) async fn versioned_tables(session: &mut Session) -> Result<Vec<TableName>, Failure> {
+    let sql = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = ?";
+    let rows = session.select::<2>(sql, &[VERSIONED]).await?;
+    Ok(rows.into_iter().map(|[database, table]| TableName { database, table }).collect())
+}
+
 impl Layout {
     /// Begins a transaction, in which the table cannot be altered. The caller must end it soon, unless the result is
-    /// `None`, which means that there is no such table.
+    /// `None`, which means that there is no such table, or that it is system-versioned.
     pub(super) async fn begin(
         capture: &Capture,
         facts: &Facts,
@@ -45,12 +52,10 @@ impl Layout {
                     .ok_or_else(|| Failure::new("the server lists no columns"))?,
             ),
         };
-        let Some(table) = table.filter(|it| it.kind != "VIEW" && it.kind != "SEQUENCE") else {
+        let is_readable = |it: &Table| !["VIEW", "SEQUENCE", VERSIONED].contains(&it.kind.as_str());
+        let Some(table) = table.filter(is_readable) else {
             return session.run("COMMIT").await.map(|()| None);
         };
-        if table.kind == VERSIONED {
-            return Err(Failure::new("system-versioned tables are not supported"));
-        }
         let table = table.without_excluded(name, &capture.patterns).map_err(Failure::new)?;
         let is_mariadb = facts.dialect.is_mariadb;
         let shape = table.shape(is_mariadb);

@@ -1,5 +1,5 @@
-//! Decides which tables the source leaves out: those without a key, and those that were renamed to
-//! a name that it does not select.
+//! Decides which tables the source leaves out: those without a key, system-versioned ones, and
+//! those that were renamed to a name that it does not select.
 
 use cdc::Snapshots;
 use connector::{Database as _, Omission, OmissionCause, Shape};
@@ -37,6 +37,11 @@ pub(super) fn is_left_out(snapshots: &Snapshots, name: &TableName) -> bool {
     snapshots.omitted().contains(&Omission::keyless(name.into()))
 }
 
+pub(super) fn is_versioned(snapshots: &Snapshots, name: &TableName) -> bool {
+    let table: connector::TableName = name.into();
+    snapshots.omitted().iter().any(|omission| omission.table == table && omission.is_versioned())
+}
+
 /// Ends the omissions that a change of the flow has made obsolete.
 pub(super) fn review(capture: &Capture, snapshots: &mut Snapshots) {
     let is_captured = |table: &connector::TableName| capture.captures(&table.into());
@@ -44,6 +49,7 @@ pub(super) fn review(capture: &Capture, snapshots: &mut Snapshots) {
         OmissionCause::Keyless | OmissionCause::KeyDropped => {
             !is_captured(table) || !capture.leaves_out(table, &Shape::default())
         }
+        OmissionCause::Versioned { .. } => !is_captured(table),
         OmissionCause::Renamed(former) => {
             is_captured(table)
                 || capture.is_excluded(&table.to_string())
@@ -78,9 +84,7 @@ pub(super) fn follow(
         }
         Effect::RenameTo(new) => {
             let cause = match snapshots.end_omissions(is_affected).pop() {
-                Some(earlier) => {
-                    Some(earlier.cause).filter(|cause| *cause != OmissionCause::Keyless)
-                }
+                Some(earlier) => earlier.is_stale().then_some(earlier.cause),
                 None => capture.captures(name).then(|| OmissionCause::Renamed(Some(name.into()))),
             };
             let is_mentioned = capture.captures(new) || capture.is_excluded(&new.to_string());

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use cdc::{Header, Op, SchemaChange, Snapshots};
 use connector::{
-    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet, POSITION_BYTES_MAX, Reading, Shape,
-    SourceError,
+    CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Omission, OmissionCause, Outlet, POSITION_BYTES_MAX,
+    Reading, Shape, SourceError,
 };
 use events::event::Event;
 use remoting::clock;
@@ -16,7 +16,7 @@ use super::convert::{Converter, Record};
 use super::omissions;
 use super::position::Position;
 use crate::column::TableName;
-use crate::schema::Table;
+use crate::schema::{Table, VERSIONED};
 
 /// A position without events is passed on at most this often.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -78,20 +78,45 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn set_waiting(&self, reason: Option<String>) {
-        let renamed = || {
-            let omitted = self.snapshots.omitted().iter().find(|omission| omission.is_stale());
-            omitted.filter(|_| self.capture.has_copies).map(ToString::to_string)
+        let unread = || {
+            // The user expects the events of such a table, although it has no copy to become stale.
+            let is_missed = |omission: &&Omission| {
+                omission.is_stale() && (self.capture.has_copies || omission.is_versioned())
+            };
+            self.snapshots.omitted().iter().find(is_missed).map(ToString::to_string)
         };
-        self.outlet.set_waiting(reason.or_else(renamed));
+        self.outlet.set_waiting(reason.or_else(unread));
     }
 
     /// See [`omissions::leaves_out`].
     pub(super) fn leaves_out(&mut self, name: &TableName, shape: &Shape) -> bool {
-        // The stream begins after the first snapshot. Later, only the definitions tell which tables
-        // have had events.
-        let is_unread = (self.position.copied.is_none() || self.position.has_all_shapes)
-            && !self.snapshots.is_described(&name.into());
+        let is_unread = self.is_unread(name);
         omissions::leaves_out(self.capture, &mut self.snapshots, name, shape, is_unread)
+    }
+
+    /// Leaves out a system-versioned table. If it can have had events, or `tables` names it, the
+    /// flow shows that as a reason for waiting.
+    pub(super) fn omit_versioned(&mut self, name: &TableName) -> Result<(), SourceError> {
+        if omissions::is_versioned(&self.snapshots, name) {
+            return Ok(());
+        }
+
+        let is_named = self.capture.patterns.names(&name.database, &name.table);
+        let cause = OmissionCause::Versioned { was_read: is_named || !self.is_unread(name) };
+        if self.snapshots.omit(Omission { table: name.into(), cause }) {
+            return Ok(());
+        }
+        Err(SourceError(format!(
+            "{name} is system-versioned, and the flow can leave out no further tables; list the \
+             table in `exclude`"
+        )))
+    }
+
+    /// Whether a table has certainly had no events. The stream begins after the first snapshot.
+    /// Later, only the definitions tell.
+    fn is_unread(&self, name: &TableName) -> bool {
+        (self.position.copied.is_none() || self.position.has_all_shapes)
+            && !self.snapshots.is_described(&name.into())
     }
 
     pub(super) fn is_requested(&self, name: &TableName) -> bool {
@@ -129,6 +154,12 @@ impl<'a> Output<'a> {
         name: &TableName,
         table: &Table,
     ) -> Option<SchemaChange> {
+        if table.kind == VERSIONED {
+            // If the position has no room, the table's first change reports that.
+            self.omit_versioned(name).ok();
+            return None;
+        }
+
         let table = table.clone().without_excluded(name, &self.capture.patterns).ok()?;
         let shape = table.shape(self.is_mariadb);
         if self.leaves_out(name, &shape) {
@@ -163,7 +194,9 @@ impl<'a> Output<'a> {
     }
 
     pub(super) fn truncate(&mut self, name: &TableName, header: Header<'_>) {
-        if omissions::is_left_out(&self.snapshots, name) {
+        if omissions::is_left_out(&self.snapshots, name)
+            || omissions::is_versioned(&self.snapshots, name)
+        {
             return;
         }
 

@@ -7,7 +7,7 @@ use events::event::Event;
 
 use super::capture::Capture;
 use super::facts::Facts;
-use super::layout::{KEYLESS, Layout};
+use super::layout::{KEYLESS, Layout, versioned_tables};
 use super::output::Output;
 use super::position::Progress;
 use crate::column::TableName;
@@ -131,6 +131,9 @@ impl Snapshot<'_> {
         loop {
             let Some((mut layout, rows, is_last)) = self.page(table, &progress.key, limit).await?
             else {
+                if versioned_tables(self.session).await?.contains(table) {
+                    output.omit_versioned(table)?;
+                }
                 return Ok(());
             };
             if output.leaves_out(table, &layout.shape) {

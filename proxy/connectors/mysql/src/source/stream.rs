@@ -24,6 +24,7 @@ use crate::binlog::cursor::{Cursor, Decoded};
 use crate::binlog::ddl::{Columns, Effect};
 use crate::binlog::rows::{self, Operation, RowEvent};
 use crate::column::TableName;
+use crate::schema::VERSIONED;
 
 /// The changes that cannot be read are counted like the rows of a table with this name.
 const UNREADABLE: &str = "";
@@ -303,6 +304,11 @@ impl<'a, 'o> Stream<'a, 'o> {
                 return Box::pin(self.statement(emission, change, name, Some(effect))).await;
             }
             Content::Outdated(name) => return self.outdated(emission, name),
+            Content::Versioned(name) => {
+                self.catalog.cascades.spread(name, |_| true, true, self.output);
+                let is_captured = self.capture.captures(name);
+                return if is_captured { self.output.omit_versioned(name) } else { Ok(()) };
+            }
             Content::Unreadable(reason) => return self.unreadable(emission, reason),
         };
         self.catalog.cascades.follow(table, rows, self.output);
@@ -380,8 +386,8 @@ impl<'a, 'o> Stream<'a, 'o> {
                         .definitions
                         .compared(name, &self.output.position.at, emission.id)
                         .await?;
-                    table =
-                        found.0.filter(|it| found.1 == Columns::Kept && it.kind == "BASE TABLE");
+                    let is_table = |kind: &str| kind == "BASE TABLE" || kind == VERSIONED;
+                    table = found.0.filter(|it| found.1 == Columns::Kept && is_table(&it.kind));
                 }
                 if exists {
                     self.output.tables.entry(name.clone()).or_default();

@@ -48,6 +48,8 @@ pub(super) enum Content {
     Ddl(TableName, Effect),
     /// Rows without column names, of a table that has been altered since.
     Outdated(TableName),
+    /// Rows of a system-versioned table.
+    Versioned(TableName),
     /// The reason why a change cannot be read.
     Unreadable(String),
 }
