@@ -1,5 +1,7 @@
 //! The interface between the event runtime and a sink, which writes events to one target.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use events::event::Event;
 use futures_util::future::BoxFuture;
@@ -80,6 +82,16 @@ pub trait Sink: Send + Sync {
     /// The pairs of tables that a foreign key links at the receiver, without their schemas.
     fn foreign_keys(&self) -> Asked<'_, Vec<[String; 2]>> {
         Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Runs the statements of a [`Remedy`] that a user has confirmed, in one transaction if the
+    /// receiver can do that. The receiver gives up after `limit`, if it can.
+    fn alter<'a>(
+        &'a self,
+        _statements: &'a [String],
+        _limit: Duration,
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async { Err(SinkError::permanent("this type of target runs no statements")) })
     }
 
     /// Deletes what the sink has stored at the receiver about the streams whose names begin with
@@ -226,6 +238,17 @@ pub struct SinkError {
     pub retry_after_ms: Option<i64>,
     /// The receiver's status code, if its protocol has one.
     pub status: Option<u16>,
+    pub remedy: Option<Box<Remedy>>,
+}
+
+/// The statements for which the copy of a table waits.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remedy {
+    /// The name at the source.
+    pub table: String,
+    pub statements: Vec<String>,
+    /// Whether the copy then lacks values that only a requested snapshot brings.
+    pub needs_snapshot: bool,
 }
 
 impl SinkError {
@@ -246,7 +269,12 @@ impl SinkError {
             is_of_table: false,
             retry_after_ms: None,
             status: None,
+            remedy: None,
         }
+    }
+
+    pub fn with_remedy(self, remedy: Remedy) -> Self {
+        Self { remedy: Some(Box::new(remedy)), ..self }
     }
 
     /// Sets [`Self::is_of_table`].

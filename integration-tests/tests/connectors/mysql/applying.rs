@@ -369,9 +369,16 @@ fn tables_grow_by_themselves_and_shrink_by_hand(target: &Target<'_>) {
         schema(4, "t", &[("id", "varchar(9)"), ("n", "bigint unsigned"), ("even", "varchar(1)")]),
         change("d", "t", json!({"id": "A"})),
     ]);
-    let reason = target.expect_wait("another type").replace("\\\"", "\"");
-    target.sql(reason.split_once("until you run: ").unwrap().1.split_once(';').unwrap().0);
     target.expect("SELECT id FROM t ORDER BY n", "a very long");
+
+    target.publish(&[
+        schema(5, "t", &[("id", "varchar(9)"), ("n", "date"), ("even", "varchar(1)")]),
+        change("u", "t", json!({"id": "a", "n": "2026-01-31", "even": null})),
+    ]);
+    let reason = target.expect_wait("another type");
+    assert!(reason.contains("`ferromq flow alter "), "{reason}");
+    target.cluster.ok(&format!("flow alter {} --yes", target.name), "");
+    target.expect("SELECT id, n FROM t ORDER BY id", "a|2026-01-31 very long|");
 }
 
 fn values_that_postgres_cannot_store_are_replaced_unless_refused(target: &Target<'_>) {

@@ -31,14 +31,25 @@ pub struct NewColumn {
 /// One statement that alters a copy. Existing columns have the names that they have in the copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Alteration {
-    Create { columns: Vec<NewColumn>, key: Vec<String> },
+    Create {
+        columns: Vec<NewColumn>,
+        key: Vec<String>,
+    },
     Add(NewColumn),
-    Widen { column: String, sql_type: Option<SqlType>, drops_not_null: bool },
+    Widen {
+        column: String,
+        sql_type: Option<SqlType>,
+        drops_not_null: bool,
+    },
     AddUnique(Vec<String>),
     Rename(String, String),
-    // A target runs none of the following.
+    /// Gives a column a type of another family that holds all its values.
+    Convert(NewColumn),
+    // A target runs none of the following unless a user asks for it.
     Drop(String),
     Retype(NewColumn),
+    /// Deletes the rows that have no value in one of the columns of a new key.
+    DeleteKeyless(Vec<String>),
     Rekey(Vec<String>),
 }
 
@@ -53,7 +64,7 @@ pub(crate) struct Comparison<'a> {
 
 impl Alteration {
     pub(crate) fn is_destructive(&self) -> bool {
-        matches!(self, Self::Drop(_) | Self::Retype(_) | Self::Rekey(_))
+        matches!(self, Self::Drop(_) | Self::Retype(_) | Self::DeleteKeyless(_) | Self::Rekey(_))
     }
 
     /// The difference that the alteration removes. The subject of the sentence is the copy.
@@ -74,10 +85,10 @@ impl Alteration {
             Self::Drop(column) | Self::Rename(column, _) => {
                 format!("has the column `{column}`, which the source has dropped or renamed")
             }
-            Self::Retype(column) => {
+            Self::Convert(column) | Self::Retype(column) => {
                 format!("has another type for `{}` than the source", column.name)
             }
-            Self::Rekey(_) => "has another key than the source".to_owned(),
+            Self::DeleteKeyless(_) | Self::Rekey(_) => "has another key than the source".to_owned(),
         }
     }
 }
@@ -140,6 +151,58 @@ impl Comparison<'_> {
         let drops_not_null = column.is_nullable && !own.is_nullable && !is_key;
         let is_needed = sql_type.is_some() || drops_not_null;
         is_needed.then(|| Alteration::Widen { column: own.name.clone(), sql_type, drops_not_null })
+    }
+
+    /// What the copy's column `own` needs after the source has changed its column from `old` to
+    /// `new`, or `None` if [`Self::alterations`] has that already. With `converts`, it can get a
+    /// type of another family.
+    pub(crate) fn retyped(
+        &self,
+        copy: &Shape,
+        own: &ColumnShape,
+        [old, new]: [&ColumnShape; 2],
+        converts: bool,
+    ) -> Option<Vec<Alteration>> {
+        let present = SqlType::of(self.engine, own);
+        let wanted = NewColumn { name: own.name.clone(), ..self.new_column(new) };
+        let is_key = has(&copy.key, &own.name);
+        let is_incompatible = matches!(self.adapted(own, new, is_key), Some(Alteration::Retype(_)));
+
+        // A type that the user has chosen stays. A text can be too short for another family.
+        let is_chosen = present != self.new_column(old).sql_type;
+        let is_stand_in =
+            matches!(present, SqlType::Text { .. }) && !present.is_related(&wanted.sql_type);
+        if present == wanted.sql_type || is_chosen && !is_incompatible && !is_stand_in {
+            return None;
+        }
+
+        let drops_not_null = new.is_nullable && !own.is_nullable && !is_key;
+        let widen = |sql_type: Option<SqlType>| {
+            let is_needed = sql_type.is_some() || drops_not_null;
+            let column = own.name.clone();
+            is_needed.then_some(Alteration::Widen { column, sql_type, drops_not_null })
+        };
+        let then = |last: Alteration| Some(widen(None).into_iter().chain([last]).collect());
+
+        // As text, `7` and `007` would stay two keys, and no snapshot would remove the second.
+        let keeps_keys =
+            |common: &SqlType| !wanted.is_indexed || common.is_related(&wanted.sql_type);
+        let common = present.common(&wanted.sql_type).filter(keeps_keys);
+        if common.as_ref() == Some(&present) {
+            return Some(Vec::from_iter(widen(None)));
+        }
+
+        let is_narrowed = !is_chosen && !self.source_type(new).holds(&self.source_type(old));
+        match common.map(|it| self.fitted(it.stored(self.engine, self.engine), &new.name)) {
+            Some(wider) if wider.is_related(&present) => {
+                Some(Vec::from_iter(widen(Some(wider).filter(|it| *it != present))))
+            }
+            Some(sql_type) if converts => {
+                then(Alteration::Convert(NewColumn { sql_type, ..wanted }))
+            }
+            _ if is_narrowed => then(Alteration::Retype(wanted)),
+            _ => None,
+        }
     }
 
     /// The index that a copy needs if the source's deletes lack its key.

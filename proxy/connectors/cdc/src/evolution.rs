@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use connector::{ColumnShape, Shape, SinkError};
+use connector::{ColumnShape, Remedy, Shape, SinkError};
 use events::event::Event;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::alterations::{Alteration, Comparison, CopyShape, NewColumn, has, is_same};
+use crate::alterations::{Alteration, Comparison, CopyShape, has, is_same};
+use crate::instructions::Instructions;
 use crate::origin::hash;
 use crate::parameters::TargetOptions;
 use crate::renaming::{Rename, Renaming, swapped};
@@ -102,12 +103,14 @@ impl Description {
         let mut alterations =
             copy.map_or_else(|| comparison.creation(), |it| comparison.alterations(it));
         if copy.is_none() && !stored.is_empty() && !self.precedes_all_rows {
-            return Err(SinkError::retryable(format!(
+            let statements: Vec<_> = alterations.iter().map(statement).collect();
+            let error = SinkError::retryable(format!(
                 "the copy of {0} has been dropped, and a new table would lack its earlier rows; add the table to the \
                  source's `exclude`, or run: {1}; and then `ferromq flow snapshot FLOW {0}`",
                 self.origin[1],
-                alterations.iter().map(statement).collect::<Vec<_>>().join("; ")
-            )));
+                statements.join("; ")
+            ));
+            return Err(error.with_remedy(self.remedy(statements, true)));
         }
 
         let mut renames = Vec::new();
@@ -129,7 +132,7 @@ impl Description {
                     }
                     alterations = last.follow(comparison, copy, key.is_empty(), &mut next.kept);
                 } else {
-                    last.compare(comparison, copy, key.is_empty(), &mut alterations);
+                    last.compare(comparison, copy, key.is_empty(), false, &mut alterations);
                     renames = last.renames(source);
                 }
                 next.hashes.splice(
@@ -140,8 +143,9 @@ impl Description {
         }
 
         if let Some(copy) = copy.filter(|_| alterations.iter().any(Alteration::is_destructive)) {
-            let instructions = instructions(copy.name, alterations, &renames, statement);
-            return Err(SinkError::retryable(instructions));
+            let Instructions { reason, statements } =
+                Instructions::new(engine, copy, alterations, &renames, statement);
+            return Err(SinkError::retryable(reason).with_remedy(self.remedy(statements, false)));
         }
         let history = serde_json::to_string(&next).map_err(SinkError::retryable)?;
         Ok(Evolution { statements: alterations.iter().map(statement).collect(), history })
@@ -156,13 +160,17 @@ impl Description {
         statement: &dyn Fn(&Alteration) -> String,
     ) -> Result<(), SinkError> {
         let Some(Rename { from, to }) = swapped(renames, copy.shape) else { return Ok(()) };
-        Err(SinkError::retryable(format!(
+        let rename = statement(&Alteration::Rename(from.clone(), format!("{from}_old")));
+        let error = SinkError::retryable(format!(
             "the source has swapped the names of columns, among them `{from}` and `{to}`, which \
              the table {} cannot follow safely; run: {}; and then `ferromq flow snapshot FLOW {}`",
-            copy.name,
-            statement(&Alteration::Rename(from.clone(), format!("{from}_old"))),
-            self.origin[1]
-        )))
+            copy.name, rename, self.origin[1]
+        ));
+        Err(error.with_remedy(self.remedy(vec![rename], true)))
+    }
+
+    fn remedy(&self, statements: Vec<String>, needs_snapshot: bool) -> Remedy {
+        Remedy { table: self.origin[1].clone(), statements, needs_snapshot }
     }
 
     /// In Canal's envelope, a geometry is bytes, which PostgreSQL's text cannot hold.
@@ -251,7 +259,7 @@ impl History {
         kept.extend(last.kept.iter().filter(is_kept).cloned());
 
         let mut alterations = comparison.alterations(copy);
-        last.compare(comparison, copy, has_source_key, &mut alterations);
+        last.compare(comparison, copy, has_source_key, true, &mut alterations);
 
         let keep = |alteration: Alteration| {
             let Alteration::Drop(column) = alteration else { return Some(alteration) };
@@ -271,6 +279,7 @@ impl History {
         comparison: Comparison<'_>,
         copy: CopyShape<'_>,
         has_source_key: bool,
+        converts: bool,
         alterations: &mut Vec<Alteration>,
     ) {
         let source = comparison.source;
@@ -283,21 +292,16 @@ impl History {
                 continue;
             };
             let old = ColumnShape { type_name: type_name.clone(), ..new.clone() };
-            let present = SqlType::of(comparison.engine, own);
-            let wanted = NewColumn { name: own.name.clone(), ..comparison.new_column(new) };
-            let retype = Alteration::Retype(wanted.clone());
+            let is_retype = |it: &Alteration| matches!(it, Alteration::Retype(column) if column.name == own.name);
             if old == *new {
-                alterations.retain(|it| *it != retype);
-            // A type that the user has chosen stays.
-            } else if !comparison.source_type(new).holds(&comparison.source_type(&old))
-                && present == comparison.new_column(&old).sql_type
-                && present != wanted.sql_type
+                alterations.retain(|it| !is_retype(it));
+            } else if let Some(needed) = comparison.retyped(copy.shape, own, [&old, new], converts)
             {
                 alterations.retain(|it| {
-                    *it != retype
+                    !is_retype(it)
                         && !matches!(it, Alteration::Widen { column, .. } if *column == own.name)
                 });
-                alterations.push(retype);
+                alterations.extend(needed);
             }
         }
         if is_same(&self.key, &source.key) {
@@ -308,56 +312,10 @@ impl History {
     }
 }
 
-/// The reason for waiting. It advises only those renames that the source has reported.
-fn instructions(
-    table: &str,
-    mut alterations: Vec<Alteration>,
-    renames: &[Rename],
-    statement: &dyn Fn(&Alteration) -> String,
-) -> String {
-    let reasons: Vec<_> =
-        alterations.iter().filter(|it| it.is_destructive()).map(Alteration::reason).collect();
-    let is_drop = |alteration: &Alteration| matches!(alteration, Alteration::Drop(_));
-    let has_lost_column = alterations.iter().any(is_drop);
-
-    for Rename { from, to } in renames {
-        let dropped = alterations.iter().position(|alteration| match alteration {
-            Alteration::Drop(own) => own.eq_ignore_ascii_case(from),
-            _ => false,
-        });
-        let added = alterations
-            .iter()
-            .position(|alteration| matches!(alteration, Alteration::Add(new) if new.name == *to));
-        if let Some((dropped, added)) = dropped.zip(added)
-            && let Alteration::Drop(own) = alterations[dropped].clone()
-        {
-            alterations[dropped] = Alteration::Rename(own, to.clone());
-            alterations.remove(added);
-        }
-    }
-
-    let statements: Vec<_> = alterations.iter().map(statement).collect();
-    let mut text = format!(
-        "the table {table} {}. This change can lose data, so the target waits until you run: {};",
-        reasons.join(", and "),
-        statements.join("; ")
-    );
-    if alterations.iter().any(is_drop)
-        && alterations.iter().any(|alteration| matches!(alteration, Alteration::Add(_)))
-    {
-        text.push_str(" If the column was renamed, rename it in the copy instead.");
-    }
-    if has_lost_column {
-        text.push_str(
-            " With `followColumns: true`, the target follows such changes and drops nothing.",
-        );
-    }
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::alterations::NewColumn;
     use crate::parameters::{Mode, UnknownFields};
 
     /// Reads columns such as `id int*; note#2 text!`. A star marks the key, and `!` a column
@@ -389,6 +347,7 @@ mod tests {
                 columns.iter().map(column).collect::<Vec<_>>().join(", ")
             }
             Alteration::Add(new) => format!("add {}", column(new)),
+            Alteration::Convert(new) => format!("convert {}", column(new)),
             Alteration::Retype(new) => format!("retype {}", column(new)),
             Alteration::Widen { column, sql_type, drops_not_null } => {
                 format!(
@@ -458,7 +417,18 @@ mod tests {
             (&[(1, "a int"), (2, "b int")], "a int", Err("Drop(a); add b integer; If the column was renamed, rename it in")),
             (&[(1, "a#1 int; b#2 int"), (2, "c#1 int")], "a int; b int", Err("run: Drop(b); Rename(a, c); With")),
             (&[(1, "a int; b int"), (2, "c<b int")], "a int; b int", Err("run: Rename(b, c); Drop(a); With")),
-            (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a varchar(9)", Err("retype a varchar(5)")),
+            (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a varchar(9)", Ok("")),
+            (&[(1, "a varchar(255)"), (2, "a integer")], "a varchar(255)", Ok("")),
+            (&[(1, "a varchar(5)"), (2, "a bigint")], "a varchar(5)", Ok("widen a varchar(22) false")),
+            (&[(1, "a numeric(5,2)"), (2, "a integer")], "a decimal(5,2)", Ok("widen a numeric(12,2) false")),
+            (&[(1, "a timestamp"), (2, "a date")], "a datetime(6)", Ok("")),
+            (&[(1, "a varchar(20)*"), (2, "a integer*")], "a varchar(20)*", Err("run: retype a integer;")),
+            (&[(1, "a integer"), (2, "a text")], "a int", Err("run: retype a longtext; With `followColumns")),
+            (&[(1, "a integer"), (2, "a date")], "a int", Err("run: Drop(a); add a date;")),
+            // No statement makes an empty column the key.
+            (&[(1, "a int*"), (2, "b int*")], "a int*", Err("run: add b integer; DeleteKeyless([b]); Rekey([b]); Drop(a);")),
+            (&[(1, "a#1 int*"), (2, "b#1 int*")], "a int*", Err("run: Rename(a, b); Rekey([b]);")),
+            (&[(1, "a int*; b int"), (2, "a int!; b int*")], "a int*; b int", Err("run: DeleteKeyless([b]); Rekey([b]);")),
             (&[(1, "a varchar(9)"), (2, "a varchar(5)")], "a text", Ok("")),
             // Repeated and earlier events, and a copy that is ahead.
             (&[(1, "a int"), (2, "a bigint; b int"), (1, "a int")], "a bigint; b int", Ok("")),
@@ -493,6 +463,10 @@ mod tests {
              "widen b - true; widen c bigint false; Rename(a, k); Rename(c, d)"),
             (&["a int; b int", "c<B int"], "a int; b int", "Rename(b, c)"),
             (&["a int", "b int"], "a int", "add b integer"),
+            // A conversion that keeps all values precedes a rename.
+            (&["a#1 integer", "b#1 varchar(255)"], "a int", "convert a varchar(255); Rename(a, b)"),
+            (&["a integer*", "a varchar(5)*"], "a int*", "convert a varchar(13)"),
+            (&["a date!", "a timestamp"], "a date!", "widen a - true; convert a datetime(6)"),
             // A name is used again.
             (&["a#1 int; b#2 int", "a#2 int"], "a int; b int", "Rename(a, a_dropped); Rename(b, a)"),
             (&["a#1 int; b#2 int", "b#2 int", "a#2 int"], "a int; b int", "Rename(a, a_dropped); Rename(b, a)"),

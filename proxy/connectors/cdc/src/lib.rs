@@ -3,6 +3,7 @@
 mod alterations;
 mod evolution;
 mod findings;
+mod instructions;
 mod key;
 mod logical;
 mod origin;

@@ -119,8 +119,8 @@ pub const EVOLVE_SCHEMA: Parameter = Parameter::setting(
 pub const FOLLOW_COLUMNS: Parameter = Parameter::setting(
     "followColumns",
     ValueKind::Boolean,
-    "Whether `evolveSchema` also renames the columns that the source renames, and keeps those that \
-     it drops, instead of waiting.",
+    "Whether `evolveSchema` also renames the columns that the source renames, keeps those that \
+     it drops, and converts a column if its new type holds all values, instead of waiting.",
 )
 .with_default("false");
 

@@ -86,7 +86,7 @@ impl<'a> Renaming<'a> {
         for mut alteration in alterations {
             let name = match &mut alteration {
                 Alteration::Widen { column, .. } => column,
-                Alteration::Retype(column) => &mut column.name,
+                Alteration::Convert(column) | Alteration::Retype(column) => &mut column.name,
                 _ => {
                     after.push(alteration);
                     continue;

@@ -202,6 +202,67 @@ impl SqlType {
         })
     }
 
+    /// Whether both types are forms of one type, such as two lengths of a text.
+    pub(crate) fn is_related(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Integer { .. } | Self::Decimal(_), Self::Integer { .. } | Self::Decimal(_))
+            | (Self::Float { .. }, Self::Float { .. })
+            | (Self::Time(_), Self::Time(_))
+            | (Self::Duration(_), Self::Duration(_))
+            | (Self::Interval(_), Self::Interval(_))
+            | (Self::Timestamp { .. }, Self::Timestamp { .. })
+            | (Self::Text { .. }, Self::Text { .. })
+            | (Self::Bytes(_), Self::Bytes(_)) => true,
+            (Self::Array(a), Self::Array(b)) => a.is_related(b),
+            _ => false,
+        }
+    }
+
+    /// A type that certainly holds all values of both types, if there is one.
+    pub(crate) fn common(&self, other: &Self) -> Option<Self> {
+        if self.is_related(other) {
+            return self.widened(other);
+        }
+
+        let holder = |wide: &Self, narrow: &Self| match (wide, narrow) {
+            (_, Self::Bytes(_) | Self::Bits(_) | Self::Named("geometry") | Self::Unknown) => None,
+            (Self::Text { .. }, _) => {
+                wide.widened(&Self::Text { length: narrow.text_length(), is_padded: false })
+            }
+            (Self::Timestamp { .. }, Self::Date) | (Self::Integer { .. }, Self::Boolean) => {
+                Some(wide.clone())
+            }
+            (Self::Float { .. }, Self::Integer { .. } | Self::Decimal(_)) => {
+                let (whole, scale) = narrow.digits()?;
+                (whole + scale <= f64::DIGITS as i32).then_some(Self::Float { is_double: true })
+            }
+            _ => None,
+        };
+        holder(self, other).or_else(|| holder(other, self))
+    }
+
+    /// Whether both servers can cast a column of this type to the other type, at least if its values fit.
+    pub(crate) fn can_become(&self, other: &Self) -> bool {
+        let is_number =
+            |it: &Self| matches!(it, Self::Integer { .. } | Self::Decimal(_) | Self::Float { .. });
+        is_number(self) && is_number(other) || self.common(other).as_ref() == Some(other)
+    }
+
+    /// The length of the longest value as text, if there is a limit.
+    fn text_length(&self) -> Option<u32> {
+        match self {
+            Self::Boolean => Some(5),
+            Self::Float { .. }
+            | Self::Date
+            | Self::Time(_)
+            | Self::Duration(_)
+            | Self::Timestamp { .. }
+            | Self::Named("uuid") => Some(36),
+            // A sign, a leading zero and a point.
+            _ => self.digits().map(|(whole, scale)| (whole.max(0) + scale.max(0) + 3) as u32),
+        }
+    }
+
     /// The type in which a server of the engine `to` keeps the values of this type of the engine `from`.
     pub(crate) fn stored(&self, from: Engine, to: Engine) -> Self {
         let limited = |length: &Option<u32>| length.filter(|it| (1..=LENGTH_MAX).contains(it));
@@ -446,6 +507,28 @@ mod tests {
         ] {
             let found = SqlType::parse(MySql, own).widened(&SqlType::parse(MySql, other));
             assert_eq!(found.map(|it| it.name(MySql)).as_deref(), widened, "{own} {other}");
+        }
+    }
+
+    #[test]
+    fn a_common_type_holds_the_values_of_both() {
+        for (one, other, common) in [
+            ("varchar(150)", "varchar(30)", Some("varchar(150)")),
+            ("integer", "varchar(255)", Some("varchar(255)")),
+            ("bigint", "char(5)", Some("varchar(22)")),
+            ("jsonb", "varchar(9)", Some("text")),
+            ("date", "timestamptz(3)", Some("timestamptz(3)")),
+            ("boolean", "smallint", Some("smallint")),
+            ("real", "numeric(12,2)", Some("double precision")),
+            ("bigint[]", "integer[]", Some("bigint[]")),
+            ("double precision", "bigint", None),
+            ("integer", "uuid", None),
+            ("text", "bytea", None),
+        ] {
+            let [one, other] = [one, other].map(|name| SqlType::parse(Postgres, name));
+            for found in [one.common(&other), other.common(&one)] {
+                assert_eq!(found.map(|it| it.name(Postgres)).as_deref(), common, "{one:?}");
+            }
         }
     }
 

@@ -117,7 +117,13 @@ impl<'a> Statements<'a> {
             Alteration::Rename(old, new) => {
                 format!("RENAME COLUMN {} TO {}", quote(old), quote(new))
             }
-            Alteration::Retype(column) => format!("MODIFY COLUMN {}", self.column(column)),
+            Alteration::Convert(column) | Alteration::Retype(column) => {
+                format!("MODIFY COLUMN {}", self.column(column))
+            }
+            Alteration::DeleteKeyless(columns) => {
+                let tests = Vec::from_iter(columns.iter().map(|it| quote(it) + " IS NULL"));
+                return format!("DELETE FROM {name} WHERE {}", tests.join(" OR "));
+            }
             Alteration::Rekey(key) => {
                 let old = self
                     .definition
@@ -157,7 +163,7 @@ impl<'a> Statements<'a> {
     }
 }
 
-async fn run(session: &mut Session, statement: &str) -> Result<(), Failure> {
+pub(super) async fn run(session: &mut Session, statement: &str) -> Result<(), Failure> {
     session
         .run(statement)
         .await

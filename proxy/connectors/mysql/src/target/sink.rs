@@ -385,6 +385,21 @@ impl Sink for Database {
         })
     }
 
+    fn alter<'a>(
+        &'a self,
+        statements: &'a [String],
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move {
+            let mut session = self.connect().await?;
+            session.run(&format!("SET lock_wait_timeout = {}", limit.as_secs().max(1))).await?;
+            for statement in statements {
+                evolve::run(&mut session, statement).await?;
+            }
+            Ok(session.run("COMMIT").await?)
+        })
+    }
+
     fn forget<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(
             async move { Ok(self.positions.forget(&mut self.connect().await?, prefix).await?) },

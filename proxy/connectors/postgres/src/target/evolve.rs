@@ -112,10 +112,20 @@ pub(super) fn statement(name: &str, table: Option<&Table>, alteration: &Alterati
         Alteration::Rename(old, new) => {
             format!("RENAME COLUMN {} TO {}", identifier(old), identifier(new))
         }
-        Alteration::Retype(column) => {
+        Alteration::Convert(column) | Alteration::Retype(column) => {
+            let own = table.and_then(|it| it.columns.iter().find(|own| own.name == column.name));
+            // Of the integers, only this one has a cast from a boolean.
+            let is_counted = own.is_some_and(|own| own.sql_type == SqlType::Boolean)
+                && matches!(column.sql_type, SqlType::Integer { .. });
+            let step = if is_counted { "::integer" } else { "" };
+
             let name = identifier(&column.name);
             let type_name = column.sql_type.name(Engine::Postgres);
-            format!("ALTER COLUMN {name} TYPE {type_name} USING {name}::{type_name}")
+            format!("ALTER COLUMN {name} TYPE {type_name} USING {name}{step}::{type_name}")
+        }
+        Alteration::DeleteKeyless(columns) => {
+            let tests = Vec::from_iter(columns.iter().map(|it| identifier(it) + " IS NULL"));
+            return format!("DELETE FROM {name} WHERE {}", tests.join(" OR "));
         }
         Alteration::Rekey(key) => {
             let old = table.map(|it| &it.primary_key).filter(|it| !it.is_empty());
@@ -129,7 +139,7 @@ pub(super) fn statement(name: &str, table: Option<&Table>, alteration: &Alterati
     format!("ALTER TABLE {name} {actions}")
 }
 
-async fn run(client: &mut Client, statement: &str) -> Result<(), SinkError> {
+pub(super) async fn run(client: &mut Client, statement: &str) -> Result<(), SinkError> {
     // The attempt has a time limit of its own, which the user can raise.
     let answer = client.query_within(statement, std::time::Duration::MAX).await;
     Ok(answer.map(drop).map_err(|error| error.during(&format!("run `{statement}`")))?)

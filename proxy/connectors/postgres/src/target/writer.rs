@@ -444,6 +444,24 @@ impl Sink for Writer {
         })
     }
 
+    fn alter<'a>(
+        &'a self,
+        statements: &'a [String],
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<(), SinkError>> {
+        Box::pin(async move {
+            let mut client = self.connection().await?.client;
+            let limit_ms = limit.as_millis();
+            client
+                .query(&format!("{}; SET LOCAL statement_timeout = {limit_ms}", self.begin))
+                .await?;
+            for statement in statements {
+                evolve::run(&mut client, statement).await?;
+            }
+            evolve::run(&mut client, "COMMIT").await
+        })
+    }
+
     fn forget<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<(), SinkError>> {
         Box::pin(async move {
             Ok(positions::forget(&mut self.connection().await?.client, prefix).await?)
