@@ -72,6 +72,9 @@ pub struct FlowStatus {
     pub state: State,
     /// The distinct reasons for which tasks wait.
     pub waiting: Vec<String>,
+    /// The statements that would let waiting tables continue.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alterations: Vec<FlowAlteration>,
     /// The site whose flow of the same name does the work until a switch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub follows: Option<String>,

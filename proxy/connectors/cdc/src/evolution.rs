@@ -143,9 +143,11 @@ impl Description {
         }
 
         if let Some(copy) = copy.filter(|_| alterations.iter().any(Alteration::is_destructive)) {
-            let Instructions { reason, statements } =
+            let Instructions { reason, statements, needs_snapshot } =
                 Instructions::new(engine, copy, alterations, &renames, statement);
-            return Err(SinkError::retryable(reason).with_remedy(self.remedy(statements, false)));
+            return Err(
+                SinkError::retryable(reason).with_remedy(self.remedy(statements, needs_snapshot))
+            );
         }
         let history = serde_json::to_string(&next).map_err(SinkError::retryable)?;
         Ok(Evolution { statements: alterations.iter().map(statement).collect(), history })

@@ -9,6 +9,8 @@ pub(crate) struct Instructions {
     pub(crate) reason: String,
     /// They can run in this order, and the copy then needs no others.
     pub(crate) statements: Vec<String>,
+    /// Whether they remove values that the source still has.
+    pub(crate) needs_snapshot: bool,
 }
 
 impl Instructions {
@@ -36,19 +38,23 @@ impl Instructions {
         let may_be_renamed = alterations.iter().any(|it| matches!(it, Alteration::Add(_)))
             && (loses_key || alterations.iter().any(|it| matches!(it, Alteration::Drop(_))));
 
-        // A cast would fail. The snapshot that follows the change fills the new column.
-        let replace_uncastable = |alteration: Alteration| match alteration {
-            Alteration::Retype(new)
-                if !new.is_indexed
-                    && !has(&copy.shape.key, &new.name)
-                    && type_of(&new.name).is_some_and(|it| !it.can_become(&new.sql_type)) =>
-            {
-                vec![Alteration::Drop(new.name.clone()), Alteration::Add(new)]
+        let mut needs_snapshot = loses_key;
+        let mut statements = Vec::new();
+        for alteration in alterations {
+            match alteration {
+                // A cast would fail.
+                Alteration::Retype(new)
+                    if !new.is_indexed
+                        && !has(&copy.shape.key, &new.name)
+                        && type_of(&new.name).is_some_and(|it| !it.can_become(&new.sql_type)) =>
+                {
+                    needs_snapshot = true;
+                    statements.push(statement(&Alteration::Drop(new.name.clone())));
+                    statements.push(statement(&Alteration::Add(new)));
+                }
+                other => statements.push(statement(&other)),
             }
-            other => vec![other],
-        };
-        let alterations = alterations.into_iter().flat_map(replace_uncastable);
-        let statements: Vec<_> = alterations.map(|it| statement(&it)).collect();
+        }
 
         let mut reason = format!(
             "the table {} {}. The target does not make this change by itself, and waits until you run: {};",
@@ -59,15 +65,15 @@ impl Instructions {
         if may_be_renamed {
             reason.push_str(" If the column was renamed, rename it in the copy instead.");
         }
-        if loses_key {
-            reason.push_str(" A snapshot of the table writes the deleted rows again.");
+        if needs_snapshot {
+            reason.push_str(" A snapshot of the table must then write the removed values again.");
         }
         if can_follow {
             reason.push_str(
                 " With `followColumns: true`, the target follows such changes and drops nothing.",
             );
         }
-        Self { reason, statements }
+        Self { reason, statements, needs_snapshot }
     }
 }
 
@@ -91,8 +97,8 @@ fn merge_renames(alterations: &mut Vec<Alteration>, renames: &[Rename]) {
 
 /// Makes a change of the key possible, and returns whether that can delete rows.
 ///
-/// The copy's rows can lack values for the new key, which MariaDB would replace by zeros. The source
-/// takes a snapshot after each change of a key, so those rows are deleted.
+/// The copy's rows can lack values for the new key, which MariaDB would replace by zeros. Those
+/// rows are deleted, and a snapshot writes them again.
 fn add_key_steps(alterations: &mut Vec<Alteration>, copy: CopyShape<'_>) -> bool {
     let Some(Alteration::Rekey(key)) =
         alterations.extract_if(.., |it| matches!(it, Alteration::Rekey(_))).next()

@@ -50,6 +50,7 @@ pub fn routes(flows: &Arc<Flows>) -> Table {
     rows.post("/v1/flows/{flow}/redrive", "Process all dead letters again, each from the step or target that failed", on(UPDATE), changes::redrive)
         .id("redriveFlow").dry_run();
     rows.post("/v1/flows/{flow}/skip", "Turn events that wait for a target into dead letters", on(UPDATE), copies::skip).id("skipFlowEvents").dry_run();
+    rows.post("/v1/flows/{flow}/alter", "Run the statements for which the copies of tables wait", on(UPDATE), copies::alter).id("alterFlowCopies").dry_run();
     rows.get("/v1/flows/{flow}/tables", "List the tables of a database that a flow reads", on(GET), copies::tables).id("listFlowTables");
     rows.post("/v1/flows/{flow}/snapshot", "Read tables of a database again, beside the stream of their changes", on(UPDATE), copies::snapshot)
         .id("snapshotFlowTables").dry_run();

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use flow::api::Counts;
+use flow::api::{Counts, FlowAlteration};
 use flow_state::Progress;
 use mirror::mark::{self, Mark};
 use protocol::offsets::Offsets;
@@ -27,6 +27,9 @@ pub(crate) struct Checkpoint {
     pub(crate) revision: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) waiting: Option<String>,
+    /// The statements for which copies wait.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) alterations: Vec<FlowAlteration>,
     /// The number of snapshots. Snapshots alternate between the first two areas.
     pub(crate) snapshots: u64,
     /// Two areas for state records, and one for output that did not fit into its commit.

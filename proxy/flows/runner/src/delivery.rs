@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connector::{CompiledTarget, Delivery, Guarantee, Sink, SinkError, TablePlace};
+use connector::{CompiledTarget, Delivery, Guarantee, Remedy, Sink, SinkError, TablePlace};
 use events::rule::Order;
-use flow::api::Failure;
+use flow::api::{Failure, FlowAlteration};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -199,6 +199,20 @@ impl Deliverer {
         accepted.filter(|accepted| !is_skipped && accepted.position_resets == resets)
     }
 
+    /// A remedy of the target, as the flow's status has it.
+    pub(crate) fn proposal(&self, remedy: Remedy) -> FlowAlteration {
+        let Remedy { table, statements, needs_snapshot } = remedy;
+        FlowAlteration { target: self.name().to_owned(), table, statements, needs_snapshot }
+    }
+
+    /// Adds the command to a reason that has printed statements.
+    pub(crate) fn with_command(&self, reason: &str) -> String {
+        format!(
+            "{reason} (`ferromq flow alter {}` runs the statements)",
+            self.instance.flow.plan.name()
+        )
+    }
+
     /// Whether the source wrote an event before the flow's positions were last reset.
     pub(crate) fn precedes_reset(&self, parcel: &Parcel) -> bool {
         let identity = &self.instance.flow.identity;
@@ -361,8 +375,13 @@ impl Deliverer {
 
             let requested =
                 Duration::from_millis(error.retry_after_ms.unwrap_or(0).max(0).unsigned_abs());
-            let pause =
-                retry.failed(format!("the target `{}` is unavailable: {error}", self.name()));
+            let reason = format!("the target `{}` is unavailable: {error}", self.name());
+            let pause = match error.remedy {
+                Some(remedy) => {
+                    retry.waits_for(self.with_command(&reason), Some(self.proposal(*remedy)))
+                }
+                None => retry.failed(reason),
+            };
             tokio::join!(pause, tokio::time::sleep(requested.min(RETRY_AFTER_MAX)));
         }
     }

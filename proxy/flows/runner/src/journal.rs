@@ -208,7 +208,13 @@ impl<L: Log> Journal<L> {
             }
 
             let owner = owner.clone();
-            let next = Checkpoint { owner, revision, waiting: None, ..journal.checkpoint.clone() };
+            let next = Checkpoint {
+                owner,
+                revision,
+                waiting: None,
+                alterations: Vec::new(),
+                ..journal.checkpoint.clone()
+            };
             match journal.write(next, Vec::new(), &mut []).await {
                 Err(Halt::Fenced) => {}
                 outcome => return outcome.map(|()| journal),
@@ -296,11 +302,16 @@ impl<L: Log> Journal<L> {
     }
 
     /// Stores the reason why the task waits, if it has changed.
-    pub(crate) async fn report(&mut self, waiting: Option<String>) -> Result<(), Halt> {
-        if waiting == self.checkpoint.waiting {
+    pub(crate) async fn report(
+        &mut self,
+        waiting: Option<String>,
+        alterations: Vec<flow::api::FlowAlteration>,
+    ) -> Result<(), Halt> {
+        if waiting == self.checkpoint.waiting && alterations == self.checkpoint.alterations {
             return Ok(());
         }
-        self.write(Checkpoint { waiting, ..self.checkpoint.clone() }, Vec::new(), &mut []).await
+        let next = Checkpoint { waiting, alterations, ..self.checkpoint.clone() };
+        self.write(next, Vec::new(), &mut []).await
     }
 
     /// Moves the messages of the overflow area to their topics, in several appends.

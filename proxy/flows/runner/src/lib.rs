@@ -4,6 +4,7 @@
 //! conditional group append. [`Runner`] is the entry point.
 
 mod ahead;
+mod alter;
 mod backlog;
 mod batch;
 mod brokers;

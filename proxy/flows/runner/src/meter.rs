@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use flow::api::{Counts, FlowSourceLog};
+use flow::api::{Counts, FlowAlteration, FlowSourceLog};
 use parking_lot::Mutex;
 use remoting::clock;
 use tokio::sync::watch;
@@ -54,6 +54,8 @@ pub(crate) struct TaskMeter {
     pub(crate) flow: Arc<FlowMeter>,
     /// The current reasons for waiting, by the number of their [`Retry`].
     pub(crate) reasons: watch::Sender<BTreeMap<u64, String>>,
+    /// The statements that would end some of these reasons, by the same numbers.
+    alterations: Mutex<BTreeMap<u64, FlowAlteration>>,
     next_retry: AtomicU64,
     state_bytes: AtomicU64,
     catching_up: AtomicU64,
@@ -124,6 +126,7 @@ impl TaskMeter {
             name,
             flow,
             reasons: watch::Sender::default(),
+            alterations: Mutex::default(),
             next_retry: AtomicU64::new(0),
             state_bytes: AtomicU64::new(0),
             catching_up: AtomicU64::new(0),
@@ -146,6 +149,10 @@ impl TaskMeter {
 
     pub(crate) fn waiting(&self) -> Option<String> {
         self.reasons.borrow().values().next().cloned()
+    }
+
+    pub(crate) fn alterations(&self) -> Vec<FlowAlteration> {
+        self.alterations.lock().values().cloned().collect()
     }
 
     pub(crate) fn set_state_bytes(&self, bytes: u64) {
@@ -200,12 +207,26 @@ impl Drop for TaskMeter {
 impl Retry {
     /// Shows the reason for a failure, and returns the pause before the next attempt.
     pub(crate) fn failed(&mut self, reason: impl Into<String>) -> tokio::time::Sleep {
-        let reason = reason.into();
+        self.waits_for(reason.into(), None)
+    }
+
+    /// Like [`Self::failed`], with the statements that would end the reason.
+    pub(crate) fn waits_for(
+        &mut self,
+        reason: String,
+        alteration: Option<FlowAlteration>,
+    ) -> tokio::time::Sleep {
+        let mut alterations = self.meter.alterations.lock();
+        let is_proposed = alterations.get(&self.number) != alteration.as_ref();
+        alterations.remove(&self.number);
+        alterations.extend(alteration.map(|alteration| (self.number, alteration)));
+        drop(alterations);
+
         self.meter.reasons.send_if_modified(|reasons| {
             if reasons.is_empty() {
                 warn!(task = self.meter.name, ?reason, "a flow's task is waiting");
             }
-            reasons.insert(self.number, reason.clone()) != Some(reason)
+            reasons.insert(self.number, reason.clone()) != Some(reason) || is_proposed
         });
         let pause = self.pause;
         self.pause = (pause * 2).min(self.pause_max);
@@ -216,6 +237,7 @@ impl Retry {
         if std::mem::replace(&mut self.pause, PAUSE_MIN) == PAUSE_MIN {
             return;
         }
+        self.meter.alterations.lock().remove(&self.number);
         self.meter.reasons.send_modify(|reasons| {
             reasons.remove(&self.number);
             if reasons.is_empty() {

@@ -1,7 +1,8 @@
 //! The information that a runner gives about flows. The parts that the HTTP API returns are in [`flow::api`].
 
 use flow::api::{
-    Counts, FlowOmission, FlowSnapshot, FlowSourceLog, State, StepCounts, TargetCounts, TaskStatus,
+    Counts, FlowAlteration, FlowOmission, FlowSnapshot, FlowSourceLog, State, StepCounts,
+    TargetCounts, TaskStatus,
 };
 use serde::Serialize;
 
@@ -12,6 +13,8 @@ pub struct Status {
     pub state: State,
     /// The distinct reasons for which tasks wait.
     pub waiting: Vec<String>,
+    /// The distinct statements for which copies wait.
+    pub alterations: Vec<FlowAlteration>,
     /// The age of the oldest message that a task has not processed.
     pub lag_seconds: f64,
     /// The number of source messages that are not processed, including those that the source's filter will skip.

@@ -10,8 +10,8 @@ use events::event::Event;
 use events::rule::Connection;
 use events::rule::Start;
 use flow::api::{
-    Check, DeadLetter, FlowRedrive, FlowSnapshotPlan, FlowSnapshotRequest, FlowSourceLog,
-    FlowTableList, FlowVerification, FlowVerifyRequest,
+    Check, DeadLetter, FlowAlteration, FlowRedrive, FlowSnapshotPlan, FlowSnapshotRequest,
+    FlowSourceLog, FlowTableList, FlowVerification, FlowVerifyRequest,
 };
 use flow::{Evaluation, Plan};
 use futures_util::future::{BoxFuture, join_all};
@@ -37,7 +37,7 @@ use crate::standby::{Namesake, Snapshot, Translation, install, retention, snapsh
 use crate::threads::Threads;
 use crate::topology::{Kind, Spec, Topology, refusal_of_stock};
 use crate::{
-    check, dead_letters, inspect, journal, leftovers, names, outside, snapshots, source_log,
+    alter, check, dead_letters, inspect, journal, leftovers, names, outside, snapshots, source_log,
     source_warnings, status, supervisor, table_findings, verify,
 };
 
@@ -436,6 +436,11 @@ impl Runner {
         let instance = self.instance(flow);
         outside::limited(outside::INSPECTION_TIMEOUT, Box::pin(verify::verify(&instance, request)))
             .await?
+    }
+
+    /// Runs entries of [`Status::alterations`] at their targets.
+    pub async fn alter(&self, flow: &Flow, alterations: &[FlowAlteration]) -> Result<(), Error> {
+        Box::pin(alter::run(&self.instance(flow), alterations)).await
     }
 
     /// Asks the database that a flow reads about its log.

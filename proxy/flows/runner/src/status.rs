@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use backend::Failed;
 use flow::api::{
-    Counts, FlowOmission, FlowSnapshot, PartitionStatus, QueuePosition, State, TaskStatus,
+    Counts, FlowAlteration, FlowOmission, FlowSnapshot, PartitionStatus, QueuePosition, State,
+    TaskStatus,
 };
 use futures_util::{StreamExt as _, stream};
 use remoting::clock;
@@ -33,6 +34,7 @@ struct Examined {
     omitted: Vec<FlowOmission>,
     /// The reason of each table that waits. The task's own status has room for only one.
     table_reasons: Vec<String>,
+    alterations: Vec<FlowAlteration>,
 }
 
 pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
@@ -67,6 +69,12 @@ pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
         }
     }
     waiting.extend(missing_brokers(&topology, &flow.identity.retired, &tasks));
+    let mut alterations = Vec::new();
+    for alteration in tasks.iter().flat_map(|task| &task.alterations) {
+        if !alterations.contains(alteration) {
+            alterations.push(alteration.clone());
+        }
+    }
     let state = match () {
         () if flow.paused => State::Paused,
         () if flow.follows.is_some() => State::Following,
@@ -77,6 +85,7 @@ pub(crate) async fn status(instance: &Arc<Instance>) -> Status {
     Status {
         state,
         waiting,
+        alterations,
         lag_seconds: tasks.iter().map(|task| task.status.lag_seconds).fold(0.0, f64::max),
         lag_messages: tasks.iter().map(|task| task.lag_messages).sum(),
         state_bytes: tasks.iter().map(|task| task.status.state_bytes).sum(),
@@ -138,10 +147,15 @@ async fn examine(task: Task) -> Examined {
         snapshots: Vec::new(),
         omitted: Vec::new(),
         table_reasons: Vec::new(),
+        alterations: Vec::new(),
     };
     let failure = Box::pin(fill(&task, &mut examined)).await.err();
     // A task of this proxy also knows the reasons that it cannot store.
     let local = task.instance.meter.tasks().into_iter().find(|meter| meter.name == task.meter.name);
+    // The statements of a task that still runs an earlier revision can be for another database.
+    if let Some(meter) = local.as_ref().filter(|_| examined.has_started) {
+        examined.alterations = meter.alterations();
+    }
     let waiting = &mut examined.status.waiting;
     *waiting = match local {
         Some(meter) => meter.waiting().or_else(|| failure.map(String::from)),
@@ -163,6 +177,7 @@ async fn fill(task: &Task, examined: &mut Examined) -> worker::Result<()> {
     }
     status.proxy = Some(checkpoint.proxy().to_owned()).filter(|proxy| !proxy.is_empty());
     status.waiting = checkpoint.waiting.filter(|_| is_current);
+    examined.alterations = if is_current { checkpoint.alterations } else { Vec::new() };
     let mut work = checkpoint.work;
     let groups =
         work.split.take().filter(|_| is_current).into_iter().flat_map(|split| split.groups);

@@ -239,9 +239,9 @@ impl Store {
     }
 
     /// Stores the reason why the task waits, so that other proxies can show it.
-    pub(crate) async fn report(&mut self, waiting: Option<String>) -> Result<(), Halt> {
+    pub(crate) async fn report(&mut self, meter: &TaskMeter) -> Result<(), Halt> {
         match self {
-            Self::Journal(journal, _) => journal.report(waiting).await,
+            Self::Journal(journal, _) => journal.report(meter.waiting(), meter.alterations()).await,
             Self::Group { .. } => Ok(()),
         }
     }

@@ -88,7 +88,7 @@ impl TableReader {
         let mut groups = Vec::new();
         if let Some(split) = work.split.take() {
             work.positions[0] = split.head;
-            groups.extend(split.groups.into_iter().map(|stored| Group::new(task, stored)));
+            groups.extend(split.groups.into_iter().map(|stored| Group::new(task, stored, None)));
         }
 
         let target = task.instance.compile_target(deliverer.index)?;
@@ -211,14 +211,14 @@ impl TableReader {
             position: Position { offset: parcel.offset(), ..self.finished.clone() },
             tables: [(parcel.table().to_owned(), parcel.offset())].into(),
             copies: group::linked_copies(deliverer, target, parcel).await?,
-            reason: Some(reason),
+            reason: Some(reason.text),
         };
         // A later event of the table can have gone to a copy that another group has claimed.
         for group in &mut self.groups {
             group.stored.tables.remove(parcel.table());
         }
 
-        self.groups.push(Group::new(task, stored));
+        self.groups.push(Group::new(task, stored, reason.alteration));
         self.length_max = self.limits.count;
         self.release(1);
         Ok(Vec::new())

@@ -260,7 +260,7 @@ impl<'t> Session<'t> {
 
             let mut store = self.store.lock().await;
             reasons.mark_unchanged();
-            if let Err(halt) = Box::pin(store.report(self.task.meter.waiting())).await {
+            if let Err(halt) = Box::pin(store.report(&self.task.meter)).await {
                 return halt;
             }
         }

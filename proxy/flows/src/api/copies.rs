@@ -142,3 +142,33 @@ pub struct FlowSkipRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<String>,
 }
+
+/// The statements for which the copy of a table waits.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", default)]
+#[schemars(!default)]
+pub struct FlowAlteration {
+    pub target: String,
+    /// The name at the source.
+    pub table: String,
+    pub statements: Vec<String>,
+    /// Whether a snapshot of the table must follow.
+    pub needs_snapshot: bool,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FlowAlterRequest {
+    /// Entries of `alterations` in the flow's status. Nothing runs unless the flow still waits for
+    /// each of them. Without this field, all entries run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub alterations: Option<Vec<FlowAlteration>>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(!default)]
+pub struct FlowAlterations {
+    pub alterations: Vec<FlowAlteration>,
+    pub warnings: Vec<String>,
+}

@@ -1,5 +1,6 @@
 //! `ferromq flow`: its subcommands, and those of them that change a flow.
 
+mod alter;
 pub(super) mod apply;
 mod copies;
 mod draft;
@@ -77,6 +78,8 @@ enum Command {
         #[arg(long = "skip-cleanup")]
         force: bool,
     },
+    /// Run the statements for which the copies of tables wait, at their SQL targets.
+    Alter(alter::AlterArgs),
     /// Turn the waiting events that block a target into dead letters.
     Skip(copies::SkipArgs),
     /// Read tables of a database again beside their changes, and remove the rows that they lack from their copies.
@@ -115,6 +118,7 @@ pub(super) fn run(FlowArgs { server, command }: &FlowArgs) -> Result<()> {
         Command::Resume { name } => post(server, name, "resume", "resumed"),
         Command::Reset { name, to } => reset(server, name, to),
         Command::Delete { name, force } => delete(server, name, *force),
+        Command::Alter(args) => alter::alter(server, args),
         Command::Skip(args) => copies::skip(server, args),
         Command::Snapshot(args) => copies::snapshot(server, args),
         Command::Verify(args) => copies::verify(server, args),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use api::{Call, Error, Json, Result};
 use flow::api::{
-    FlowLosses, FlowSkipRequest, FlowSnapshotPlan, FlowSnapshotRequest, FlowTableList,
-    FlowVerification, FlowVerifyRequest,
+    FlowAlterRequest, FlowAlteration, FlowAlterations, FlowLosses, FlowRemoval, FlowSkipRequest,
+    FlowSnapshotPlan, FlowSnapshotRequest, FlowTableList, FlowVerification, FlowVerifyRequest,
 };
 use flow_runner::{Flow, Skip, Status};
 use schemars::JsonSchema;
@@ -52,6 +52,70 @@ pub(super) async fn snapshot(
         change(&flows, entry.flow()?, |record| record.snapshots = requests).await?;
     }
     Ok(Json(plan))
+}
+
+pub(super) async fn alter(
+    flows: Arc<Flows>,
+    call: Call<(), FlowAlterRequest>,
+) -> Answer<FlowAlterations> {
+    let entry = flows.catalog.entry(call.param("flow"))?;
+    let flow = entry.flow()?;
+    let name = flow.plan.name();
+
+    // The statements come from the targets. The request only selects among them.
+    let mut alterations = flows.runner.status(flow).await.alterations;
+    if let Some(seen) = &call.body.alterations {
+        if let Some(FlowAlteration { table, .. }) = seen.iter().find(|it| !alterations.contains(it))
+        {
+            let table = table.escape_debug();
+            return Err(Error::conflict(format!(
+                "the table `{table}` no longer waits for these statements; look at the flow's status again"
+            )));
+        }
+        alterations.retain(|alteration| seen.contains(alteration));
+    }
+    if alterations.is_empty() {
+        return Err(Error::conflict(format!(
+            "no table of the flow `{name}` waits for statements; `ferromq flow show {name}` shows its state"
+        )));
+    }
+
+    let mut warnings = Vec::new();
+    if !call.dry_run {
+        // The request comes first, so that no failure can leave a copy running without its rows.
+        warnings.extend(refill(&flows, flow, &alterations).await?);
+        flows.runner.alter(flow, &alterations).await.map_err(refusal)?;
+    }
+    Ok(Json(FlowAlterations { alterations, warnings }))
+}
+
+/// Requests the snapshots that must follow alterations. Returns a warning if the flow can take none.
+async fn refill(
+    flows: &Flows,
+    flow: &Flow,
+    alterations: &[FlowAlteration],
+) -> Result<Option<String>> {
+    let unfilled = alterations.iter().filter(|alteration| alteration.needs_snapshot);
+    let tables: Vec<String> = unfilled.map(|alteration| alteration.table.clone()).collect();
+    if tables.is_empty() {
+        return Ok(None);
+    }
+
+    let request = FlowSnapshotRequest { tables, keys: Vec::new(), removal: FlowRemoval::None };
+    let (plan, mut requests) = match flows.runner.plan_snapshots(flow, &request).await {
+        Ok(planned) => planned,
+        Err(flow_runner::Error::Invalid(reason)) => {
+            return Ok(Some(format!(
+                "the copies lack earlier rows until you take a snapshot of {} in the flow that reads the database, because {reason}",
+                request.tables.join(", ")
+            )));
+        }
+        Err(error) => return Err(refusal(error)),
+    };
+    for new in requests.iter_mut().rev().take(plan.tables.len()) {
+        new.is_automatic = true;
+    }
+    change(flows, flow, |record| record.snapshots = requests).await.map(|()| None)
 }
 
 pub(super) async fn skip(flows: Arc<Flows>, call: Call<(), FlowSkipRequest>) -> Answer<FlowLosses> {

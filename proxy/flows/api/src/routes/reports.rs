@@ -56,6 +56,7 @@ pub(super) fn summary(name: &str, record: &Record) -> FlowSummary {
 }
 
 pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> FlowStatus {
+    let mut alterations = Vec::new();
     let (state, mut waiting, figures, tasks) = match &entry.compiled {
         Ok(flow) => {
             let status = flows.runner.status(flow).await;
@@ -78,6 +79,7 @@ pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> Fl
                 omitted: status.omitted,
                 source_log: status.source_log,
             };
+            alterations = status.alterations;
             (status.state, status.waiting, Some(figures), status.tasks)
         }
         Err(reason) => {
@@ -87,12 +89,13 @@ pub(crate) async fn status(flows: &Flows, entry: &Entry, with_tasks: bool) -> Fl
     };
     waiting.extend(entry.record.pause_reason.clone());
     let follows = entry.compiled.as_ref().ok().and_then(|flow| flow.follows.clone());
-    FlowStatus { state, waiting, follows, figures, tasks: with_tasks.then_some(tasks) }
+    FlowStatus { state, waiting, alterations, follows, figures, tasks: with_tasks.then_some(tasks) }
 }
 
 fn shown(caller: &Caller, name: &str, entry: &Entry, mut status: Option<FlowStatus>) -> Flow<Raw> {
     if let Some(status) = status.as_mut().filter(|_| caller.only_views(Kind::Flow, name)) {
         let of_tasks = status.tasks.iter_mut().flatten().filter_map(|it| it.waiting.as_mut());
+        status.alterations.clear();
         status.waiting.truncate(1);
         status.waiting.iter_mut().chain(of_tasks).for_each(|it| *it = Caller::HIDDEN_REASON.into());
     }

@@ -161,7 +161,8 @@ async fn own(broker: &RefCell<Broker>, task: &str) {
         loop {
             match attempt(broker, task, &mut journal).await {
                 Ok(()) => return,
-                Err(Halt::Wait(reason)) if journal.report(Some(reason.clone())).await.is_ok() => {}
+                Err(Halt::Wait(reason))
+                    if journal.report(Some(reason.clone()), Vec::new()).await.is_ok() => {}
                 Err(_) => break,
             }
         }

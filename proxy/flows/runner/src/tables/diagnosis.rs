@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use connector::{SinkError, SourceTable, TableName};
+use connector::{Remedy, SinkError, SourceTable, TableName};
+use flow::api::FlowAlteration;
 
 use crate::delivery::Deliverer;
 use crate::parcel::Parcel;
@@ -19,8 +20,16 @@ enum Diagnosis {
     /// The table exists, but the flow no longer reads it.
     Deselected,
     /// These statements make the copy fit the table.
-    Fixable(String),
+    Fixable(Vec<String>),
     Unknown,
+}
+
+/// Why a table waits.
+#[derive(Debug)]
+pub(super) struct Reason {
+    pub(super) text: String,
+    /// The statements in the text, if `flow alter` can run them.
+    pub(super) alteration: Option<FlowAlteration>,
 }
 
 /// The reason why the table of this change waits. It is `None` if the table need not wait, because
@@ -29,7 +38,7 @@ pub(super) async fn reason(
     deliverer: &mut Deliverer,
     parcel: &Parcel,
     error: &SinkError,
-) -> Option<String> {
+) -> Option<Reason> {
     let table = parcel.table();
     let diagnosis = outside::limited(TIMEOUT, Box::pin(diagnose(deliverer, table))).await;
     let diagnosis = diagnosis.ok().flatten().unwrap_or(Diagnosis::Unknown);
@@ -42,6 +51,7 @@ pub(super) async fn reason(
     let plan = &deliverer.instance.flow.plan;
     let target = deliverer.name();
     let skip = format!("ferromq flow skip {} {target} --subject {table}", plan.name());
+    let mut runnable = None;
     let remedy = match diagnosis {
         Diagnosis::Missing => {
             format!("; the source has dropped or renamed this table, so run `{skip}`")
@@ -50,8 +60,28 @@ pub(super) async fn reason(
             format!("; the flow no longer reads this table, so run `{skip}`")
         }
         // The target's error has the statement that it wants the user to run.
-        _ if parcel.event.kind.ends_with(".schema") && error.is_retryable => String::new(),
-        Diagnosis::Fixable(statements) => format!("; to continue, run at the target: {statements}"),
+        _ if parcel.event.kind.ends_with(".schema") && error.is_retryable => {
+            runnable = error.remedy.as_deref().cloned();
+            if runnable.is_some() { deliverer.with_command("") } else { String::new() }
+        }
+        Diagnosis::Fixable(statements) => {
+            let printed = statements.join(" ");
+            // The target's user cannot grant rights to itself.
+            let is_runnable = copies::is_comparable(&plan.targets()[deliverer.index].target)
+                && statements
+                    .iter()
+                    .all(|it| it.starts_with("ALTER ") || it.starts_with("CREATE "));
+            if is_runnable {
+                runnable =
+                    Some(Remedy { table: table.to_owned(), statements, needs_snapshot: false });
+                format!(
+                    "; to continue, run `ferromq flow alter {}`, or run at the target: {printed}",
+                    plan.name()
+                )
+            } else {
+                format!("; to continue, run at the target: {printed}")
+            }
+        }
         Diagnosis::Unknown => format!(
             "; correct the cause, or skip all waiting changes of this table with `{skip}`, and \
              then run `ferromq flow snapshot {} {table}`",
@@ -63,15 +93,17 @@ pub(super) async fn reason(
     let key = parcel.event.attribute("partitionkey").filter(|_| !error.is_retryable);
     let row =
         key.map(|key| format!(" for `{}`", String::from_iter(key.chars().take(ROW_CHARS_MAX))));
-    let cause = if remedy.is_empty() {
-        error.message.as_str()
-    } else {
+    let cause = if remedy.starts_with(';') {
         error.message.trim_end_matches(';')
+    } else {
+        error.message.as_str()
     };
-    Some(format!(
+    let text = format!(
         "the table `{table}` {waits}, because the target `{target}` fails{}: {cause}{remedy}",
         row.unwrap_or_default()
-    ))
+    );
+    let alteration = runnable.map(|remedy| deliverer.proposal(remedy));
+    Some(Reason { text, alteration })
 }
 
 /// Returns `None` if a server does not answer, or if the flow changes its events.
@@ -96,5 +128,5 @@ async fn diagnose(deliverer: &Deliverer, table: &str) -> Option<Diagnosis> {
     let source = [SourceTable { probe: database.probe(&name), name, shape }];
     let errors = sink.check_copies(&source).await.into_iter().filter(|finding| !finding.is_warning);
     let statements = Vec::from_iter(errors.filter_map(|finding| finding.fix));
-    (!statements.is_empty()).then(|| Diagnosis::Fixable(statements.join(" ")))
+    (!statements.is_empty()).then_some(Diagnosis::Fixable(statements))
 }

@@ -4,9 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use connector::CompiledTarget;
+use flow::api::FlowAlteration;
 use futures_util::StreamExt as _;
 use remoting::clock;
 
+use super::diagnosis::Reason;
 use crate::batch::Cursor;
 use crate::checkpoint::{Position, TableGroup, Work};
 use crate::delivery::Deliverer;
@@ -43,8 +45,10 @@ pub(super) struct Page {
 }
 
 impl Group {
-    pub(super) fn new(task: &Task, stored: TableGroup) -> Self {
-        let reason = stored.reason.clone();
+    /// A group from a checkpoint has no `alteration` until its next attempt, since the copy or the
+    /// target can have changed.
+    pub(super) fn new(task: &Task, stored: TableGroup, alteration: Option<FlowAlteration>) -> Self {
+        let reason = stored.reason.clone().map(|text| Reason { text, alteration });
         let retry = task.meter.minor_retry(PAUSE_MAX);
         let mut group =
             Self { stored, due: clock::instant(), length_max: 1, oldest_ms: None, retry };
@@ -63,12 +67,12 @@ impl Group {
     }
 
     /// Shows a reason, and delays the next attempt. Without a reason, that attempt follows at once.
-    pub(super) fn wait(&mut self, reason: Option<String>) {
+    pub(super) fn wait(&mut self, reason: Option<Reason>) {
         self.length_max = 1;
-        if let Some(reason) = &reason {
-            self.due = self.retry.failed(reason.clone()).deadline().into_std();
+        self.stored.reason = reason.as_ref().map(|reason| reason.text.clone());
+        if let Some(Reason { text, alteration }) = reason {
+            self.due = self.retry.waits_for(text, alteration).deadline().into_std();
         }
-        self.stored.reason = reason;
     }
 
     /// Moves behind a batch that is finished.
