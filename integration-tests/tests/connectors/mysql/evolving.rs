@@ -330,6 +330,69 @@ fn a_system_versioned_table_is_left_out_while_the_others_continue() {
     cluster.wait_for_reason("shop", "shop.t is system-versioned");
 }
 
+#[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
+fn a_copy_follows_harmless_types_and_one_command_makes_the_other_changes() {
+    let cluster = &cluster();
+    for (name, server) in &both_servers() {
+        let copy = &format!("{name}_copy");
+        server.create(name);
+        server.create(copy);
+        server.sql(
+            name,
+            "CREATE TABLE t (id int PRIMARY KEY, a int, b varchar(150), c date);
+             INSERT INTO t VALUES (1, 7, 'ann', '2026-01-31'), (2, 8, 'bo', NULL)",
+        );
+        let mut flow = flow(name, server, server, true);
+        flow["flows"][0]["targets"][0]["config"]["followColumns"] = true.into();
+        cluster.apply(&flow.to_string());
+        let expect_equal = |rows: u32| {
+            let line = format!("{rows} rows compared, 0 differ");
+            cluster.wait(name, &line, || {
+                let output = cluster.run(&format!("flow verify {name}"), "");
+                output.status.success() && printed(&output).contains(&line)
+            });
+        };
+        expect_equal(2);
+
+        let types = server.either(
+            "ALTER a TYPE varchar(255), ALTER b TYPE varchar(30), ALTER c TYPE timestamp",
+            "MODIFY a varchar(255), MODIFY b varchar(30), MODIFY c datetime",
+        );
+        server.sql(
+            name,
+            &format!(
+                "ALTER TABLE t {types}; INSERT INTO t VALUES (3, 'x', 'cy', '2026-01-31 08:15')"
+            ),
+        );
+        expect_equal(3);
+
+        // The source cannot tell that the new key has the values of the old one.
+        server.sql(
+            name,
+            server.either(
+                "BEGIN; ALTER TABLE t ADD k int; UPDATE t SET k = id; ALTER TABLE t DROP id, ADD PRIMARY KEY (k); COMMIT",
+                "CREATE DATABASE aside; RENAME TABLE t TO aside.t; ALTER TABLE aside.t RENAME COLUMN id TO k;
+                 RENAME TABLE aside.t TO t",
+            ),
+        );
+        server.sql(name, "INSERT INTO t (k) VALUES (4)");
+        cluster.wait_for_reason(name, "has another key");
+        let shown = printed(&cluster.run(&format!("flow alter {name} --dry-run"), ""));
+        assert!(shown.contains("ADD PRIMARY KEY"), "{shown}");
+
+        let path = format!("/v1/flows/{name}/alter");
+        let forged = json!({"target": "copy", "table": "t", "statements": ["DROP TABLE t"]});
+        let body = json!({"alterations": [forged]}).to_string();
+        assert_eq!(cluster.http("POST", &path, "application/json", &body).0, 409);
+
+        cluster.ok(&format!("flow alter {name} --yes"), "");
+        expect_equal(4);
+        assert_eq!(server.sql(copy, "SELECT k FROM t ORDER BY k"), "1\n2\n3\n4");
+        cluster.ok(&format!("flow delete {name} --yes"), "");
+    }
+}
+
 /// Each server with the name of its source database.
 fn both_servers() -> [(&'static str, Server); 2] {
     [

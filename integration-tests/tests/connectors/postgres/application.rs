@@ -1,11 +1,14 @@
-//! A new user copies pgbench and a web application's database with the file of the manual.
+//! A new user copies pgbench and the databases of web applications with the file of the manual.
 
 use std::process::Command;
 
+use integration_tests::cluster::workspace;
+use serde_json::{Value, json};
+
 use super::capture::digest;
-use super::server::{Postgres, program, wait_until_streaming};
+use super::server::{Postgres, connection, program, topic, wait_until_streaming};
 use crate::contract::{PASSWORD, USER};
-use crate::support::{Cluster, manual, run, try_run};
+use crate::support::{Cluster, installed, manual, printed, run, try_run};
 
 const FLOW: &str = "copy-orders";
 
@@ -56,6 +59,16 @@ const MIGRATIONS: [&str; 7] = [
     "DROP TABLE articles",
 ];
 
+/// The last migrations of Wagtail 2.15. Those of `wagtailsearch` cannot be reversed.
+const WAGTAIL_2: [(&str, &str); 6] = [
+    ("wagtailcore", "0066"),
+    ("wagtaildocs", "0012"),
+    ("wagtailforms", "0004"),
+    ("wagtailimages", "0023"),
+    ("wagtailredirects", "0006"),
+    ("wagtailusers", "0010"),
+];
+
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn one_file_copies_pgbench_and_an_application_through_its_migrations() {
@@ -65,16 +78,7 @@ fn one_file_copies_pgbench_and_an_application_through_its_migrations() {
     server.sql("shop", SCHEMA);
     server.sql("shop", TRAFFIC);
 
-    let address = format!("127.0.0.1:{}", server.port);
-    let user = format!("username: {USER}");
-    let password = format!("password: {PASSWORD}");
-    let replacements = [
-        ("db.example.com", &*address),
-        ("username: ferromq", &user),
-        ("password: secret", &password),
-    ];
-    cluster.apply(&manual::example("copies.md", &replacements));
-    wait_until_streaming(&cluster, FLOW);
+    apply_manual(&server, &cluster);
     pgbench(&server, &["--client=2", "--transactions=200"]);
     expect_equal(&server, &cluster);
 
@@ -93,6 +97,103 @@ fn one_file_copies_pgbench_and_an_application_through_its_migrations() {
     for table in ["pgbench_history", "password_reset_tokens", "role_user"] {
         assert!(shown.contains(&format!("{table} has no primary key")), "{shown}");
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and Wagtail"]
+fn one_file_copies_wagtail_through_its_upgrade_and_downgrade() {
+    let server = Postgres::start(&["shop", "warehouse"], &[]);
+    let cluster = Cluster::start();
+    let wagtail = |release: &str, arguments: &[&str]| {
+        println!("Wagtail {release}: {arguments:?}");
+        let mut command = Command::new(installed(&format!("wagtail-{release}/bin/python")));
+        command.arg(workspace().join("integration-tests/connectors/wagtail/application.py"));
+        command.arg(server.port.to_string()).arg(USER).args(arguments);
+        run(command.env("PGPASSWORD", PASSWORD).env("PGSSLMODE", "disable"), "");
+    };
+    wagtail("2", &["migrate"]);
+    wagtail("2", &["work"]);
+    apply_manual(&server, &cluster);
+    wagtail("2", &["work"]);
+    expect_equal(&server, &cluster);
+
+    wagtail("7", &["migrate"]);
+    wagtail("7", &["work"]);
+    expect_equal(&server, &cluster);
+
+    for (application, migration) in WAGTAIL_2 {
+        wagtail("7", &["migrate", application, migration]);
+    }
+    expect_equal(&server, &cluster);
+
+    cluster.wait(FLOW, "no reason for waiting", || cluster.status(FLOW)["state"] == "running");
+    assert_eq!(cluster.status(FLOW)["dead"], 0);
+    cluster.ok(&format!("flow verify {FLOW}"), "");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_migration_of_many_tables_during_a_pause_gives_each_its_snapshot() {
+    let server = Postgres::start(&["shop", "warehouse"], &[]);
+    let cluster = Cluster::start();
+    let for_all = |statements: &str| {
+        let of_table = |number: u32| statements.replace("NAME", &format!("t{number}"));
+        server.sql("shop", &(0..20).map(of_table).collect::<String>());
+    };
+    for_all("CREATE TABLE NAME (id int PRIMARY KEY); INSERT INTO NAME VALUES (1);");
+    apply_manual(&server, &cluster);
+    expect_equal(&server, &cluster);
+
+    cluster.ok(&format!("flow pause {FLOW}"), "");
+    let is_active = "SELECT bool_or(active) FROM pg_replication_slots";
+    cluster.wait(FLOW, "the pause", || server.sql("shop", is_active) == "f");
+    for_all("ALTER TABLE NAME ALTER id TYPE bigint, ADD tenant int NOT NULL DEFAULT 1;");
+    for_all("INSERT INTO NAME VALUES (2, 2);");
+    cluster.ok(&format!("flow resume {FLOW}"), "");
+    expect_equal(&server, &cluster);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_check_names_tables_that_would_make_a_total_wrong_or_share_a_topic() {
+    let server = Postgres::start(&["shop"], &[]);
+    let cluster = Cluster::start();
+    server.sql(
+        "shop",
+        r#"CREATE TABLE "a b" (id int PRIMARY KEY, n int); CREATE TABLE "a$b" (id int PRIMARY KEY)"#,
+    );
+    let check = |steps: Value, written: &str| {
+        let mut target = topic(written);
+        target["name"] = "out".into();
+        let source = server.end("shop", json!({"tables": "public.*"}));
+        let flow = json!({"name": "f", "source": source, "steps": steps, "targets": [target]});
+        let file = json!({"connections": [connection()], "flows": [flow]});
+        let output = cluster.run("flow test --connections -f - -o json", &file.to_string());
+        assert!(!output.status.success());
+        printed(&output)
+    };
+
+    let total = json!([{"window": {"changes": true, "key": "$.data.id", "fields": {"n": {"sum": "$.data.n"}}}}]);
+    let findings = check(total, "totals");
+    assert!(findings.contains("deletes of public.a b lack their old rows"), "{findings}");
+    assert!(!findings.contains("deletes of public.a$b"), "{findings}");
+
+    let findings = check(json!([]), "shop.${{ $.subject }}");
+    assert!(findings.contains("both go to the topic `shop.public.a_b`"), "{findings}");
+}
+
+/// Applies the file of the manual, and waits for the end of the first snapshot.
+fn apply_manual(server: &Postgres, cluster: &Cluster) {
+    let address = format!("127.0.0.1:{}", server.port);
+    let user = format!("username: {USER}");
+    let password = format!("password: {PASSWORD}");
+    let replacements = [
+        ("db.example.com", &*address),
+        ("username: ferromq", &user),
+        ("password: secret", &password),
+    ];
+    cluster.apply(&manual::example("copies.md", &replacements));
+    wait_until_streaming(cluster, FLOW);
 }
 
 fn pgbench(server: &Postgres, arguments: &[&str]) {

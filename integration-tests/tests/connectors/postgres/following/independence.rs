@@ -74,7 +74,12 @@ fn a_table_waits_with_its_foreign_keys_and_catches_up_exactly_once() {
     case.wait_until_equal(&["t", "child", "free"]);
     assert_eq!(case.count_in_copy("other"), "0");
 
-    case.follow_advice("other");
+    assert!(case.reason_of("other").contains("`ferromq flow alter copy`"));
+    // After the restart, the next attempt offers the statement again.
+    case.cluster.wait("copy", "the statement", || {
+        case.cluster.status("copy")["alterations"][0]["table"] == "public.other"
+    });
+    case.cluster.ok("flow alter copy other --yes", "");
     case.wait_until_equal(&["other"]);
     case.wait_until_running();
     case.cluster.wait("copy", "no lag", || lag() == 0.0);
