@@ -141,7 +141,7 @@ pub(super) fn tell_redrive(server: &Server, name: &str, answer: &Value) -> Resul
     let FlowRedrive { redriven, failed, late, warnings, .. } = read(answer)?;
     let mut text = format!("redrove {}", counted(redriven, "dead letter"));
     if failed > 0 {
-        text += &format!("; {failed} failed again and are still dead letters");
+        text += &format!("; {failed} could not be processed and are still dead letters");
     }
     if late > 0 {
         text += &format!(

@@ -18,9 +18,15 @@ const STEPS_CHANGED: &str = "not redriven, because steps were inserted or moved 
 const TARGET_REMOVED: &str = "not redriven, because the flow no longer has this target; redrive \
                               to another target. The failure was: ";
 
-/// The failure with a beginning that explains why it is not redriven, unless it has that already.
+/// The same for a dead letter that no step can process, whatever the flow is.
+const NOT_AN_INPUT: &str = "not redriven, because this dead letter is incomplete, partly counted or the result of a \
+                            step; reset the flow to process its source again. The failure was: ";
+
+/// The failure with a beginning that explains why it is not redriven, in the place of an earlier one.
 fn explained(failure: Failure, beginning: &str) -> Failure {
-    let reason = failure.reason.strip_prefix(beginning).unwrap_or(&failure.reason);
+    let mut known = [STEPS_CHANGED, TARGET_REMOVED, NOT_AN_INPUT].into_iter();
+    let reason =
+        known.find_map(|known| failure.reason.strip_prefix(known)).unwrap_or(&failure.reason);
     Failure { reason: format!("{beginning}{reason}"), ..failure }
 }
 
@@ -74,7 +80,9 @@ impl Steps {
         // newer.
         let is_final = failure.partly_counted || failure.kind == "join" && failure.cause == "late";
         if failure.truncated || is_final || is_result {
-            // The event stays a dead letter: it is incomplete, too late or not an input.
+            // The reason of a late event already says why it stays a dead letter.
+            let failure =
+                if failure.cause == "late" { failure } else { explained(failure, NOT_AN_INPUT) };
             return self.emitter.dead_letter(&event, failure, origin);
         }
 
