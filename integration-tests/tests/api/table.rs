@@ -6,6 +6,7 @@ mod numbers;
 mod permissions;
 mod sign_in;
 mod teams;
+mod versions;
 
 use std::io::Write as _;
 use std::net::SocketAddr;
