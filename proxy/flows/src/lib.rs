@@ -12,6 +12,7 @@ mod error;
 mod evaluator;
 mod field;
 mod message_key;
+mod misspelling;
 mod operand;
 mod operator;
 mod options;

@@ -26,6 +26,8 @@ pub(crate) struct Sides {
     uses_registry: bool,
     /// The values for `source` in the conditions of both sides that stand for a topic of the flow, each with that topic.
     topic_sources: Vec<(String, String)>,
+    /// The text of the conditions on `source`.
+    source_conditions: String,
 }
 
 #[derive(Debug)]
@@ -80,13 +82,17 @@ impl Sides {
             }
         };
         let needs_source = source.names.len() == 1 && !right.is_selective() && reads_only_source;
-        let topic_sources = if needs_source { Vec::new() } else { topic_sources(join, source) };
+        let conditions = ["left", "right"].map(|side| source_condition(&join.get(side)?));
+        let source_conditions = String::from_iter(conditions.into_iter().flatten());
+        let topic_sources =
+            if needs_source { Vec::new() } else { topic_sources(&source_conditions, source) };
         Ok(Self {
             left,
             right,
             has_table: join.get("within").is_none(),
             uses_registry: source.kind != SourceKind::Outside && source.nameserver.is_none(),
             topic_sources,
+            source_conditions,
         })
     }
 
@@ -186,7 +192,8 @@ impl Sides {
     }
 
     /// The `source` by which a condition means the topic of an event that has another `source`. An event that a side has
-    /// `found` as it is stays there, unless its `source` stands for another topic.
+    /// `found` as it is stays there, unless its `source` stands for another topic of the flow, or for a topic that no
+    /// condition mentions.
     fn source_of_topic(
         &self,
         event: &Event,
@@ -195,7 +202,9 @@ impl Sides {
     ) -> Option<&str> {
         let (source, _) = self.topic_sources.iter().find(|(_, name)| Some(&**name) == topic)?;
         let is_selected = found.is_left || found.is_right && self.right.is_selective();
-        let is_misleading = self.topic_sources.iter().any(|(other, _)| *other == event.source);
+        let first_topic = event.source.strip_prefix(TOPIC_SOURCE);
+        let is_misleading = self.topic_sources.iter().any(|(other, _)| *other == event.source)
+            || first_topic.is_some_and(|name| !self.source_conditions.contains(name));
         (*source != event.source && (is_misleading || !is_selected)).then_some(source.as_str())
     }
 
@@ -321,16 +330,10 @@ fn source_condition(side: &Field<'_>) -> Option<String> {
 
 /// The topics of the flow that the conditions on `source` mention, whether with `=`, `LIKE` or a suffix. Each has the
 /// `source` of its plain messages.
-fn topic_sources(join: &Field<'_>, source: &Source) -> Vec<(String, String)> {
+fn topic_sources(conditions: &str, source: &Source) -> Vec<(String, String)> {
     let is_separator = |char: char| !char.is_alphanumeric() && !"._-%|".contains(char);
-    let mut found = Vec::new();
-    for text in ["left", "right"].into_iter().filter_map(|side| source_condition(&join.get(side)?))
-    {
-        for word in text.split(is_separator).map(|word| word.trim_matches('%')) {
-            if let Some(topic) = source.find(word) {
-                found.push((format!("{TOPIC_SOURCE}{word}"), topic.to_owned()));
-            }
-        }
-    }
-    found
+    let words = conditions.split(is_separator).map(|word| word.trim_matches('%'));
+    let with_topic =
+        |word: &str| Some((format!("{TOPIC_SOURCE}{word}"), source.find(word)?.to_owned()));
+    words.filter_map(with_topic).collect()
 }

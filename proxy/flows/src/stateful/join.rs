@@ -192,6 +192,9 @@ impl StatefulStep for Join {
                 Cow::Borrowed(_) => self.left_key.of(view)?,
                 Cow::Owned(keyed) => self.left_key.of(&View::new(&keyed))?,
             };
+            if key.is_none() {
+                self.enrichment.check_absence(&self.left_key.fields(), view)?;
+            }
             add(key.unwrap_or_else(|| b"null".into()), Side::Left, event);
         }
         Ok(())

@@ -8,7 +8,8 @@ use crate::error::Failure;
 use crate::expression::Expression;
 use crate::field::{Checked, Field};
 use crate::message_key::MessageKey;
-use crate::path::{Found, View};
+use crate::misspelling::needed_fields;
+use crate::path::{Found, Path, View};
 
 #[derive(Debug)]
 pub(super) struct JoinKey {
@@ -47,6 +48,10 @@ impl JoinKey {
 
     pub(super) fn fingerprint(&self) -> u64 {
         self.key.fingerprint
+    }
+
+    pub(super) fn fields(&self) -> Vec<&Path> {
+        needed_fields(&self.key.expression)
     }
 
     pub(super) fn use_literal_numbers(&mut self) {

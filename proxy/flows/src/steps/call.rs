@@ -76,13 +76,17 @@ impl Call {
                 Part::Path(path) => match path.find(&view)?.filter(|value| !value.is_null()) {
                     Some(value) => append_value(&value.text(), &mut url)?,
                     None => {
+                        self.enrichment.check_absence(&[path], &view)?;
                         let reason = format!("the event has no value at `{}`", path.text());
                         return Ok(Fetched::Missing(reason));
                     }
                 },
-                Part::Sql(_) => match part.find(&view)? {
+                Part::Sql(sql) => match part.find(&view)? {
                     Some(value) => append_value(&value.text(), &mut url)?,
-                    None => return Ok(Fetched::Missing("a value of the URL is NULL".to_owned())),
+                    None => {
+                        self.enrichment.check_absence(&sql.paths(), &view)?;
+                        return Ok(Fetched::Missing("a value of the URL is NULL".to_owned()));
+                    }
                 },
             }
         }

@@ -7,7 +7,8 @@ use json::quoted;
 use super::edits::Location;
 use crate::error::Failure;
 use crate::field::{Checked, Field};
-use crate::path::View;
+use crate::misspelling;
+use crate::path::{Path, View};
 
 /// The result of a lookup or a call.
 #[derive(Debug, Clone)]
@@ -23,6 +24,8 @@ pub(crate) struct Enrichment {
     on_missing: OnMissing,
     /// The JSON that replaces a missing value.
     default: Option<String>,
+    /// Whether the definition says what happens without a value, so that its author expects such events.
+    expects_missing: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -45,9 +48,15 @@ impl Enrichment {
         }
         Ok(Self {
             into: Location::compile_in_data(&field.required("into")?)?,
+            expects_missing: on_missing.is_some() || default.is_some(),
             on_missing: on_missing.unwrap_or(OnMissing::Keep),
             default: default.map(|default| default.node.to_json()),
         })
+    }
+
+    /// Fails if an event has no value only because one of these fields is misspelled.
+    pub(crate) fn check_absence(&self, fields: &[&Path], view: &View<'_>) -> Result<(), Failure> {
+        if self.expects_missing { Ok(()) } else { misspelling::check(fields, view) }
     }
 
     /// Returns `None` if the event is dropped.

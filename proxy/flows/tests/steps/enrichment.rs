@@ -117,7 +117,7 @@ fn a_response_is_cached_until_it_expires_or_the_cache_is_full() {
 }
 
 #[test]
-fn a_misspelled_field_in_the_key_of_a_lookup_makes_a_dead_letter() {
+fn a_misspelled_field_in_a_key_or_a_url_makes_a_dead_letter() {
     for (key, option, data, dead) in [
         ("$.data.customerId", "", r#"{"customer_id":"known"}"#, 1),
         ("$.data.customerId", "", r#"{"customer":"known"}"#, 1),
@@ -130,6 +130,18 @@ fn a_misspelled_field_in_the_key_of_a_lookup_makes_a_dead_letter() {
     ] {
         let plan = plan(&format!("lookup: {{topic: t, key: {key}, into: $.data.v, {option}}}"));
         assert_eq!(outcome(&plan, data).1, dead, "{key} {data}");
+    }
+
+    for steps in [
+        "call: {url: 'http://h/${{ $.data.userId }}', into: $.data.v}",
+        "join: {left: {when: {expr: $.data.n = 1}, key: $.data.userId}, right: {key: $.id}, into: $.data.v}",
+    ] {
+        assert_eq!(outcome(&plan(steps), r#"{"n":1,"user_id":7}"#).1, 1, "{steps}");
+        assert_eq!(
+            outcome(&plan(steps), r#"{"n":1}"#),
+            (vec![r#"{"n":1}"#.to_owned()], 0),
+            "{steps}"
+        );
     }
 }
 

@@ -72,6 +72,15 @@ fn a_pattern_keeps_the_events_that_it_selects_by_their_first_topic() {
     ];
     assert_eq!(texts(&run(&plan, inputs).targets[0]), [r#"{"k":7,"r":{"k":7,"v":1}}"#]);
 
+    let negated =
+        join("when: {expr: \"$.source <> '/topics/items'\"}, key: $.data.k", "key: $.data.k");
+    let plan = two_topics(&[&format!("steps: [{negated}]")]).unwrap();
+    let inputs = [
+        read_from(&plan, "items", "/topics/raw", r#"{"k":7,"v":1}"#),
+        read_from(&plan, "shop%orders", "/topics/raw", r#"{"k":7}"#),
+    ];
+    assert_eq!(texts(&run(&plan, inputs).targets[0]), [r#"{"k":7,"r":{"k":7,"v":1}}"#]);
+
     let by_expr = join("when: {expr: \"$.source = '/topics/raw'\"}, key: $.id", "key: $.id");
     let plan = two_topics(&[&format!("steps: [{by_expr}]")]).unwrap();
     assert!(plan.warnings()[0].contains("`/topics/raw`, which stands for no topic"));
