@@ -28,6 +28,8 @@ pub struct PopQueues {
     pub wait_ms: u32,
     /// With 0, the broker takes nothing, and only reports whether a message is available.
     pub records_max: u32,
+    /// The records that the consumer's response already has from other broker groups.
+    pub earlier_records: u32,
     /// The limit for all records. The last record may exceed it.
     pub bytes_max: u32,
     /// In a queue without an offset, the group also gets the earlier messages up to this age.
@@ -55,6 +57,8 @@ pub struct Delivery {
     pub popped_ms: i64,
     /// A number that changes when the topic or the group is recreated.
     pub nonce: i32,
+    /// The delivery has one message, which becomes a dead letter if it fails again.
+    pub is_last: bool,
 }
 
 /// The consumer's decisions about messages of one delivery.

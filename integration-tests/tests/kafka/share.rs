@@ -84,6 +84,29 @@ fn each_type_of_acknowledgement_decides_about_its_records_alone() {
 }
 
 #[test]
+fn a_record_that_fails_each_of_its_batches_takes_no_other_record_to_the_dead_letters() {
+    let (site, mut member) = start(2, &format!("{EARLIEST} --retries 4"));
+    produce(&mut member.client, 0, 0..20);
+    produce(&mut member.client, 1, 20..40);
+
+    let mut accepted = 0;
+    let mut failed_batches = Vec::new();
+    while accepted < 39 || failed_batches.len() < 5 {
+        let batch = member.take(1);
+        if batch.iter().any(|delivery| delivery.value() == "10") {
+            failed_batches.push(batch.len());
+            member.settle(&batch, RELEASE).unwrap();
+        } else {
+            accepted += batch.len();
+            member.settle(&batch, ACCEPT).unwrap();
+        }
+    }
+    assert!(failed_batches[3] <= 8 && failed_batches[4] == 1, "{failed_batches:?}");
+    assert!(member.available().is_empty());
+    assert_eq!(site.shell.wait_for("%DLQ%g", 1), ["10"]);
+}
+
+#[test]
 fn malformed_acknowledgements_change_nothing() {
     let (_site, mut member) = start(1, EARLIEST);
     produce(&mut member.client, 0, 0..3);

@@ -16,6 +16,10 @@ use super::handle::retry_flag;
 use crate::access::quotas::deliveries;
 use crate::broker::Broker;
 
+/// Limit (Consuming): Messages in a response that has the last redelivery but one of a message.
+/// The last one is alone in its response.
+const NEXT_TO_LAST_BATCH_MAX: usize = 8;
+
 /// One message that was taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Message {
@@ -43,8 +47,11 @@ pub struct ColdRead {
 pub(super) struct PopBatch {
     pub(super) access: Access,
     pub(super) now_ms: i64,
-    /// The limit of the group's quota. The request has its own.
+    /// The limit of the group's quota, and of a [late redelivery](Self::admit). The request has its
+    /// own.
     pub(super) messages_max: usize,
+    /// The messages that the consumer gets together with this batch.
+    pub(super) others: usize,
     pub(super) bytes_max: usize,
     pub(super) bytes: usize,
     pub(super) slices: Vec<Bytes>,
@@ -148,6 +155,7 @@ impl PopBatch {
             access,
             now_ms: clock::now_ms(),
             messages_max: usize::MAX,
+            others: 0,
             bytes_max: broker.config.load().pull_bytes_max.max(1),
             bytes: 0,
             slices: Vec::new(),
@@ -175,6 +183,25 @@ impl PopBatch {
     /// The number of messages that a request for `max` can still take.
     pub(super) fn room(&self, max: usize) -> usize {
         max.min(self.messages_max) - self.messages.len()
+    }
+
+    /// Returns whether a message that was delivered `times` before can follow those of `taken`, and
+    /// then limits the batch for it.
+    ///
+    /// A consumer that crashes on one message fails its whole batch. The last deliveries therefore
+    /// have little or no company, so that only the cause of the failures becomes a dead letter.
+    pub(super) fn admit(&mut self, taken: &Taken, times: i32, retry_max: i32) -> bool {
+        let max = match retry_max.saturating_sub(times) {
+            ..=0 if times > 0 => 1_usize,
+            1 if times > 1 => NEXT_TO_LAST_BATCH_MAX,
+            _ => return true,
+        };
+        let max = max.saturating_sub(self.others).min(self.messages_max);
+        let fits = self.messages.len() + taken.messages.len() < max;
+        if fits {
+            self.messages_max = max;
+        }
+        fits
     }
 
     /// Records that a queue has messages which the request may take after `wait_ms`.

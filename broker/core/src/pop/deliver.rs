@@ -288,6 +288,10 @@ fn redeliver(
             taken.dead.push(Exhausted { offset, times });
             continue;
         }
+        if !batch.admit(taken, times, pop.retry_max) {
+            taken.is_closed = true;
+            continue;
+        }
         again |= bit;
         taken.push(offset, copy, times);
     }

@@ -140,11 +140,13 @@ impl LitePop {
     /// acknowledged.
     fn try_take(&self, inbox: &Inbox, access: Access) -> Result<Attempt, Refusal> {
         let mut batch = PopBatch::within_quota(&self.broker, &self.group, &self.parent, access);
-        let max = self.max.min(batch.messages_max);
         let mut left = inbox.list.lock().begin(self.attempt, batch.now_ms);
         let mut failed = None;
 
-        while left > 0 && batch.messages.len() < max && batch.bytes < batch.bytes_max {
+        while left > 0
+            && batch.messages.len() < self.max.min(batch.messages_max)
+            && batch.bytes < batch.bytes_max
+        {
             left -= 1;
             let Some(queue) = inbox.list.lock().take_first() else { break };
             let before = batch.messages.len();

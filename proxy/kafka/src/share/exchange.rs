@@ -32,6 +32,9 @@ use crate::share_sessions::{CLOSE, Member, OPEN, Session, Watch};
 const HELD_MAX: usize = 65_536;
 /// Clients repeat a failed request at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(100);
+/// The wait of a fetch while its session has a last delivery. The client sends the acknowledgement
+/// only after this fetch.
+const LAST_DELIVERY_WAIT: Duration = Duration::from_millis(50);
 
 pub(crate) async fn fetch(context: &Context, request: ShareFetch) -> Response {
     Box::pin(serve(context, request.0)).await
@@ -193,6 +196,11 @@ impl Exchange<'_> {
     /// A request that pops as many records as the fetch has room for. `None` if it has no room.
     fn pop_request(&self, broker: &str, fetch: &Fetch) -> Option<PopQueues> {
         let parts = || self.taken.iter().flat_map(|taken| &taken.parts);
+        // A client that fetches ahead would fail two last deliveries with one crash.
+        if parts().any(|part| part.delivery.is_last) || self.holds_last_delivery() {
+            return None;
+        }
+
         let records: u32 = parts().map(|part| part.count).sum();
         let bytes: u32 = parts().map(|part| part.bytes).sum();
         let room = HELD_MAX.saturating_sub(self.session.lock().locks.records()) as u32;
@@ -201,10 +209,15 @@ impl Exchange<'_> {
         let bytes_max = fetch.bytes_max.max(1).saturating_sub(bytes);
         (records_max > 0 && bytes_max > 0).then(|| PopQueues {
             records_max,
+            earlier_records: records,
             bytes_max,
             topics: self.plan.queues(broker),
             ..self.empty_request()
         })
+    }
+
+    fn holds_last_delivery(&self) -> bool {
+        self.session.lock().locks.has_last_delivery()
     }
 
     fn start_settling(&self, decided: BTreeMap<String, Vec<Decided>>) -> Vec<Call> {
@@ -221,7 +234,8 @@ impl Exchange<'_> {
     }
 
     async fn settle_and_acquire(&mut self, decided: Vec<Decided>, fetch: &Fetch) {
-        let deadline = clock::instant() + fetch.wait;
+        let wait_max = if self.holds_last_delivery() { LAST_DELIVERY_WAIT } else { fetch.wait };
+        let deadline = clock::instant() + fetch.wait.min(wait_max);
         if !Purpose::ProxyWork.has_room(INLINE_BYTES_MAX) {
             // The fetch only waits for its turn, because a long poll must hold no memory.
             drop(Purpose::ProxyWork.reserve_response(INLINE_BYTES_MAX).await);

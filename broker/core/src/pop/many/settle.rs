@@ -82,7 +82,7 @@ fn settle(
     invisible_ms: i64,
     Settlement { delivery, ranges }: &Settlement,
 ) -> Result<(), Refusal> {
-    let &Delivery { ref topic, is_retry, queue_id, popped_ms, nonce } = delivery;
+    let &Delivery { ref topic, is_retry, queue_id, popped_ms, nonce, .. } = delivery;
     let kind = if is_retry { Kind::Retry } else { Kind::Topic };
     let Some((subscription, pop_queue)) = ack::find(broker, group, topic, (kind, queue_id), nonce)
     else {

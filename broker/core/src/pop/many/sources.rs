@@ -34,6 +34,7 @@ pub(super) struct Sources {
     /// The queues that the request no longer visits.
     pub(super) failed: Vec<FailedQueue>,
     records_max: usize,
+    earlier_records: usize,
     bytes_max: usize,
     start_age_ms: i64,
     /// One pop for each topic.
@@ -66,6 +67,8 @@ pub(super) struct Attempt {
     pub(super) more: bool,
     /// The queue at which the attempt has stopped, because its messages are not in memory.
     pub(super) cold: Option<ColdQueue>,
+    /// A late redelivery has limited the response.
+    is_limited: bool,
     records: usize,
     bytes: usize,
 }
@@ -100,6 +103,7 @@ impl Sources {
             invisible_ms: request.invisible_ms,
             failed: Vec::new(),
             records_max: request.records_max as usize,
+            earlier_records: request.earlier_records as usize,
             bytes_max: request.bytes_max as usize,
             start_age_ms: request.start_age_ms,
             pops: Vec::new(),
@@ -250,7 +254,7 @@ impl Sources {
             } else {
                 attempt.records >= self.records_max || attempt.bytes >= self.bytes_max
             };
-            if is_done || attempt.cold.is_some() {
+            if is_done || attempt.is_limited || attempt.cold.is_some() {
                 break;
             }
         }
@@ -267,6 +271,7 @@ impl Sources {
         let pop = &self.pops[place.pop];
         let mut batch = PopBatch::new(&self.broker, access);
         batch.bytes_max = self.bytes_max - attempt.bytes;
+        batch.others = self.earlier_records + attempt.records;
 
         let topic = match place.kind {
             Kind::Topic => Some(pop.topic.clone()),
@@ -282,6 +287,7 @@ impl Sources {
         pop.dead_letter(std::mem::take(&mut batch.dead));
         attempt.look_again_at(batch.due_ms);
         attempt.more |= batch.more;
+        attempt.is_limited = batch.messages_max < usize::MAX;
         if !batch.cold.is_empty() {
             attempt.cold = Some(ColdQueue { place, reads: std::mem::take(&mut batch.cold) });
         }
@@ -369,6 +375,7 @@ fn part(pop: &Pop, place: Place, batch: PopBatch) -> Part {
         queue_id: place.queue_id,
         popped_ms: batch.now_ms,
         nonce: *nonce,
+        is_last: batch.messages.iter().any(|message| message.times >= pop.retry_max.max(1)),
     };
     let bytes: usize = batch.slices.iter().map(|slice| slice.len()).sum();
     Part {

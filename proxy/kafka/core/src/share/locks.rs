@@ -92,6 +92,11 @@ impl Locks {
         self.records
     }
 
+    /// Whether a record is on its last delivery.
+    pub fn has_last_delivery(&self) -> bool {
+        self.ranges.values().any(|lock| lock.origin.delivery.is_last)
+    }
+
     /// Adds a lock. It replaces the locks of earlier deliveries of the same records.
     pub fn insert(&mut self, lock: Lock) {
         self.cut(lock.origin.partition, lock.first, lock.last);
