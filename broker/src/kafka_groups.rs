@@ -13,6 +13,7 @@ use std::time::Duration;
 use broker_core::access::permit::takes_super;
 use broker_core::answer::{Context, Outcome, committed, later, until_kept};
 use broker_core::broker::Broker;
+use broker_core::group_protocol::admit_kafka;
 use broker_core::group_usage::for_kafka;
 use broker_state::error::{defect, invalid};
 use broker_state::kafka_groups::{Entry, Table};
@@ -64,6 +65,12 @@ pub(crate) fn serve(context: &Context<'_>, out: &mut Outbox) {
 }
 
 async fn transact(broker: &Broker, call: &TransactionCall) -> Outcome {
+    if let TransactionCall::Change { request, .. } = call
+        && let coordinator::transactions::Request::Offsets { group, .. } = &**request
+    {
+        admit_kafka(broker, &kafka::stored_group(group))?;
+    }
+
     let (reply, end) = with_table(broker, |table| {
         Ok((transactions::step(broker, table, call)?, table.transactions_end))
     })?;
@@ -125,7 +132,17 @@ fn step(broker: &Broker, name: &str, request: &Request) -> Result<Step, Refusal>
     let is_share = matches!(request, Request::Beat(Kind::Share, _));
     let plain = |reply| Ok(Step { reply, changes: None, awaited_end: None });
 
+    let commits_offsets = matches!(request, Request::Commit { .. })
+        || request.wanted_kind().is_some_and(|kind| kind != Kind::Share);
+    let admitted = if commits_offsets { admit_kafka(broker, &key) } else { Ok(()) };
+
     with_table(broker, |table| {
+        // A share group refuses these requests itself, and Kafka members keep their group.
+        let known = table.groups.get(&key).map(|entry| &entry.group);
+        if known.is_none_or(|group| group.is_empty() && group.kind() != Kind::Share) {
+            admitted?;
+        }
+
         match (request, &config) {
             (Request::Describe, None) => return plain(Err(Error::UnknownGroup)),
             (_, Some(config)) if request.joins() && !config.consume_enable && !is_share => {

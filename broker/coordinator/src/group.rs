@@ -1,7 +1,8 @@
 //! A group of any kind: its notes, its stored records, and the choice between the two protocols.
 //!
 //! At most one of the two state machines has members. An empty group takes the kind of the next
-//! client that joins, and keeps its notes.
+//! client that joins, and keeps its notes. A change to or from a share group needs
+//! [`Request::Convert`], because both would use the same offsets.
 
 use std::mem::take;
 
@@ -38,11 +39,14 @@ pub struct Group {
     /// The keys of the parts that remain stored from an earlier kind of the group.
     #[serde(skip)]
     dropped_parts: Vec<String>,
+    /// The group has had no request, so it takes any kind.
+    #[serde(skip)]
+    is_new: bool,
 }
 
 impl Group {
     pub fn new(name: String) -> Self {
-        let mut group = Self { is_unsaved: true, ..Self::default() };
+        let mut group = Self { is_unsaved: true, is_new: true, ..Self::default() };
         group.classic.name = name;
         group
     }
@@ -91,6 +95,7 @@ impl Group {
 
     pub fn handle(&mut self, request: &Request, now_ms: i64) -> Result<Reply, Error> {
         let reply = self.answer(request, now_ms);
+        self.is_new = false;
         self.collect_changes();
         reply
     }
@@ -103,6 +108,7 @@ impl Group {
         now_ms: i64,
     ) -> Result<(), Error> {
         self.admit_offsets()?;
+        self.is_new = false;
 
         let is_anonymous = sender.generation < 0 && sender.member.is_empty();
         let admitted = match self.active_modern() {
@@ -171,6 +177,7 @@ impl Group {
                 modern.heartbeat(heartbeat, now_ms)
             }
             Request::Become(kind) => self.become_kind(*kind).map(|()| Reply::Done),
+            Request::Convert(kind) => self.convert(*kind).map(|()| Reply::Done),
             Request::Revoke { sender, partitions } => {
                 let modern = self.active_modern().ok_or(Error::UnknownMember)?;
                 modern.revoke(sender, partitions, now_ms).map(|()| Reply::Done)
@@ -216,6 +223,13 @@ impl Group {
     }
 
     fn become_kind(&mut self, kind: Kind) -> Result<(), Error> {
+        if !self.is_new && (self.kind() == Kind::Share) != (kind == Kind::Share) {
+            return Err(Error::OtherKind(self.kind()));
+        }
+        self.convert(kind)
+    }
+
+    fn convert(&mut self, kind: Kind) -> Result<(), Error> {
         if self.kind() == kind {
             return Ok(());
         }

@@ -71,6 +71,9 @@ pub enum Request {
     Beat(Kind, Heartbeat),
     /// Gives an empty group this kind, as the joining of a member would.
     Become(Kind),
+    /// Like [`Self::Become`], also to or from a share group. A proxy sends it after the refusal of
+    /// an empty group, if that group has no offsets.
+    Convert(Kind),
     /// Like [`Self::Notes`], but checks the epoch of a member of the consumer protocol.
     NotesFor(Sender),
     /// Takes partitions from a member of the consumer protocol, which cannot commit their offsets.
@@ -239,7 +242,7 @@ pub enum Error {
     NotesTooLarge,
     /// An operator has paused the group.
     Paused,
-    /// The group has members of this other kind.
+    /// The group has this other kind, and cannot change it now.
     OtherKind(Kind),
     /// The member must give up its partitions, and join again.
     FencedEpoch,
@@ -257,6 +260,16 @@ impl Request {
         match self {
             Self::Beat(_, heartbeat) => heartbeat.epoch == Heartbeat::JOIN,
             request => matches!(request, Self::Join(_)),
+        }
+    }
+
+    /// The kind that the request gives to an empty group.
+    pub fn wanted_kind(&self) -> Option<Kind> {
+        match self {
+            Self::Join(_) => Some(Kind::Classic),
+            Self::Beat(kind, _) if self.joins() => Some(*kind),
+            Self::Become(kind) => Some(*kind),
+            _ => None,
         }
     }
 

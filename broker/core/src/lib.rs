@@ -16,6 +16,7 @@ pub mod deleted_unread;
 pub mod deletions;
 pub mod discovery;
 pub mod forward;
+pub mod group_protocol;
 pub mod group_usage;
 pub mod lite;
 pub mod moved;

@@ -148,13 +148,17 @@ fn members(broker: &Broker, group: Description) -> ConsumerConnection {
     for member in group.members {
         let classic = consumer::partitions(&member.assignment.0).filter(|_| is_consumer);
         let classic = classic.into_iter().flatten().map(|(name, ids)| (stored(name), ids));
+        // The id of a classic member begins with its `client.id`. Other members choose a random one.
+        let is_named = member.modern.is_none() || member.client.is_empty();
+        let id = if is_named { member.id } else { format!("{}-{}", member.client, member.id) };
+
         // A share member owns no partition.
         let modern = member.modern.into_iter().flat_map(|state| state.assigned);
         let modern = modern.map(|(name, ids)| (stored(&name), Vec::from_iter(ids)));
 
         all.connection_set.push(Connection {
             client_addr: member.host,
-            client_id: member.id,
+            client_id: id,
             kafka_partitions: Some(classic.chain(modern).collect()),
             // RocketMQ's tools know no other value for such a client.
             language: "OTHER".to_owned(),

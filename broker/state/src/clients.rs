@@ -396,6 +396,12 @@ impl Clients {
         self.table.lock().consumers.get(group).cloned()
     }
 
+    /// The connections of a consumer group's members.
+    pub fn member_connections(&self, group: &str) -> Vec<u64> {
+        let table = self.table.lock();
+        table.consumers.get(group).iter().flat_map(|group| group.members.keys()).copied().collect()
+    }
+
     /// The subscription of a group to a topic, and how the group consumes.
     pub fn subscription(
         &self,

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use protocol::body::{ConsumerConnection, SubscriptionData};
@@ -20,6 +21,8 @@ pub const COORDINATOR: u64 = u64::MAX;
 #[derive(Debug, Default)]
 pub struct GrpcConsumers {
     table: Mutex<Table>,
+    /// Until the coordinator's first report, pulls and pops need not lock the table.
+    knows_kafka: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +47,7 @@ impl GrpcConsumers {
     /// Replaces a proxy's report for a group. A report without members only removes the previous one.
     /// Returns false if the report would exceed [`REPORT_BYTES_MAX`].
     pub fn replace(&self, peer_id: u64, group: String, report: Report) -> bool {
+        self.knows_kafka.fetch_or(peer_id == COORDINATOR, Ordering::Relaxed);
         let Table { reports, bytes, .. } = &mut *self.table.lock();
         let of_proxy = reports.entry(peer_id).or_default();
         *bytes -= of_proxy.remove(&group).map_or(0, |previous| previous.bytes);
@@ -116,6 +120,23 @@ impl GrpcConsumers {
             filters.extend(own.map(|it| (it.expression_type.clone(), it.expression.clone())));
         }
         filters
+    }
+
+    /// Whether a group has Kafka members that own partitions and commit offsets.
+    #[inline]
+    pub fn has_partition_owners(&self, group: &str) -> bool {
+        if !self.knows_kafka.load(Ordering::Relaxed) {
+            return false;
+        }
+        let table = self.table.lock();
+        let report = table.reports.get(&COORDINATOR).and_then(|reports| reports.get(group));
+        report.is_some_and(|report| report.members.has_partition_owners())
+    }
+
+    /// Whether a proxy reports a member of a group.
+    pub fn has_grpc_members(&self, group: &str) -> bool {
+        let table = self.table.lock();
+        table.reports.range(..COORDINATOR).any(|(_, reports)| reports.contains_key(group))
     }
 
     /// Visits each subscription with the name of its group.

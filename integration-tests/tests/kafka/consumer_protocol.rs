@@ -9,7 +9,7 @@ use kafka_protocol::messages::*;
 use rustix::process::{Signal, kill_process};
 
 use crate::access::{secured, signed_in};
-use crate::client::{Answer, Client, answer, retry, text};
+use crate::client::{Answer, Client, answer, final_answer, retry, text};
 use crate::groups::{Member, OUTSIDER};
 use crate::setup::Site;
 use crate::transactions::producer::Producer;
@@ -326,7 +326,7 @@ fn a_group_takes_another_type_only_while_it_is_empty_and_keeps_its_offsets() {
     let mut consumer = Consumer::new("m", &["a.t"]);
     let refused = client.call(1, &consumer.request);
     assert_eq!(answer(refused.error_code, ()), Err(E::GroupIdNotFound));
-    assert!(refused.error_message.unwrap().contains("type `classic`; stop them first"));
+    assert!(refused.error_message.unwrap().contains("type `classic`; stop its members first"));
     assert_eq!(client.describe_consumers().map(drop), Err(E::GroupIdNotFound));
 
     client.leave(&classic).unwrap();
@@ -335,7 +335,11 @@ fn a_group_takes_another_type_only_while_it_is_empty_and_keeps_its_offsets() {
     assert_eq!(client.join(""), Err(E::InconsistentGroupProtocol));
     assert_eq!(client.share_beat("s", 0).map(drop), Err(E::GroupIdNotFound));
 
+    // A share consumer would take the records that wait for the stopped group.
     consumer.leave(client, -1).unwrap();
+    assert_eq!(final_answer(|| client.share_beat("s", 0)).map(drop), Err(E::GroupIdNotFound));
+    assert_eq!(client.committed(None).unwrap(), "4note");
+    retry(|| client.delete_group());
     retry(|| client.share_beat("s", 0));
     assert_eq!(Consumer::new("m", &["a.t"]).beat(client), Err(E::GroupIdNotFound));
     assert_eq!(client.join(""), Err(E::InconsistentGroupProtocol));
@@ -347,8 +351,8 @@ fn a_group_takes_another_type_only_while_it_is_empty_and_keeps_its_offsets() {
     let mut producer = Producer::start(site.client(), "p");
     assert_eq!(producer.offset_as(OUTSIDER, "a.t", 9), Err(E::GroupIdNotFound));
 
-    client.join("").unwrap();
-    assert_eq!(client.committed(None).unwrap(), "4note");
+    // This share group has not fetched, so it has no offsets.
+    retry(|| client.join(""));
     assert_eq!(client.typed_groups(&[]), ["classic Stable"]);
 }
 

@@ -3,14 +3,18 @@
 use std::io::Write as _;
 
 use bytes::Bytes;
-use integration_tests::cluster::{self, wait_until};
-use integration_tests::scrape;
+use integration_tests::cluster::wait_until;
+use integration_tests::demo::master_address;
 use integration_tests::shell::printed;
+use integration_tests::wire::Wire;
+use integration_tests::{ask, scrape};
+use kafka_protocol::error::ResponseError as E;
 use kafka_wire::batch::Record;
+use protocol::header::pop::PopMessage;
 use serde_json::json;
 
 use crate::access::{secured, signed_in};
-use crate::client::{Client, numbered, plain, record, retry};
+use crate::client::{Client, final_answer, numbered, plain, record, retry};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
 use crate::transactions::producer::Producer;
@@ -140,12 +144,30 @@ fn the_doctor_reports_a_group_with_consumers_of_both_protocols() {
     retry(|| client.join(""));
     wait_until("the member", || prints("group members g", "a.t:0"));
     assert!(!prints("doctor", "both Kafka and RocketMQ"));
-    let mut command = cluster::ferromq();
-    command
-        .args(["sub", "a%t", "--group", "g"])
-        .env("NAMESRV_ADDR", site.shell.nameserver.to_string());
-    let _consumer = cluster::Process::start(command).unwrap();
+    site.shell.fails("sub a.t --group g --limit 1", "", &["Kafka consumers use the group"]);
+
+    let mut wire = Wire::connect(master_address(site.shell.nameserver).unwrap()).unwrap();
+    wire.push(ask::heartbeat("stray", "g", "a%t"));
+    wire.flush().unwrap();
     wait_until("the finding", || prints("doctor", "both Kafka and RocketMQ"));
+}
+
+#[test]
+fn kafka_consumers_cannot_take_over_a_group_that_pops() {
+    let (site, mut client) = with_orders();
+    let mut wire = Wire::connect(master_address(site.shell.nameserver).unwrap()).unwrap();
+    let pop = PopMessage { init_mode: 0, invisible_time: 600_000, ..PopMessage::plain("g", "a%t") };
+    wire.ask(&pop).unwrap();
+
+    assert_eq!(final_answer(|| client.commit(OUTSIDER, "a.t", 0, 1)), Err(E::GroupIdNotFound));
+    assert_eq!(final_answer(|| client.join("")), Err(E::InconsistentGroupProtocol));
+}
+
+#[test]
+fn a_resend_to_a_stopped_kafka_consumer_group_is_refused() {
+    let (site, mut client) = with_orders();
+    retry(|| client.commit(OUTSIDER, "a.t", 0, 1));
+    site.shell.fails("message resend a.t broker-a:0:0 -g g", "", &["reads no retry topic"]);
 }
 
 #[test]

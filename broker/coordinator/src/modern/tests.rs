@@ -366,6 +366,23 @@ fn only_an_empty_group_changes_its_kind() {
 }
 
 #[test]
+fn an_empty_group_becomes_a_share_group_or_ceases_to_be_one_only_by_a_conversion() {
+    for (kind, other) in [(Kind::Consumer, Kind::Share), (Kind::Share, Kind::Consumer)] {
+        let mut stage = Stage::new(kind, &[1]);
+        stage.beat(join("a", &["t0"])).unwrap();
+        assert_eq!(stage.ask(&Request::Convert(other)), Err(Error::OtherKind(kind)));
+        stage.beat(beat("a", Heartbeat::LEAVE)).unwrap();
+        stage.fail_over();
+
+        for request in [Request::Beat(other, join("b", &["t0"])), Request::Become(other)] {
+            assert_eq!(stage.ask(&request), Err(Error::OtherKind(kind)));
+        }
+        stage.ask(&Request::Convert(other)).unwrap();
+        assert_eq!(stage.group.kind(), other);
+    }
+}
+
+#[test]
 fn the_stored_records_keep_their_format() {
     let (mut stage, _) = with_one_member();
     let text = |bytes: &Vec<u8>| String::from_utf8(bytes.clone()).unwrap();

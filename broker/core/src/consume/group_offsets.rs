@@ -14,8 +14,8 @@ use super::subscribed;
 use crate::access::permit::takes_super;
 use crate::answer::body;
 use crate::answer::{Context, Outcome, durably};
-use crate::group_usage;
 use crate::moved::progress::Progress;
+use crate::{group_protocol, group_usage};
 
 /// The age at which a read is no longer a valid condition. A reset can give an offset its earlier
 /// value again.
@@ -44,6 +44,10 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
         write_pending(broker)?;
     }
 
+    // The coordinator has admitted the offsets of a transaction, whose commit is decided by now.
+    let is_checked = action == OffsetAction::Commit && !is_transactional;
+    let admitted = if is_checked { group_protocol::admit_kafka(broker, &group) } else { Ok(()) };
+
     let mut events = Vec::new();
     let mut remaining = BTreeMap::new();
     let _serial = broker.kafka_offsets.lock();
@@ -52,6 +56,7 @@ fn answer(context: &Context<'_>, request: GroupOffsets) -> Outcome {
         let topic = broker.topic(&name)?;
         let progress = Progress { broker, topic: &topic, queue_id, group: &group };
         check(progress)?;
+        admitted.clone()?;
         if !is_earlier && broker.state.scaling.is_closed(&name) {
             return Err(Refusal::new(ReplyCode::NotLeaderForQueue, "the topic is closed"));
         }

@@ -224,6 +224,13 @@ fn commit(context: &Context<'_>, rewinds_earlier_segments: bool) -> Outcome {
         return Err(Refusal::new(ReplyCode::SystemError, remark));
     }
 
+    // Tools and other brokers also commit, for example to move a queue while its group runs.
+    if let Err(refusal) = crate::group_protocol::admit_rocketmq(broker, &group)
+        && broker.clients.member_connections(&group).contains(&context.peer.id)
+    {
+        return Err(refusal);
+    }
+
     led_static_topic(context, &topic, queue_id)?;
     crate::group_usage::keep(broker, &group);
     subscribed::record_start(broker, &group, &topic);

@@ -28,6 +28,7 @@ use crate::broker::Broker;
 use crate::consume::filter::MessageFilter;
 use crate::consume::readable::Readable;
 use crate::consume::whole_batch;
+use crate::group_protocol::admit_rocketmq;
 use crate::traces;
 
 /// Limit (Consuming): Messages in one pop response.
@@ -103,6 +104,7 @@ impl Pop {
     /// Validates a pop request, and records it for the group's statistics and its other members.
     pub fn check(broker: &Arc<Broker>, request: &PopMessage) -> Result<Self, Refusal> {
         let mut pop = Self::validate(broker, request)?;
+        admit_rocketmq(broker, &request.consumer_group)?;
         let now_ms = clock::now_ms();
         pop.subscription.last_request.lock().record(request, now_ms);
 

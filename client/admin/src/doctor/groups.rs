@@ -218,7 +218,7 @@ fn losing(group: &GroupRow) -> Option<Finding> {
 }
 
 fn mixed(group: &str) -> Finding {
-    let message = "the group has both Kafka and RocketMQ consumers, which do not share the queues of a topic and overwrite each other's offsets";
+    let message = "the group has both Kafka and RocketMQ consumers, and those of RocketMQ get no messages while the others run";
     let advice = "give the consumers of each protocol their own group";
     Finding::problem(format!("group {group}"), message, advice)
         .coded(Code::GroupMixesProtocols, json!({"group": group}))

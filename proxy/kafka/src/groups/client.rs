@@ -1,5 +1,6 @@
 //! Finds the broker that coordinates groups and transactions, and sends requests to it.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -9,13 +10,14 @@ use coordinator::heartbeats::{PARTITIONS_MAX, SUBSCRIPTIONS_BYTES_MAX, TOPICS_MA
 use coordinator::{Call, Error, POLL_MS, Reply, Request, transactions};
 use kafka_core::error::Refusal;
 use kafka_protocol::ResponseError;
+use protocol::body::TopicList;
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::topic::CreateTopic;
-use protocol::internal;
+use protocol::header::topic::{CreateTopic, QueryTopicsByConsumer};
 use protocol::kafka::{COORDINATOR_TOPIC, stored_group};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use protocol::{internal, json};
 use tracing::debug;
 use worker::topics;
 
@@ -61,13 +63,65 @@ pub(crate) async fn ask(
     group: &str,
     mut request: Request,
 ) -> Result<Reply, Refusal> {
+    let mut wanted_kind = request.wanted_kind();
     loop {
-        let reply =
-            call(context, &Call::Group(group.to_owned(), Box::new(request.clone()))).await?;
-        if !request.repeats_after(&reply) {
+        let reply = call_group(context, group, request.clone()).await?;
+        if matches!(reply, Err(Error::OtherKind(_)))
+            && let Some(kind) = wanted_kind.take()
+        {
+            Box::pin(convert(context, group, kind)).await?;
+        } else if !request.repeats_after(&reply) {
             return reply.map_err(refusal);
         }
     }
+}
+
+/// Changes the kind of a group without members, unless the new kind would take over its offsets.
+async fn convert(context: &Context, group: &str, kind: coordinator::Kind) -> Result<(), Refusal> {
+    let Ok(Reply::Described(known)) = call_group(context, group, Request::Describe).await? else {
+        return Ok(());
+    };
+    if !known.members.is_empty() || known.kind == kind {
+        return Ok(());
+    }
+
+    if !consumed_topics(&context.server, &stored_group(group)).await?.is_empty() {
+        let message = format!(
+            "the group `{group}` has offsets as a group of the type `{}`; use another group.id, or \
+             delete the group first",
+            known.kind.name()
+        );
+        return Err(Refusal::new(ResponseError::GroupIdNotFound, message));
+    }
+    call_group(context, group, Request::Convert(kind)).await?.map(drop).map_err(refusal)
+}
+
+/// The stored names of the topics in which a group has offsets. Fails unless all broker groups
+/// answer.
+pub(super) async fn consumed_topics(
+    server: &Server,
+    stored_group: &str,
+) -> Result<BTreeSet<String>, Refusal> {
+    if let Some(missing) = server.admin.cluster().missing_groups_if_known().await.pop() {
+        return Err(unavailable(missing.error));
+    }
+
+    let mut names = BTreeSet::new();
+    let request = QueryTopicsByConsumer { group: stored_group.to_owned() };
+    for broker in server.backend.own_brokers().await.map_err(unavailable)? {
+        let answer = server.backend.ask(&broker, &request, Vec::new()).await;
+        let (_, reply) = answer.map_err(unavailable)?;
+        names.extend(json::read::<TopicList>(&reply.body).map_err(unavailable)?.topic_list);
+    }
+    Ok(names)
+}
+
+async fn call_group(
+    context: &Context,
+    group: &str,
+    request: Request,
+) -> Result<Result<Reply, Error>, Refusal> {
+    call(context, &Call::Group(group.to_owned(), Box::new(request))).await
 }
 
 pub(crate) async fn call(context: &Context, call: &Call) -> Result<Result<Reply, Error>, Refusal> {
@@ -89,6 +143,10 @@ async fn exchange(server: &Server, call: &Call) -> Result<Command<'static>, Refu
         // The broker creates no groups automatically.
         Err(failed) if failed.has_code(ReplyCode::SubscriptionGroupNotExist) => {
             Err(Refusal::new(ResponseError::GroupAuthorizationFailed, failed.to_string()))
+        }
+        // RocketMQ's consumers use the group.
+        Err(Failed::Refused { code, remark }) if code == ReplyCode::IllegalOperation.to_wire() => {
+            Err(Refusal::new(ResponseError::GroupIdNotFound, remark))
         }
         Err(failed) => {
             backend.refresh_route(COORDINATOR_TOPIC).await;
@@ -175,7 +233,7 @@ pub(crate) fn refusal(error: Error) -> Refusal {
         }
         Error::OtherKind(kind) => {
             let message = format!(
-                "the group has members of the type `{}`; stop them first, or use another group.id",
+                "the group has the type `{}`; stop its members first, or use another group.id",
                 kind.name()
             );
             return Refusal::new(ResponseError::GroupIdNotFound, message);

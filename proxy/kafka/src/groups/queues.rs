@@ -1,6 +1,6 @@
 //! Reads, commits and removes a group's offsets on the brokers of their queues.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
@@ -10,16 +10,15 @@ use futures_util::future::{BoxFuture, join_all};
 use kafka_core::error::Refusal;
 use kafka_core::topics::Topic;
 use kafka_protocol::ResponseError;
-use protocol::body::{GroupOffsets, OffsetAction, OffsetEntry, OffsetResult, TopicList};
+use protocol::body::{GroupOffsets, OffsetAction, OffsetEntry, OffsetResult};
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::topic::QueryTopicsByConsumer;
 use protocol::json::{self, Dialect};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use worker::Queue;
 
-use super::client::unavailable;
+use super::client::{consumed_topics, unavailable};
 use crate::context::Context;
 use crate::server::Server;
 
@@ -144,19 +143,9 @@ pub(crate) async fn consumed(
     actions: &'static [Action],
 ) -> Result<Topics, Refusal> {
     let server = &context.server;
-    let mut names = BTreeSet::new();
+    let names = consumed_topics(server, group).await.map_err(|refusal| retry(refusal.message))?;
+
     let mut topics = Topics::new();
-
-    if let Some(missing) = server.admin.cluster().missing_groups_if_known().await.pop() {
-        return Err(retry(missing.error));
-    }
-
-    let request = QueryTopicsByConsumer { group: group.to_owned() };
-    for broker in server.backend.own_brokers().await.map_err(retry)? {
-        let (_, reply) = server.backend.ask(&broker, &request, Vec::new()).await.map_err(retry)?;
-        names.extend(json::read::<TopicList>(&reply.body).map_err(retry)?.topic_list);
-    }
-
     for stored in names {
         let Some(name) = server.topics.kafka_name(&stored) else { continue };
         match context.topic(&name, actions).await {
@@ -300,7 +289,11 @@ async fn apply_at(
                 continue;
             }
             Ok(Some(result)) if result.code == ReplyCode::IllegalOperation.to_wire() => {
-                Refusal::new(ResponseError::GroupSubscribedToTopic, "the group pops the topic")
+                let code = match request.action {
+                    OffsetAction::Remove => ResponseError::GroupSubscribedToTopic,
+                    _ => ResponseError::GroupIdNotFound,
+                };
+                Refusal::new(code, "consumers of another protocol use the group")
             }
             Ok(Some(result)) if result.code == ReplyCode::PreconditionFailed.to_wire() => {
                 retry("another commit has changed the offset")

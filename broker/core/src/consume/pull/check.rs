@@ -13,6 +13,7 @@ use crate::access::waiting::{Waiter, disabled};
 use crate::answer::Context;
 use crate::consume::conversion::Reader;
 use crate::consume::filter::MessageFilter;
+use crate::group_protocol::admit_rocketmq;
 use crate::moved::reads;
 
 /// The values of `forbiddenType`, which name the rule that forbade a pull.
@@ -67,6 +68,7 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
     if !group_config.consume_enable {
         return Err(Refused { refusal: disabled(group), forbidden_type: Some(forbidden::GROUP) });
     }
+    admit_rocketmq(broker, group)?;
 
     let topic = broker.topic(topic_name)?;
     if !perm::may_read(topic.config.perm) {
