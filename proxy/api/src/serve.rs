@@ -187,7 +187,8 @@ impl Endpoint {
             None => (self.route.handler)(input),
         };
         let handling = owners::as_request(handling);
-        let handling = sender::scope(client.map(Arc::new), handling);
+        let address = sender::address_text((caller.source(), 0).into());
+        let handling = sender::scope(client.map(Arc::new), sender::at_address(address, handling));
         let mut answer = match caller.name().filter(|_| effect == Effect::Change) {
             Some(user) => acting::scope(user, caller.source(), handling).await,
             None => handling.await,

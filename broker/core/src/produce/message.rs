@@ -1,9 +1,10 @@
 //! The parts of a stored message that sends, group appends and replies build in the same way.
 
+use std::net::SocketAddr;
+
 use broker_state::config::Config;
 use protocol::header::send::Send;
 use protocol::properties::{self, name as property};
-use remoting::peer::Peer;
 use store::NewMessage;
 
 use crate::broker::Broker;
@@ -32,7 +33,7 @@ impl Suffix {
 /// A message as it was sent, without its properties and its number of retries.
 pub(super) fn blank_message<'a>(
     broker: &Broker,
-    peer: &Peer,
+    born_host: SocketAddr,
     send: &Send<'_>,
     body: &'a [u8],
 ) -> NewMessage<'a> {
@@ -40,7 +41,7 @@ pub(super) fn blank_message<'a>(
         flag: send.flag,
         sys_flag: send.sys_flag,
         born_timestamp: send.born_timestamp,
-        born_host: peer.remote,
+        born_host,
         store_host: broker.store_host,
         reconsume_times: 0,
         prepared_transaction_offset: 0,

@@ -105,7 +105,7 @@ fn prepare(context: &Context<'_>) -> Result<Prepared, Refusal> {
         let message = NewMessage {
             reconsume_times: send.reconsume_times.unwrap_or(0),
             properties: &parts,
-            ..blank_message(broker, context.peer, &send, &request.body)
+            ..blank_message(broker, context.peer.remote, &send, &request.body)
         };
         topic.check_leads(queue_id)?;
         let queue = topic.queue(&broker.store, queue_id)?;

@@ -27,6 +27,7 @@ use super::destination::{create_topic, template_topic};
 use super::message::Suffix;
 use super::response::{Answer, Pending};
 use super::rounds::{Member, Rounds};
+use crate::access::quotas::may_name_client;
 use crate::answer::caught_up;
 use crate::broker::Broker;
 use crate::commit;
@@ -137,7 +138,9 @@ impl SendBatch {
 
         let producer =
             (config.discovery && current.is_of_users).then(|| Producer::of(request, &send, user));
-        let added = self.add_to(&mut current, &config, broker, peer, request, &send, producer, out);
+        let client = remoting::sender::address_of(request);
+        let host = client.filter(|_| may_name_client(broker, peer, user)).unwrap_or(peer.remote);
+        let added = self.add_to(&mut current, &config, broker, host, request, &send, producer, out);
         self.current = Some(current);
         added.map(|()| Added::Yes)
     }

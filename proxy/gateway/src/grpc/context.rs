@@ -19,11 +19,14 @@ pub struct Connection {
     pub advertise: Option<Endpoints>,
     /// The client's IP address as text.
     pub host: String,
+    /// The born host of the client's messages.
+    pub born_host: Arc<str>,
 }
 
 impl Connection {
     pub fn new(remote: SocketAddr, local: SocketAddr, advertise: Option<Endpoints>) -> Self {
-        Self { remote, local, advertise, host: remote.ip().to_string() }
+        let born_host = remoting::sender::address_text(remote);
+        Self { remote, local, advertise, host: remote.ip().to_string(), born_host }
     }
 }
 

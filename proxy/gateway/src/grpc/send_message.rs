@@ -130,6 +130,7 @@ pub(crate) async fn send_message(
             }
             None => {
                 let sending = send_part(gateway, topic, &route, turn, part, &client, until);
+                let sending = sender::at_address(context.connection.born_host.clone(), sending);
                 sender::scope(sender.clone(), sending).await
             }
         };

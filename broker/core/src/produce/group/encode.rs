@@ -183,8 +183,10 @@ impl<'a> Encoder<'a> {
         let to =
             destination::choose(broker, self.config, request, &send, &props, topic, queue_id, b"")?;
         let parts = [&*to.properties, separator(&to.properties), added, &suffix.text];
-        let new =
-            NewMessage { properties: &parts, ..blank_message(broker, peer, &send, message.body) };
+        let new = NewMessage {
+            properties: &parts,
+            ..blank_message(broker, peer.remote, &send, message.body)
+        };
         let stored_in = to.other.as_deref().unwrap_or(topic);
         let queue = stored_in.queue(&broker.store, to.queue_id)?;
         broker.store.push(batch, queue, &new).map_err(not_pushed)?;

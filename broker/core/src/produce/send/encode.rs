@@ -1,5 +1,7 @@
 //! Checks one SEND request, and encodes its messages into the batch of its connection.
 
+use std::net::SocketAddr;
+
 use broker_state::compaction::Condition;
 use broker_state::compaction::keys::Expected;
 use broker_state::config::Config;
@@ -13,7 +15,6 @@ use protocol::recall::RecallHandle;
 use protocol::record::sys_flag;
 use protocol::reply::Refusal;
 use remoting::outbox::{Outbox, ReplyTo};
-use remoting::peer::Peer;
 use store::{NewMessage, QueueRef};
 
 use super::SendBatch;
@@ -38,7 +39,7 @@ impl SendBatch {
         current: &mut CurrentTopic,
         config: &Config,
         broker: &Broker,
-        peer: &Peer,
+        born_host: SocketAddr,
         request: &Command<'_>,
         send: &Send<'_>,
         producer: Option<Producer<'_>>,
@@ -69,9 +70,11 @@ impl SendBatch {
         }
 
         if is_batch {
-            self.add_batch(broker, config, peer, request, send, producer, current, queue_id)?;
+            self.add_batch(broker, config, born_host, request, send, producer, current, queue_id)?;
         } else {
-            self.add_one(broker, config, peer, request, send, producer, current, queue_id, out)?;
+            self.add_one(
+                broker, config, born_host, request, send, producer, current, queue_id, out,
+            )?;
         }
         if self.batch.bytes() >= group_bytes_max {
             self.commit(broker, out);
@@ -84,7 +87,7 @@ impl SendBatch {
         &mut self,
         broker: &Broker,
         config: &Config,
-        peer: &Peer,
+        born_host: SocketAddr,
         request: &Command<'_>,
         send: &Send<'_>,
         producer: Option<Producer<'_>>,
@@ -138,7 +141,7 @@ impl SendBatch {
         let mut message = NewMessage {
             reconsume_times: send.reconsume_times.unwrap_or(0),
             properties: &parts,
-            ..blank_message(broker, peer, send, &request.body)
+            ..blank_message(broker, born_host, send, &request.body)
         };
         if props.transaction && (to.is_half || !sys_flag::enters_queue(send.sys_flag)) {
             message.sys_flag &= !sys_flag::TRANSACTION_MASK;
@@ -182,7 +185,7 @@ impl SendBatch {
         &mut self,
         broker: &Broker,
         config: &Config,
-        peer: &Peer,
+        born_host: SocketAddr,
         request: &Command<'_>,
         send: &Send<'_>,
         producer: Option<Producer<'_>>,
@@ -199,10 +202,11 @@ impl SendBatch {
         let bytes_before = self.batch.bytes();
         if whole {
             let queue = topic.queue(&broker.store, queue_id)?;
-            self.push_whole(broker, peer, request, send, queue, messages.len())?;
+            self.push_whole(broker, born_host, request, send, queue, messages.len())?;
         } else {
             for (index, message) in messages.iter().enumerate() {
-                let pushed = self.push_entry(broker, config, peer, request, send, topic, message);
+                let pushed =
+                    self.push_entry(broker, config, born_host, request, send, topic, message);
                 if let Err(refusal) = pushed {
                     self.batch.truncate(mark);
                     return Err(batch::numbered(index, &refusal));
@@ -243,7 +247,7 @@ impl SendBatch {
         &mut self,
         broker: &Broker,
         config: &Config,
-        peer: &Peer,
+        born_host: SocketAddr,
         request: &Command<'_>,
         send: &Send<'_>,
         topic: &Topic,
@@ -268,7 +272,7 @@ impl SendBatch {
         let new = NewMessage {
             reconsume_times: send.reconsume_times.unwrap_or(0),
             properties: &parts,
-            ..blank_message(broker, peer, &send, entry.body)
+            ..blank_message(broker, born_host, &send, entry.body)
         };
         let queue = topic.queue(&broker.store, to.queue_id)?;
         broker.store.push(&mut self.batch, queue, &new).map_err(not_pushed)
@@ -279,7 +283,7 @@ impl SendBatch {
     fn push_whole(
         &mut self,
         broker: &Broker,
-        peer: &Peer,
+        born_host: SocketAddr,
         request: &Command<'_>,
         send: &Send<'_>,
         queue: QueueRef,
@@ -296,7 +300,7 @@ impl SendBatch {
         let message = NewMessage {
             sys_flag: send.sys_flag | sys_flag::NEED_UNWRAP | sys_flag::INNER_BATCH,
             properties: &parts,
-            ..blank_message(broker, peer, send, &request.body)
+            ..blank_message(broker, born_host, send, &request.body)
         };
         broker.store.push(&mut self.batch, queue, &message).map_err(not_pushed)
     }
