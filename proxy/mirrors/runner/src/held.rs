@@ -98,9 +98,9 @@ pub(crate) async fn status(context: &Context) -> worker::Result<HeldStatus> {
     })
 }
 
-/// Returns the time at which the source stored the newest held message that is not a retry, or 0.
-pub(crate) async fn newest_ms(context: &Context) -> worker::Result<i64> {
-    Ok(Log::new(context).state().await?.0.newest_ms)
+/// Returns the stored progress of holding.
+pub(crate) async fn state(context: &Context) -> worker::Result<State> {
+    Ok(Log::new(context).state().await?.0)
 }
 
 /// Asks the source for the ends of its delay queues.

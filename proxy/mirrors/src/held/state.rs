@@ -27,6 +27,9 @@ pub struct State {
     pub retries: u64,
     /// The number of messages that were too large or too many to be held.
     pub not_held: u64,
+    /// The latest time at which the source delivers one of these, or 0 if it is unknown.
+    #[serde(skip_serializing_if = "is_unknown")]
+    pub not_held_until_ms: i64,
     /// The time at which the source stored the newest held message that is not a retry.
     pub newest_ms: i64,
     /// The reasons why delay queues cannot be read, by `TOPIC` or `TOPIC/BROKER`.
@@ -70,7 +73,31 @@ pub struct Scheduled {
     pub reason: Option<String>,
 }
 
+fn is_unknown(time_ms: &i64) -> bool {
+    *time_ms == 0
+}
+
 impl State {
+    /// Counts a message that exceeds a limit, and that the source delivers at `out_ms`.
+    pub fn leave_out(&mut self, out_ms: i64) {
+        if self.not_held == 0 || !is_unknown(&self.not_held_until_ms) {
+            self.not_held_until_ms = self.not_held_until_ms.max(out_ms);
+        }
+        self.not_held += 1;
+    }
+
+    /// The reason why a promotion must wait, while a message that is not held still waits at the source.
+    pub fn blocker(&self, now_ms: i64) -> Option<String> {
+        let still_waits = is_unknown(&self.not_held_until_ms) || now_ms <= self.not_held_until_ms;
+        (self.not_held > 0 && still_waits).then(|| {
+            format!(
+                "up to {} delayed messages exceed the limits of the mirror and would stay at the source; wait until \
+                 they are due, or force the promotion",
+                self.not_held
+            )
+        })
+    }
+
     /// Describes for an operator which waiting messages a switch would lose.
     pub fn warnings(&self) -> Vec<String> {
         // All brokers usually refuse a topic, and one warning for it is enough.
@@ -101,6 +128,19 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_that_is_not_held_blocks_a_promotion_until_it_is_due() {
+        let mut state = State::default();
+        assert_eq!(state.blocker(0), None);
+        state.leave_out(200);
+        state.leave_out(100);
+        assert_eq!([200, 201].map(|now_ms| state.blocker(now_ms).is_some()), [true, false]);
+
+        let mut without_time = State { not_held: 1, ..State::default() };
+        without_time.leave_out(100);
+        assert!(without_time.blocker(201).is_some());
+    }
 
     #[test]
     fn the_stored_format_does_not_change() {

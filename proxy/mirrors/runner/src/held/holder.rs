@@ -84,7 +84,7 @@ impl Holder {
             state.horizon_ms = if is_new { created_ms } else { clock::now_ms() };
             let arrivals = arrivals_topic(self.context.id());
             state.positions.retain(|key, _| key.starts_with(&arrivals));
-            (state.selection, state.not_held) = (selection, 0);
+            (state.selection, state.not_held, state.not_held_until_ms) = (selection, 0, 0);
         }
     }
 
@@ -132,7 +132,9 @@ impl Holder {
                     && selection::has_message(&self.context, &waiting.record) =>
             {
                 let held = self.ledger.counts().0;
-                self.state.not_held += u64::from(!self.ledger.hold(broker, &waiting));
+                if !self.ledger.hold(broker, &waiting) {
+                    self.state.leave_out(waiting.out_ms);
+                }
                 if self.ledger.counts().0 > held {
                     self.queues.insert(source_queue(broker, &waiting.record));
                     if !mirror::map::is_of_group(waiting.record.topic) {

@@ -226,7 +226,9 @@ impl<'a> Drain<'a> {
 
         let consumers = groups::active_at_source(context).await?;
         blockers.extend(self.producers(&positions));
-        blockers.extend(self.delayed_producers(held::newest_ms(context).await?));
+        let held = held::state(context).await?;
+        blockers.extend(self.delayed_producers(held.newest_ms));
+        blockers.extend(held.blocker(clock::now_ms()));
         if !consumers.is_empty() {
             let names = list(&consumers);
             blockers
