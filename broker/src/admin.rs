@@ -5,6 +5,7 @@ pub mod clients;
 pub mod cold;
 pub mod config;
 pub mod groups;
+pub mod held;
 pub mod hidden;
 pub mod layout;
 pub mod listing;

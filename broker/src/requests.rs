@@ -231,8 +231,9 @@ pub const TABLE: &[Request] = &[
     topic(UPDATE, Code::CancelTimers, BlockingCommitted(timers::cancel_by_key)).writes(),
     // Open transactions
     cluster(GET, Code::ListTransactions, Blocking(admin::transactions::list)).for_teams(),
-    cluster(UPDATE, Code::CheckTransactionNow, Blocking(admin::transactions::check_now))
-        .master_only(),
+    cluster(UPDATE, Code::CheckTransactionNow, BlockingCommitted(admin::transactions::check_now))
+        .writes(),
+    topic(SUB_OR_GET, Code::GetHeldMessages, Blocking(admin::held::list)).master_only(),
     // Topics
     topic(CREATE, Code::UpdateTopic, Announced(topics::update)).writes().after(layout::precheck),
     topic(CREATE, Code::UpdateTopicList, Announced(topics::update_list))

@@ -78,6 +78,12 @@ groups:
         annotations:
           summary: "{{ $labels.consumer_group }} has new dead letters"
           description: "The messages are in {{ $labels.topic }}. Fix the cause, then resend them."
+      - alert: FerroMQTransactionsDiscarded
+        expr: ferromq_discarded_transactions > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.node_id }} has discarded transactions without an outcome"
+          description: "Repair the checker of their producers, and run `ferromq message transaction check`. `ferromq doctor` names the topics."
       - alert: FerroMQSeriesLeftOut
         expr: ferromq_metrics_series_left_out{metric=""} > 0
         for: 5m

@@ -48,6 +48,20 @@ tests:
         alertname: FerroMQReaderIdle
   - interval: 1m
     input_series:
+      - series: 'ferromq_discarded_transactions{node_id="a"}'
+        values: '0 2x5 0x5'
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: FerroMQTransactionsDiscarded
+        exp_alerts:
+          - exp_labels: {severity: ticket, node_id: a}
+            exp_annotations:
+              summary: "a has discarded transactions without an outcome"
+              description: "Repair the checker of their producers, and run `ferromq message transaction check`. `ferromq doctor` names the topics."
+      - eval_time: 10m
+        alertname: FerroMQTransactionsDiscarded
+  - interval: 1m
+    input_series:
       - series: 'ferromq_consumer_deleted_unread_messages_total{consumer_group="g", topic="t"}'
         values: '_x5 80x60 90x10'
     alert_rule_test:

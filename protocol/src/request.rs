@@ -247,6 +247,7 @@ requests! {
     200151  BatchAckMessage:                   Empty                            => Empty,                     Broker;
     300001  ListTimers:                        ListTimers                       => ListTimersReply,           Broker;
     300002  CancelTimers:                      CancelTimers                     => CancelTimersReply,         Broker;
+    300003  GetHeldMessages:                   GetHeldMessages                  => Empty,                     Broker;
     300010  GetLogRange:                       GetLogRange                      => GetLogRangeReply,          Broker;
     300011  GetPendingOffsets:                 Empty                            => Empty,                     Broker;
     300012  MergeOffsets:                      Empty                            => Empty,                     Broker;

@@ -5,6 +5,7 @@
 //! it leads to are one group in the log. What is in memory, the [`ledger`], is read from those records.
 
 pub mod check;
+pub mod discarded;
 pub mod ledger;
 pub mod pending;
 pub mod recipients;
@@ -230,7 +231,7 @@ pub fn copy<'r>(broker: &Broker, record: &Record<'r>) -> NewMessage<'r> {
 }
 
 /// Where the first copy of a half message is in the queue of halves.
-fn first_offset(half: &Record<'_>) -> i64 {
+pub fn first_offset(half: &Record<'_>) -> i64 {
     let first = property::TRANSACTION_PREPARED_QUEUE_OFFSET;
     properties::get_number(half.properties, first).unwrap_or(half.queue_offset)
 }
@@ -239,7 +240,7 @@ fn first_offset(half: &Record<'_>) -> i64 {
 const FIRST_STORE_TIME: &str = "TRAN_FIRST_STORE_TIME";
 
 /// When the first copy was stored. A later copy from RocketMQ has only the producer's time.
-fn since_ms(half: &Record<'_>) -> i64 {
+pub fn since_ms(half: &Record<'_>) -> i64 {
     if let Some(first_ms) = properties::get_number::<i64>(half.properties, FIRST_STORE_TIME) {
         return first_ms.clamp(0, half.store_timestamp.max(0));
     }
@@ -283,14 +284,13 @@ pub fn resume(context: &Context<'_>) -> Outcome {
         return Err(failed("only messages in TRANS_CHECK_MAX_TIME_TOPIC can be checked again"));
     }
     Permit::of(context).check(broker, &message)?;
-    let mut properties = message.properties.to_vec();
-    properties::set(&mut properties, property::TRANSACTION_CHECK_TIMES, b"0");
-    let mut batch = Batch::new();
-    let copy = NewMessage { properties: &[&properties], ..copy(broker, &message) };
-    let queue = broker.queue(name::TRANSACTION_HALF_TOPIC, QUEUE)?;
-    broker.store.push(&mut batch, queue, &copy).map_err(not_pushed)?;
-    broker.append(&mut batch)?;
+    restart_checks(broker, &message)?;
     Ok(Command::reply(&Empty {}))
+}
+
+/// Opens a discarded transaction again. This works once for each of its discarded half messages.
+pub fn restart_checks(broker: &Broker, message: &Record<'_>) -> Result<(), Refusal> {
+    discarded::restart(broker, message, copy(broker, message))
 }
 
 #[cfg(test)]

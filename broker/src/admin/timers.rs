@@ -154,7 +154,7 @@ impl Page {
     }
 }
 
-fn recalls_of(broker: &Broker, topic: &str, id: &str) -> Result<HashSet<Sent>, Refusal> {
+pub(super) fn recalls_of(broker: &Broker, topic: &str, id: &str) -> Result<HashSet<Sent>, Refusal> {
     let mut recalls = HashSet::new();
     let mut rest = Some(u64::MAX);
     while let Some(before) = rest {

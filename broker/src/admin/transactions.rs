@@ -1,13 +1,17 @@
-//! Lists the open transactions, and sends a check for one of them on an operator's request.
+//! Lists the open and the discarded transactions, and sends a check for one of them on an operator's request.
 
+use auth::Sight;
 use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
 use broker_core::transaction::check::ask;
 use broker_core::transaction::ledger::Half;
 use broker_core::transaction::recipients::producers;
+use broker_core::transaction::{discarded, restart_checks, since_ms};
 use broker_state::error::unreadable;
-use protocol::body::{OpenTransaction, TransactionCheck, TransactionList, TransactionQuery};
+use protocol::body::{
+    DISCARDED_FROM, OpenTransaction, TransactionCheck, TransactionList, TransactionQuery,
+};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::json::{self, Dialect};
@@ -55,6 +59,12 @@ pub fn list(context: &Context<'_>) -> Outcome {
             break;
         }
     }
+    if query.with_discarded {
+        list.open += discarded::count(broker).unsigned_abs();
+        if list.after.is_none() {
+            add_discarded(broker, &query, &sight, &mut list)?;
+        }
+    }
     if sight.is_team() {
         // Only the half messages have the topics, so a team's total is that of the transactions which were read.
         list.open = list.transactions.len() as u64;
@@ -62,21 +72,68 @@ pub fn list(context: &Context<'_>) -> Outcome {
     Ok(Command::reply(&Empty {}).with_body(json::write(&list, Dialect::Standard)))
 }
 
-/// Code 300045. The check does not count towards `transactionCheckMax`, so an operator cannot discard a transaction with it.
+/// Fills a list that has reached the end of the open transactions.
+fn add_discarded(
+    broker: &Broker,
+    query: &TransactionQuery,
+    sight: &Sight,
+    list: &mut TransactionList,
+) -> Result<(), Refusal> {
+    let max = query.max.clamp(1, LISTED_MAX);
+    let from = query.after.map_or(0, |after| after.saturating_sub(DISCARDED_FROM - 1));
+    let mut scanned = 0;
+    discarded::each(broker, from, &mut |record| {
+        let transaction = describe_discarded(broker, record);
+        if list.transactions.len() >= max || scanned >= SCANNED_MAX {
+            list.after = Some(transaction.offset - 1);
+            return false;
+        }
+        scanned += 1;
+        let is_wanted = sight.transaction(&transaction) && matches(query, &transaction);
+        if is_wanted && !broker.deletions.cancels(record) {
+            list.transactions.push(transaction);
+        }
+        true
+    })
+}
+
+/// Code 300045. A discarded transaction gets all its checks again.
+///
+/// The check of an open one does not count towards `transactionCheckMax`, so an operator cannot discard a transaction with it.
 pub fn check_now(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let request = context.body::<TransactionCheck>()?;
-    let checked = with_half(broker, request.offset, |half, record| {
-        let transaction = describe(broker, half, record);
-        (transaction.topic == request.topic).then(|| {
-            ask(broker, half, record, None, 0);
-            transaction
-        })
-    });
-    let Some(transaction) = checked?.flatten() else {
+    let checked = if request.offset >= DISCARDED_FROM {
+        restart(broker, &request)?
+    } else {
+        let check = |half: &Half, record: &Record<'_>| {
+            let transaction = describe(broker, half, record);
+            (transaction.topic == request.topic).then(|| {
+                ask(broker, half, record, None, 0);
+                transaction
+            })
+        };
+        with_half(broker, request.offset, check)?.flatten()
+    };
+    let Some(transaction) = checked else {
         return Err(Refusal::new(ReplyCode::QueryNotFound, "the transaction has already ended"));
     };
     Ok(Command::reply(&Empty {}).with_body(json::write(&transaction, Dialect::Standard)))
+}
+
+fn restart(
+    broker: &Broker,
+    request: &TransactionCheck,
+) -> Result<Option<OpenTransaction>, Refusal> {
+    let mut restarted = Ok(None);
+    discarded::each(broker, request.offset - DISCARDED_FROM, &mut |record| {
+        let transaction = describe_discarded(broker, record);
+        if transaction.offset == request.offset && transaction.topic == request.topic {
+            restarted = restart_checks(broker, record).map(|()| Some(transaction));
+        }
+        false
+    })?;
+    restarted
 }
 
 /// Calls `see` with the newest half message of a transaction, unless the transaction has ended.
@@ -94,16 +151,32 @@ fn with_half<T>(
 }
 
 fn describe(broker: &Broker, half: &Half, record: &Record<'_>) -> OpenTransaction {
-    let text = |name| properties::get_str(record.properties, name).unwrap_or_default().to_owned();
     OpenTransaction {
         offset: half.first,
+        begin_timestamp: half.since_ms,
+        checks: half.checks,
+        ..of_message(broker, record)
+    }
+}
+
+fn describe_discarded(broker: &Broker, record: &Record<'_>) -> OpenTransaction {
+    let checks = properties::get_number(record.properties, property::TRANSACTION_CHECK_TIMES);
+    OpenTransaction {
+        offset: DISCARDED_FROM + record.queue_offset,
+        begin_timestamp: since_ms(record),
+        checks: checks.unwrap_or(0),
+        ..of_message(broker, record)
+    }
+}
+
+fn of_message(broker: &Broker, record: &Record<'_>) -> OpenTransaction {
+    let text = |name| properties::get_str(record.properties, name).unwrap_or_default().to_owned();
+    OpenTransaction {
         topic: text(property::REAL_TOPIC),
         producer_group: text(property::PRODUCER_GROUP),
         message_id: text(property::UNIQ_KEY),
         keys: text(property::KEYS),
         tags: text(property::TAGS),
-        begin_timestamp: half.since_ms,
-        checks: half.checks,
         checks_max: broker.config.load().transaction_checks_max,
         producers: producers(broker, record.properties).len(),
         ..OpenTransaction::default()

@@ -86,6 +86,8 @@ impl Metrics {
             groups::write(broker, &mut self.times.lock(), &mut lag, page, now_ms);
             *samples = lag.finish();
             page.one(&broker_state::metrics::names::HALF, count(broker.transactions.waiting()));
+            let discarded = broker_core::transaction::discarded::count(broker);
+            page.one(&broker_state::metrics::names::DISCARDED_TRANSACTIONS, discarded);
             timers(broker, page, now_ms);
             kafka(broker, page, now_ms);
         }

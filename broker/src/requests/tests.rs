@@ -195,8 +195,10 @@ fn a_viewer_gets_no_messages_and_a_reader_changes_nothing() {
             let reads = row.needs.any.iter().any(|it| matches!(it, Action::Get | Action::List));
             // A read without a group changes no offsets.
             let is_without_group = row.code == Code::ReadQueues;
-            let has_bodies =
-                matches!(row.code, Code::QueryMessage | Code::ReadKey | Code::GetPopState);
+            let has_bodies = matches!(
+                row.code,
+                Code::QueryMessage | Code::ReadKey | Code::GetPopState | Code::GetHeldMessages
+            );
             assert_eq!(
                 [admits("viewer"), admits("reader")],
                 [reads && !has_bodies, reads || is_without_group],

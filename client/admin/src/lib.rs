@@ -17,6 +17,7 @@ pub mod forget_topic;
 pub mod groups;
 mod handle;
 pub mod hazard;
+pub mod held;
 mod hidden;
 pub mod history;
 pub mod import;

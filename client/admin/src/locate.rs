@@ -18,6 +18,7 @@ use protocol::{id, name};
 use crate::cluster::{BrokerQueue, Cluster, Master, address_of};
 use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
+use crate::held::describe;
 use crate::message::{Message, decode_some};
 use crate::pull::Pull;
 use crate::query::UNIQUE;
@@ -102,13 +103,23 @@ impl Admin {
         if answers.iter().all(|it| matches!(it, Ok(None))) {
             // The message may be on a group that has left the route.
             let absent = cluster.missing_groups_if_known().await.into_iter().next();
-            return Err(absent.map_or_else(missing, Error::from));
+            if let Some(absent) = absent {
+                return Err(absent.into());
+            }
+            // A user who may not read the system topics still learns the state.
+            let held = Box::pin(cluster.held_message(topic, id)).await;
+            return Err(held.map_or_else(missing, |held| Error::NotFound(describe(&held))));
         }
         let error = answers.iter().find_map(|it| it.as_ref().err().cloned());
         answers.retain(|it| matches!(it, Ok(Some(_))));
         let found = answers.into_iter().flatten().flatten();
         let newest = found.max_by_key(|it| (it.message.topic == topic, it.message.store_timestamp));
-        newest.ok_or_else(|| error.unwrap_or_else(missing))
+        let mut located = newest.ok_or_else(|| error.unwrap_or_else(missing))?;
+        if is_held(&located.message.topic) {
+            let id = located.message.id();
+            located.message.held = Box::pin(cluster.held_message(topic, &id)).await;
+        }
+        Ok(located)
     }
 
     /// Reads the newest message of a key in a compacted topic, whichever partition has it.

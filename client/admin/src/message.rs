@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 
 use anyhow::{Context as _, Result, ensure};
+use protocol::body::HeldMessage;
 use protocol::compression::decompress;
 use protocol::message::BatchEntry;
 use protocol::properties::{self, name};
@@ -32,6 +33,8 @@ pub struct Message {
     /// The properties in their stored order. Each name occurs once.
     pub properties: Vec<(String, String)>,
     pub body: Vec<u8>,
+    /// The state of a message that was located outside its topic, if its broker reports it.
+    pub held: Option<HeldMessage>,
     /// The stored body of a Kafka record without a value. It can end with a long key or long headers.
     stand_in: Option<Vec<u8>>,
 }
@@ -56,6 +59,7 @@ impl Message {
             prepared_transaction_offset: record.prepared_transaction_offset,
             properties: parse_properties(record.properties),
             body: record.body.to_vec(),
+            held: None,
             stand_in: None,
         }
     }

@@ -60,6 +60,8 @@ pub struct PendingTransaction {
     pub broker: String,
     /// The number that identifies the transaction on its broker.
     pub offset: i64,
+    /// The broker has stopped asking for the outcome, and does not deliver the message unless the checks are restarted.
+    pub discarded: bool,
     /// For a Kafka transaction, its state. The id is then its transactional id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub kafka_state: Option<String>,
@@ -167,7 +169,8 @@ impl Admin {
         })
     }
 
-    /// Lists the open transactions, the oldest first. A transaction appears within a second of its half message.
+    /// Lists the open transactions, the oldest first, and then each broker's discarded ones. A transaction appears within a
+    /// second of its half message.
     pub async fn transactions(
         &self,
         selection: Selection<'_>,
@@ -178,6 +181,7 @@ impl Admin {
                 key: selection.key.map(str::to_owned),
                 after: after.map(|it| it.parse()).transpose().map_err(|_| invalid_cursor())?,
                 max: selection.limit,
+                with_discarded: true,
             };
             let code = RequestCode::ListTransactions;
             let query = json::write(&query, Dialect::Standard);
@@ -202,7 +206,8 @@ impl Admin {
         self.merged(selection, read).await
     }
 
-    /// Makes a broker ask a producer for the outcome of a transaction now, if one is connected.
+    /// Makes a broker ask a producer for the outcome of a transaction now, if one is connected. A discarded transaction
+    /// becomes an open one, with all its checks.
     pub async fn check_transaction(
         &self,
         broker: &str,
@@ -315,6 +320,7 @@ impl PendingTransaction {
 
     fn new(broker: &str, it: OpenTransaction) -> Self {
         Self {
+            discarded: it.is_discarded(),
             topic: it.topic,
             id: it.message_id,
             keys: split_keys(&it.keys),

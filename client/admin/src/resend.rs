@@ -12,13 +12,15 @@ use remoting::clock;
 
 use crate::cluster::BrokerQueue;
 use crate::dead_letters;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
+use crate::figures::KafkaGroupType;
 use crate::handle::Admin;
 use crate::locate::{Located, by_offset_id, is_held};
 use crate::send::{self, SEND_OK, is_managed};
 
 /// The attribute of a group that consumes lite topics.
 const LITE_PARENT: &str = "lite.bind.topic";
+const OF_KAFKA: &str = "a Kafka consumer group reads no retry topic; reset the group to the message, or publish it again";
 
 /// A checked request to deliver a message again.
 #[derive(Debug)]
@@ -40,6 +42,9 @@ impl Admin {
             Err(Error::Invalid(format!("cannot send the message to the group `{group}`: {reason}")))
         };
         name::check_group(group).map_err(|error| Error::Invalid(error.to_string()))?;
+        if let Some(held) = &message.held {
+            return refuse(&crate::held::describe(held));
+        }
         if is_held(&message.topic) {
             return refuse("it is still delayed, or its transaction is not committed");
         }
@@ -56,8 +61,12 @@ impl Admin {
             Ok(members) if members.message_model == MessageModel::Broadcasting => {
                 return refuse("a group that broadcasts reads no retry topic");
             }
+            Ok(members) if members.has_partition_owners() => return refuse(OF_KAFKA),
             Ok(_) | Err(Error::Refused { .. }) => {}
             Err(error) => return Err(error),
+        }
+        if Box::pin(self.is_kafka_consumer_group(group)).await? {
+            return refuse(OF_KAFKA);
         }
         if !cluster.groups_of(&topic).await?.contains(group) {
             return refuse(&format!("it does not consume the topic `{topic}`"));
@@ -73,6 +82,16 @@ impl Admin {
         let admin = self.clone();
         let is_ordered = config.consume_message_orderly;
         Ok(Resend { admin, group: group.to_owned(), located, is_ordered, topic })
+    }
+
+    /// Whether Kafka's consumers use a group, or were its last members. Only the coordinator knows that.
+    async fn is_kafka_consumer_group(&self, group: &str) -> Result<bool, Error> {
+        let detail = match self.group_detail(group).await {
+            Err(error) if error.kind() == ErrorKind::PermissionDenied => return Ok(false),
+            detail => detail?,
+        };
+        let pops = detail.row.subscriptions.iter().any(|subscription| subscription.pops);
+        Ok(!pops && detail.row.kafka_type.is_some_and(|kind| kind != KafkaGroupType::Share))
     }
 }
 

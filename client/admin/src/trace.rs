@@ -136,6 +136,9 @@ impl Admin {
         id: &str,
     ) -> Result<Partial<Vec<GroupTrace>>, Error> {
         let located = self.locate_message(topic, id).await?;
+        if let Some(held) = &located.message.held {
+            return Err(Error::NotFound(crate::held::describe(held)));
+        }
         if located.message.topic != topic {
             return Err(Error::NotFound(format!(
                 "the message {id} has not entered `{topic}`, because it is delayed or its transaction is not committed"

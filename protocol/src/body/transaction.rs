@@ -2,6 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The `offset` of a discarded transaction is this number plus its offset in `TRANS_CHECK_MAX_TIME_TOPIC`, so these
+/// transactions end a list. JavaScript's numbers still hold the sum exactly.
+pub const DISCARDED_FROM: i64 = 1 << 52;
+
 /// The body of `ListTransactions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -12,6 +16,8 @@ pub struct TransactionQuery {
     /// Continues after the transaction with this `offset`.
     pub after: Option<i64>,
     pub max: usize,
+    /// Also lists the discarded transactions whose checks can be restarted.
+    pub with_discarded: bool,
 }
 
 /// The reply to `ListTransactions`: open transactions, the oldest first.
@@ -19,7 +25,7 @@ pub struct TransactionQuery {
 #[serde(rename_all = "camelCase", default)]
 pub struct TransactionList {
     pub transactions: Vec<OpenTransaction>,
-    /// The number of all open transactions of the broker.
+    /// The number of all open transactions of the broker, and of the discarded ones if they are listed.
     pub open: u64,
     /// The `offset` after which the list continues, if it is incomplete.
     pub after: Option<i64>,
@@ -49,6 +55,12 @@ pub struct OpenTransaction {
     /// The reason why a Kafka transaction cannot complete, or why its commit lacks records.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
+}
+
+impl OpenTransaction {
+    pub fn is_discarded(&self) -> bool {
+        self.offset >= DISCARDED_FROM
+    }
 }
 
 /// The body of `CheckTransactionNow`.

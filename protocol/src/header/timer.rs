@@ -41,3 +41,11 @@ header! {
         pub cancelled: i32,
     }
 }
+
+header! {
+    /// Asks what has become of the delayed and transactional messages of a topic that have this message id or key.
+    pub struct GetHeldMessages {
+        pub topic: String,
+        pub key: String,
+    }
+}

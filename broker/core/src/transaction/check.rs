@@ -191,6 +191,7 @@ fn end_cancelled(broker: &Broker) -> Result<(), Refusal> {
             read_half(broker, &half)?;
         }
     }
+    super::discarded::settle_cancelled(broker)?;
     swept.store(last, Ordering::Relaxed);
     Ok(())
 }

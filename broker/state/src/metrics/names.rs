@@ -99,6 +99,10 @@ pub const FINISH_TIME: Metric = Metric::histogram(
 .in_unit(Unit::Milliseconds);
 pub const HALF: Metric =
     Metric::gauge("rocketmq_half_messages", "Half messages whose transaction has not ended");
+pub const DISCARDED_TRANSACTIONS: Metric = Metric::gauge(
+    "ferromq_discarded_transactions",
+    "Transactions without an outcome whose checks have ended, and that are neither restarted nor purged",
+);
 pub const KAFKA_REBALANCES: Metric =
     Metric::counter("ferromq_kafka_rebalances_total", "Completed rebalances of Kafka groups");
 pub const KAFKA_TRANSACTIONS: Metric =
@@ -340,6 +344,7 @@ pub const METRICS: &[Metric] = &[
     ROLLED_BACK,
     FINISH_TIME,
     HALF,
+    DISCARDED_TRANSACTIONS,
     KAFKA_REBALANCES,
     KAFKA_TRANSACTIONS,
     KAFKA_TRANSACTION_AGE,

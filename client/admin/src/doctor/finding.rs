@@ -206,6 +206,8 @@ pub enum FindingCode {
     TransactionBlocked,
     /// `id`, `error`
     TransactionLost,
+    /// `topic`, `count`
+    TransactionsDiscarded,
     /// `group`, `count`
     GroupDeadLetters,
     /// `bus`, `count`

@@ -1,22 +1,73 @@
-//! Checks the transactions of Kafka producers.
+//! Checks the transactions of Kafka producers, and those that brokers have discarded.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::body::{ClusterInfo, OpenTransaction};
+use protocol::body::{
+    ClusterInfo, DISCARDED_FROM, OpenTransaction, TransactionList, TransactionQuery,
+};
+use protocol::json::{Dialect, write};
 use protocol::kafka::LOST_STATE;
+use protocol::request::RequestCode;
 use remoting::clock;
 use serde_json::json;
 
 use super::finding::{Finding, FindingCode as Code};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Master, body};
 use crate::error::ErrorKind;
 use crate::figures::kafka::of_groups;
 use crate::kafka_transactions;
+use crate::masters::ask_each;
+use crate::text::counted;
+
+/// The discarded transactions that a check reads on each broker.
+const DISCARDED_MAX: usize = 200;
 
 pub(super) async fn check(cluster: &Cluster, info: &ClusterInfo) -> Vec<Finding> {
     if info.broker_addr_table.is_empty() {
         return Vec::new();
     }
+    let (mut findings, of_kafka) = tokio::join!(discarded(cluster, info), kafka(cluster));
+    findings.extend(of_kafka);
+    findings
+}
+
+/// One finding for each topic. A broker that does not answer has its own finding, or runs RocketMQ.
+async fn discarded(cluster: &Cluster, info: &ClusterInfo) -> Vec<Finding> {
+    let query = &TransactionQuery {
+        after: Some(DISCARDED_FROM - 1),
+        max: DISCARDED_MAX,
+        with_discarded: true,
+        ..TransactionQuery::default()
+    };
+    let list = |master: Master| async move {
+        let request = write(query, Dialect::Standard);
+        let reply = cluster.plain(&master.address, RequestCode::ListTransactions, request).await?;
+        body::<TransactionList>(&reply)
+    };
+
+    let mut counts = BTreeMap::<String, usize>::new();
+    for (_, list) in ask_each(info, list).await.found {
+        for transaction in list.transactions {
+            *counts.entry(transaction.topic).or_default() += 1;
+        }
+    }
+
+    let finding = |(topic, count): (String, usize)| {
+        let message = format!(
+            "the brokers have discarded at least {} without an outcome, so consumers lack the messages that were to be committed",
+            counted(count, "transaction")
+        );
+        let advice = format!(
+            "repair the checker of its producers, and then run `ferromq message transaction check --topic {topic}`"
+        );
+        let values = json!({"topic": topic, "count": count});
+        Finding::warning(format!("topic {topic}"), message, &advice)
+            .coded(Code::TransactionsDiscarded, values)
+    };
+    counts.into_iter().map(finding).collect()
+}
+
+async fn kafka(cluster: &Cluster) -> Vec<Finding> {
     let rows = match kafka_transactions::rows(cluster).await {
         Ok(rows) => rows,
         // The server has its own finding.

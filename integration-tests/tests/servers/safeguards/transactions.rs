@@ -1,4 +1,4 @@
-//! Retention does not end an open transaction.
+//! Retention does not end an open transaction, and operators see how a transaction has ended.
 
 use integration_tests::ask;
 use integration_tests::cluster::{Standalone, wait_until};
@@ -68,6 +68,18 @@ fn checks(server: &Server, count: usize) -> Vec<String> {
     checks.map(|it| it.fields.read::<CheckTransactionState>().unwrap().msg_id.unwrap()).collect()
 }
 
+/// Everything that a command prints. A restart changes the address of the nameserver.
+fn printed(server: &Server, line: &str) -> String {
+    let ran = server.run(&format!("{line} -n {}", server.standalone.nameserver), "");
+    ran.out + &ran.err
+}
+
+fn restart(server: &mut Server, settings: &[(&str, &str)]) {
+    server.standalone.process.kill();
+    let settings = [&[SMALL_FILES], settings].concat();
+    server.standalone = Standalone::start(server.data.path(), &settings).unwrap();
+}
+
 #[test]
 fn a_transaction_outlives_its_log_file_and_a_restart_and_gets_all_its_checks() {
     let mut server = Server::start(&SETTINGS);
@@ -80,9 +92,7 @@ fn a_transaction_outlives_its_log_file_and_a_restart_and_gets_all_its_checks() {
     wire.ask(&before).unwrap();
     assert_eq!(wire.bodies("payments", 0), ["before"]);
 
-    server.standalone.process.kill();
-    let settings = [&[SMALL_FILES], &SETTINGS[..]].concat();
-    server.standalone = Standalone::start(server.data.path(), &settings).unwrap();
+    restart(&mut server, &SETTINGS);
     delete_log(&server);
     let mut wire = server.wire();
     wire.ask(&after).unwrap();
@@ -101,4 +111,58 @@ fn a_transaction_outlives_its_log_file_and_a_restart_and_gets_all_its_checks() {
     server.ok(&format!("topic purge TRANS_CHECK_MAX_TIME_TOPIC --yes -n {nameserver}"));
     let topic = name::TRANSACTION_EXPIRED_TOPIC.to_owned();
     assert_eq!(wire.ask(&GetMinOffset { topic, queue_id: 0 }).unwrap().0.offset, 1);
+}
+
+#[test]
+fn a_discarded_transaction_is_reported_and_its_checks_restart_once() {
+    let mut server = Server::start(&SETTINGS[1..]);
+    server.ok("topic create payments --queues 1");
+    let commit = begin(&mut server.wire(), "order-1");
+    checks(&server, 2);
+    let is_discarded =
+        |server: &Server| printed(server, "message transaction list").contains("discarded");
+    wait_until("the discarded transaction", || is_discarded(&server));
+    wait_until("the finding", || {
+        printed(&server, "doctor").contains("discarded at least 1 transaction")
+    });
+    assert!(printed(&server, "message track payments order-1").contains("was discarded"));
+    assert!(server.wire().ask(&commit).is_err());
+
+    // The broker must not count checks for the connection that has just closed.
+    restart(&mut server, &SETTINGS[1..]);
+    wait_until("the restart of the checks", || {
+        printed(&server, "message transaction check --topic payments").contains("1 discarded")
+    });
+    restart(&mut server, &SETTINGS[1..]);
+    wait_until("the open transaction", || {
+        printed(&server, "message transaction list").contains("order-1")
+    });
+    assert!(!is_discarded(&server));
+    assert_eq!(checks(&server, 2), ["order-1"; 2]);
+}
+
+#[test]
+fn a_search_names_the_state_of_a_message_outside_its_topic() {
+    let mut server = Server::start(&[]);
+    server.ok("topic create payments --queues 1");
+    let mut wire = server.wire();
+    let [_, undone] = ["open", "undone"].map(|key| begin(&mut wire, key));
+    let rollback = sys_flag::TRANSACTION_ROLLBACK;
+    wire.ask(&EndTransaction { commit_or_rollback: rollback, ..undone }).unwrap();
+    server.ok("pub payments -k waiting --delay 1h x");
+    server.ok("pub payments -k recalled --delay 1h x");
+    server.ok("message timer cancel --topic payments recalled");
+
+    // A restart forgets the outcomes of transactions.
+    for _ in 0..2 {
+        for (line, state) in [
+            ("message track payments open", "waits for the outcome"),
+            ("message track payments undone", "was rolled back"),
+            ("message find payments -k waiting", "is delayed, and is due in"),
+            ("message find payments -k recalled", "was cancelled"),
+        ] {
+            wait_until(state, || printed(&server, line).contains(state));
+        }
+        restart(&mut server, &[]);
+    }
 }

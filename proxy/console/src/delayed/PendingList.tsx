@@ -35,6 +35,8 @@ interface Props<Row> {
   rowKey: (row: Row) => string;
   /** The first column, and the columns after those of the message. */
   columns: [Column<Row>, ...Column<Row>[]];
+  /** All rows are Kafka transactions, which have groups and a transactional id instead of a message. */
+  isOfKafka?: boolean;
   filter: string;
   tools?: ComponentChildren;
   empty: ComponentChildren;
@@ -57,13 +59,19 @@ export function PendingList<Row extends Pending>({ list, rowKey, columns: [first
       ),
     },
     {
-      title: t.key,
+      title: props.isOfKafka ? t.groups : t.key,
       class: "mono",
       optional: true,
       cell: (row) => row.keys.map((key) => (row.kafkaState ? shownName(key) : key)).join(" ") || format.UNKNOWN,
     },
-    !open && { title: t.tag, class: "mono", optional: true, cell: (row) => row.tag ?? format.UNKNOWN },
-    { title: t.id, class: "mono muted fill", optional: true, cell: (row) => row.id },
+    !open &&
+      !props.isOfKafka && { title: t.tag, class: "mono", optional: true, cell: (row) => row.tag ?? format.UNKNOWN },
+    {
+      title: props.isOfKafka ? t.transactionalId : t.id,
+      class: "mono muted fill",
+      optional: true,
+      cell: (row) => row.id,
+    },
     ...last.filter((column) => !open || !column.optional),
   ];
   const clear = (

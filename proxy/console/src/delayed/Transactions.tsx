@@ -1,9 +1,10 @@
-// Open transactions, and the request that asks their producers for the outcome.
+// Open and discarded transactions, and the request that asks their producers for the outcome.
 
 import { Hourglass } from "lucide-preact";
 import {
   Badge,
   Button,
+  type Column,
   Command,
   Empty,
   ErrorNote,
@@ -30,7 +31,8 @@ type Transaction = Schema<"PendingTransaction">;
 
 const checks = ({ checks, checksMax, kafkaState }: Transaction) => (kafkaState ? "" : t.checksOf(checks, checksMax));
 
-function producersOf({ producers, kafkaState, problem }: Transaction) {
+function producersOf({ producers, kafkaState, problem, discarded }: Transaction) {
+  if (discarded) return <Badge tone="warn">{t.discarded}</Badge>;
   if (kafkaState) return <Badge tone={problem ? "warn" : undefined}>{t.kafkaState(kafkaState)}</Badge>;
   return producers ? format.count(producers) : <Badge tone="warn">{t.noProducer}</Badge>;
 }
@@ -40,6 +42,15 @@ export function Transactions() {
   const list = usePagedList(["transactions", topic], ({ q, after, limit }, signal) =>
     get("/v1/transactions", { query: { q, after, limit, topic: topic.trim() }, signal }),
   );
+  const items = list.data?.items ?? [];
+  const isOfKafka = items.length > 0 && items.every((transaction) => transaction.kafkaState);
+  const columns: Column<Transaction>[] = isOfKafka
+    ? [{ title: t.state, cell: producersOf }]
+    : [
+        { title: t.producerGroup, class: "mono", optional: true, cell: (transaction) => transaction.producerGroup },
+        { title: t.producers, number: true, cell: producersOf },
+        { title: t.checks, number: true, optional: true, cell: checks },
+      ];
   return (
     <PendingList<Transaction>
       label={t.transactions}
@@ -49,14 +60,9 @@ export function Transactions() {
       }
       columns={[
         { title: t.begun(format.zone()), cell: (transaction) => <Time ms={transaction.beginMs} /> },
-        { title: t.producerGroup, class: "mono", optional: true, cell: (transaction) => transaction.producerGroup },
-        {
-          title: t.producers,
-          number: true,
-          cell: producersOf,
-        },
-        { title: t.checks, number: true, optional: true, cell: checks },
+        ...columns,
       ]}
+      isOfKafka={isOfKafka}
       filter={t.transactionFilter}
       empty={
         <Empty icon={Hourglass} command="ferromq message transaction list">
@@ -71,11 +77,11 @@ export function Transactions() {
 }
 
 function TransactionPanel({ transaction, onClose }: { transaction: Transaction; onClose: () => void }) {
-  const { topic, broker, offset, producerGroup, producers } = transaction;
+  const { topic, broker, offset, producerGroup, producers, discarded } = transaction;
   const query = { topic, broker, offset };
   const check = useAction(async () => {
     await post("/v1/transactions/check", { query });
-    toast(t.asked(producerGroup));
+    toast(discarded ? t.restarted : t.asked(producerGroup));
   });
   if (transaction.kafkaState) {
     return (
@@ -98,14 +104,14 @@ function TransactionPanel({ transaction, onClose }: { transaction: Transaction; 
   }
   const button = (
     <Button compact needs={["Update", `Topic:${topic}`]} busy={check.busy} onClick={check.run}>
-      {t.checkAgain}
+      {discarded ? t.restartChecks : t.checkAgain}
     </Button>
   );
   return (
     <MessagePanel topic={topic} id={transaction.id} onClose={onClose}>
       <section class="stack">
-        <Notice tone={producers ? undefined : "warn"} action={button}>
-          {producers ? t.undecided : t.noProducerNote(producerGroup)}
+        <Notice tone={producers && !discarded ? undefined : "warn"} action={button}>
+          {discarded ? t.discardedNote : producers ? t.undecided : t.noProducerNote(producerGroup)}
         </Notice>
         <ErrorNote error={check.error} />
         <Facts

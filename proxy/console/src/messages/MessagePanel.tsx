@@ -101,7 +101,9 @@ export function MessagePanel({ topic, id, steps, isArchive, ...props }: Props) {
           {(message) => (
             <div key={message.position} class="message">
               <section class="stack">
-                {message.held && !props.children && <Notice>{t.heldBack[message.held]}</Notice>}
+                {message.held && !props.children && (
+                  <Notice>{message.heldState ? t.heldStates[message.heldState] : t.heldBack[message.held]}</Notice>
+                )}
                 <Identity message={message} archive={isArchive ? topic : undefined} />
               </section>
               <MessageBody message={message} marked={props.marked} fieldActions={props.fieldActions} />

@@ -51,6 +51,13 @@ export default {
   noProducerNote: (group: string) =>
     `No producer of the group ${group} is connected, so the broker cannot ask for the outcome.`,
   kafkaState: (state: string) => `Kafka: ${state}`,
+  transactionalId: "Transactional id",
+  groups: "Consumer groups",
+  state: "State",
+  discarded: "Discarded",
+  discardedNote: "No check had an outcome, so the broker has stopped asking and has not delivered this message.",
+  restartChecks: "Restart checks",
+  restarted: "The transaction is open again, and the broker asks its producers for the outcome.",
   kafkaOpen:
     "The records of this Kafka transaction appear at its commit. Without a commit, it is aborted at its timeout.",
   abort: "Abort transaction",

@@ -142,7 +142,7 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
   ],
   groupMixesProtocols: (v) => [
     `${v("group")} has both Kafka and RocketMQ consumers`,
-    "They overwrite each other's offsets. Give the consumers of each protocol their own group.",
+    "Those of RocketMQ get no messages. Give the consumers of each protocol their own group.",
   ],
   groupAwaitsTransaction: (v, n) => [
     `The Kafka transaction ${v("id")} holds the offsets of ${v("group")}`,
@@ -150,6 +150,10 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
   ],
   transactionBlocked: (v) => [`The Kafka transaction ${v("id")} cannot complete`, v("error")],
   transactionLost: (v) => [`The Kafka transaction ${v("id")} has lost confirmed writes`, v("error")],
+  transactionsDiscarded: (v, n) => [
+    `${v("topic")} has ${plural(n("count"), "discarded transaction")}`,
+    "No check had an outcome, so the messages were not delivered. Repair the producers, and restart the checks.",
+  ],
   groupDeadLetters: (v, n) => [
     `${v("group")} gave up on ${plural(n("count"), "message")}`,
     "No delivery was acknowledged. They are kept as dead letters, which can be delivered again.",

@@ -127,7 +127,7 @@ const sentences: typeof en = {
   ],
   groupMixesProtocols: (v) => [
     `${v("group")} 同时有 Kafka 和 RocketMQ 消费者`,
-    "它们会互相覆盖消费位点。请为每种协议的消费者使用单独的消费组。",
+    "RocketMQ 消费者收不到消息。请为每种协议的消费者使用单独的消费组。",
   ],
   groupAwaitsTransaction: (v, n) => [
     `Kafka 事务 ${v("id")} 占用了 ${v("group")} 的消费位点`,
@@ -135,6 +135,10 @@ const sentences: typeof en = {
   ],
   transactionBlocked: (v) => [`Kafka 事务 ${v("id")} 无法完成`, v("error")],
   transactionLost: (v) => [`Kafka 事务 ${v("id")} 丢失了已确认的写入`, v("error")],
+  transactionsDiscarded: (v, n) => [
+    `${v("topic")} 有 ${count(n("count"))} 个被丢弃的事务`,
+    "所有回查都没有得到结果，因此消息未被投递。请修复生产者，然后重新开始回查。",
+  ],
   groupDeadLetters: (v, n) => [
     `${v("group")} 有 ${count(n("count"))} 条死信`,
     "这些消息的所有投递均未被确认。请在排除原因后重新投递。",

@@ -134,6 +134,15 @@ export default {
   properties: "Properties",
   system: "System",
   moreFacts: "Producer, times and system properties",
+  heldStates: {
+    delayed: "This delayed message is not in the topic, because it is not due yet.",
+    cancelled: "This message was cancelled, and is not delivered.",
+    open: "This message is not in the topic, because its transaction is open.",
+    rolledBack: "The transaction of this message was rolled back.",
+    discarded: "The transaction of this message was discarded, because no check had an outcome.",
+    delivered: "This message was delivered to the topic, but is not there. It may have expired.",
+    ended: "The transaction has ended. It was rolled back, or the topic no longer has the message.",
+  },
   heldBack: {
     delayed: "This delayed message is not in the topic. It is not due yet, or it was cancelled.",
     transaction: "This message is not in the topic. Its transaction is open, or it was rolled back.",

@@ -131,6 +131,15 @@ export default {
   properties: "属性",
   system: "系统属性",
   moreFacts: "生产者、时间和系统属性",
+  heldStates: {
+    delayed: "这条定时消息尚未到期，因此不在主题中。",
+    cancelled: "这条消息已被取消，不会投递。",
+    open: "这条消息的事务尚未结束，因此不在主题中。",
+    rolledBack: "这条消息的事务已回滚。",
+    discarded: "所有回查都没有得到结果，这条消息的事务已被丢弃。",
+    delivered: "这条消息曾投递到主题，但已不在其中，可能已过期。",
+    ended: "事务已结束：它已回滚，或主题中已没有这条消息。",
+  },
   heldBack: {
     delayed: "这条定时消息不在主题中：它尚未到期，或已被取消。",
     transaction: "这条消息不在主题中：其事务尚未提交，或已回滚。",

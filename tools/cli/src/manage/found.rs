@@ -8,6 +8,7 @@ use admin::scan::Scope;
 use admin::search::{MessageView, Selector};
 use admin::text_search::Phrase;
 use admin::{Admin, ErrorKind};
+use protocol::body::HeldState;
 use protocol::kafka::records::is_shared;
 use protocol::kafka::{HEADERS_PROPERTY, PROPERTY};
 use protocol::properties::name::KEYS;
@@ -20,6 +21,8 @@ use crate::output::{Format, Table};
 use crate::terminal::notice;
 use crate::viewer::{self, Shown, Viewer};
 
+/// The newest messages outside the topic that a search by key names.
+const STATES_MAX: usize = 10;
 const COLUMNS: &str = "stored queue offset id tag keys body | properties";
 const RECORD_COLUMNS: &str =
     "stored partition offset timestamp key headers body | queue id tag properties";
@@ -38,8 +41,34 @@ pub(super) async fn show(
     let format = common.output;
     let viewer =
         Viewer::new(admin.cluster(), &common.target, topic, flags, format != Format::Csv).await;
-    let messages = select(admin, &viewer, topic, selector, limit).await?;
-    Ok(Output::Table(table(admin, &viewer, format, &messages).await, Vec::new()))
+    let found = select(admin, &viewer, topic, selector, limit).await;
+    let states = Box::pin(held_states(admin, topic, selector, found.as_deref().ok())).await;
+
+    let messages = match found {
+        Err(admin::Error::NotFound(reason)) if !states.is_empty() => {
+            return Err(Failure::NotFound(format!("{reason}: {}", states.join("; "))));
+        }
+        found => found?,
+    };
+    Ok(Output::Table(table(admin, &viewer, format, &messages).await, states))
+}
+
+/// Describes the selected messages that are not in the topic, because of a delay or a transaction.
+async fn held_states(
+    admin: &Admin,
+    topic: &str,
+    selector: Selector<'_>,
+    found: Option<&[Message]>,
+) -> Vec<String> {
+    let mut held = match selector {
+        Selector::Key(key) => admin.cluster().held_messages(topic, key).await,
+        _ => found.into_iter().flatten().filter_map(|message| message.held.clone()).collect(),
+    };
+    // The other messages of a key may be in the topic, but beyond the limit of the search.
+    if found.is_some() && matches!(selector, Selector::Key(_)) {
+        held.retain(|message| message.state != HeldState::Delivered);
+    }
+    held.iter().take(STATES_MAX).map(admin::held::describe).collect()
 }
 
 /// Like [`show`], for the newest messages that have a text.

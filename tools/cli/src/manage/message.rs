@@ -58,7 +58,7 @@ pub enum Command {
         #[command(flatten)]
         common: Common,
     },
-    /// List open transactions, and ask their producers for the outcome
+    /// List open and discarded transactions, and ask their producers for the outcome
     Transaction(Args<transaction::Command>),
 }
 

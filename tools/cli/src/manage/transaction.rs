@@ -17,7 +17,7 @@ const PAGE: usize = 1000;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List the transactions that are neither committed nor rolled back, oldest first
+    /// List the transactions that are neither committed nor rolled back: open ones, and discarded ones
     #[command(visible_alias = "ls")]
     List {
         /// List only the transactions of this topic
@@ -29,13 +29,13 @@ pub enum Command {
         #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
         limit: u32,
     },
-    /// Ask a producer for the outcome of transactions now; this does not count towards transactionCheckMax
+    /// Ask a producer for the outcome of open transactions now, and restart the checks of discarded ones
     Check {
         /// Topic of the transactions
         #[arg(short, long, add = ArgValueCompleter::new(complete::topics))]
         topic: String,
-        /// A message id, a key or a producer group
-        key: String,
+        /// A message id, a key or a producer group [default: all transactions of the topic]
+        key: Option<String>,
     },
     /// Abort the open transaction of a Kafka producer; its records and offsets are dropped
     Abort {
@@ -66,14 +66,12 @@ pub async fn run(
                 show_groups(admin, &mut page.items).await;
             }
 
-            let columns = if page.items.iter().any(|it| it.kafka_state.is_some()) {
-                "begin topic id keys producerGroup checks producers kafkaState problem | tag checksMax broker offset"
-            } else {
-                "begin topic id keys producerGroup checks producers | tag checksMax broker offset"
-            };
+            let columns = columns(&page.items, common.output.is_for_people());
             let row = |it: &PendingTransaction| {
                 let mut row = json!(it);
                 (row["kafkaState"], row["problem"]) = (json!(it.kafka_state), json!(it.problem));
+                row["state"] = json!(if it.discarded { "discarded" } else { "open" });
+                row["groups"] = json!(it.keys);
                 row
             };
             let rows = Vec::from_iter(page.items.iter().map(row));
@@ -83,10 +81,24 @@ pub async fn run(
             }
             Ok(output)
         }
-        Command::Check { topic, key } => check(admin, topic, key, common.dry_run).await,
+        Command::Check { topic, key } => check(admin, topic, key.as_deref(), common.dry_run).await,
         Command::Abort { id } => abort(admin, &common, id).await,
     };
     common.run_on(&admin, out, execute).await
+}
+
+fn columns(transactions: &[PendingTransaction], is_for_people: bool) -> &'static str {
+    match transactions.iter().filter(|it| it.kafka_state.is_some()).count() {
+        0 => {
+            "begin topic id keys state producerGroup checks producers | tag checksMax broker offset"
+        }
+        count if is_for_people && count == transactions.len() => {
+            "begin topic id groups kafkaState problem | broker"
+        }
+        _ => {
+            "begin topic id keys state producerGroup checks producers kafkaState problem | tag checksMax broker offset"
+        }
+    }
 }
 
 async fn abort(admin: &Admin, common: &Common, id: &str) -> Result<Output, Failure> {
@@ -127,25 +139,39 @@ async fn find(
     }
 }
 
-async fn check(admin: &Admin, topic: &str, key: &str, dry_run: bool) -> Result<Output, Failure> {
-    let mut page = find(admin, Some(topic), Some(key), PAGE).await?;
+async fn check(
+    admin: &Admin,
+    topic: &str,
+    key: Option<&str>,
+    dry_run: bool,
+) -> Result<Output, Failure> {
+    let mut page = find(admin, Some(topic), key, PAGE).await?;
     if let Some(missing) = page.missing.pop().filter(|_| page.items.is_empty()) {
         return Err(admin::Error::from(missing).into());
     }
     let Some(first) = page.items.first() else {
-        let text = format!(
-            "no open transaction of {topic} has the message id, key or producer group `{key}`"
-        );
-        return Err(Failure::NotFound(text));
+        return Err(Failure::NotFound(match key {
+            Some(key) => format!(
+                "no open transaction of {topic} has the message id, key or producer group `{key}`"
+            ),
+            None => format!("the topic {topic} has no open or discarded transaction"),
+        }));
     };
-    let answerable: Vec<_> = page.items.iter().filter(|it| it.producers > 0).collect();
+    // A restarted transaction waits for a producer.
+    let answerable =
+        Vec::from_iter(page.items.iter().filter(|it| it.producers > 0 || it.discarded));
     if answerable.is_empty() {
         return Err(Failure::NotFound(first.no_producer()));
     }
+
     let count = answerable.len();
     let all = page.items.len();
+    let restarts = match answerable.iter().filter(|it| it.discarded).count() {
+        0 => String::new(),
+        discarded => format!(", with new checks for {discarded} discarded"),
+    };
     let rest = if page.next.is_some() { "; more may match, so repeat the command" } else { "" };
-    let subject = format!("for the outcome of {count} of {all} transactions{rest}");
+    let subject = format!("for the outcome of {count} of {all} transactions{restarts}{rest}");
     if dry_run {
         return Ok(Output::dry_run(&format!("ask {subject}"), &[]));
     }

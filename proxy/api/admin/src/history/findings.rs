@@ -142,6 +142,7 @@ fn action(finding: &doctor::Finding) -> Action {
             (Place::Group, "group", "group members")
         }
         Code::GroupAwaitsTransaction => (Place::Group, "group", "message transaction list"),
+        Code::TransactionsDiscarded => (Place::Topic, "topic", "message transaction list --topic"),
         Code::RuleDeadLetters => (Place::RuleDeadLetters, "bus", "dead list --bus"),
         Code::TargetFailing => {
             let [bus, rule] = ["bus", "rule"].map(|key| finding.name(key).unwrap_or_default());

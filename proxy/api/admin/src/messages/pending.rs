@@ -25,11 +25,11 @@ pub(crate) fn routes(context: &Context) -> Table {
         .versioned();
     routes.get(
         "/v1/transactions",
-        "List the open transactions, the oldest first",
+        "List the open and the discarded transactions",
         AnyUser,
         transactions,
     );
-    let summary = "Ask a producer for the outcome of a transaction now";
+    let summary = "Ask a producer for the outcome of a transaction now, or restart the checks of a discarded one";
     routes.post("/v1/transactions/check", summary, update(), check);
     let summary = "Abort a Kafka transaction, which needs Update on all its topics and groups";
     routes.post("/v1/transactions/abort", summary, update(), abort).dry_run();
@@ -192,7 +192,7 @@ async fn check(
 ) -> Result<Json<PendingTransaction>> {
     let CheckTransactionQuery { topic, broker, offset } = &call.query;
     let transaction = context.admin()?.check_transaction(broker, topic, *offset).await?;
-    if transaction.producers == 0 {
+    if transaction.producers == 0 && !transaction.discarded {
         let error = Error::conflict(transaction.no_producer()).code("noProducer");
         return Err(error.with("group", transaction.producer_group));
     }

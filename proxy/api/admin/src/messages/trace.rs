@@ -8,6 +8,7 @@ use api::{Call, Caller, GET, Json, Kind, READ, Result, SUBSCRIBE};
 use bytes::Bytes;
 use flow_api::{FlowTrace, Flows};
 use futures_util::future::join_all;
+use protocol::body::HeldState;
 use protocol::properties::name::RETRY_TOPIC;
 use protocol::record::Record;
 use rules::{AttemptOutcome, Bridge, RuleTrace};
@@ -158,7 +159,9 @@ impl MessageTrace {
         if groups::owner(&message.topic).is_some() {
             return;
         }
-        self.timeline.extend(groups::due_ms(message).map(|at_ms| step(at_ms, StepKind::Due, None)));
+        let is_cancelled = message.held.as_ref().is_some_and(|it| it.state == HeldState::Cancelled);
+        let due_ms = groups::due_ms(message).filter(|_| !is_cancelled);
+        self.timeline.extend(due_ms.map(|at_ms| step(at_ms, StepKind::Due, None)));
         if !is_held {
             let detail = Some(admin::locate::Position::of(&broker.name, message).to_string());
             self.timeline.push(TraceStep {

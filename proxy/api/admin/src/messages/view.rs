@@ -161,6 +161,7 @@ impl View {
         {
             let is_half = message.topic == TRANSACTION_HALF_TOPIC;
             view.held = Some(if is_half { Held::Transaction } else { Held::Delayed });
+            view.held_state = message.held.as_ref().map(|held| held.state.into());
             view.queue =
                 message.property(name::REAL_QUEUE_ID).and_then(|it| it.parse().ok()).unwrap_or(0);
             (view.topic, view.offset, view.position) = (topic.to_owned(), -1, message.offset_id());
@@ -207,6 +208,7 @@ impl View {
             decoded_key: decoded_key.map(|reading| reading.shortened(self.body_bytes_max)),
             fields: self.fields(readable(record, decoded)),
             held: None,
+            held_state: None,
         }
     }
 

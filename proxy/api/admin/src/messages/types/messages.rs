@@ -23,7 +23,7 @@ pub(crate) struct Message {
     pub(crate) position: String,
     pub(crate) stored_ms: i64,
     pub(crate) born_ms: i64,
-    /// The address of the producer.
+    /// The address of the producer. Its port is 0 for a message that was sent over HTTP.
     pub(crate) born_host: String,
     /// The number of failed deliveries before this copy was stored.
     pub(crate) reconsume_times: i32,
@@ -58,6 +58,44 @@ pub(crate) struct Message {
     /// Set if the message is not in its topic. Its offset is then -1, and its position is its offset id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Held>,
+    /// What has become of a message that is not in its topic. Brokers of RocketMQ do not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) held_state: Option<HeldState>,
+}
+
+/// The state of a delayed or transactional message that is not in its topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum HeldState {
+    /// The message waits for its delivery time.
+    Delayed,
+    /// The message was recalled or cancelled, or its topic was deleted.
+    Cancelled,
+    /// The transaction has no outcome yet.
+    Open,
+    /// The transaction was rolled back.
+    RolledBack,
+    /// No check of the transaction had an outcome. `POST /v1/transactions/check` restarts the checks.
+    Discarded,
+    /// The message has entered its topic, which no longer has it.
+    Delivered,
+    /// The transaction was rolled back, or the topic no longer has its message.
+    Ended,
+}
+
+impl From<protocol::body::HeldState> for HeldState {
+    fn from(state: protocol::body::HeldState) -> Self {
+        use protocol::body::HeldState as Stored;
+        match state {
+            Stored::Delayed => Self::Delayed,
+            Stored::Cancelled => Self::Cancelled,
+            Stored::Open => Self::Open,
+            Stored::RolledBack => Self::RolledBack,
+            Stored::Discarded => Self::Discarded,
+            Stored::Delivered => Self::Delivered,
+            Stored::Ended => Self::Ended,
+        }
+    }
 }
 
 /// The reason why a message has not entered its topic.
