@@ -1,9 +1,7 @@
-//! Validates JSON, and finds the value at a path as SQLite's operator `->>` does. Neither builds a tree.
-
-use std::borrow::Cow;
+//! Validates JSON, and finds the value at a path as the operator `->>` does. Neither builds a tree.
 
 use json::plain_end;
-use json::scan::{next_token, tokens, value_end};
+use json::scan::{next_token, string, tokens, value_end};
 use serde::de::IgnoredAny;
 
 use crate::value::Value;
@@ -69,18 +67,7 @@ impl Path {
         let start = self.0.iter().try_fold(next_token(json, 0), |at, step| child(json, at, step));
         let Some(start) = start else { return Value::Null };
         let bytes = json.get(start..value_end(json, start)).unwrap_or_default();
-        let text = std::str::from_utf8(bytes).unwrap_or_default();
-        match text.as_bytes().first() {
-            None | Some(b'n') => Value::Null,
-            Some(b't') => Value::Integer(1),
-            Some(b'f') => Value::Integer(0),
-            Some(b'"') => Value::Text(unquoted(text)),
-            Some(b'{' | b'[') => Value::Text(json::compact(text).into()),
-            Some(_) => {
-                let real = |_| text.parse().map_or(Value::Null, Value::Real);
-                text.parse().map_or_else(real, Value::Integer)
-            }
-        }
+        Value::of_json(std::str::from_utf8(bytes).unwrap_or_default())
     }
 }
 
@@ -100,7 +87,8 @@ fn child(json: &[u8], mut at: usize, step: &Step) -> Option<usize> {
                 at = next_token(json, at + key.len());
                 match plain_end(key, 1) + 1 == key.len() {
                     true => key[1..key.len() - 1] == *wanted.as_bytes(),
-                    false => unquoted(&String::from_utf8_lossy(key)) == wanted.as_str(),
+                    false => string(&String::from_utf8_lossy(key))
+                        .is_some_and(|it| it == wanted.as_str()),
                 }
             }
         };
@@ -110,11 +98,4 @@ fn child(json: &[u8], mut at: usize, step: &Step) -> Option<usize> {
         (at, index) = (next_token(json, value_end(json, at)), index + 1);
     }
     None
-}
-
-/// A string with an unpaired surrogate has no UTF-8 form, and keeps its escapes.
-fn unquoted(string: &str) -> Cow<'_, str> {
-    let inner = &string[1..string.len() - 1];
-    let unescaped = inner.contains('\\').then(|| serde_json::from_str::<String>(string).ok());
-    unescaped.flatten().map_or(Cow::Borrowed(inner), Cow::Owned)
 }

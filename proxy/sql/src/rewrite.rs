@@ -6,6 +6,7 @@
 use std::ops::Range;
 
 use sqlite::tokens::{Kind, Token, tokens};
+use sqlite::value::SCALAR;
 
 use crate::path::Path;
 use crate::tables::{TABLES, Type};
@@ -13,9 +14,6 @@ use crate::tables::{TABLES, Type};
 const PREFIX: &str = "_field";
 /// Further expressions of a query are left to SQLite.
 const SITES_MAX: usize = 200;
-/// The keywords after which `+` or `-` is a sign.
-const BEFORE_EXPRESSION: &str = "ALL AND BETWEEN BY CASE DISTINCT ELSE ESCAPE FROM GLOB GROUPS HAVING IS LIKE LIMIT \
-                                 MATCH NOT OFFSET ON OR RANGE REGEXP ROWS SELECT THEN WHEN WHERE";
 
 /// The value at a path in a JSON column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,13 +25,13 @@ pub(crate) struct JsonField {
 /// An expression that may be replaced.
 #[derive(Debug)]
 pub(crate) struct Site {
-    /// From the qualifier or the column to the end of the path.
     range: Range<usize>,
-    column_start: usize,
+    /// The name of the table with its dot, or nothing.
+    qualifier: Range<usize>,
     field: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Rewrite {
     pub(crate) fields: Vec<JsonField>,
     pub(crate) sites: Vec<Site>,
@@ -45,30 +43,35 @@ pub(crate) fn column_name(field: usize) -> String {
 }
 
 impl Rewrite {
-    pub(crate) fn find(sql: &str) -> Self {
+    /// Reads a text in which [`sqlite::arithmetic`] has turned `body ->> 'path'` into `ferromq_scalar(body -> 'path')`.
+    /// New fields follow the known `fields`.
+    pub(crate) fn find(sql: &str, fields: Vec<JsonField>) -> Self {
         let tokens = tokens(sql);
-        let mut rewrite = Self::default();
-        for (at, window) in tokens.windows(3).enumerate() {
-            let [name, arrow, path] = window else { continue };
-            if arrow.text != "->>" || path.kind != Kind::String || name.kind == Kind::String {
+        let mut rewrite = Self { fields, sites: Vec::new() };
+        for (at, call) in tokens.iter().enumerate().filter(|(_, token)| token.text == SCALAR) {
+            let is_qualified = tokens.get(at + 3).is_some_and(|token| token.text == ".");
+            let rest = tokens.get(at + if is_qualified { 4 } else { 2 }..).unwrap_or_default();
+            let [name, Token { text: "->", .. }, path, end @ Token { text: ")", .. }, ..] = rest
+            else {
+                continue;
+            };
+            if path.kind != Kind::String || name.kind == Kind::String {
                 continue;
             }
-            let is_qualified = at >= 2 && tokens[at - 1].text == ".";
-            let first = if is_qualified { at - 2 } else { at };
             let (Some(column), Some(parsed)) = (json_column(name), Path::parse(&path.unquoted()))
             else {
                 continue;
             };
-            if takes_next_operand(&tokens[..first]) || rewrite.sites.len() == SITES_MAX {
-                continue;
+            if rewrite.sites.len() == SITES_MAX {
+                break;
             }
             let wanted = JsonField { column, path: parsed };
             let field = rewrite.fields.iter().position(|it| *it == wanted).unwrap_or_else(|| {
                 rewrite.fields.push(wanted);
                 rewrite.fields.len() - 1
             });
-            let range = tokens[first].start..path.end();
-            rewrite.sites.push(Site { range, column_start: name.start, field });
+            let qualifier = tokens[at + 2].start..name.start;
+            rewrite.sites.push(Site { range: call.start..end.end(), qualifier, field });
         }
         rewrite
     }
@@ -84,10 +87,10 @@ impl Rewrite {
 pub(crate) fn apply(sql: &str, sites: &[&Site]) -> String {
     let mut text = String::new();
     let mut copied = 0;
-    for Site { range, column_start, field } in sites {
+    for Site { range, qualifier, field } in sites {
         // The plus removes the column's affinity, which the result of `->>` does not have.
         let before = &sql[copied..range.start];
-        let qualifier = &sql[range.start..*column_start];
+        let qualifier = &sql[qualifier.clone()];
         text += &format!("{before}(+{qualifier}{})", column_name(*field));
         copied = range.end;
     }
@@ -98,19 +101,4 @@ fn json_column(token: &Token<'_>) -> Option<&'static str> {
     let name = token.unquoted();
     let mut columns = TABLES.iter().flat_map(|table| table.columns());
     Some(columns.find(|it| it.kind == Type::Json && it.name.eq_ignore_ascii_case(&name))?.name)
-}
-
-/// Whether the tokens end with an operator that binds at least as tightly as `->>`, as in `a || body ->> 'x'`.
-fn takes_next_operand(before: &[Token<'_>]) -> bool {
-    let ends_operand = |token: &Token<'_>| match token.kind {
-        Kind::Symbol => token.text == ")",
-        Kind::Word => !BEFORE_EXPRESSION.split(' ').any(|it| it.eq_ignore_ascii_case(token.text)),
-        Kind::QuotedName | Kind::String => true,
-    };
-    let Some((last, earlier)) = before.split_last() else { return false };
-    match last.text {
-        "||" | "->" | "->>" | "~" | "." => true,
-        "+" | "-" => !earlier.last().is_some_and(ends_operand),
-        _ => false,
-    }
 }

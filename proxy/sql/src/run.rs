@@ -9,14 +9,15 @@ use rusqlite::hooks::{AuthAction, AuthContext};
 use rusqlite::types::ValueRef;
 use rusqlite::{Connection, ErrorCode, Statement};
 use sqlite::engine::{self, MemoryPool, SharedNumbers};
+use sqlite::ranking::{self, Ranking};
 use sqlite::{SELECT_BYTES_MAX, arithmetic};
 
 use crate::error::{Error, ErrorKind};
 use crate::functions;
 use crate::meter::Meter;
-use crate::rewrite::{self, Rewrite, Site};
+use crate::rewrite::{self, JsonField, Rewrite, Site};
 use crate::source::Source;
-use crate::tables::{TABLES, Type};
+use crate::tables::{TABLES, Table, Type};
 use crate::times;
 use crate::vtab::{self, Environment};
 
@@ -70,16 +71,16 @@ pub fn run(
     if let Some(offset) = sql.find('\0') {
         return Err(Error::invalid("the query contains a zero byte").at(sql, offset));
     }
-    let checked = arithmetic::rewrite(&times::rewrite(sql));
-    let rewrite = if options.has_pushdown { Rewrite::find(&checked) } else { Rewrite::default() };
-    let fields = rewrite.fields.clone().into();
     let has_pushdown = options.has_pushdown;
+    let paths = has_pushdown.then(|| Rewrite::find(&arithmetic::rewrite(sql), Vec::new()).fields);
+    let paths = paths.unwrap_or_default();
+    let fields = paths.as_slice().into();
     let omitted = optional_columns_in(sql);
     let environment = Environment { source, meter: meter.clone(), fields, has_pushdown, omitted };
     let watched = meter.clone();
     let result = MEMORY.run(Box::new(move || watched.check().is_err()), || {
         let database = Database::open_for(sql, environment, options.now_ms).map_err(failure)?;
-        let (columns, mut statement) = database.prepare(sql, &checked, &rewrite)?;
+        let (columns, mut statement) = database.prepare(sql, &paths)?;
         meter.check()?;
         output.columns(columns.clone())?;
         database.write_rows(&mut statement, &columns, output)
@@ -137,13 +138,12 @@ impl Database {
         Ok(Self { connection, numbers, reads })
     }
 
-    /// Errors and the names of columns come from the original text. `checked` has its comparisons of times and
-    /// its arithmetic rewritten.
+    /// Errors and the names of columns come from the original text. The tables have a hidden column for each of the
+    /// `fields`.
     fn prepare(
         &self,
         sql: &str,
-        checked: &str,
-        rewrite: &Rewrite,
+        fields: &[JsonField],
     ) -> Result<(Vec<ResultColumn>, Statement<'_>), Error> {
         let mut statement = self.connection.prepare(sql).map_err(|error| refusal(error, sql))?;
         if !engine::is_select(&statement) {
@@ -156,22 +156,22 @@ impl Database {
             name: column.name().to_owned(),
             kind: Type::ALL.into_iter().find(|kind| column.decl_type() == Some(kind.declared())),
         };
-        let columns = statement.columns().map(column).collect();
-        if checked != sql {
-            self.reads.lock().clear();
-            // A rewrite can exceed the depth of expressions, or rename a column of a subquery. The other one still applies.
-            let Ok(rewritten) = self.connection.prepare(checked) else {
-                let halves = [times::rewrite(sql), arithmetic::rewrite(sql)];
-                let mut changed = halves.iter().filter(|text| text.as_str() != sql);
-                let valid = changed.find_map(|text| self.connection.prepare(text).ok());
-                return Ok((columns, valid.unwrap_or(statement)));
-            };
-            statement = rewritten;
+        let columns: Vec<_> = statement.columns().map(column).collect();
+        let checked = self.checked(sql, &columns);
+        if checked == sql {
+            return Ok((columns, statement));
         }
+
+        self.reads.lock().clear();
+        statement = self.connection.prepare(&checked).map_err(failure)?;
+        if fields.is_empty() {
+            return Ok((columns, statement));
+        }
+        let rewrite = Rewrite::find(&checked, fields.to_vec());
         let expected = std::mem::take(&mut *self.reads.lock());
         // `body` can also be a column of a subquery. A rewrite is valid only if it refers to the same tables' columns.
         let attempt = |sites: &[&Site]| {
-            let rewritten = self.connection.prepare(&rewrite::apply(checked, sites)).ok();
+            let rewritten = self.connection.prepare(&rewrite::apply(&checked, sites)).ok();
             let reads = std::mem::take(&mut *self.reads.lock());
             let reads = reads.iter().map(|(table, column)| (table, rewrite.original(column)));
             rewritten
@@ -190,6 +190,22 @@ impl Database {
             }
         }
         Ok((columns, statement))
+    }
+
+    /// Rewrites the comparisons and the arithmetic of a query. A rewrite can exceed the depth of expressions, or rename a
+    /// column of a subquery. The others still apply then.
+    fn checked(&self, sql: &str, columns: &[ResultColumn]) -> String {
+        let is_valid = |text: &str| self.connection.prepare(text).is_ok();
+        let with = |sql: &str, rewrite: fn(&str) -> String| {
+            let rewritten = rewrite(sql);
+            if rewritten == sql || is_valid(&rewritten) { rewritten } else { sql.to_owned() }
+        };
+
+        let names = Vec::from_iter(columns.iter().map(|column| column.name.clone()));
+        let tables = tables_in(sql);
+        let of_column = |name: &str| ranking_of(&tables, name);
+        let ranked = ranking::rewrite(&with(sql, times::rewrite), &names, &of_column, &is_valid);
+        with(&ranked, arithmetic::rewrite)
     }
 
     fn write_rows(
@@ -248,6 +264,18 @@ impl Database {
         }
         Ok(())
     }
+}
+
+/// The tables narrow their scans by some columns, and `time` has a collation.
+fn ranking_of(tables: &[&Table], name: &str) -> Option<Ranking> {
+    let columns = tables.iter().flat_map(|table| table.columns()).filter(|it| it.name == name);
+    let rankings = columns.map(|column| match column.kind {
+        Type::Integer | Type::Timestamp => Ranking::Never,
+        _ if name == "time" => Ranking::Never,
+        _ if column.is_indexed() => Ranking::ExceptEquality,
+        _ => Ranking::Always,
+    });
+    rankings.min()
 }
 
 /// The optional columns whose names are words of this text.
@@ -312,11 +340,15 @@ fn refusal(error: rusqlite::Error, sql: &str) -> Error {
     }
 }
 
-/// Lists the columns of the tables that the text mentions.
-fn columns_advice(sql: &str) -> String {
+/// The tables that the text mentions.
+fn tables_in(sql: &str) -> Vec<&'static Table> {
     let sql = sql.to_ascii_lowercase();
+    TABLES.iter().filter(|table| sql.contains(table.name)).collect()
+}
+
+fn columns_advice(sql: &str) -> String {
     let mut advice = String::new();
-    for table in TABLES.iter().filter(|table| sql.contains(table.name)) {
+    for table in tables_in(sql) {
         let names: Vec<_> = table.columns().map(|column| column.name).collect();
         advice += &format!("; {}() has the columns {}", table.name, names.join(", "));
     }

@@ -360,6 +360,75 @@ fn sums_keep_the_digits_of_their_values() {
 }
 
 #[test]
+fn text_that_holds_a_number_counts_as_that_number() {
+    let totals = [r#""9.50""#, r#""250.00""#, "30", r#""-1""#, "100.5", "null"];
+    let source = messages(&totals.map(|total| ("", "", format!(r#"{{"t":{total}}}"#))), 1);
+    let ascending = "[5][3][0][2][4][1]";
+    #[rustfmt::skip]
+    let cases = [
+        ("SELECT offset FROM # WHERE @ > 100", "[1][4]"),
+        ("SELECT offset FROM # WHERE '31' >= @", "[0][2][3]"),
+        ("SELECT offset FROM # WHERE @ BETWEEN 9.5 AND 30 AND NOT @ = 9.5", "[2]"),
+        ("SELECT offset FROM # WHERE @ IN (9.5, 250)", "[0][1]"),
+        ("SELECT offset FROM # WHERE @ IN ('30', '9.5', '-1')", "[2][3]"),
+        ("SELECT offset FROM # WHERE @ NOT IN (9.5, 250, -1) AND @ IS NOT 30", "[4]"),
+        ("SELECT offset FROM # WHERE @ = 25 * 10 OR @ = '30'", "[1][2]"),
+        ("SELECT offset FROM # WHERE json_extract(body, '$.t') > (SELECT avg(@) FROM #)", "[1][4]"),
+        ("SELECT max(@), offset FROM #", r#"["250.00",1]"#),
+        ("SELECT min(@) FILTER (WHERE @ > 0), max(max(@, 300)) FROM #", r#"["9.50",300]"#),
+        ("SELECT max(@) OVER (ROWS 1 PRECEDING) FROM # LIMIT 3", r#"["9.50"]["250.00"]["250.00"]"#),
+        ("SELECT offset FROM # ORDER BY @", ascending),
+        ("SELECT offset FROM (SELECT offset, @ AS size FROM #) ORDER BY size", ascending),
+        ("WITH v(n, t) AS (SELECT offset, @ FROM #) SELECT n FROM v ORDER BY t ASC NULLS FIRST", ascending),
+        ("SELECT @ AS size FROM # ORDER BY size DESC LIMIT 3", r#"["250.00"][100.5][30]"#),
+        ("SELECT @ FROM # GROUP BY 1 ORDER BY 1 DESC LIMIT 3", r#"["250.00"][100.5][30]"#),
+        ("SELECT * FROM (SELECT @ total FROM #) ORDER BY 1 DESC LIMIT 2", r#"["250.00"][100.5]"#),
+        ("SELECT rank() OVER (ORDER BY @ DESC) FROM # ORDER BY offset", "[4][1][3][5][2][6]"),
+        ("SELECT '10' UNION SELECT '9' ORDER BY 1", r#"["9"]["10"]"#),
+        ("SELECT offset FROM # WHERE offset < 2 ORDER BY @ COLLATE BINARY", "[1][0]"),
+        ("SELECT 'n/a' || '' > 100, '007' = '7', '007' = 7, '12e4f' < '9'", "[null,0,1,1]"),
+        ("SELECT count(DISTINCT column1 ->> '$') FROM (VALUES ('2.50'), ('2.5'), ('3.0'), ('3'))", "[2]"),
+    ];
+    for (sql, expected) in cases {
+        let sql = sql.replace('#', "topic('t')").replace('@', "body ->> 't'");
+        assert_eq!(rows(&source, &sql), expected, "{sql}");
+    }
+}
+
+#[test]
+fn an_alias_of_an_indexed_column_still_narrows_the_scan() {
+    let source = orders();
+    let sql = "WITH m(at, k) AS (SELECT stored_ms, key FROM topic('t')) SELECT at AS t FROM m \
+               WHERE at > ago('9ms') AND k = 7 ORDER BY t DESC";
+    assert_eq!(rows(&source, sql), format!("[{}]", NOW_MS - 8));
+    let scan = source.scans.lock()[0].clone();
+    assert_eq!((*scan.stored_ms.start(), scan.order), (NOW_MS - 8, Order::Descending));
+    assert!(scan.lookup.is_some());
+}
+
+#[test]
+fn a_long_number_in_a_field_keeps_its_digits() {
+    let ids = ["18446744073709551615", "7", "18446744073709551614", "18446744073709551615.00"];
+    let source =
+        messages(&ids.map(|id| ("", "", format!(r#"{{"id":{id},"a":[{{"id":{id}}}]}}"#))), 1);
+    let groups = r#"[7,1]["18446744073709551614",1]["18446744073709551615",2]"#;
+    #[rustfmt::skip]
+    let cases = [
+        ("SELECT body ->> 'id', count(*) FROM # GROUP BY 1 ORDER BY 1", groups),
+        ("SELECT json_extract(body, '$.id'), count(*) FROM # GROUP BY 1 ORDER BY 1", groups),
+        ("SELECT value ->> 'id', count(*) FROM #, json_each(body, '$.a') GROUP BY 1 ORDER BY 1", groups),
+        ("SELECT CAST(offset AS INTEGER) FROM # WHERE body ->> 'id' = 18446744073709551614", "[2]"),
+        ("SELECT offset FROM # WHERE body ->> 'id' IN (7, 18446744073709551614)", "[1][2]"),
+        ("SELECT offset FROM # WHERE body ->> 'id' > 18446744073709551614", "[0][3]"),
+        ("SELECT sum(body ->> 'id'), digits(max(body ->> 'id')) FROM #", r#"[55340232221128654851,"18446744073709551615"]"#),
+        ("SELECT json_array(json_extract(body, '$.a')) FROM # WHERE offset = 1", r#"["[[{\"id\":7}]]"]"#),
+    ];
+    for (sql, expected) in cases {
+        assert_eq!(rows(&source, &sql.replace('#', "topic('t')")), expected, "{sql}");
+    }
+}
+
+#[test]
 fn searches_in_text_give_the_results_of_sqlite() {
     let seed = std::env::var("FERROMQ_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut random = StdRng::seed_from_u64(seed);
@@ -487,10 +556,10 @@ fn random_expression(random: &mut StdRng, depth: u32) -> String {
         "# + #", "#+#", "# - #", "# * #", "#*#", "#/ #", "# % #", "- #", "+#", "~#", "(#)", "# < #", "# = #", "# & #",
         "# AND #", "(NOT #)", "# IN (#, #)", "# NOT IN (#)", "# ISNULL", "# NOT NULL", "# IS NOT #", "# NOT LIKE #",
         "(# NOT BETWEEN (#) AND #)", "CASE # WHEN # THEN # ELSE # END", "coalesce(#, #)", "(SELECT #)",
-        "CAST(# AS INTEGER)", "# COLLATE BINARY", "# IS TRUE", "length(#) || 1",
+        "CAST(# AS INTEGER)", "# COLLATE BINARY", "# IS TRUE", "length(#) || 1 + 0",
     ];
     if depth == 0 {
-        return (*["2", "3", "7", "0x5", "1_0", "offset", "v.end", "\"by\"", "'4'", "NULL"]
+        return (*["2", "3", "7", "0x5", "1_0", "offset", "v.end", "\"by\"", "'4' * 1", "NULL"]
             .choose(random)
             .unwrap())
         .to_owned();

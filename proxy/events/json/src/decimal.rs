@@ -18,6 +18,8 @@ pub struct Decimal {
 }
 
 impl Decimal {
+    pub const RANK_BYTES: usize = 22;
+
     /// Reads a number in JSON's syntax.
     pub fn parse(text: &str) -> Option<Self> {
         let (negative, text) = match text.strip_prefix('-') {
@@ -72,6 +74,16 @@ impl Decimal {
         key
     }
 
+    /// Bytes that have the order of their numbers.
+    pub fn rank(&self) -> [u8; Self::RANK_BYTES] {
+        let mut rank = [0; Self::RANK_BYTES];
+        rank[0] = if self.mantissa == 0 { 0x80 } else { 0x81 };
+        rank[1..5].copy_from_slice(&(self.point ^ i32::MIN).to_be_bytes());
+        rank[5..21].copy_from_slice(&self.mantissa.to_be_bytes());
+        rank[21] = u8::from(self.more);
+        if self.negative { rank.map(|byte| !byte) } else { rank }
+    }
+
     /// Whether the number has no fraction.
     pub fn is_whole(&self) -> bool {
         let Ok(digits) = u32::try_from(self.point.max(0)) else { return true };
@@ -81,6 +93,15 @@ impl Decimal {
     /// Whether every digit was kept and the exponent is within bounds.
     pub fn is_exact(&self) -> bool {
         !self.more && i64::from(self.point.abs()) < EXPONENT_MAX
+    }
+}
+
+impl From<i64> for Decimal {
+    fn from(integer: i64) -> Self {
+        let size = integer.unsigned_abs();
+        let digits = size.checked_ilog10().map_or(0, |log| log + 1);
+        let mantissa = u128::from(size) * 10_u128.pow(DIGITS_MAX - digits);
+        Self { negative: integer < 0, point: digits.cast_signed(), mantissa, more: false }
     }
 }
 
@@ -151,6 +172,7 @@ mod tests {
                 let a = Decimal::parse(left).unwrap();
                 let b = Decimal::parse(right).unwrap();
                 assert_eq!(a.cmp(&b), i.cmp(&j), "{left} and {right}");
+                assert_eq!(a.rank().cmp(&b.rank()), i.cmp(&j), "{left} and {right}");
             }
         }
     }
@@ -167,6 +189,9 @@ mod tests {
             ("100e-2", "1"),
         ] {
             assert_eq!(Decimal::parse(left), Decimal::parse(right), "{left} and {right}");
+        }
+        for integer in [i64::MIN, -300, 0, 1, 10, i64::MAX] {
+            assert_eq!(Some(integer.into()), Decimal::parse(&integer.to_string()));
         }
     }
 }

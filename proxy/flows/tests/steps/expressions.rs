@@ -219,6 +219,8 @@ fn a_query_ranks_text_that_holds_a_number_as_that_number() {
             "007 7 10 a",
         ),
         ("p AS x FROM events WHERE p>20", prices, "100"),
+        ("p AS x FROM events WHERE p IN (9.5, 20)", prices, "9.50 20.00"),
+        ("max(p || '') AS x FROM events", prices, "100"),
         ("p AS x FROM events WHERE NOT(p)<='20'AND 1", prices, "100"),
         ("p AS x FROM events WHERE p = 9.5 OR p = '7'", prices, "9.50"),
         ("p AS x FROM events e WHERE e.p BETWEEN 9.5 AND 2 * 10", prices, "9.50 20.00"),

@@ -98,6 +98,8 @@ const CASES: &[(&str, &str)] = &[
     ("1e-1+.2*3-1.E0", "-0.3"),
     ("-($.data.bid) - -0.3", "-109.8"),
     ("$.data.price * 1.1", "10.45"),
+    ("$.data.price > 10 OR $.data.price NOT IN (9.5)", "false"),
+    ("$.data.id + 1", "12345678901234567891"),
     ("$.data.paid + 0.1 + 0.2", "1.3"),
     ("$.data.none + 1", "null"),
     ("CASE WHEN 0.1 * 3 = 0.3 THEN 0.7 + 0.1 END * 10", "8"),

@@ -1,4 +1,5 @@
-//! Makes a query compute with decimals: `price * 0.908` becomes `ferromq_multiply(price, 0.908)`.
+//! Makes a query compute with decimals: `price * 0.908` becomes `ferromq_multiply(price, 0.908)`. It also replaces `->>`
+//! and `json_extract`, which would round a long number.
 //!
 //! SQLite's operators compute with floats and cannot be replaced. Arithmetic binds more tightly than almost everything
 //! else, so the rewrite needs no grammar of statements. It only tracks whether an operand or a keyword comes next.
@@ -12,6 +13,7 @@ use crate::exact;
 use crate::operand::number_length;
 use crate::operators::{LITERAL, Operator};
 use crate::tokens::{Kind, Token, tokens};
+use crate::value::{EXTRACT, SCALAR};
 
 /// The keywords that can stand where an operand could, and that are never names.
 #[rustfmt::skip]
@@ -23,8 +25,7 @@ const RESERVED: [&str; 27] = [
 const LEVELS: [&[&str]; 2] = [&["+", "-"], &["*", "/", "%"]];
 const TIGHTER_OPERATORS: [&str; 3] = ["||", "->", "->>"];
 /// With these, SQLite itself turns a long number into the nearest float.
-const ROUNDING_WORDS: [&str; 6] =
-    ["->>", "cast", "json_each", "json_extract", "json_tree", "jsonb_extract"];
+const ROUNDING_WORDS: [&str; 4] = ["cast", "json_each", "json_tree", "jsonb_extract"];
 
 /// Returns the text unchanged if its operands cannot be found, as in an invalid query.
 pub fn rewrite(sql: &str) -> String {
@@ -137,16 +138,22 @@ impl Rewriter<'_> {
             self.operation(level + 1)?;
 
             self.edits.push((symbol.start, symbol.end(), ",".to_owned()));
-            self.call(Operator::of(symbol.text)?, start, "");
+            self.call(Operator::of(symbol.text)?.function(), start, "");
         }
         Some(())
     }
 
     fn concatenation(&mut self) -> Option<()> {
+        let start = self.tokens.get(self.at)?.start;
         self.unary()?;
         loop {
             if self.eat(&["collate"]) {
                 self.at += 1;
+            } else if self.eat(&["->>"]) {
+                let arrow = self.tokens[self.at - 1];
+                self.unary()?;
+                self.edits.push((arrow.start, arrow.end(), "->".to_owned()));
+                self.call(SCALAR, start, "");
             } else if self.eat(&TIGHTER_OPERATORS) {
                 self.unary()?;
             } else {
@@ -166,7 +173,7 @@ impl Rewriter<'_> {
             // SQLite would negate the stand-in of a long number, and not the number.
             if is_negative {
                 self.edits.push((first.start, first.end(), ",".to_owned()));
-                self.call(Operator::Subtract, first.start, "0");
+                self.call(Operator::Subtract.function(), first.start, "0");
             }
         } else {
             self.primary()?;
@@ -218,7 +225,16 @@ impl Rewriter<'_> {
             return Some(());
         }
 
+        let name = self.at - 1;
         self.parentheses()?;
+        if is(&self.tokens, name, &["json_extract"])
+            && let [document, _] = &comparisons::list(&self.tokens, name + 2, &[])[..]
+        {
+            let [name, comma, last] = [name, document.end, self.at - 1].map(|at| self.tokens[at]);
+            self.edits.push((name.start, name.end(), format!("{EXTRACT}(")));
+            self.edits.push((comma.start, comma.end(), ") -> (".to_owned()));
+            self.edits.push((last.end(), last.end(), ")".to_owned()));
+        }
         while self.is_ahead(1, &["("]) && self.eat(&["filter", "over"]) {
             self.parentheses()?;
         }
@@ -234,11 +250,11 @@ impl Rewriter<'_> {
         self.eat(&[")"]).then_some(())
     }
 
-    /// Turns the text from `start` to the last token that was read into the arguments of an operator's function.
-    fn call(&mut self, operator: Operator, start: usize, first_argument: &str) {
+    /// Turns the text from `start` to the last token that was read into the arguments of a function.
+    fn call(&mut self, function: &str, start: usize, first_argument: &str) {
         let last = self.at.min(self.tokens.len()) - 1;
         let end = self.tokens[last].end();
-        self.edits.push((start, start, format!(" {}({first_argument}", operator.function())));
+        self.edits.push((start, start, format!(" {function}({first_argument}")));
         self.edits.push((end, end, ")".to_owned()));
     }
 

@@ -24,8 +24,50 @@ pub struct Comparison {
 }
 
 pub fn find(tokens: &[Token<'_>]) -> Vec<Comparison> {
-    let starts = (1..tokens.len()).filter(|at| is(tokens, at - 1, &OPENERS));
-    starts.filter_map(|at| comparison(tokens, at)).collect()
+    let mut found = Vec::new();
+    // The levels of parentheses at which a `BETWEEN` waits for its `AND`.
+    let mut ranges = Vec::new();
+    let mut depth = 0;
+    let mut is_start = false;
+    for at in 0..tokens.len() {
+        if is_start {
+            found.extend(comparison(tokens, at));
+        }
+        depth += i32::from(is(tokens, at, &["("])) - i32::from(is(tokens, at, &[")"]));
+        if is(tokens, at, &["between"]) {
+            ranges.push(depth);
+        }
+        is_start = match is(tokens, at, &["not"]) {
+            // After an operand, it is a part of an operator such as `IS NOT`.
+            true => is_start,
+            false if is(tokens, at, &["and"]) => ranges.pop_if(|it| *it == depth).is_none(),
+            false => is(tokens, at, &OPENERS),
+        };
+    }
+    found
+}
+
+/// The items from `at` on that commas separate, up to a closing parenthesis or one of the keywords.
+pub(crate) fn list(tokens: &[Token<'_>], at: usize, ends: &[&str]) -> Vec<Range<usize>> {
+    let mut items = Vec::new();
+    let mut start = at;
+    let mut depth = 0;
+    for at in at..=tokens.len() {
+        // A keyword can also be a name, or a part of `IS DISTINCT FROM`.
+        let is_keyword =
+            at > start && is(tokens, at, ends) && !is(tokens, at - 1, &[".", "distinct"]);
+        let is_end =
+            at == tokens.len() || depth == 0 && (is_keyword || is(tokens, at, &[")", ";"]));
+        if is_end || depth == 0 && is(tokens, at, &[","]) {
+            items.extend((start < at).then_some(start..at));
+            start = at + 1;
+        }
+        if is_end {
+            break;
+        }
+        depth += i32::from(is(tokens, at, &["("])) - i32::from(is(tokens, at, &[")"]));
+    }
+    items
 }
 
 fn comparison(tokens: &[Token<'_>], start: usize) -> Option<Comparison> {
@@ -59,7 +101,7 @@ fn comparison(tokens: &[Token<'_>], start: usize) -> Option<Comparison> {
 }
 
 /// The end of the names, literals, calls, parentheses and `CASE` expressions from `at` on that arithmetic joins.
-fn operand_end(tokens: &[Token<'_>], mut at: usize) -> Option<usize> {
+pub(crate) fn operand_end(tokens: &[Token<'_>], mut at: usize) -> Option<usize> {
     loop {
         at = (at..).find(|at| !is(tokens, *at, &["-", "+", "."]))?;
         let [open, close] = if is(tokens, at, &["case"]) { ["case", "end"] } else { ["(", ")"] };
@@ -72,7 +114,9 @@ fn operand_end(tokens: &[Token<'_>], mut at: usize) -> Option<usize> {
         let mut depth = 0;
         while depth > 0 || is(tokens, at, &[open]) {
             tokens.get(at).filter(|_| depth <= EXPRESSION_DEPTH_MAX)?;
-            depth += i32::from(is(tokens, at, &[open])) - i32::from(is(tokens, at, &[close]));
+            // `t.end` is a column.
+            let closes = is(tokens, at, &[close]) && (close == ")" || !is(tokens, at - 1, &["."]));
+            depth += i32::from(is(tokens, at, &[open])) - i32::from(closes);
             at += 1;
             if depth == 0 {
                 break;

@@ -8,7 +8,7 @@ use rusqlite::{Connection, Statement};
 use crate::budget;
 pub use crate::budget::{MemoryPool, grant, release};
 pub use crate::exact::SharedNumbers;
-use crate::{functions, operators, search, shared, sum};
+use crate::{functions, operators, ranks, search, shared, sum, value};
 
 /// Limit (SQL text): Levels of nested expressions in a query.
 ///
@@ -32,6 +32,8 @@ pub fn open(value_bytes_max: usize, numbers: &SharedNumbers) -> rusqlite::Result
     connection.progress_handler(INSTRUCTIONS_PER_CHECK, Some(budget::must_stop))?;
     functions::register(&connection, numbers)?;
     operators::register(&connection, numbers)?;
+    ranks::register(&connection, numbers)?;
+    value::register(&connection)?;
     shared::register(&connection, numbers)?;
     search::register(&connection, value_bytes_max)?;
     sum::register(&connection, numbers)?;

@@ -214,7 +214,7 @@ pub(crate) fn is_long(text: &str) -> bool {
 }
 
 /// Returns the number if SQLite can hold it without loss.
-fn ordinary(text: &str) -> Option<Number> {
+pub(crate) fn ordinary(text: &str) -> Option<Number> {
     if let Ok(integer) = text.parse() {
         return Some(Number::Integer(integer));
     }

@@ -7,7 +7,7 @@ use rusqlite::{Connection, Result};
 
 use crate::budget;
 use crate::error::in_function;
-use crate::exact::{Number, SharedNumbers};
+use crate::exact::{self, Number, SharedNumbers};
 
 pub(crate) const FLAGS: FunctionFlags =
     FunctionFlags::SQLITE_UTF8.union(FunctionFlags::SQLITE_DETERMINISTIC);
@@ -68,6 +68,12 @@ pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> Resu
     connection.create_scalar_function("pi", 0, FLAGS, |_| Ok(std::f64::consts::PI))?;
     let numbers = numbers.clone();
     connection.create_scalar_function("digits", 1, FLAGS, move |context| {
+        if let Ok(text) = context.get_raw(0).as_str()
+            && json::number::is_json(text)
+            && exact::is_long(text)
+        {
+            return Ok(Some(text.to_owned()));
+        }
         Ok(number(context, 0).map(|number| numbers.lock().text(number)))
     })
 }

@@ -14,13 +14,16 @@ mod functions;
 mod operand;
 mod operators;
 mod query;
-mod ranking;
+pub mod ranking;
+mod ranks;
 mod rows;
 pub mod scalar;
 mod search;
+mod selects;
 mod shared;
 mod sum;
 pub mod tokens;
+pub mod value;
 
 pub use budget::Limits;
 pub use database::Database;

@@ -7,7 +7,8 @@ use rusqlite::{Connection, Statement};
 use crate::budget::{self, Limits};
 use crate::error::{Error, ErrorKind, failed};
 use crate::exact::SharedNumbers;
-use crate::{arithmetic, engine, ranking};
+use crate::tokens::quoted;
+use crate::{arithmetic, engine, ranking, ranks};
 
 /// Limit (SQL text): Length of a query.
 pub const SELECT_BYTES_MAX: usize = 64 << 10;
@@ -50,17 +51,16 @@ impl Query {
             let origin = |column: rusqlite::Column<'_>| {
                 column.decl_type()?.strip_prefix(TYPE_PREFIX)?.parse().ok()
             };
-            // The rewrite does not understand every comparison, such as one of row values.
-            let is_valid = |text: &String| connection.prepare(text).is_ok();
-            let ranked = Some(ranking::rewrite(select)).filter(is_valid);
-            let ranked = ranked.as_deref().unwrap_or(select);
-            let exact = Some(arithmetic::rewrite(ranked)).filter(is_valid);
+            let names = result_columns(&statement)?;
+            let is_valid = |text: &str| connection.prepare(text).is_ok();
+            let ranked = ranking::rewrite(select, &names, &|_| None, &is_valid);
+            let exact = Some(arithmetic::rewrite(&ranked)).filter(|text| is_valid(text));
 
             Ok(Self {
-                select: exact.as_deref().unwrap_or(ranked).into(),
+                select: exact.unwrap_or(ranked).into(),
                 columns: columns.into(),
                 limits,
-                result_columns: result_columns(&statement)?.into(),
+                result_columns: names.into(),
                 origins: statement.columns().map(origin).collect(),
             })
         })
@@ -79,19 +79,14 @@ pub(crate) fn open(
     numbers: &SharedNumbers,
 ) -> rusqlite::Result<Connection> {
     let connection = engine::open(limits.result_bytes, numbers)?;
-    ranking::register(&connection, numbers)?;
     let definitions = columns.iter().enumerate().map(|(index, name)| {
-        format!("{} {TYPE_PREFIX}{index} COLLATE {}", quoted(name), ranking::COLLATION)
+        format!("{} {TYPE_PREFIX}{index} COLLATE {}", quoted(name), ranks::COLLATION)
     });
     // A table needs at least one column.
     let definitions =
         if columns.is_empty() { "_".into() } else { definitions.collect::<Vec<_>>().join(", ") };
     connection.execute_batch(&format!("CREATE TABLE events ({definitions})"))?;
     Ok(connection)
-}
-
-pub(crate) fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 fn check_columns(columns: &[String]) -> Result<(), Error> {

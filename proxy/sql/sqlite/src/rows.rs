@@ -8,7 +8,7 @@ use rusqlite::{Connection, Statement};
 
 use crate::error::{Error, ErrorKind, failed};
 use crate::exact::{Number, SharedNumbers};
-use crate::query::quoted;
+use crate::tokens::quoted;
 
 /// The facts about the loaded rows that SQLite's types cannot hold.
 pub(crate) struct Table<'n> {

@@ -59,6 +59,10 @@ pub fn tokens(sql: &str) -> Vec<Token<'_>> {
     tokens
 }
 
+pub(crate) fn quoted(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
 /// The length of the quoted text at the start of `text`. A doubled quote does not end it.
 fn quoted_length(text: &str) -> usize {
     let bytes = text.as_bytes();
