@@ -81,6 +81,9 @@ pub struct TopicRecord {
     /// The queues that retirements have closed, the oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub earlier: Vec<EarlierQueue>,
+    /// An upper bound of the time by which the timestamps of producers were ahead, if that was much.
+    #[serde(rename = "leadMs", skip_serializing_if = "Option::is_none")]
+    pub lead_ms: Option<i64>,
 }
 
 /// A queue of an ordinary topic that has the records of a partition before the offset `end`.

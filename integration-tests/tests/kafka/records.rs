@@ -222,6 +222,23 @@ fn a_time_finds_the_first_record_that_is_not_earlier() {
 }
 
 #[test]
+fn a_single_record_that_is_stamped_ahead_is_found_behind_many_others() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("t", 1, &[]));
+    let now_ms = clock::now_ms();
+    let ahead_ms = now_ms + 600_000;
+    retry(|| client.produce("t", 0, plain(&[Record { time_ms: ahead_ms, ..record(0) }])));
+    for _ in 0..8 {
+        let large = Record { time_ms: now_ms, value: Some(vec![0; 1 << 20].into()), ..record(0) };
+        retry(|| client.produce("t", 0, plain(std::slice::from_ref(&large))));
+    }
+
+    assert_eq!(retry(|| client.offset("t", 0, ahead_ms)), 0);
+    assert_eq!(retry(|| client.offset("t", 0, ahead_ms + 1)), -1);
+}
+
+#[test]
 fn a_time_is_found_however_far_it_is_from_the_store_time() {
     const HOUR_MS: i64 = 3_600_000;
     let site = Site::standalone(&[]);

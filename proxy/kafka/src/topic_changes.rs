@@ -93,6 +93,7 @@ pub(crate) async fn create(
             earlier: Vec::new(),
             partitions: (0..*partitions).map(|queue| (home.name.clone(), queue)).collect(),
             former: loader.predecessor(stored),
+            lead_ms: None,
         };
         let applied = Applied::new(groups, &record.settings, &config);
         if dry_run {

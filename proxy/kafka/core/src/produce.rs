@@ -178,6 +178,11 @@ async fn store(
         if is_violation { invalid(refusal.message) } else { refusal }
     })?;
 
+    let times_ms = converted.messages.iter().map(|message| message.born_ms);
+    if let Some(lead_ms) = topic.needed_lead_ms(times_ms, clock::now_ms()) {
+        Box::pin(server.topic_cache.raise_lead(topic, lead_ms)).await;
+    }
+
     let staged = (producer >= 0 && !transactional_id.is_empty()).then(|| Staged {
         topic: queue.topic.clone(),
         messages: copies.len() as u64,

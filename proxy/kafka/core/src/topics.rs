@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use remoting::cache::{Cache, Fetch, Rules};
-use tracing::warn;
+use tracing::{debug, warn};
 
 use crate::error::Refusal;
 pub use table::{Target, Topic};
@@ -21,6 +21,13 @@ const CACHE_RULES: Rules =
 pub trait TopicSource: std::fmt::Debug + Send + Sync {
     /// Returns `None` if the topic does not exist, or if Kafka's clients cannot use it.
     fn look_up<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Topic>, Refusal>>;
+
+    /// Raises the [lead](Topic::lead_ms) in the record of a topic.
+    fn raise_lead<'a>(
+        &'a self,
+        stored: &'a str,
+        lead_ms: i64,
+    ) -> BoxFuture<'a, Result<(), Refusal>>;
 }
 
 #[derive(Debug)]
@@ -54,6 +61,21 @@ impl TopicCache {
             self.doubt(name);
             Refusal::unknown_topic(name)
         })
+    }
+
+    /// Records that a producer's timestamps are ahead. Producers must continue while the broker with
+    /// the records of topics is down, so after a failure the next such batch tries again.
+    pub(crate) async fn raise_lead(&self, topic: &Topic, lead_ms: i64) {
+        match self.source.raise_lead(&topic.name, lead_ms).await {
+            Ok(()) => self.doubt(&topic.kafka_name),
+            Err(Refusal { message, .. }) => {
+                debug!(
+                    topic = topic.kafka_name,
+                    reason = message,
+                    "cannot record the lead of timestamps"
+                );
+            }
+        }
     }
 
     /// Makes the next lookup read the topic again.

@@ -13,10 +13,8 @@ use worker::Queue;
 use super::read;
 use crate::server::Server;
 
-/// A search begins this much before the wanted time, for producers whose clocks are ahead.
-const CLOCK_LEAD_MS: i64 = 10_000;
-/// It also includes about this many bytes of the records before that, whose timestamps may be in
-/// any order.
+/// A search begins at the topic's [lead](Topic::lead_ms) before the wanted time. It also includes
+/// about this many bytes of the records before that, whose timestamps may be in any order.
 const LOOK_BACK_BYTES: usize = 2 << 20;
 const STEP_BYTES: u32 = 512 << 10;
 /// The time for all searches of a request. Java's clients give up on a request after 30 seconds.
@@ -112,7 +110,7 @@ impl<'a> Search<'a> {
         Span { queue, start, end }: Span<'_>,
         time_ms: i64,
     ) -> Result<i64, Refusal> {
-        let stored_ms = (time_ms - CLOCK_LEAD_MS).max(0);
+        let stored_ms = (time_ms - self.topic.lead_ms).max(0);
         let near = Box::pin(worker::offsets::at_time(&self.server.backend, queue, stored_ms));
         let near = near.await?.min(end).max(start);
         if near == start || self.topic.has_append_time() {

@@ -42,6 +42,31 @@ impl TopicSource for Loader {
     fn look_up<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Topic>, Refusal>> {
         Box::pin(self.load(name))
     }
+
+    fn raise_lead<'a>(
+        &'a self,
+        stored: &'a str,
+        lead_ms: i64,
+    ) -> BoxFuture<'a, Result<(), Refusal>> {
+        let raising = async move {
+            self.catch_up().await?;
+            for _ in 0..ATTEMPTS_MAX {
+                let (record, revision) = self.record_with_revision(stored);
+                let Some(record) = record.filter(|record| record.lead_ms < Some(lead_ms)) else {
+                    return Ok(());
+                };
+                let record = TopicRecord { lead_ms: Some(lead_ms), ..record };
+                match self.save(stored, Some(&record), revision).await {
+                    Err(PutError::Conflict) => {}
+                    saved => return saved.map(drop).map_err(Refusal::from),
+                }
+            }
+            Err(Refusal::from(PutError::Conflict))
+        };
+        Box::pin(async move {
+            tokio::time::timeout(STORE_WAIT, raising).await.map_err(Refusal::unavailable)?
+        })
+    }
 }
 
 impl Loader {

@@ -14,6 +14,11 @@ use crate::error::Refusal;
 
 /// How long a broker keeps the state of an idle producer.
 pub const PRODUCER_EXPIRY_MS: i64 = 86_400_000;
+/// A search by time always allows for timestamps that are this far ahead of the store time.
+const LEAD_MIN_MS: i64 = 10_000;
+/// Limit (Kafka): Time by which a timestamp can be in the future, and still be found by every search
+/// by time. Kafka 4 refuses later timestamps by default.
+const LEAD_MAX_MS: i64 = 3_600_000;
 
 #[derive(Debug)]
 pub struct Topic {
@@ -29,6 +34,8 @@ pub struct Topic {
     /// The broker groups that have recently lost a partition, with the time. A group that has left
     /// has no name.
     pub former: Vec<(Option<String>, i64)>,
+    /// A search by time begins this much earlier, for producers whose clocks are ahead.
+    pub lead_ms: i64,
 }
 
 /// A partition that is online, as the destination of a batch.
@@ -101,6 +108,7 @@ impl Topic {
             id: u128::from_str_radix(&record.id, 16).unwrap_or(0),
             kafka_name: record.name,
             settings: record.settings,
+            lead_ms: record.lead_ms.unwrap_or(LEAD_MIN_MS),
             name,
             config,
             is_static,
@@ -153,6 +161,18 @@ impl Topic {
     pub(crate) fn batch_bytes_max(&self) -> Option<usize> {
         let limit = |of| attributes::number(of, MAX_MESSAGE_BYTES);
         limit(&self.config.attributes).or_else(|| limit(&self.settings))?.try_into().ok()
+    }
+
+    /// The lead that the topic must record for records with these timestamps, unless it has enough.
+    /// It is doubled, so that a clock that drifts changes it seldom.
+    pub(crate) fn needed_lead_ms(
+        &self,
+        times_ms: impl Iterator<Item = i64>,
+        now_ms: i64,
+    ) -> Option<i64> {
+        let leads_ms = times_ms.map(|time_ms| time_ms.saturating_sub(now_ms));
+        let lead_ms = leads_ms.filter(|lead_ms| *lead_ms <= LEAD_MAX_MS).max()?;
+        (lead_ms > self.lead_ms).then(|| LEAD_MAX_MS.min(2 * lead_ms))
     }
 
     pub fn has_append_time(&self) -> bool {
