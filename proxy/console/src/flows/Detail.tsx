@@ -33,7 +33,7 @@ import {
   useRates,
 } from "../kit";
 import { reportText } from "../texts/reports";
-import { CheckDialog, DeleteDialog, ResetDialog } from "./dialogs";
+import { AlterDialog, CheckDialog, DeleteDialog, ResetDialog } from "./dialogs";
 import { FlowState } from "./FlowState";
 import { Positions, StateKeys, Tasks } from "./Inside";
 import { type Flow, flowHref, loadFlow } from "./model";
@@ -42,7 +42,7 @@ import { hasOutsideSource } from "./Source";
 import { isStateful } from "./templates";
 import { t } from "./texts";
 
-const DIALOGS = { check: CheckDialog, reset: ResetDialog, delete: DeleteDialog };
+const DIALOGS = { alter: AlterDialog, check: CheckDialog, reset: ResetDialog, delete: DeleteDialog };
 
 export function Detail({ name, tab = "steps" }: { name: string; tab?: string }) {
   const path = { flow: name };
@@ -107,6 +107,17 @@ export function Detail({ name, tab = "steps" }: { name: string; tab?: string }) 
                 <b>{t.waits}</b> <span translate={false}>{reportText(reason)}</span>
               </Notice>
             ))}
+            {flow.status?.alterations && (
+              <Notice
+                action={
+                  <Button needs={update} onClick={() => setDialog("alter")}>
+                    {t.reviewStatements}
+                  </Button>
+                }
+              >
+                {t.awaitsStatements}
+              </Notice>
+            )}
             {tab === "dead-letters" ? (
               <Letters consumer={{ kind: "flow", name }} />
             ) : tab === "state" ? (

@@ -1,4 +1,4 @@
-// The dialogs that check, reset and delete a flow.
+// The dialogs that check, reset and delete a flow, and that alter its copies.
 
 import { CircleAlert, CircleCheck, TriangleAlert } from "lucide-preact";
 import { useState } from "preact/hooks";
@@ -100,6 +100,43 @@ function Check({ subject, ok, warning, detail, fix }: Finding) {
         </div>
       )}
     </li>
+  );
+}
+
+/** Runs the statements for which tables wait. The proxy refuses them if the flow has others by then. */
+export function AlterDialog({ flow, onClose }: Props) {
+  const [alterations, setAlterations] = useState<Schema<"FlowAlteration">[]>([]);
+  const load = async (signal: AbortSignal) => {
+    const planned = await post("/v1/flows/{flow}/alter", { path: { flow }, query: { dryRun: true }, body: {}, signal });
+    setAlterations(planned.alterations);
+    return planned.alterations;
+  };
+  const show = (planned: typeof alterations) =>
+    planned.map(({ table, target, statements, needsSnapshot }) => (
+      <div key={`${target} ${table} ${statements}`}>
+        <p>{(needsSnapshot ? t.alterAndRead : t.alterTable)(table, target)}</p>
+        <ul class="bullets">
+          {statements.map((statement) => (
+            <li key={statement}>
+              <code>{statement}</code>
+            </li>
+          ))}
+        </ul>
+      </div>
+    ));
+  return (
+    <ActionDialog
+      title={t.alterTitle(flow)}
+      action={t.alter}
+      danger
+      dryRun={{ key: flow, load, show }}
+      run={() => post("/v1/flows/{flow}/alter", { path: { flow }, body: { alterations } })}
+      command={ferromq("flow alter", [flow])}
+      onDone={({ warnings }) => toast(warnings[0] ? reportText(warnings[0]) : t.altered)}
+      onClose={onClose}
+    >
+      <p>{t.alterNote}</p>
+    </ActionDialog>
   );
 }
 
