@@ -12,8 +12,8 @@ use protocol::name;
 use super::entry::{Entry, Key, Write, parts};
 use super::waiting::{Identity, Recall, Waiting};
 
-/// Limit (Mirror copying): Delayed messages that one mirror holds. Further ones are counted in a
-/// warning, and copied only when they are due.
+/// Limit (Mirror copying): Delayed messages that one mirror holds. Further ones are copied only
+/// when they are due, and block a promotion until then.
 pub const HELD_MAX: usize = 5_000_000;
 /// A recall is kept this long after its due time, because the source's clock may be behind.
 const RECALL_SLACK_MS: i64 = 10 * 60_000;

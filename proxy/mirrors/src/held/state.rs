@@ -92,7 +92,7 @@ impl State {
         (self.not_held > 0 && still_waits).then(|| {
             format!(
                 "up to {} delayed messages exceed the limits of the mirror and would stay at the source; wait until \
-                 they are due, or force the promotion",
+                 they are due, or leave them there with --ignore-clients",
                 self.not_held
             )
         })
