@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::enforcement;
 use crate::kafka::group_settings::{self, Start};
 use crate::retention::{Retention, Time};
 
@@ -23,11 +24,14 @@ enum Values {
     Range(i64, i64),
     Flag,
     Text,
+    /// The value of [`enforcement::TOPICS_ATTRIBUTE`].
+    Topics,
     Start,
 }
 
 /// Bytes of a value that is free text.
 const TEXT_BYTES_MAX: usize = 255;
+const TOPICS_BYTES_MAX: usize = enforcement::TOPICS_MAX * (TEXT_BYTES_MAX + 1);
 
 const fn attribute(name: &'static str, values: Values) -> Attribute {
     Attribute { name, changeable: true, values }
@@ -120,7 +124,7 @@ pub fn check_partitioner(
 }
 
 /// Attributes of topics.
-pub static TOPIC: [Attribute; 16] = [
+pub static TOPIC: [Attribute; 17] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
     // Brokers let this and `KEY_PARTITIONER` change only before the first message of a topic.
     attribute(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
@@ -150,6 +154,7 @@ pub static TOPIC: [Attribute; 16] = [
     attribute(RETENTION_BYTES, Values::Range(-1, i64::MAX)),
     attribute(MIN_INSYNC_REPLICAS, Values::Range(1, i32::MAX as i64)),
     attribute(MAX_MESSAGE_BYTES, Values::Range(0, i32::MAX as i64)),
+    attribute(enforcement::TOPICS_ATTRIBUTE, Values::Topics),
 ];
 
 /// Attributes of groups.
@@ -258,6 +263,8 @@ impl Attribute {
         let wanted = match self.values {
             Values::OneOf(values) if values.contains(&value) => return Ok(()),
             Values::OneOf(values) => format!("is not in set: [{}]", values.join(", ")),
+            Values::Topics if value.len() <= TOPICS_BYTES_MAX => return Ok(()),
+            Values::Topics => format!("has more than {TOPICS_BYTES_MAX} bytes"),
             Values::Range(min, max) => match value.parse::<i64>() {
                 Ok(number) if (min..=max).contains(&number) => return Ok(()),
                 _ => format!("is not in range({min}, {max})"),

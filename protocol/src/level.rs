@@ -50,6 +50,8 @@ pub enum Feature {
     SecondSecret,
     /// A proxy seals the secrets inside targets, seals with the cluster credentials, and names the key of each secret.
     SealedDefinitions,
+    /// Brokers know the topics with an enforced schema, and refuse the messages that no proxy has checked.
+    EnforcedTopics,
 }
 
 impl Feature {
@@ -60,6 +62,7 @@ impl Feature {
             | Self::UnmatchedRedrives
             | Self::ClusterRecords
             | Self::SecondSecret
+            | Self::EnforcedTopics
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
             | Self::SealedDefinitions
@@ -73,6 +76,7 @@ impl Feature {
             Self::MirrorVerification => "a mirror with `insecure` or `serverName`",
             Self::PurgesAtFullSlave => "applying the master's purges on a full disk",
             Self::ClusterRecords => "storing a record for the whole cluster",
+            Self::EnforcedTopics => "refusing unchecked messages at brokers",
             Self::SecondSecret => "keeping the old password of a user",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::SealedDefinitions => "sealing the secrets of definitions",

@@ -101,6 +101,7 @@ reply_codes! {
     42800  PreconditionFailed;
     42801  NotEnoughReplicas;
     42802  DiskFull;
+    42810  NeedsProxy;
 }
 
 impl ReplyCode {

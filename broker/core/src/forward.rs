@@ -6,6 +6,7 @@ pub mod in_flight;
 use std::sync::Arc;
 use std::time::Duration;
 
+use protocol::enforcement;
 use protocol::frame::Command;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
@@ -39,7 +40,7 @@ pub fn is_due(broker: &Broker) -> bool {
 
 /// Whether a slave has forwarded this. Whoever asks all members of a group may have asked the master before.
 pub fn is_forwarded(request: &Command<'_>) -> bool {
-    request.remark.as_deref() == Some(MARK)
+    request.remark.as_deref().is_some_and(|remark| remark.starts_with(MARK))
 }
 
 /// Has the master answer. A request is forwarded once: two brokers that take each other for the master refuse it.
@@ -114,7 +115,8 @@ pub async fn ask(
     mut request: Command<'static>,
     oneway: bool,
 ) -> Result<Option<Command<'static>>, String> {
-    request.remark = Some(MARK.into());
+    let checked = if enforcement::is_checked(&request) { enforcement::CHECKED } else { "" };
+    request.remark = Some([MARK, checked].concat().into());
     let silent = |error: CallError| format!("its master is not responding: {error}");
     let peer = pool.peer(master).await.map_err(silent)?;
     if oneway {

@@ -1,8 +1,8 @@
 //! The topics of this broker: their configuration, and the location of their queues in the store.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
@@ -13,7 +13,7 @@ use protocol::body::{DataVersion, LogicQueueMappingItem, TopicConfig, TopicQueue
 use protocol::perm::{self, READ_WRITE};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::retention::Retention;
-use protocol::{light, name, properties};
+use protocol::{enforcement, light, name, properties};
 use store::{QueueRef, Store};
 
 use crate::config::Config;
@@ -290,6 +290,9 @@ pub struct Topics {
     pub names: Names,
     /// What every light queue is taken for, where there are some.
     light: OnceLock<Topic>,
+    /// The topics with an enforced schema, and whether there are any; see [`protocol::enforcement`].
+    enforced: RwLock<HashSet<Box<str>>>,
+    has_enforced: AtomicBool,
     changes: Mutex<Changes>,
     /// Counts changes, so that whoever keeps a topic knows when to look again.
     generation: AtomicU64,
@@ -328,6 +331,18 @@ impl Topics {
     #[inline]
     pub fn made(&self, name: &str) -> Option<Arc<Topic>> {
         self.by_name.read().get(name).cloned()
+    }
+
+    /// Whether only a proxy may send to a topic, because it has an enforced schema. The topic need not exist.
+    #[inline]
+    pub fn is_enforced(&self, name: &str) -> bool {
+        self.has_enforced.load(Ordering::Acquire) && self.enforced.read().contains(name)
+    }
+
+    fn set_enforced(&self, list: Option<&String>) {
+        let names = list.into_iter().flat_map(|list| list.split(enforcement::SEPARATOR));
+        *self.enforced.write() = names.map(Box::from).collect();
+        self.has_enforced.store(list.is_some(), Ordering::Release);
     }
 
     /// From now on light queues can be read without a topic.
@@ -447,6 +462,9 @@ impl Topics {
         } else {
             self.special.lock().remove(&name);
         }
+        if &*name == enforcement::MARKER_TOPIC {
+            self.set_enforced(topic.config.attributes.get(enforcement::TOPICS_ATTRIBUTE));
+        }
         self.by_name.write().insert(name.clone(), topic);
         self.names.insert(name.clone());
         self.changed(Some(name), now_ms);
@@ -455,6 +473,9 @@ impl Topics {
     pub fn remove(&self, name: &str, now_ms: i64) {
         let removed = self.by_name.write().remove(name);
         if let Some(topic) = removed {
+            if name == enforcement::MARKER_TOPIC {
+                self.set_enforced(None);
+            }
             self.special.lock().remove(name);
             self.names.remove(name);
             self.changed(Some(topic.name.clone()), now_ms);

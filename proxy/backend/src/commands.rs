@@ -1,5 +1,7 @@
 //! Encodes sends, pops and pulls as commands, and interprets their responses.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
 use protocol::body::catalog::CLIENT_FIELD;
 use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};
@@ -53,6 +55,18 @@ pub(super) fn send_command(
         command.fields.put(CLIENT_FIELD, client.as_bytes());
     }
     Ok(sender::named(command))
+}
+
+/// Marks a request that stores messages as checked, if this proxy `checks_schemas`.
+#[inline]
+pub(super) fn marked(
+    checks_schemas: &AtomicBool,
+    mut command: Command<'static>,
+) -> Command<'static> {
+    if checks_schemas.load(Ordering::Relaxed) {
+        protocol::enforcement::mark(&mut command);
+    }
+    command
 }
 
 /// Encodes the body of a batch.

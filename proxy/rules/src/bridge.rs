@@ -20,7 +20,6 @@ use crate::delivery::Deliveries;
 use crate::delivery::queue::DeliveryQueues;
 use crate::delivery::services::SinkServices;
 use crate::dispatch::Dispatcher;
-use crate::enforcement::maintain_marker;
 use crate::names;
 use crate::plan::Configuration;
 use crate::plan::configuration::FormatSource;
@@ -116,6 +115,7 @@ impl Bridge {
             local_address,
             cluster,
         } = settings;
+        backend.declare_schema_checks();
         let queues = Arc::<DeliveryQueues>::default();
         let configuration =
             Arc::new(Configuration::new(backend.clone(), connectors, vault, queues.clone()));
@@ -186,10 +186,7 @@ impl Bridge {
                 shutdown.run_until_cancelled(Box::pin(
                     configuration.sealing.reseal_periodically(&configuration.records)
                 )),
-                shutdown.run_until_cancelled(Box::pin(maintain_marker(
-                    configuration,
-                    buses.cluster.as_ref()
-                ))),
+                shutdown.run_until_cancelled(Box::pin(crate::marker::maintain(buses))),
                 shutdown.run_until_cancelled(Box::pin(deliveries.backlog.run(buses))),
                 shutdown.run_until_cancelled(Box::pin(crate::dispatch::declaration::run(buses))),
                 assignment.run(),

@@ -1,16 +1,13 @@
 //! Checks the messages that clients send against the enforced subjects of their topics.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin::cluster::Cluster;
 use api::Error;
 use backend::Failed;
 use protocol::compression::{PLAIN_BYTES_MAX, decompress};
-use protocol::header::route::DeleteTopicFromNamesrv;
-use protocol::header::topic::{CreateTopic, DeleteTopic};
+use protocol::enforcement::MARKER_TOPIC;
 use protocol::internal;
 use protocol::kafka::is_tombstone;
 use protocol::kafka::records::Body;
@@ -19,12 +16,10 @@ use registry::name::Owner;
 use registry::{Formats, Violation, check_message};
 use worker::topics::unavailable;
 
-use crate::names::ENFORCEMENT_MARKER;
 use crate::plan::Configuration;
 
 /// How long a send waits for the first reading of the configuration. Clients time out after three seconds.
 const LOAD_WAIT: Duration = Duration::from_secs(1);
-const MARKER_PERIOD: Duration = Duration::from_secs(2);
 
 /// The reason why a message is not stored.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -140,57 +135,19 @@ impl<'a> SendCheck<'a> {
 }
 
 /// Reads the configuration for the first time. Without it, this fails only if the cluster has the marker topic.
-async fn load(configuration: &Configuration) -> Result<(), Failed> {
+pub(crate) async fn load(configuration: &Configuration) -> Result<(), Failed> {
     // A missing topic proves nothing before a broker has registered.
     let has_brokers = configuration.has_brokers().await;
     let _ = tokio::time::timeout(LOAD_WAIT, configuration.catch_up()).await;
     let is_unknown = || configuration.enforces_topics().is_none();
-    if is_unknown()
-        && configuration.backend.route(ENFORCEMENT_MARKER).await?.is_some()
-        && is_unknown()
-    {
+    if is_unknown() && configuration.backend.route(MARKER_TOPIC).await?.is_some() && is_unknown() {
         return Err(unavailable(&format!(
             "the cluster enforces schemas, and this proxy cannot read them yet; try again, or delete the topic \
-             `{ENFORCEMENT_MARKER}` if the broker with the configuration is lost"
+             `{MARKER_TOPIC}` if the broker with the configuration is lost"
         )));
     }
     if has_brokers {
         configuration.assume_no_enforcement();
     }
     Ok(())
-}
-
-/// Keeps the marker topic on all brokers while any topic has an enforced subject. A proxy without a `cluster` needs
-/// none, because its only broker is in the same process.
-pub(crate) async fn maintain_marker(configuration: &Configuration, cluster: Option<&Cluster>) {
-    let Some(cluster) = cluster else { return };
-    let backend = &configuration.backend;
-    let mut marked = BTreeSet::new();
-    let create = CreateTopic::plain(ENFORCEMENT_MARKER, 1);
-    let delete = DeleteTopic { topic: ENFORCEMENT_MARKER.to_owned() };
-    let unlist = DeleteTopicFromNamesrv { topic: delete.topic.clone(), cluster_name: None };
-    loop {
-        tokio::time::sleep(MARKER_PERIOD).await;
-        match configuration.enforces_topics() {
-            None => drop(load(configuration).await),
-            Some(true) => {
-                for broker in backend.brokers().await.unwrap_or_default() {
-                    if !marked.contains(&broker)
-                        && backend.ask(&broker, &create, Vec::new()).await.is_ok()
-                    {
-                        marked.insert(broker);
-                    }
-                }
-            }
-            Some(false) => {
-                for broker in marked.clone() {
-                    if backend.ask(&broker, &delete, Vec::new()).await.is_ok()
-                        && cluster.broadcast(&unlist).await.1.is_some()
-                    {
-                        marked.remove(&broker);
-                    }
-                }
-            }
-        }
-    }
 }

@@ -15,6 +15,7 @@ mod delivery;
 mod dispatch;
 mod enforcement;
 mod health;
+mod marker;
 mod metrics;
 mod migration;
 mod names;

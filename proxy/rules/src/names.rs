@@ -15,8 +15,6 @@ pub(crate) const CONFIG: ConfigNames = ConfigNames {
     probe_prefix: internal::EVENT_PROBE_PREFIX,
     group: GROUP,
 };
-/// An empty topic on all brokers. It tells a proxy that cannot read the configuration that some topic enforces a schema.
-pub(crate) const ENFORCEMENT_MARKER: &str = "EVENTBRIDGE_RULES_ENFORCED";
 /// The topic of deliveries that wait for a retry.
 pub(crate) const RETRY_TOPIC: &str = internal::EVENT_RETRY_TOPIC;
 /// The number of queues per broker in a new bus, retry or dead-letter topic.

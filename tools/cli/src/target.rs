@@ -14,6 +14,7 @@ use crate::discovery;
 use crate::events::http::Endpoint;
 use crate::failure::{self, Failure};
 use inherited::Inherited;
+pub(crate) use relay::with_port;
 use relay::{Addresses, Named};
 
 const REMEDIES: tls::Remedies =
@@ -275,10 +276,8 @@ impl Target {
         let endpoint = proxy.and_then(|it| self.endpoint(it, context, &inherited).ok());
         let named = Named {
             nameservers: nameservers.map(with_tls).transpose()?,
-            proxy: endpoint.map(|it| Addresses {
-                list: relay::with_port(it.address, it.tls.is_some()),
-                tls: it.tls,
-            }),
+            proxy: endpoint
+                .map(|it| Addresses { list: with_port(it.address, it.tls.is_some()), tls: it.tls }),
             is_saved_pair: self.given().is_none() && proxy == context.proxy.as_ref(),
             credentials: credentials(context, &inherited),
         };

@@ -5,8 +5,9 @@ use broker_state::error::{illegal, invalid};
 use broker_state::topics::Topic;
 use protocol::attributes::MIRROR_READ_ONLY;
 use protocol::body::scaling::Phase;
+use protocol::frame::Command;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{flows, kafka, mirrors, name, perm};
+use protocol::{enforcement, flows, kafka, mirrors, name, perm};
 use remoting::clock;
 
 use super::destination::pick_queue;
@@ -58,6 +59,19 @@ pub(super) fn is_not_standby(topic: &Topic) -> Result<(), Refusal> {
         topic.name
     );
     Err(Refusal::new(ReplyCode::NoPermission, remark))
+}
+
+/// Refuses a message for a topic with an enforced schema, unless a proxy has checked it.
+#[inline]
+pub(super) fn is_checked(
+    broker: &Broker,
+    topic: &str,
+    request: &Command<'_>,
+) -> Result<(), Refusal> {
+    if broker.state.topics.is_enforced(topic) && !enforcement::is_checked(request) {
+        return Err(enforcement::unchecked(topic));
+    }
+    Ok(())
 }
 
 /// Refuses new messages on a retiring broker group. Retries, rules and flows can still finish their

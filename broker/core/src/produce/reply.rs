@@ -93,6 +93,7 @@ fn prepare(context: &Context<'_>) -> Result<Prepared, Refusal> {
     let now_ms = clock::now_ms();
     let mut stored = None;
     if config.store_replies {
+        super::checks::is_checked(broker, send.topic, request)?;
         let account = Account::of(broker, context.peer, context.principal, request);
         let load = [Load::of_send(request)?];
         if let Some(account) = &account {

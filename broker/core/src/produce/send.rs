@@ -125,6 +125,7 @@ impl SendBatch {
         out: &mut Outbox,
     ) -> Result<Added, Refusal> {
         let send: Send<'_> = request.fields.read()?;
+        checks::is_checked(broker, send.topic, request)?;
         let config = broker.config.load();
         if self.batch.is_empty() {
             broker.store.begin(&mut self.batch);

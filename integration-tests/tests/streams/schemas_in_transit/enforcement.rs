@@ -130,6 +130,32 @@ fn every_way_through_a_proxy_refuses_a_body_that_does_not_fit() {
 }
 
 #[test]
+fn a_broker_refuses_unchecked_messages_and_pub_finds_a_proxy() {
+    let site = Site::separate("a", 1, 1, &[]);
+    site.create_topic("orders", 1);
+    save(&site, "orders-value", &enforced());
+    let broker = site.queues("orders")[0].0;
+    wait_until("the list of enforced topics", || {
+        let listed = site.run(&format!("topic show {MARKER} -o json"), "");
+        String::from_utf8_lossy(&listed.stdout).contains("enforced.topics")
+    });
+
+    let mut wire = Wire::connect(broker).unwrap();
+    for request in remoting_requests(GOOD.as_bytes()) {
+        assert_eq!(wire.call(request).unwrap().code, ReplyCode::NeedsProxy.to_wire());
+    }
+    let publish = format!("pub orders --proxy {}", site.proxy());
+    site.fails(&publish, BAD, &["`orders-value`", "total"]);
+    site.ok(&publish, GOOD);
+    assert_eq!(site.texts("orders"), [[GOOD]]);
+
+    ok(&site, "PUT subjects/orders-value", &json!({"enforce": "off"}));
+    wait_until("the end of the enforcement", || {
+        send(broker, "broker-a", BAD.as_bytes()) == Some(ReplyCode::Success)
+    });
+}
+
+#[test]
 fn a_refusal_shows_the_schema_only_to_a_user_who_may_publish() {
     let site = Site::ours_with_acl("a", &[]);
     site.create_topic("orders", 1);

@@ -36,9 +36,7 @@ fn every_copied_message_is_readable_after_the_source_is_lost() {
     ok(&a, "PUT schema-registry/config", &json!({"compatibility": "NONE"}));
     register(&a, "payments-value", "secret");
     register(&a, "base", "inner");
-    for name in ["orders-value", "base"] {
-        save(&a, name, &json!({"enforce": "reject"}));
-    }
+    save(&a, "base", &json!({"enforce": "reject"}));
     wait_for_copy(&a, &b, "orders-value");
     let delayed = Outgoing::new(framed(register(&a, "shop.Later", "later"))).with("DELAY", 18);
     a.send_message("orders", 0, &delayed);
@@ -47,6 +45,8 @@ fn every_copied_message_is_readable_after_the_source_is_lost() {
     let body = compressed(&framed(register_referrer(&a, "shop.Paid")));
     a.send_message("orders", 0, &Outgoing { sys_flag: COMPRESSED, ..Outgoing::new(body) });
     b.wait_for("orders", 2);
+    save(&a, "orders-value", &json!({"enforce": "reject"}));
+    wait_for_copy(&a, &b, "orders-value");
     a.kill();
     b.ok("mirror failover m --yes", "");
 

@@ -23,7 +23,7 @@ use crate::calls::{
     ANSWER_TIMEOUT, PopResult, PullResult, SendRequest, SendResult, too_many_polls,
 };
 use crate::cancellation::Cancellation;
-use crate::commands::{ack, batch_ack, popped, popped_lite, pulled, send_command, stored};
+use crate::commands::{ack, batch_ack, marked, popped, popped_lite, pulled, send_command, stored};
 use crate::handle::Handle;
 
 /// How long a send or an acknowledgement is retried while its broker group has no master.
@@ -44,6 +44,7 @@ impl Cluster {
         loop {
             let address = self.address(broker).await?;
             let mut command = self.addressed(broker, send_command(&outgoing, client)?);
+            command = marked(&self.checks_schemas, command);
             if self.connections.other_cluster().is_some_and(|other| other.signer.is_some()) {
                 // Stock brokers decode an empty field of a binary header as null, and then reject
                 // the signature.
@@ -92,7 +93,7 @@ impl Cluster {
             let address = self.address(broker).await?;
             let call = connections.pool.call(
                 &address,
-                self.addressed(broker, command()?),
+                marked(&self.checks_schemas, self.addressed(broker, command()?)),
                 append::TIMEOUT,
             );
 

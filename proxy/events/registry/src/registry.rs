@@ -151,6 +151,11 @@ impl Registry {
         self.types.get(bus).map_or(0, BTreeSet::len)
     }
 
+    /// The topics that have an enforced subject, in order.
+    pub fn enforced_topics(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.enforced_on_topics.keys().map(String::as_str)
+    }
+
     /// Whether a subject of this bus or topic is enforced or, for the cluster, a subject of any topic.
     pub fn enforces(&self, owner: Owner<'_>) -> bool {
         match owner {

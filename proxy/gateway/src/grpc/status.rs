@@ -120,7 +120,9 @@ fn refused(code: i32, remark: &str) -> Code {
         Some(ReplyCode::SubscriptionGroupNotExist) => Code::ConsumerGroupNotFound,
         Some(ReplyCode::TopicNotExist) => Code::TopicNotFound,
         Some(ReplyCode::SubscriptionParseFailed) => Code::IllegalFilterExpression,
-        Some(ReplyCode::NoPermission | ReplyCode::QuotaExceeded) => Code::Forbidden,
+        Some(ReplyCode::NoPermission | ReplyCode::QuotaExceeded | ReplyCode::NeedsProxy) => {
+            Code::Forbidden
+        }
         Some(ReplyCode::PreconditionFailed) => Code::PreconditionFailed,
         Some(
             ReplyCode::IllegalOperation | ReplyCode::MessageIllegal | ReplyCode::InvalidParameter,

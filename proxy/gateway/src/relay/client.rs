@@ -154,6 +154,9 @@ impl Client {
         {
             return Ok(refusal);
         }
+        if schemas::has_messages(code) && gateway.backend.checks_schemas() {
+            protocol::enforcement::mark(&mut request);
+        }
         if let Some(direct) = self.direct.get() {
             return Box::pin(direct.forward(gateway, request, self.peer.remote.ip())).await;
         }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use api::{Action, Caller, DELETE, Error, Kind, UPDATE};
 use connector::{look_up_permission, subject_permission};
+use events::schema::Enforce;
+use protocol::enforcement::TOPICS_MAX;
 use registry::name::{self, Owner};
 use registry::{Deletion, Operation, Registry, Schema, Subject, Update};
 use remoting::clock;
@@ -133,6 +135,13 @@ pub(crate) fn authorize(
     references.try_for_each(|it| require_subject(registry, caller, &name::canonical(&it.subject)))
 }
 
+fn enforced_topic(subject: &Subject) -> Option<&str> {
+    match subject.owner() {
+        Owner::Topic(topic) if subject.enforce != Enforce::Off => Some(topic),
+        _ => None,
+    }
+}
+
 impl Control {
     /// Carries out an operation. Without a caller, no permission is checked.
     pub(crate) async fn change_subject(
@@ -151,11 +160,31 @@ impl Control {
             }
             let planned = operation.clone();
             let update = compiling(move || planned.plan(&registry, clock::now_ms())).await?;
-            if dry_run || Box::pin(self.store_subject(&key, revision, &update)).await? {
+            self.check_enforced_topics(&update.after)?;
+            if dry_run {
+                return Ok(update);
+            }
+            if Box::pin(self.store_subject(&key, revision, &update)).await? {
+                if update.before.as_ref().and_then(enforced_topic) != enforced_topic(&update.after)
+                {
+                    Box::pin(crate::marker::announce(&self.buses)).await;
+                }
                 return Ok(update);
             }
         }
         Err(contended().into())
+    }
+
+    /// Refuses a subject that would make the brokers' list of enforced topics too long.
+    fn check_enforced_topics(&self, subject: &Subject) -> api::Result<()> {
+        let registry = self.configuration.registry();
+        let is_new = enforced_topic(subject).is_some() && !registry.enforces(subject.owner());
+        if is_new && registry.enforced_topics().len() >= TOPICS_MAX {
+            return Err(Error::conflict(format!(
+                "at most {TOPICS_MAX} topics can have an enforced subject; set `enforce` to `off` for another one first"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns false if another request has changed the subject, or has taken one of the ids.

@@ -281,6 +281,19 @@ impl Server {
         self.has_sent.store(true, Ordering::Relaxed);
     }
 
+    /// A client that sends all its requests through this proxy.
+    pub(crate) async fn cluster_behind(&self) -> Result<admin::cluster::Cluster> {
+        let (address, user, tls) = self.with_endpoint(|proxy| {
+            let address = crate::target::with_port(proxy.address, proxy.tls.is_some());
+            Ok((address, proxy.user.clone(), proxy.tls.clone()))
+        })?;
+        let credentials = user.map(|(key, secret)| auth::Credentials::new(key, secret));
+        match admin::relay::find(address.clone(), credentials.clone(), tls.clone()).await {
+            admin::relay::Found::Relay(cluster, _) => Ok(*cluster),
+            _ => Ok(admin::cluster::Cluster::new(&address, credentials, tls)?),
+        }
+    }
+
     /// Fails if the proxy hangs.
     pub(crate) fn require_response(&self, timeout: Duration) -> Result<()> {
         self.with_endpoint(|proxy| Ok(proxy.require_response(timeout)?))

@@ -75,7 +75,7 @@ impl Named {
 }
 
 /// The address of a proxy with the port that its URL implies.
-pub(super) fn with_port(address: &str, has_tls: bool) -> String {
+pub(crate) fn with_port(address: &str, has_tls: bool) -> String {
     if address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()) {
         return address.to_owned();
     }

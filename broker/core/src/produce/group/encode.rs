@@ -108,6 +108,9 @@ impl<'a> Encoder<'a> {
         checks::may_send_to(self.group.broker, self.config, &found)?;
         if !self.group.is_of_mirror {
             checks::is_not_standby(&found)?;
+            if let Some(context) = self.group.context {
+                checks::is_checked(self.group.broker, topic, context.request)?;
+            }
         }
         // For a send, the route keeps clients away from a read-only topic.
         if !perm::may_write(found.config.perm) {

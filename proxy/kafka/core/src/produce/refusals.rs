@@ -36,7 +36,10 @@ pub(super) fn of_append(error: AppendError) -> Refusal {
         AppendError::Failed(failed) if failed.has_code(ReplyCode::DiskFull) => {
             Refusal { code: ResponseError::KafkaStorageError, ..failed.into() }
         }
-        AppendError::Failed(failed) if failed.has_code(ReplyCode::QuotaExceeded) => {
+        AppendError::Failed(failed)
+            if failed.has_code(ReplyCode::QuotaExceeded)
+                || failed.has_code(ReplyCode::NeedsProxy) =>
+        {
             Refusal { code: ResponseError::PolicyViolation, ..failed.into() }
         }
         _ => error.into(),
