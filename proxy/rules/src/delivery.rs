@@ -30,6 +30,8 @@ use stored::StoredDelivery;
 
 /// While a rule is paused or disabled, each of its due retries is postponed by this time.
 const INACTIVE_RULE_DELAY_MS: i64 = 30_000;
+/// The rule and the target of a dead letter that has neither.
+const NO_NAME: &str = "(none)";
 
 /// All deliveries of this proxy.
 #[derive(Debug)]
@@ -70,7 +72,27 @@ impl Deliveries {
         self.history.add(HistoryEntry::of_dead_letter(&letter, &job.event));
 
         let deliveries = self.clone();
-        tokio::spawn(async move { deliveries.store.dead_letter_orphan(&letter, job).await });
+        tokio::spawn(
+            async move { deliveries.store.dead_letter_orphan(&letter, job, "REMOVED").await },
+        );
+    }
+
+    /// Stores an invalid event that no rule selects. A pattern may have missed it because it is invalid.
+    pub(crate) fn dead_letter_unselected(self: &Arc<Self>, bus: &str, job: Job, error: String) {
+        let letter = StoredDelivery {
+            bus: bus.to_owned(),
+            rule: NO_NAME.to_owned(),
+            target: NO_NAME.to_owned(),
+            id: job.id.clone(),
+            queue: job.queue.clone(),
+            first_ms: job.first_ms,
+            error: Some(error),
+            ..StoredDelivery::default()
+        };
+        let deliveries = self.clone();
+        tokio::spawn(
+            async move { deliveries.store.dead_letter_orphan(&letter, job, "REFUSED").await },
+        );
     }
 
     /// Resumes a stored retry that is due. If its rule is not enabled, the retry is stored again.

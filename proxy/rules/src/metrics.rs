@@ -18,7 +18,7 @@ const COMPARED: Metric = Metric::counter(
 );
 const INVALID: Metric = Metric::counter(
     "ferromq_events_unfit_total",
-    "Messages on a bus that were skipped because they are not valid events or violate a schema",
+    "Messages on a bus that are not valid events or violate a schema, and so become dead letters",
 );
 const UNDECODABLE: Metric = Metric::counter(
     "ferromq_events_undecodable_total",

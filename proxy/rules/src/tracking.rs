@@ -134,7 +134,7 @@ impl Bridge {
         Ok(traces)
     }
 
-    /// The event in a message, or the reason why all rules skip it.
+    /// The event in a message, or the reason why it is invalid.
     fn valid_event(&self, bus: &str, record: &Record<'_>, body: &Bytes) -> Result<Event, String> {
         let event = Decoder::new(&self.configuration, bus).read(record, body)?;
         let is_checked = protocol::properties::contains(record.properties, CHECKED);
@@ -150,7 +150,7 @@ fn mismatch(rule: &CompiledRule, event: &Result<Event, String>) -> Option<String
         // The dead letter of a failed expression belongs to the history.
         Ok(event) if rule.filter.failure(event).is_some() => None,
         Ok(event) => Some(rule.explain(event)).filter(|why| !why.matched).map(|why| why.reason),
-        Err(reason) => Some(format!("All rules skip this event: {reason}.")),
+        Err(reason) => Some(format!("This event is invalid, and becomes a dead letter: {reason}.")),
     }
 }
 

@@ -54,7 +54,12 @@ fn events_are_held_against_the_schema_of_their_type() {
         (fate.0 == 200).then_some(fate.1)
     });
     let why = fate["rules"][0]["reason"].as_str().unwrap();
-    assert!(why.starts_with("All rules skip this event: the data does not fit version 1"), "{why}");
+    assert!(why.contains("becomes a dead letter: the data does not fit version 1"), "{why}");
+    let letters = wait_until("dead letter", || {
+        let letters = ask(proxy, "GET", "/v1/buses/default/dead-letters", &Value::Null).to_string();
+        letters.contains("direct-bad").then_some(letters)
+    });
+    assert!(letters.contains("does not fit version 1"), "{letters}");
 
     ask(proxy, "PUT", SCHEMA, &json!({"enforce": "tag"}));
     assert_eq!(put("tagged", json!({"n": true})).0, 202);

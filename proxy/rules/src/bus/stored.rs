@@ -19,6 +19,8 @@ pub(crate) const IDS_BY_FINGERPRINT: &[u8] = b"2";
 /// The extension attribute that names the compression of data that is delivered without being
 /// decompressed.
 const ENCODING: &str = "contentencoding";
+/// The properties of an invalid message that are searched for attributes.
+const SALVAGED_MAX: usize = 100;
 
 /// Decodes the event in `record`, which must borrow from the buffer `records`.
 pub(crate) fn read_event(
@@ -62,6 +64,29 @@ pub(crate) fn read_event(
     let mut event = event.map_err(|error| error.to_string())?.in_kafka_binding();
     event.extensions.extend(encoding.map(|encoding| (ENCODING.to_owned(), encoding.to_owned())));
     Ok(event)
+}
+
+/// An event with the body and the valid attributes of a message that [`read_event`] refuses, for its dead letter.
+pub(crate) fn salvage_event(topic: &str, record: &Record<'_>, records: &Bytes) -> Event {
+    let offset_id = protocol::id::encode_offset_id(record.store_host, record.physical_offset);
+    let id = properties::get_str(record.properties, name::UNIQ_KEY).filter(|id| !id.is_empty());
+    let mut event =
+        Event::new(id.unwrap_or(&offset_id), ["/topics/", topic].concat(), "rocketmq.invalid");
+    for (key, value) in properties::pairs(record.properties).take(SALVAGED_MAX) {
+        if let (Ok(key), Ok(value)) = (str::from_utf8(key), str::from_utf8(value))
+            && let Some(attribute) = key.strip_prefix("CE_").filter(|_| !value.is_empty())
+        {
+            let mut changed = event.clone();
+            if changed.set(attribute, value).is_ok() && changed.check().is_ok() {
+                event = changed;
+            }
+        }
+    }
+
+    let value = Body::of(record.properties, record.body).value;
+    let plain = decompressed(record, value).ok().flatten();
+    event.data = Some(plain.unwrap_or_else(|| records.slice_ref(value)).into());
+    event
 }
 
 /// The event fingerprint that goes into delivery ids, unless they are derived from the offset alone.

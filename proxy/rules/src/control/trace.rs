@@ -106,7 +106,9 @@ pub(crate) async fn event(
         let rule = compiled.rule.name.clone();
         let why = compiled.explain(&event);
         let (matches, reason) = match &refused {
-            Some(refused) => (false, format!("All rules skip this event: {refused}.")),
+            Some(refused) => {
+                (false, format!("This event is invalid, and becomes a dead letter: {refused}."))
+            }
             None => (why.matched, why.reason),
         };
         // An entry without a source may be about another event.

@@ -66,7 +66,12 @@ impl DeliveryQueue {
         job: Job,
         failure: &Failure,
     ) {
-        let error = SinkError::refused(format!("{FILTER_FAILED}{failure}"));
+        self.refuse(deliveries, job, format!("{FILTER_FAILED}{failure}"));
+    }
+
+    /// Makes a job a dead letter without an attempt.
+    pub(crate) fn refuse(self: &Arc<Self>, deliveries: &Arc<Deliveries>, job: Job, reason: String) {
+        let error = SinkError::refused(reason);
         let queue = self.clone();
         let deliveries = deliveries.clone();
         tokio::spawn(async move {

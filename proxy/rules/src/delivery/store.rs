@@ -75,10 +75,10 @@ impl DeliveryStore {
         .await;
     }
 
-    /// Stores a job whose target no longer exists in the dead-letter topic of its bus.
-    pub(super) async fn dead_letter_orphan(&self, letter: &StoredDelivery, job: Job) {
+    /// Stores a job that has no target in the dead-letter topic of its bus.
+    pub(super) async fn dead_letter_orphan(&self, letter: &StoredDelivery, job: Job, why: &str) {
         self.store(&dead_letter_topic(&letter.bus), letter, job, |properties| {
-            properties::append(properties, stored::WHY, b"REMOVED");
+            properties::append(properties, stored::WHY, why.as_bytes());
         })
         .await;
     }

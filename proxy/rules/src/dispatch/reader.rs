@@ -9,6 +9,7 @@ use connector::CompiledTarget;
 use events::event::Event;
 use events::rule::Start;
 use events::standby::rule_path;
+use mirror::mark::Mark;
 use protocol::properties;
 use protocol::record::Record;
 use remoting::process::Shutdown;
@@ -19,7 +20,7 @@ use super::replays;
 use super::takeovers::{Share, Takeovers};
 use crate::bus::Buses;
 use crate::bus::decoder::Decoder;
-use crate::bus::stored::{bytes, read_event};
+use crate::bus::stored::{bytes, read_event, salvage_event};
 use crate::delivery::Deliveries;
 use crate::delivery::job::{InFlight, Job};
 use crate::delivery::queue::DeliveryQueue;
@@ -233,9 +234,10 @@ impl Router<'_> {
     fn route_event(&mut self, decoder: &Decoder, record: &Record<'_>, records: &Bytes) {
         let in_flight = self.in_flight;
         let offset = record.queue_offset;
-        let Some(event) = self.valid_event(record, records) else { return };
+        let Some(bus) = in_flight.reader.bus() else { return };
+        let (event, fault) = self.checked_event(bus, record, records);
         let event = decoder.attach(event);
-        if let (Some(error), Some(bus)) = (event.decode_error(), in_flight.reader.bus())
+        if let Some(error) = event.decode_error()
             && self.buses.count_undecodable(bus).is_power_of_two()
         {
             warn!(bus, id = event.id, error, "patterns cannot read the data of an event");
@@ -245,6 +247,9 @@ impl Router<'_> {
         // with an outdated target.
         let plan = self.buses.configuration.plan();
         let mut targets = plan.matching(&in_flight.reader, &event);
+        if let Some(fault) = fault.as_ref().filter(|_| targets.is_empty()) {
+            return self.dead_letter_unselected(record, event, fault);
+        }
         targets.retain(|target| self.is_ours(&plan, target, record));
         if targets.is_empty() || !replays::includes(&plan, in_flight, record, &event) {
             return;
@@ -271,6 +276,10 @@ impl Router<'_> {
             );
             let queue = self.deliveries.queues.get_or_create(&target);
             self.only_queue = (has_own_reader && job.replay.is_none()).then(|| queue.clone());
+            if let Some(fault) = &fault {
+                queue.refuse(self.deliveries, job, fault.clone());
+                continue;
+            }
             match plan.failure(&in_flight.reader, &target, &event, job.replay.as_deref()) {
                 Some(failure) => queue.reject(self.deliveries, job, &failure),
                 None => queue.submit_new(self.deliveries, job),
@@ -278,46 +287,72 @@ impl Router<'_> {
         }
     }
 
-    /// Decodes the event in a record. An event that a client wrote directly to the topic has not
-    /// been validated yet, so it is validated against the bus's schemas here.
-    fn valid_event(&self, record: &Record<'_>, records: &Bytes) -> Option<Event> {
+    /// Decodes the event in a record, and says why it must become a dead letter, if it must. An
+    /// event that a client wrote directly to the topic has not been validated yet, so it is
+    /// validated against the bus's schemas here.
+    fn checked_event(
+        &self,
+        bus: &str,
+        record: &Record<'_>,
+        records: &Bytes,
+    ) -> (Event, Option<String>) {
         let queue = &self.in_flight.queue;
-        let offset = record.queue_offset;
-        let bus = self.in_flight.reader.bus()?;
-        let mut event = match read_event(&queue.topic, record, records) {
-            Ok(event) => event,
-            Err(error) => {
-                // Log only the 1st, 2nd, 4th, ... occurrence, so that a faulty producer cannot
-                // flood the log.
-                if self.buses.count_invalid(bus).is_power_of_two() {
-                    warn!(
-                        bus,
-                        queue = queue.text(),
-                        offset,
-                        error,
-                        "skipping a message that is not a valid event"
-                    );
+        let (event, fault) = match read_event(&queue.topic, record, records) {
+            Ok(event) if properties::contains(record.properties, CHECKED) => return (event, None),
+            Ok(mut event) => {
+                let validator = self.buses.configuration.validator(bus);
+                match validator.map(|validator| validator.validate(&mut event)) {
+                    Some(Err(violation)) => (event, violation.message),
+                    _ => return (event, None),
                 }
-                return None;
             }
+            Err(error) => (
+                salvage_event(&queue.topic, record, records),
+                format!("the message is not a valid event: {error}"),
+            ),
         };
 
-        if properties::get(record.properties, CHECKED).is_none() {
-            let validator = self.buses.configuration.validator(bus);
-            if let Some(Err(violation)) = validator.map(|validator| validator.validate(&mut event))
-            {
-                debug!(
-                    bus,
-                    queue = queue.text(),
-                    offset,
-                    %violation,
-                    "skipping an event that violates a schema"
-                );
-                self.buses.count_invalid(bus);
-                return None;
-            }
+        // Log only the 1st, 2nd, 4th, ... occurrence, so that a faulty producer cannot flood the
+        // log.
+        if self.buses.count_invalid(bus).is_power_of_two() {
+            let offset = record.queue_offset;
+            warn!(
+                bus,
+                queue = queue.text(),
+                offset,
+                fault,
+                "an invalid event becomes a dead letter"
+            );
         }
-        Some(event)
+        (event, Some(fault))
+    }
+
+    /// Only the reader that the rules share stores this dead letter, and not for a mirror's copy,
+    /// which has one at its source.
+    fn dead_letter_unselected(&self, record: &Record<'_>, event: Event, fault: &str) {
+        let in_flight = self.in_flight;
+        let Reader::Bus(bus) = &in_flight.reader else { return };
+        if Mark::of(record).is_some() {
+            return;
+        }
+
+        let offset = record.queue_offset;
+        let queue = in_flight.queue.text();
+        in_flight.hold(offset, 1, bytes(record, &event));
+        let job = Job {
+            event: Arc::new(event),
+            id: format!("{bus}/{queue}/{offset}"),
+            queue,
+            failures: 0,
+            first_ms: record.store_timestamp,
+            added_ms: 0,
+            replay: None,
+            version: None,
+            has_own_reader: false,
+            in_flight: in_flight.clone(),
+            offset,
+        };
+        self.deliveries.dead_letter_unselected(bus, job, fault.to_owned());
     }
 
     /// Resumes the delivery in a record of the retry topic. The broker delays such a record until
