@@ -124,8 +124,12 @@ impl LocalBroker for Direct {
         self.broker.state.topics.get(topic).map(|topic| Arc::new(topic.config.clone()))
     }
 
-    fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
-        self.broker.group(group).map_err(failed)
+    fn group(&self, group: &str, reads_fifo: bool) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
+        let config = self.broker.group(group).map_err(failed)?;
+        if !reads_fifo {
+            return Ok(config);
+        }
+        broker_core::group_usage::for_fifo_topic(&self.broker, config).map_err(failed)
     }
 
     fn pop<'a>(

@@ -389,6 +389,7 @@ impl Broker {
         let events = [retry_topic, Some(Event::Group(config)), after_creation];
         let events = Vec::from_iter(events.into_iter().flatten());
         self.record(&events)?;
+        self.state.groups.set_automatic(group, true);
         self.state.groups.get(group).ok_or_else(missing)
     }
 

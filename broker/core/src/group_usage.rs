@@ -48,3 +48,25 @@ pub fn keep(broker: &Broker, group: &str) {
         broker.state.apply(&event, clock::now_ms());
     }
 }
+
+/// Makes a group ordered if a client has created it, and a FIFO topic is the first that it reads. Returns its settings.
+pub fn for_fifo_topic(
+    broker: &Broker,
+    config: Arc<SubscriptionGroupConfig>,
+) -> Result<Arc<SubscriptionGroupConfig>, Refusal> {
+    let groups = &broker.state.groups;
+    let group = config.group_name.as_str();
+    if config.consume_message_orderly || broker.follows || !groups.is_automatic(group) {
+        return Ok(config);
+    }
+
+    let _deciding = broker.deciding.lock();
+    let is_unused = broker.state.offsets.topics_of(group).is_empty();
+    if let Some(current) = groups.get(group).filter(|_| is_unused && groups.is_automatic(group)) {
+        let ordered =
+            SubscriptionGroupConfig { consume_message_orderly: true, ..(*current).clone() };
+        broker.record(&[Event::Group(ordered)])?;
+    }
+    groups.set_automatic(group, false);
+    Ok(groups.get(group).unwrap_or_else(|| config.clone()))
+}

@@ -25,6 +25,7 @@ use protocol::header::group::{
 use protocol::internal;
 use protocol::kafka::FOR_KAFKA_CLIENT;
 use protocol::name;
+use protocol::ordering::READS_FIFO_FIELD;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
 use tracing::info;
@@ -78,6 +79,7 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
         if is_for_kafka && known.is_some() {
             continue;
         }
+        broker.state.groups.set_automatic(&group, false);
         // Any change by an operator ends the expiry of a group, even one without a difference.
         let expires = broker.state.expiring_groups.get(&group).is_some();
         let mark = is_for_kafka.then(|| Event::GroupExpires(group.clone()));
@@ -189,6 +191,9 @@ pub fn config(context: &Context<'_>) -> Outcome {
     }
 
     match context.broker.find_or_create_group(&request.group, None) {
+        Ok(config) if context.request.fields.get(READS_FIFO_FIELD).is_some() => {
+            body(&*broker_core::group_usage::for_fifo_topic(context.broker, config)?)
+        }
         Ok(config) => body(&*config),
         Err(refusal) if refusal.code == ReplyCode::SubscriptionGroupNotExist => Err(missing()),
         Err(refusal) => Err(refusal),

@@ -1,6 +1,6 @@
 //! The consumer groups of this broker, and their permissions.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
@@ -20,6 +20,8 @@ pub struct Groups {
     pub names: Names,
     forbidden: RwLock<BTreeMap<String, BTreeMap<String, i32>>>,
     version: Mutex<DataVersion>,
+    /// The groups that clients have created by using them since the start, and whose settings no one has chosen.
+    automatic: Mutex<HashSet<String>>,
 }
 
 impl Groups {
@@ -48,6 +50,18 @@ impl Groups {
         *self.version.lock() = version;
     }
 
+    pub fn is_automatic(&self, name: &str) -> bool {
+        self.automatic.lock().contains(name)
+    }
+
+    pub fn set_automatic(&self, name: &str, is_automatic: bool) {
+        if is_automatic {
+            self.automatic.lock().insert(name.to_owned());
+        } else {
+            self.automatic.lock().remove(name);
+        }
+    }
+
     pub fn insert(&self, config: SubscriptionGroupConfig, now_ms: i64) {
         let name: Arc<str> = config.group_name.as_str().into();
         self.by_name.write().insert(name.clone(), Arc::new(config.normalized()));
@@ -57,6 +71,7 @@ impl Groups {
 
     pub fn remove(&self, name: &str, now_ms: i64) {
         if self.by_name.write().remove(name).is_some() {
+            self.set_automatic(name, false);
             self.names.remove(name);
             self.forbidden.write().remove(name);
             self.version.lock().next_version(0, now_ms);

@@ -10,6 +10,7 @@ use protocol::header::pop::{
     AckMessage, ChangeInvisibleTime, Notification, NotificationReply, PopMessage, PopMessageReply,
 };
 use protocol::header::send::ConsumerSendMsgBack;
+use protocol::ordering;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
@@ -83,7 +84,7 @@ impl Admin {
         }
         let mut found = Err(Error::Invalid(format!("the topic `{topic}` has no readable queue")));
         for broker in brokers(&self.cluster, topic).await? {
-            found = self.cluster.group_config(&broker.address, group).await;
+            found = reader_config(&self.cluster, &broker.address, group, topic).await;
             if found.is_ok() {
                 break;
             }
@@ -105,6 +106,26 @@ impl Admin {
             group: config,
         })
     }
+}
+
+/// The settings of a group that is about to read `topic`. A new group of a FIFO topic becomes ordered.
+async fn reader_config(
+    cluster: &Cluster,
+    address: &str,
+    group: &str,
+    topic: &str,
+) -> Result<SubscriptionGroupConfig, Error> {
+    let config = cluster.topic_config(address, topic).await.ok().flatten();
+    if !config.is_some_and(|config| ordering::is_fifo(&config.attributes)) {
+        return cluster.group_config(address, group).await;
+    }
+
+    let code = protocol::request::RequestCode::GetSubscriptionGroupConfig.to_wire();
+    let header = protocol::header::group::GetSubscriptionGroupConfig { group: group.to_owned() };
+    let mut request = protocol::frame::Command::request(code, &header);
+    request.fields = request.fields.with(ordering::READS_FIFO_FIELD, "true");
+    let reply = remoting::pool::successful(cluster.call(address, request).await?);
+    crate::cluster::body(&reply.map_err(|failed| Error::of(address, code, failed))?)
 }
 
 async fn brokers(cluster: &Cluster, topic: &str) -> Result<Vec<Master>, Error> {

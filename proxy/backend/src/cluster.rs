@@ -53,6 +53,9 @@ pub struct Cluster {
     pub(super) partition_tables: Arc<Cache<Option<Arc<PartitionTable>>>>,
     topics: Arc<Cache<TopicConfig>>,
     groups: Arc<Cache<SubscriptionGroupConfig>>,
+    /// The unordered groups that brokers were told to be readers of a FIFO topic.
+    fifo_groups: Arc<Cache<SubscriptionGroupConfig>>,
+    pub(super) checks_schemas: AtomicBool,
 
     /// The broker table. It is the only entry, and its key is empty.
     tables: Arc<Cache<Brokers>>,
@@ -103,6 +106,8 @@ impl Cluster {
             }),
             topics: Cache::new(CACHE_RULES),
             groups: Cache::new(CACHE_RULES),
+            fifo_groups: Cache::new(CACHE_RULES),
+            checks_schemas: AtomicBool::new(false),
             tables: Cache::new(Rules {
                 entries_max: 1,
                 refresh: MASTER_REFRESH_PERIOD,

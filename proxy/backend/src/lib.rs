@@ -26,11 +26,13 @@ pub mod waiting;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use auth::{Access, Asks, Mode};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
+use protocol::grpc::MessageType;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::{
     AckMessage, ChangeInvisibleTime, ChangeInvisibleTimeReply, KEEP_HANDLE_FIELD, PopMessage,
@@ -92,8 +94,45 @@ impl Backend {
     /// Returns a consumer group's configuration. If the group is new, a broker may create it.
     pub async fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
         match self {
-            Self::Cluster(cluster) => cluster.group(group).await,
-            Self::Local(local) => local.broker.group(group),
+            Self::Cluster(cluster) => cluster.group(group, false).await,
+            Self::Local(local) => local.broker.group(group, false),
+        }
+    }
+
+    /// Like [`Self::group`], for a group that is about to read `topic`. A group that a client has
+    /// just created becomes ordered if that is a FIFO topic.
+    pub async fn reader_of(
+        &self,
+        topic: &str,
+        group: &str,
+    ) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
+        let config = self.group(group).await?;
+        if config.consume_message_orderly
+            || !matches!(self.message_types(topic).await, Some([MessageType::Fifo]))
+        {
+            return Ok(config);
+        }
+
+        match self {
+            Self::Cluster(cluster) => Box::pin(cluster.group(group, true)).await,
+            Self::Local(local) => local.broker.group(group, true),
+        }
+    }
+
+    /// Declares that all users of this backend check messages against enforced schemas. Otherwise
+    /// brokers refuse their messages for such topics; see [`protocol::enforcement`].
+    pub fn declare_schema_checks(&self) {
+        self.schema_checks().store(true, Ordering::Relaxed);
+    }
+
+    pub fn checks_schemas(&self) -> bool {
+        self.schema_checks().load(Ordering::Relaxed)
+    }
+
+    fn schema_checks(&self) -> &AtomicBool {
+        match self {
+            Self::Cluster(cluster) => &cluster.checks_schemas,
+            Self::Local(local) => &local.checks_schemas,
         }
     }
 

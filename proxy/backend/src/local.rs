@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use auth::{Access, Asks, Mode};
@@ -30,7 +31,7 @@ use super::calls::{
 };
 use super::cancellation::Cancellation;
 use super::cluster::ask_all;
-use super::commands::{popped, popped_lite, pulled, send_command, stored};
+use super::commands::{marked, popped, popped_lite, pulled, send_command, stored};
 use super::route::Route;
 use crate::handle::Handle;
 use crate::message_types::MessageTypes;
@@ -58,7 +59,8 @@ pub trait LocalBroker: Send + Sync {
     fn route(&self, topic: &str) -> Option<Arc<Route>>;
     fn topic(&self, topic: &str) -> Option<Arc<TopicConfig>>;
     fn message_types(&self, topic: &str) -> Option<MessageTypes>;
-    fn group(&self, group: &str) -> Result<Arc<SubscriptionGroupConfig>, Failed>;
+    /// For `reads_fifo`, see [`protocol::ordering::READS_FIFO_FIELD`].
+    fn group(&self, group: &str, reads_fifo: bool) -> Result<Arc<SubscriptionGroupConfig>, Failed>;
     /// Waits for messages until `gone` is cancelled. An empty result is a refusal, as it is over
     /// the network.
     fn pop<'a>(
@@ -89,6 +91,7 @@ pub struct Local {
     /// message.
     senders: Mutex<HashMap<ThreadKey, InProcess>>,
     views: Views,
+    pub(super) checks_schemas: AtomicBool,
     shutdown: Shutdown,
 }
 
@@ -108,7 +111,9 @@ impl Local {
         let (connection, requests) = broker.connect(shutdown.clone());
         let name = broker.name();
         let views = Views::default();
-        (Self { name, broker, connection, senders: Mutex::default(), views, shutdown }, requests)
+        let senders = Mutex::default();
+        let checks_schemas = AtomicBool::new(false);
+        (Self { name, broker, connection, senders, views, checks_schemas, shutdown }, requests)
     }
 
     /// Returns the current thread's connection. No client registers on it, so the broker sends no
@@ -139,7 +144,8 @@ impl Local {
 
         let count = outgoing.messages.len();
         let sender = self.sender();
-        let call = sender.call(send_command(&outgoing, client)?, timeout);
+        let command = marked(&self.checks_schemas, send_command(&outgoing, client)?);
+        let call = sender.call(command, timeout);
         stored(&call.await?, count)
     }
 
@@ -164,7 +170,8 @@ impl Local {
         command: Command<'static>,
     ) -> Result<Command<'static>, AppendError> {
         self.check(broker)?;
-        let reply = self.sender().call(command, append::TIMEOUT).await;
+        let reply =
+            self.sender().call(marked(&self.checks_schemas, command), append::TIMEOUT).await;
         reply.map_err(|error| AppendError::Unknown(error.into()))
     }
 

@@ -15,6 +15,7 @@ use broker_state::topics::Topic;
 use bytes::Bytes;
 use protocol::body::Passage;
 use protocol::header::pop::{PopMessage, PopMessageReply};
+use protocol::ordering::is_fifo;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name, perm};
 use remoting::clock;
@@ -158,6 +159,10 @@ impl Pop {
 
         let attempt = request.attempt_id.as_deref().filter(|attempt| !attempt.is_empty());
         let order = request.order == Some(true);
+        // The proxy has made the group ordered on one broker, and the others follow.
+        if order && !group_config.consume_message_orderly && is_fifo(&topic.config.attributes) {
+            crate::group_usage::for_fifo_topic(broker, group_config.clone())?;
+        }
         let by_priority = topic.by_priority && !order && *queue_id < 0;
         let factor = group_config.attributes.get("priority.factor");
         let factor = factor.and_then(|factor| factor.parse().ok()).unwrap_or(100);

@@ -200,6 +200,8 @@ pub enum FindingCode {
     SubscriptionsDiffer,
     /// `group`
     GroupMixesProtocols,
+    /// `group`, `topic`
+    GroupUnordered,
     /// `group`, `id`, `waitMs`
     GroupAwaitsTransaction,
     /// `id`, `error`

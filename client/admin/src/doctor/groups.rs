@@ -13,7 +13,9 @@ use serde_json::json;
 use super::finding::{Finding, FindingCode as Code};
 use crate::cluster::{self, Cluster};
 use crate::error::{Error, ErrorKind};
-use crate::figures::{CauseCode, GroupRow, GroupState, KafkaGroupType, LagCause, SubscriptionRow};
+use crate::figures::{
+    CauseCode, Figures, GroupRow, GroupState, KafkaGroupType, LagCause, SubscriptionRow, TopicKind,
+};
 use crate::handle::Admin;
 use crate::masters::{MissingBroker, ask_each};
 use crate::query::lag;
@@ -55,6 +57,7 @@ pub(super) async fn check(admin: &Admin, cluster: &Cluster, stock_time: Duration
     let mut findings = Vec::new();
     for group in &groups {
         findings.extend(of_group(group, causes.get(&group.name)));
+        findings.extend(unordered(&figures, group));
         findings.extend(group.mixes_protocols.then(|| mixed(&group.name)));
     }
     // A flow has further groups, whose names end with its number of resets.
@@ -215,6 +218,24 @@ fn losing(group: &GroupRow) -> Option<Finding> {
         json!({"group": name, "topic": it.topic, "lag": it.lag.lag, "waitMs": it.lag.wait_ms});
     let finding = Finding::problem(format!("group {name}"), message, advice);
     Some(finding.coded(Code::GroupLosingMessages, values))
+}
+
+/// Clients that pull choose their own order, and share groups have none.
+fn unordered(figures: &Figures, group: &GroupRow) -> Option<Finding> {
+    if group.ordered || group.kafka_type.is_some() {
+        return None;
+    }
+    let is_fifo = |topic: &str| figures.topic(topic).is_some_and(|it| it.kind == TopicKind::Fifo);
+    let topic = &group.subscriptions.iter().find(|it| it.pops && is_fifo(&it.topic))?.topic;
+
+    let name = &group.name;
+    let message = format!(
+        "the group is not ordered, so it can process the messages of the FIFO topic `{topic}` out of order"
+    );
+    let advice =
+        format!("run `ferromq group update {name} --ordered true`, and restart its consumers");
+    let finding = Finding::warning(format!("group {name}"), message, &advice);
+    Some(finding.coded(Code::GroupUnordered, json!({"group": name, "topic": topic})))
 }
 
 fn mixed(group: &str) -> Finding {

@@ -144,6 +144,10 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     `${v("group")} has both Kafka and RocketMQ consumers`,
     "Those of RocketMQ get no messages. Give the consumers of each protocol their own group.",
   ],
+  groupUnordered: (v) => [
+    `${v("group")} reads the FIFO topic ${v("topic")} without order`,
+    "A later message can overtake one that has failed. Make the group ordered, and restart its consumers.",
+  ],
   groupAwaitsTransaction: (v, n) => [
     `The Kafka transaction ${v("id")} holds the offsets of ${v("group")}`,
     `It has been open for ${duration(n("waitMs"))}. A consumer that starts reads nothing until it ends.`,

@@ -129,6 +129,10 @@ const sentences: typeof en = {
     `${v("group")} 同时有 Kafka 和 RocketMQ 消费者`,
     "RocketMQ 消费者收不到消息。请为每种协议的消费者使用单独的消费组。",
   ],
+  groupUnordered: (v) => [
+    `${v("group")} 未按顺序消费顺序主题 ${v("topic")}`,
+    "后面的消息可能先于失败的消息被处理。请将消费组设为顺序消费，并重启其消费者。",
+  ],
   groupAwaitsTransaction: (v, n) => [
     `Kafka 事务 ${v("id")} 占用了 ${v("group")} 的消费位点`,
     `该事务已持续 ${duration(n("waitMs"))}。新启动的消费者在它结束前读不到消息。`,

@@ -22,7 +22,7 @@ pub(super) async fn query_assignment(
     gateway.clients.heard(&context.client_id, clock::instant());
     let endpoints = endpoints(context, request.endpoints.as_ref())?;
     let route = gateway.route(topic).await?;
-    let rules = gateway.backend.group(group).await?;
+    let rules = gateway.backend.reader_of(topic, group).await?;
     // A lite topic is in order by itself, wherever its messages lie.
     let in_order = rules.consume_message_orderly && lite::bound_to(&rules).is_none();
     let accepted = accepted(gateway, topic).await;

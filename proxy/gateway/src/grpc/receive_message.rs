@@ -194,7 +194,7 @@ async fn validate(
     };
     let attempt = renew.then(|| begin_attempt(gateway, context, &request)).flatten();
 
-    let group_config = gateway.backend.group(group).await?;
+    let group_config = gateway.backend.reader_of(topic, group).await?;
     let client_kind = gateway.clients.kind(&context.client_id);
     let lite = lite::reads(client_kind, group, &group_config)?;
     if lite {

@@ -10,7 +10,9 @@ use http::header::CONTENT_TYPE;
 use protocol::body::SubscriptionGroupConfig;
 use protocol::grpc::settings::PubSub;
 use protocol::grpc::telemetry_command::Command;
-use protocol::grpc::{Code, ReconnectEndpointsCommand, Settings, TelemetryCommand};
+use protocol::grpc::{
+    Code, ReconnectEndpointsCommand, Settings, SubscriptionEntry, TelemetryCommand,
+};
 use protocol::reply::ReplyCode;
 use remoting::clock;
 use tokio::sync::mpsc;
@@ -150,7 +152,10 @@ async fn described(
     checked(&wanted).map_err(refused)?;
     let group = match &wanted.pub_sub {
         Some(PubSub::Subscription(subscription)) => match &subscription.group {
-            Some(group) => rules(gateway, &group.name).await.map_err(refused)?,
+            Some(group) => {
+                let entries = &subscription.subscriptions;
+                rules(gateway, &group.name, entries).await.map_err(refused)?
+            }
             None => None,
         },
         _ => None,
@@ -185,11 +190,12 @@ fn reads_what_it_may(
 async fn rules(
     gateway: &Gateway,
     group: &str,
+    subscriptions: &[SubscriptionEntry],
 ) -> Result<Option<Arc<SubscriptionGroupConfig>>, Failure> {
     let unknown = ReplyCode::SubscriptionGroupNotExist.to_wire();
     let asking = async {
         loop {
-            match gateway.backend.group(group).await {
+            match Box::pin(group_config(gateway, group, subscriptions)).await {
                 Ok(rules) => return Some(rules),
                 Err(Failed::Refused { code, .. }) if code == unknown => return None,
                 Err(error) => {
@@ -206,6 +212,21 @@ async fn rules(
         );
         Failure::new(Code::ProxyTimeout, message)
     })
+}
+
+/// A client learns only once whether its group is ordered, so its subscriptions must decide that now.
+async fn group_config(
+    gateway: &Gateway,
+    group: &str,
+    subscriptions: &[SubscriptionEntry],
+) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
+    let mut config = gateway.backend.group(group).await?;
+    for entry in subscriptions {
+        if let Some(topic) = entry.topic.as_ref().filter(|_| !config.consume_message_orderly) {
+            config = gateway.backend.reader_of(&topic.name, group).await?;
+        }
+    }
+    Ok(config)
 }
 
 /// How long a client waits for the rules of its group; C++ clients give up after three seconds.

@@ -141,6 +141,7 @@ fn action(finding: &doctor::Finding) -> Action {
         Code::SubscriptionsDiffer | Code::GroupMixesProtocols => {
             (Place::Group, "group", "group members")
         }
+        Code::GroupUnordered => (Place::Group, "group", "group show"),
         Code::GroupAwaitsTransaction => (Place::Group, "group", "message transaction list"),
         Code::TransactionsDiscarded => (Place::Topic, "topic", "message transaction list --topic"),
         Code::RuleDeadLetters => (Place::RuleDeadLetters, "bus", "dead list --bus"),
