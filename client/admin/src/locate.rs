@@ -189,7 +189,12 @@ pub(crate) async fn by_offset_id(
 }
 
 impl Cluster {
-    async fn value(&self, address: &str, topic: &str, key: &str) -> Result<Option<Message>, Error> {
+    pub(crate) async fn value(
+        &self,
+        address: &str,
+        topic: &str,
+        key: &str,
+    ) -> Result<Option<Message>, Error> {
         let request = ReadKey { broker_name: None, topic: topic.to_owned(), key: key.to_owned() };
         let fields = Fields::of(&request).with(ANY_QUEUE, "true");
         let reply = self.with_fields(address, RequestCode::ReadKey, fields, Vec::new()).await;

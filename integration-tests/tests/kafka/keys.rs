@@ -93,6 +93,39 @@ fn a_flow_places_keys_as_javas_producer_does_on_every_broker_group() {
 }
 
 #[test]
+fn a_deletion_goes_to_the_partition_that_has_its_key() {
+    let site = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("prices", 3, COMPACT));
+    // librdkafka has another hash than Java's producer.
+    let elsewhere = |key: &str| (partition_of(key.as_bytes(), 3) + 1) % 3;
+    let import = |message: Value| {
+        let mut curl = std::process::Command::new("curl");
+        curl.args([
+            "-sf",
+            "-H",
+            "content-type: application/json",
+            "-d",
+            &json!([message]).to_string(),
+        ]);
+        let url = format!("http://{}/v1/topics/prices/messages", site.shell.proxy);
+        assert!(curl.arg(url).output().unwrap().status.success());
+    };
+
+    for key in ["by-command", "by-http", "named"] {
+        let partition = elsewhere(key);
+        let record = plain(&[keyed(key.as_bytes(), Some("1"))]);
+        let offset = retry(|| client.produce("prices", partition, record.clone()));
+        match key {
+            "by-command" => drop(site.shell.ok("pub prices -k by-command --tombstone", "")),
+            "by-http" => import(json!({"keys": [key], "tombstone": true})),
+            _ => import(json!({"keys": [key], "body": "2", "partition": partition})),
+        }
+        assert_eq!(client.offset("prices", partition, -1), Ok(offset + 2), "{key}");
+    }
+}
+
+#[test]
 fn pub_places_keys_by_partition_only_in_topics_made_for_kafka() {
     let site = Site::standalone(&[]);
     let shell = site.shell;
@@ -117,7 +150,8 @@ fn pub_places_keys_by_partition_only_in_topics_made_for_kafka() {
     shell.ok("pub orders --key-separator = --order-by-key", &keyed_lines());
     for (partition, record) in read(&mut client, "orders", 6, 12) {
         let key = std::str::from_utf8(record.key.as_deref().unwrap()).unwrap();
-        assert_eq!(partition as usize, admin::send::queue_of(key, 6));
+        let hash = protocol::record::JavaHash::default().with(key.as_bytes()).for_index();
+        assert_eq!(partition as usize, hash as usize % 6);
     }
 }
 

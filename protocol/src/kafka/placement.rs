@@ -16,6 +16,10 @@ use crate::reply::ReplyCode;
 /// to which the condition of an append refers.
 pub const ANY_QUEUE: &str = "anyQueue";
 
+/// With this field, a send to a compacted topic with Kafka's placement stays in the queue that it names. Not all of
+/// Kafka's producers use Java's hash, and only a message in the same partition replaces a value.
+pub const KEEPS_QUEUE: &str = "keepsQueue";
+
 /// Whether writers must place the keys of a topic with [`Partitions`]. In a compacted topic, the broker places them.
 pub fn has_kafka_placement(
     topic: &str,

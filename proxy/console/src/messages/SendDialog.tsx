@@ -84,6 +84,13 @@ export function SendDialog({ from, initial, onClose, onSent, ...props }: Props) 
   const encoding = isRecord ? encodingOf(record) : {};
   const pairs = isRecord ? [] : form.pairs;
   const bytes = isTombstone ? encodeUtf8("") : draftBytes(draft);
+  // Kafka's producers differ in their hash, and only a record in the same partition replaces a value.
+  const hasPartitions = compacted && target.data?.brokers[0]?.attributes["key.partitioner"] !== undefined;
+  const key = JSON.stringify(isRecord ? record.key : form.keys);
+  const [firstKey] = useState(key);
+  const [chosen, setChosen] = useState<{ partition: number | undefined }>();
+  const original = from?.topic === topic && key === firstKey ? from.queue : undefined;
+  const partition = hasPartitions ? (chosen ? chosen.partition : original) : undefined;
   const special = [
     kind === "lite" && [LITE_TOPIC, form.liteTopic],
     kind === "priority" && [PRIORITY, form.priority],
@@ -92,6 +99,7 @@ export function SendDialog({ from, initial, onClose, onSent, ...props }: Props) 
     ...(isRecord
       ? { record: recordOf(record), tombstone: isTombstone || undefined }
       : { tag: form.tag || undefined, keys: form.keys.split(" ").filter(Boolean) }),
+    partition,
     orderBy: (takes("fifo") && form.orderBy) || undefined,
     delayMs: takes("delay") && form.delay ? Math.round(form.delay * UNITS[form.unit]) : undefined,
     properties: Object.fromEntries([...pairs.filter(([name]) => name), ...special]),
@@ -152,6 +160,11 @@ export function SendDialog({ from, initial, onClose, onSent, ...props }: Props) 
             </Field>
           </>
         )}
+        {hasPartitions && (
+          <Field label={t.targetPartition} hint={t.targetPartitionHint}>
+            <NumberInput min={0} value={partition} onChange={(partition) => setChosen({ partition })} />
+          </Field>
+        )}
         {takes("fifo") && known && (
           <Field label={t.orderKey} hint={t.orderKeyHint}>
             <TextInput mono required={kind === "fifo"} {...bind("orderBy")} />
@@ -202,6 +215,7 @@ function command(
   const text = bytes.length <= COMMAND_BYTES_MAX ? decode(bytes, "utf-8") : undefined;
   if (
     head.record ||
+    head.partition !== undefined ||
     text === undefined ||
     looksBinary(text) ||
     ["", "-"].includes(text) ||

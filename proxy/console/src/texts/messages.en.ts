@@ -204,6 +204,8 @@ export default {
   tagHint: "Consumers can filter by it.",
   keysHint: "For finding it later; separate with spaces.",
   orderKeyHint: "Messages with one key stay in order.",
+  targetPartition: "Partition",
+  targetPartitionHint: "If empty, the partition that has the key.",
   priorityHint: "A higher number is delivered first.",
   delay: "Delay",
   unit: "Unit",

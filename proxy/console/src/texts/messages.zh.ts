@@ -201,6 +201,8 @@ export default {
   tagHint: "消费者可以按标签过滤。",
   keysHint: "用于日后查找，以空格分隔。",
   orderKeyHint: "顺序键相同的消息保持顺序。",
+  targetPartition: "分区",
+  targetPartitionHint: "留空则写入该键所在的分区。",
   priorityHint: "数字越大越先投递。",
   delay: "延时",
   unit: "单位",

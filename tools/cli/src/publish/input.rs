@@ -161,7 +161,7 @@ impl Template {
             id: message.id.filter(|_| self.keep_ids),
             delay_ms: message.delay_ms,
             origin: queue.map(|queue| (message.broker.unwrap_or_default(), queue)),
-            record_properties: Vec::new(),
+            ..Draft::default()
         };
         self.complete(draft, message.record, is_tombstone)
     }

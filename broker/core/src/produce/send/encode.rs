@@ -8,8 +8,10 @@ use broker_state::config::Config;
 use broker_state::error::{illegal, not_pushed};
 use broker_state::metrics::traffic::MessageType;
 use broker_state::topics::Topic;
+use protocol::attributes::KEY_PARTITIONER;
 use protocol::frame::Command;
 use protocol::header::send::Send;
+use protocol::kafka::placement::KEEPS_QUEUE;
 use protocol::properties::{self, name as property};
 use protocol::recall::RecallHandle;
 use protocol::record::sys_flag;
@@ -96,8 +98,8 @@ impl SendBatch {
         out: &mut Outbox,
     ) -> Result<(), Refusal> {
         let props = SendProperties::of(send.properties.unwrap_or_default().as_bytes());
-        let queue_id =
-            destination::queue_of(&current.topic, &props, &request.body)?.unwrap_or(queue_id);
+        let chosen = destination::queue_of(&current.topic, &props, &request.body)?;
+        let queue_id = chosen.filter(|_| !keeps_queue(&current.topic, request)).unwrap_or(queue_id);
         // A message that first waits in another topic needs its queue on this broker later.
         current.topic.check_leads(queue_id)?;
         if !props.transaction {
@@ -304,6 +306,13 @@ impl SendBatch {
         };
         broker.store.push(&mut self.batch, queue, &message).map_err(not_pushed)
     }
+}
+
+/// See [`KEEPS_QUEUE`].
+fn keeps_queue(topic: &Topic, request: &Command<'_>) -> bool {
+    topic.is_compacted
+        && request.fields.get(KEEPS_QUEUE).is_some()
+        && topic.config.attributes.contains_key(KEY_PARTITIONER)
 }
 
 /// Refuses the flags with which a message would be stored, but never delivered.

@@ -47,7 +47,8 @@ pub(crate) async fn import(state: Arc<State>, call: Call<ImportQuery>) -> Result
             tokio::task::coop::consume_budget().await;
         }
     }
-    let plan = state.context.admin()?.plan_message_import(call.param("topic"), drafts).await?;
+    let mut plan = state.context.admin()?.plan_message_import(call.param("topic"), drafts).await?;
+    plan.is_checked = state.bridge.is_some();
     let ignored_properties = plan.ignored.iter().cloned().collect();
     let mut answer = Imported { count, bytes, ids: Vec::new(), unconfirmed: 0, ignored_properties };
     if call.dry_run {
@@ -185,13 +186,13 @@ fn draft(message: NewMessage, keeps_ids: bool) -> Result<Draft, String> {
     let is_ignored = |name: &&String| IGNORED_FIELDS.split(' ').any(|it| it == *name);
     if let Some(name) = message.others.keys().find(|name| !is_ignored(name)) {
         return Err(format!(
-            "unknown field `{name}`; a new message has body or bodyBase64, tag, keys, properties, record, tombstone, orderBy and delayMs"
+            "unknown field `{name}`; a new message has body or bodyBase64, tag, keys, properties, record, tombstone, partition, orderBy and delayMs"
         ));
     }
     if message.keys.iter().flatten().any(|key| key.contains(' ')) {
         return Err("a key must not contain a space, because a space separates keys; `record.key` can have spaces".to_owned());
     }
-    let NewMessage { tag, keys, order_by, delay_ms, id, broker, queue, .. } = message;
+    let NewMessage { tag, keys, order_by, delay_ms, id, broker, queue, partition, .. } = message;
     let body = match (message.body, message.body_base64) {
         _ if message.truncated == Some(true) => {
             return Err(
@@ -227,6 +228,7 @@ fn draft(message: NewMessage, keeps_ids: bool) -> Result<Draft, String> {
         id: id.filter(|_| keeps_ids),
         delay_ms,
         origin,
+        partition,
         record_properties: Vec::new(),
     })
 }

@@ -214,6 +214,8 @@ pub(crate) struct NewMessage {
     pub(crate) record: Option<Parts>,
     /// Writes a record with a null value. It has no body.
     pub(crate) tombstone: Option<bool>,
+    /// The partition in a compacted topic of Kafka's clients. By default, a tombstone or the only message of a request goes to the partition that has its key.
+    pub(crate) partition: Option<i32>,
     /// It is used only with `keepIds=true`.
     pub(crate) id: Option<String>,
     /// Messages with the same broker and queue go to one queue and stay in order.
