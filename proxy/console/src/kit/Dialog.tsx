@@ -157,6 +157,12 @@ export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<R
     setRound(round + 1);
   };
   const unchecked = dryRun && (!preview.data || dryRun.refuses?.(preview.data.value));
+  // In a long form, the warnings of a dry run and their consent would be below the fold.
+  const effects = useRef<HTMLDivElement>(null);
+  const warns = preview.data !== undefined && Boolean(unchecked || props.danger);
+  useLayoutEffect(() => {
+    if (warns) effects.current?.scrollIntoView({ block: "nearest" });
+  }, [warns]);
   const blocked = unchecked || (confirmName !== undefined && typed.trim() !== confirmName);
   const footer = (
     <>
@@ -175,7 +181,7 @@ export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<R
   const outcome = (
     <>
       {dryRun && dryRun.key !== null && !conflictOf(preview.error) && (
-        <div class="dry-run" aria-live="polite" tabIndex={0}>
+        <div ref={effects} class="dry-run" aria-live="polite" tabIndex={0}>
           <p class="muted small">{t.dryRun}</p>
           <Loaded query={preview} rows={1}>
             {({ value }) => <div>{dryRun.show(value)}</div>}

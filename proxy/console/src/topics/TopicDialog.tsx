@@ -35,8 +35,8 @@ const NAME_BYTES_MAX = 127;
 const canHaveLimits = (topic: Schema<"TopicDetail"> | undefined) =>
   !topic || (topic.retention != null && topic.kind !== "lite");
 
-/** The hazards that take messages from their readers, and that the user must accept explicitly. */
-const LOSSES = ["shortensRetention", "hidesMessages", "hidesArchivedEvents", "losesUncopiedMessages"];
+/** The hazards that take messages or their order from their readers, and that the user must accept explicitly. */
+const LOSSES = ["shortensRetention", "hidesMessages", "hidesArchivedEvents", "losesUncopiedMessages", "movesOrderKeys"];
 
 const losesMessages = ({ hazards = [] }: Schema<"Saved">) => hazards.some(({ kind }) => LOSSES.includes(kind));
 
@@ -110,7 +110,7 @@ export function TopicDialog(props: { name: string; topic?: Schema<"TopicDetail">
       disabled={problem || limits.problem || repeatedName(form.pairs)}
       basis={versionOf(props.topic)}
       dryRun={editing ? dryRun : undefined}
-      run={() => put("/v1/topics/{topic}", { path, body: { ...body, force: warned } })}
+      run={() => put("/v1/topics/{topic}", { path, body: { ...body, force: warned || hazards.force === true } })}
       onDone={() => {
         toast(editing ? t.saved(name) : t.created(name));
         if (!editing) go(href(["topics", name]));
