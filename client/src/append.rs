@@ -18,6 +18,7 @@ use protocol::body::TopicRouteData;
 use protocol::frame::Command;
 use protocol::header::route::GetRouteInfo;
 use protocol::header::send::{AppendGroupReply, ReadKey};
+use protocol::ordering::{self, KeyQueues};
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
@@ -182,6 +183,18 @@ impl Appender {
                 None => error,
             }
         })?;
+
+        let grouped = messages.iter().filter(|message| message.message_group.is_some());
+        for topic in BTreeSet::from_iter(grouped.map(|message| message.topic.as_str())) {
+            // The group that is first by name gets the appends, so a message group waits for it.
+            if let Some(KeyQueues { queues, is_complete }) = KeyQueues::of(&routes[topic])
+                && (!is_complete || queues[0].0 < broker)
+            {
+                self.routes.lock().clear();
+                let waiting = ordering::waits_for(&queues[0].0);
+                return Err(refusal(waiting.code.to_wire(), waiting.remark.into_owned()));
+            }
+        }
 
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let stored: Vec<Vec<u8>> = messages.iter().map(stored_properties).collect();
@@ -395,7 +408,7 @@ fn stored_properties(message: &Message) -> Vec<u8> {
 fn refusal(code: i32, reason: String) -> Error {
     match ReplyCode::from_wire(code) {
         Some(ReplyCode::PreconditionFailed) => Error::Conflict { reason },
-        Some(ReplyCode::NoPermission) => Error::Forbidden { reason },
+        Some(ReplyCode::NoPermission | ReplyCode::NeedsProxy) => Error::Forbidden { reason },
         Some(ReplyCode::SystemBusy) => Error::Throttled { reason },
         Some(ReplyCode::SystemError | ReplyCode::ServiceNotAvailable) => {
             Error::Server { code, reason }

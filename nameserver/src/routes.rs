@@ -10,6 +10,7 @@ use protocol::body::TopicQueueMappingInfo;
 use protocol::body::{BrokerData, BrokerMemberGroup, ClusterInfo, DataVersion, QueueData};
 use protocol::perm;
 
+mod absent;
 mod leave;
 mod list;
 mod register;
@@ -54,6 +55,7 @@ pub struct Table {
     hosted: HashMap<Arc<str>, HashSet<Arc<str>>>,
     /// Static topics: by topic, then by group.
     mappings: HashMap<String, Arc<Mappings>>,
+    departed: absent::Departed,
 }
 
 /// The queues of one topic by group.
@@ -69,6 +71,9 @@ struct Queues {
     write: i32,
     perm: i32,
     sys_flag: i32,
+    /// The queues that keys select. The number stays when the group loses its master, and so the permission to write.
+    for_keys: i32,
+    is_fifo: bool,
 }
 
 #[derive(Debug)]
@@ -81,6 +86,8 @@ struct Group {
     unlisted: Option<(u64, HashSet<Arc<str>>)>,
     /// A broker that keeps registering as the master, although the group has a newer one.
     outdated: Option<Member>,
+    /// The other groups of its cluster, as its master has last named them.
+    peers: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -302,6 +309,7 @@ impl Group {
             members: BTreeMap::new(),
             unlisted: None,
             outdated: None,
+            peers: Vec::new(),
         }
     }
 
@@ -334,6 +342,8 @@ impl From<&QueueData> for Queues {
             write: data.write_queue_nums,
             perm: data.perm,
             sys_flag: data.topic_sys_flag,
+            for_keys: if perm::may_write(data.perm) { data.write_queue_nums } else { 0 },
+            is_fifo: false,
         }
     }
 }

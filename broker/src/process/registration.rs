@@ -17,6 +17,7 @@ use protocol::header::route::{
     BEGINS_TABLE, ENDS_TABLE, QueryDataVersion, RegisterBroker, RegisterTopic, UnregisterBroker,
 };
 use protocol::json::{self, Dialect};
+use protocol::ordering::{self, PEERS_FIELD};
 use protocol::perm;
 use protocol::request::RequestCode;
 use remoting::blocking::spawn_blocking;
@@ -222,6 +223,8 @@ struct Registered {
     signs: u32,
     /// A topic was deleted since then.
     has_deletions: bool,
+    /// The other groups of the cluster that it was told.
+    peers: Vec<String>,
 }
 
 /// Tells a nameserver what is new to it, and at times everything.
@@ -248,7 +251,12 @@ async fn tell(
     let is_deleted = |topic: &Arc<str>| broker.state.topics.made(topic).is_none();
     registered.has_deletions |= topics.iter().flatten().any(is_deleted);
     let has_changes = topics.as_ref().is_some_and(|changed| !changed.is_empty());
+    let peers = peers(broker);
     match topics {
+        _ if peers != registered.peers => {
+            register_all(broker, address, version, registered).await?;
+            registered.peers = peers;
+        }
         // That a topic is gone only a whole table says, which can wait for the next period if it is a large one.
         _ if registered.has_deletions && (small || due) => {
             register_all(broker, address, version, registered).await?;
@@ -282,6 +290,16 @@ async fn tell(
     }
     registered.has = Some(generation);
     Ok(())
+}
+
+/// The other groups of this cluster that have not left it. Order keys wait for them while they are down.
+fn peers(broker: &Broker) -> Vec<String> {
+    let config = broker.config.load();
+    let known = broker.state.scaling.known_groups().groups.into_iter();
+    let peers = known.filter(|(name, group)| {
+        *name != config.name && group.cluster == config.cluster && !group.has_left()
+    });
+    peers.map(|(name, _)| name).collect()
 }
 
 /// Only a registration of the broker says which queues of a static topic are here, or that such a
@@ -444,6 +462,11 @@ async fn register(
     for flag in flags {
         request.fields = request.fields.with(flag, "true");
     }
+    let peers = peers(broker);
+    if !peers.is_empty() {
+        let peers = json::write(&peers, Dialect::Standard);
+        request.fields = request.fields.with(PEERS_FIELD, String::from_utf8_lossy(&peers));
+    }
     let reply = broker.pool.call(address, request, config.register_timeout).await?;
     let (told, reply) = read_reply::<RegisterBroker>(reply)?;
     if broker.follows {
@@ -522,6 +545,13 @@ async fn lacks(broker: &Broker, address: &str, version: DataVersion) -> Result<b
 
 /// A topic as nameservers are to know it: what the broker does not permit, no topic permits.
 fn shown(broker: &Broker, mut permission: i32, topic: &TopicConfig) -> TopicConfig {
+    // A drain must not move the keys of a FIFO topic. Only a retirement does that.
+    if !perm::may_write(permission) && ordering::is_fifo(&topic.attributes) {
+        let status = broker.state.scaling.status();
+        if status.phase == Phase::Drained && status.retirement.is_none() {
+            permission = broker.config.load().permission;
+        }
+    }
     if broker.state.scaling.is_closed(&topic.topic_name) {
         permission &= !perm::WRITE;
     }

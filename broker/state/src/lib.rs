@@ -536,7 +536,11 @@ impl State {
             }
             Event::DeadLettersRedriven(group) => self.dead_letters.mark_redriven(group),
             Event::GroupStatus(status) => self.set_group_status(status, now_ms),
-            Event::KnownGroups(known) => self.scaling.merge_known_groups(known),
+            Event::KnownGroups(known) => {
+                self.scaling.merge_known_groups(known);
+                // Registrations name these groups.
+                self.topic_changes.send_replace(());
+            }
             Event::Imported(cursor) => self.scaling.set_cursor(cursor),
             Event::Mirror(change) => self.change_mirror(change),
             Event::Restored(restore) => self.store.set_restore(restore.clone()),

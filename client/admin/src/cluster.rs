@@ -11,6 +11,7 @@ use protocol::fields::{Fields, Header};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::route::GetRouteInfo;
+use protocol::ordering::KEY_QUEUES_FIELD;
 use protocol::perm;
 use protocol::reply::ReplyCode;
 use protocol::request::{Request, RequestCode};
@@ -484,7 +485,7 @@ impl Cluster {
 
     /// The route of a topic: its brokers in the scope and their queues.
     pub async fn route(&self, topic: &str) -> Result<TopicRouteData, Error> {
-        let route = self.registered_route(topic).await;
+        let route = self.registered_route(topic, false).await;
         // The topics that servers create on demand are often absent, and callers expect that.
         let is_on_demand = topic.starts_with('%')
             || name::is_system_topic(topic)
@@ -519,10 +520,18 @@ impl Cluster {
         self.confirm_absence(topic).await.err().unwrap_or_else(|| Error::no_such("topic", topic))
     }
 
-    async fn registered_route(&self, topic: &str) -> Result<TopicRouteData, Error> {
+    /// For `is_for_keys`, see [`KEY_QUEUES_FIELD`].
+    pub(crate) async fn registered_route(
+        &self,
+        topic: &str,
+        is_for_keys: bool,
+    ) -> Result<TopicRouteData, Error> {
         let header =
             GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
-        let request = Command::request(GetRouteInfo::CODE.to_wire(), &header);
+        let mut request = Command::request(GetRouteInfo::CODE.to_wire(), &header);
+        if is_for_keys {
+            request.fields = request.fields.with(KEY_QUEUES_FIELD, "true");
+        }
         let mut route: TopicRouteData = body(&Box::pin(self.merged_view(request)).await?)?;
         self.scope.observe(route.broker_datas.iter().map(|it| it.cluster.as_str()));
         if self.scope.is_undecided() {
@@ -538,7 +547,7 @@ impl Cluster {
 
     /// The route of a topic, or `None` if no registered broker has the topic.
     pub async fn route_if_any(&self, topic: &str) -> Result<Option<TopicRouteData>, Error> {
-        match self.registered_route(topic).await {
+        match self.registered_route(topic, false).await {
             Err(error) if error.is(ReplyCode::TopicNotExist) => Ok(None),
             route => route.map(Some),
         }
@@ -547,8 +556,9 @@ impl Cluster {
     /// The route for a producer. For a missing topic, this returns `true` and the route of the template topic, whose brokers
     /// create topics automatically.
     pub async fn route_for_sending(&self, topic: &str) -> Result<(TopicRouteData, bool), Error> {
-        if let Some(route) = self.route_if_any(topic).await? {
-            return Ok((route, false));
+        match self.registered_route(topic, true).await {
+            Err(error) if error.is(ReplyCode::TopicNotExist) => {}
+            route => return Ok((route?, false)),
         }
         // The topic of a broker that restarts must not be created on the others.
         self.confirm_absence(topic).await?;

@@ -34,6 +34,7 @@ pub mod mirrors;
 pub mod names;
 pub mod offsets;
 mod order_keys;
+pub mod ordered_queues;
 mod own_servers;
 pub mod passwords;
 pub mod pending;

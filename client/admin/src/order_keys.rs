@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::attributes::is_compacted;
 use protocol::attributes::{KAFKA_ID, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
-use protocol::{internal, perm};
+use protocol::{internal, ordering, perm};
 
 use crate::error::Error;
 use crate::handle::Admin;
@@ -70,14 +70,14 @@ pub(crate) fn is_declared_ordered(topic: &TopicConfig) -> bool {
 
 impl Admin {
     /// The hazard of a broker group that stops or starts to accept messages. A cluster that cannot list its ordered topics
-    /// must not prevent such a change.
-    pub(crate) async fn rerouted_keys(&self, broker: &str) -> Option<Hazard> {
-        let topics = Box::pin(self.ordered_topics_on(broker)).await;
+    /// must not prevent such a change. `with_fifo` is false for a drain, which leaves FIFO topics writable.
+    pub(crate) async fn rerouted_keys(&self, broker: &str, with_fifo: bool) -> Option<Hazard> {
+        let topics = Box::pin(self.ordered_topics_on(broker, with_fifo)).await;
         let topics = topics.unwrap_or_else(|_| vec![format!("any ordered topics of {broker}")]);
         Hazard::if_any(topics, |topics| Hazard::ReroutedOrderKeys { topics })
     }
 
-    async fn ordered_topics_on(&self, broker: &str) -> Result<Vec<String>, Error> {
+    async fn ordered_topics_on(&self, broker: &str, with_fifo: bool) -> Result<Vec<String>, Error> {
         let masters = self.cluster.masters().await?;
         let Some(master) = masters.iter().find(|it| it.name == broker || it.address == broker)
         else {
@@ -89,7 +89,9 @@ impl Admin {
         }
         let consumed = self.consumed_in_order().await?;
         topics.retain(|name, it| {
-            (is_declared_ordered(it) || consumed.contains(name)) && !internal::is_of_proxies(name)
+            (is_declared_ordered(it) || consumed.contains(name))
+                && !internal::is_of_proxies(name)
+                && (with_fifo || !ordering::is_fifo(&it.attributes))
         });
         Ok(topics.into_keys().collect())
     }

@@ -148,7 +148,7 @@ impl Placement {
 }
 
 /// Asks the masters in turn. Returns `None` if they lack the topic, or do not show its settings.
-async fn attributes(
+pub(crate) async fn attributes(
     cluster: &Cluster,
     topic: &str,
     route: &TopicRouteData,

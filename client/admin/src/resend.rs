@@ -117,7 +117,9 @@ impl Resend {
             max_reconsume_times: self.is_ordered.then_some(-1),
             ..send::header(&to, &properties, false, born_ms)
         };
-        let sent = cluster.send_with(&to, header, original.body.to_vec()).await?;
+        let sent = cluster
+            .send_with(&to, header, original.body.to_vec(), crate::send::Marks::default())
+            .await?;
         let stored =
             by_offset_id(cluster, &to.address, &to.queue.topic, &sent.reply.msg_id).await?;
         if let Some(letter) = stored.filter(|it| it.topic != to.queue.topic) {

@@ -2,24 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::attributes::is_compacted;
+use protocol::attributes::{KEY_PARTITIONER, is_compacted};
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::send::{Send, SendMessageReply};
 use protocol::id::UniqueIds;
+use protocol::kafka::placement::KEEPS_QUEUE;
 use protocol::kafka::records::send_flags;
 use protocol::message::{BATCH_ENTRY_OVERHEAD, BatchEntry};
 use protocol::properties::{self, name as property};
-use protocol::record::{JavaHash, PROPERTIES_BYTES_MAX};
+use protocol::record::PROPERTIES_BYTES_MAX;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
-use protocol::{name, perm};
+use protocol::{name, ordering, perm};
 use remoting::{clock, pool};
 
 use crate::cluster::{BrokerQueue, Cluster, queues};
 use crate::error::Error;
 use crate::handle::Admin;
+use crate::ordered_queues::OrderedQueues;
 use crate::placement::Placement;
 
 /// The producer group of tools, as it appears in a broker's list of producers.
@@ -41,6 +43,15 @@ pub struct Sent {
     pub reply: SendMessageReply,
 }
 
+/// What a request says besides its messages.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Marks {
+    /// See [`protocol::enforcement`].
+    pub is_checked: bool,
+    /// See [`KEEPS_QUEUE`].
+    pub keeps_queue: bool,
+}
+
 impl Cluster {
     /// Sends one message, or one encoded `batch`, to one queue. The properties are already encoded.
     pub async fn send(
@@ -51,13 +62,44 @@ impl Cluster {
         batch: bool,
         now_ms: i64,
     ) -> Result<Sent, Error> {
+        self.send_marked(to, properties, body, batch, now_ms, Marks::default()).await
+    }
+
+    pub async fn send_marked(
+        &self,
+        to: &BrokerQueue,
+        properties: &str,
+        body: Vec<u8>,
+        batch: bool,
+        now_ms: i64,
+        marks: Marks,
+    ) -> Result<Sent, Error> {
         // A record states its time and its missing value in its properties.
         let born_ms = properties::get_number(properties.as_bytes(), property::BORN_TIMESTAMP);
         let header = Send {
             sys_flag: send_flags(properties.as_bytes(), &body),
             ..header(to, properties, batch, born_ms.unwrap_or(now_ms))
         };
-        self.send_with(to, header, body).await
+        self.send_with(to, header, body, marks).await
+    }
+
+    /// The queue that has the current value of a message's key, in a topic that [`has_chosen_partitions`]. Returns `None`
+    /// if the key has no value, or if the user may not read it.
+    pub async fn queue_of_value(
+        &self,
+        any: &BrokerQueue,
+        properties: &[u8],
+    ) -> Result<Option<BrokerQueue>, Error> {
+        let Some(key) = properties::get_str(properties, property::KEYS) else { return Ok(None) };
+        let value = match self.value(&any.address, &any.queue.topic, key).await {
+            Err(error) if error.is(ReplyCode::NoPermission) => None,
+            value => value?,
+        };
+        Ok(value.map(|value| {
+            let mut found = any.clone();
+            found.queue.queue_id = value.queue_id;
+            found
+        }))
     }
 
     pub(crate) async fn send_with(
@@ -65,13 +107,17 @@ impl Cluster {
         to: &BrokerQueue,
         header: Send<'_>,
         body: Vec<u8>,
+        marks: Marks,
     ) -> Result<Sent, Error> {
         let mut fields = Fields::default();
         header.write_letters(&mut fields);
         let code =
             if header.batch { RequestCode::SendBatchMessage } else { RequestCode::SendMessageV2 };
         let mut request = Command::request(code.to_wire(), &Empty {}).with_body(body);
-        request.fields = fields;
+        request.fields = if marks.keeps_queue { fields.with(KEEPS_QUEUE, "true") } else { fields };
+        if marks.is_checked {
+            protocol::enforcement::mark(&mut request);
+        }
         let mut reply = self.call(&to.address, remoting::sender::named(request)).await?;
         // The cluster's own credentials get this code for a spent rate, and users get the other.
         if reply.code == ReplyCode::FlowControl.to_wire() {
@@ -91,6 +137,11 @@ impl Cluster {
         let reply = reply.fields.read().map_err(|error| Error::unreadable(&to.address, error))?;
         Ok(Sent { status, reply })
     }
+}
+
+/// Whether a topic is compacted, and Kafka's producers choose the partitions of its keys. They differ in their hash.
+pub fn has_chosen_partitions(attributes: &BTreeMap<String, String>) -> bool {
+    is_compacted(attributes) && attributes.contains_key(KEY_PARTITIONER)
 }
 
 pub(crate) fn header<'a>(
@@ -129,20 +180,6 @@ pub fn ids(now_ms: i64) -> UniqueIds {
     )
 }
 
-/// The index of the queue for an ordering key.
-pub fn queue_of(order_key: &str, queues: usize) -> usize {
-    JavaHash::default().with(order_key.as_bytes()).for_index() as usize % queues
-}
-
-/// The index of the queue for a copy of a message: the same queue if the topic has it, or else one that depends only on the
-/// broker and the queue. `queues` must be sorted.
-pub fn queue_like(queues: &[BrokerQueue], broker: &str, queue: i32) -> usize {
-    let place =
-        |it: &BrokerQueue| (it.queue.broker_name.as_str(), it.queue.queue_id).cmp(&(broker, queue));
-    let other = |_| (queue_of(broker, queues.len()) + queue.unsigned_abs() as usize) % queues.len();
-    queues.binary_search_by(place).unwrap_or_else(other)
-}
-
 /// A message to import.
 #[derive(Debug, Clone, Default)]
 pub struct Draft {
@@ -154,6 +191,8 @@ pub struct Draft {
     pub delay_ms: Option<i64>,
     /// The broker and the queue that the message came from. Messages of one queue stay together and in order.
     pub origin: Option<(String, i32)>,
+    /// The partition in a topic that [`has_chosen_partitions`].
+    pub partition: Option<i32>,
     /// The names of the properties that [`crate::record::convert`] has made, in the order of the record's headers.
     pub record_properties: Vec<String>,
 }
@@ -188,12 +227,15 @@ impl Draft {
 pub struct MessageImport {
     admin: Admin,
     queues: Vec<BrokerQueue>,
+    ordered: OrderedQueues,
     placement: Option<Placement>,
     messages: Vec<Checked>,
     batch_bytes_max: usize,
     delay_ms_max: i64,
     /// The names of the properties that are left out.
     pub ignored: BTreeSet<String>,
+    /// The caller has checked the messages against the enforced schemas of the topic.
+    pub is_checked: bool,
 }
 
 #[derive(Debug)]
@@ -202,6 +244,7 @@ struct Checked {
     body: Vec<u8>,
     properties: Vec<u8>,
     queue: Option<BrokerQueue>,
+    keeps_queue: bool,
     /// A broker reads the properties that delay or place a message, and its flags, only from a single send.
     is_single: bool,
 }
@@ -224,43 +267,72 @@ impl Admin {
         if name::is_system_topic(topic) {
             return Err(Error::Invalid(format!("the topic `{topic}` is reserved for the system")));
         }
-        let route = self.cluster.route(topic).await.map_err(Error::without_route_remark)?;
+        let route = match self.cluster.registered_route(topic, true).await {
+            Ok(route) => route,
+            // This lookup also finds out whether the topic is missing or down.
+            Err(_) => self.cluster.route(topic).await.map_err(Error::without_route_remark)?,
+        };
         let queues = queues(topic, &route, perm::WRITE);
         let first = queues.first().filter(|_| name::may_send_to(topic)).ok_or_else(|| {
             Error::Invalid(format!("no broker currently accepts messages for the topic `{topic}`"))
         })?;
         let config = self.cluster.topic_config(&first.address, topic).await?;
+        let chosen = config
+            .as_ref()
+            .filter(|it| has_chosen_partitions(&it.attributes))
+            .map(|_| first.clone());
+        let is_fifo = config.as_ref().is_some_and(|it| ordering::is_fifo(&it.attributes));
         let compacted = config.is_some_and(|it| is_compacted(&it.attributes));
         let settings = self.cluster.settings(&first.address, RequestCode::GetBrokerConfig).await;
         let limit = |key: &str| settings.as_ref().ok()?.get(key)?.parse::<u32>().ok();
         let bytes_max = limit("maxMessageSize").map_or(usize::MAX, |bytes| bytes as usize);
         let mut import = MessageImport {
             admin: self.clone(),
+            ordered: OrderedQueues::new(&route, &queues, is_fifo),
             queues,
             placement: Box::pin(Placement::read(&self.cluster, topic, &route)).await?,
             messages: Vec::new(),
             batch_bytes_max: bytes_max.min(BATCH_BYTES_MAX),
             delay_ms_max: limit("timerMaxDelaySec").map_or(i64::MAX, |it| i64::from(it) * 1000),
             ignored: BTreeSet::new(),
+            is_checked: false,
         };
         let now_ms = clock::now_ms();
         let takes_batches = !compacted && name::retry_group(topic).is_none();
         let mut ids = ids(now_ms);
+        let is_alone = drafts.len() == 1;
         for (index, mut draft) in drafts.into_iter().enumerate() {
             // The counter in an id has 16 bits, so the time in it must advance too.
             let id =
                 draft.id.take().unwrap_or_else(|| ids.next(now_ms + (index >> 16) as i64).encode());
             let origin = draft.origin.clone();
+            let partition = draft.partition;
+            let order_key = draft.properties.get(property::SHARDING_KEY).cloned();
             let checked =
                 check_body(&draft, compacted, bytes_max).and_then(|()| import.check(draft, id));
             let mut checked =
                 checked.map_err(|why| Error::Invalid(format!("message {}: {why}", index + 1)))?;
             checked.is_single |= !takes_batches;
-            if let Some(placement) = &import.placement
+            let is_deletion =
+                checked.body.is_empty() || send_flags(&checked.properties, &checked.body) != 0;
+            if let Some(partition) = partition {
+                let found = import.partition(partition, chosen.is_some());
+                let numbered = |why| Error::Invalid(format!("message {}: {why}", index + 1));
+                checked.queue = Some(found.map_err(numbered)?);
+                checked.keeps_queue = true;
+            } else if let Some(any) = chosen.as_ref().filter(|_| is_alone || is_deletion) {
+                checked.queue =
+                    Box::pin(self.cluster.queue_of_value(any, &checked.properties)).await?;
+                checked.keeps_queue = checked.queue.is_some();
+            } else if let Some(placement) = &import.placement
                 && let Some(partition) =
                     placement.choose(origin.as_ref(), &checked.properties, &checked.body)?
             {
                 checked.queue = Some(placement.locate(&partition)?);
+            } else if let Some((broker, queue)) = &origin {
+                checked.queue = Some(import.ordered.locate(import.ordered.like(broker, *queue))?);
+            } else if let Some(key) = &order_key {
+                checked.queue = Some(import.ordered.locate(import.ordered.of_key(key)?)?);
             }
             import.messages.push(checked);
         }
@@ -295,6 +367,14 @@ pub fn is_managed(name: &str) -> bool {
 }
 
 impl MessageImport {
+    fn partition(&self, partition: i32, is_chosen: bool) -> Result<BrokerQueue, String> {
+        if !is_chosen {
+            return Err("`partition` applies only to a compacted topic with Kafka's placement of keys; use `queue`".to_owned());
+        }
+        let found = self.queues.iter().find(|it| it.queue.queue_id == partition).cloned();
+        found.ok_or_else(|| format!("`partition` must be between 0 and {}", self.queues.len() - 1))
+    }
+
     fn check(&mut self, mut draft: Draft, id: String) -> Result<Checked, String> {
         self.ignored.extend(draft.remove_managed());
         let delay_ms = draft.delay_ms;
@@ -326,16 +406,11 @@ impl MessageImport {
                 properties.len()
             ));
         }
-        let Draft { body, properties: given, origin, .. } = draft;
-        let by_key =
-            || given.get(property::SHARDING_KEY).map(|key| queue_of(key, self.queues.len()));
-        let queue =
-            origin.map(|(broker, queue)| queue_like(&self.queues, &broker, queue)).or_else(by_key);
-        let queue = queue.map(|index| self.queues[index].clone());
+        let Draft { body, properties: given, .. } = draft;
         let placing = [property::TIMER_DELAY_MS, property::LITE_TOPIC, property::PRIORITY];
         let is_single = placing.iter().any(|name| given.contains_key(*name))
             || send_flags(&properties, &body) != 0;
-        Ok(Checked { id, body, properties, queue, is_single })
+        Ok(Checked { id, body, properties, queue: None, keeps_queue: false, is_single })
     }
 
     /// Sends the messages in their order, and stops at the first error.
@@ -354,7 +429,7 @@ impl MessageImport {
             (batch, rest) = rest.split_at(count);
             turn += 1;
             let queue = first.queue.as_ref().unwrap_or(&self.queues[turn % self.queues.len()]);
-            match send(&self.admin.cluster, queue, batch).await {
+            match send(&self.admin.cluster, queue, batch, self.is_checked).await {
                 Ok(sent) if sent.status == SEND_OK => {}
                 Ok(_) => imported.unconfirmed += count,
                 Err(error) => return Imported { error: Some(error), ..imported },
@@ -365,15 +440,23 @@ impl MessageImport {
     }
 }
 
-async fn send(cluster: &Cluster, to: &BrokerQueue, messages: &[Checked]) -> Result<Sent, Error> {
+async fn send(
+    cluster: &Cluster,
+    to: &BrokerQueue,
+    messages: &[Checked],
+    is_checked: bool,
+) -> Result<Sent, Error> {
+    let marks = Marks { is_checked, keeps_queue: messages[0].keeps_queue };
     if let [Checked { body, properties, .. }] = messages {
         let properties = String::from_utf8_lossy(properties);
-        return cluster.send(to, &properties, body.clone(), false, clock::now_ms()).await;
+        return cluster
+            .send_marked(to, &properties, body.clone(), false, clock::now_ms(), marks)
+            .await;
     }
     let mut batch = Vec::new();
     for Checked { body, properties, .. } in messages {
         let encoded = BatchEntry { flag: 0, body, properties }.encode_into(&mut batch);
         encoded.map_err(|error| Error::Invalid(error.to_string()))?;
     }
-    cluster.send(to, "", batch, true, clock::now_ms()).await
+    cluster.send_marked(to, "", batch, true, clock::now_ms(), marks).await
 }

@@ -184,7 +184,7 @@ impl Admin {
         let addresses =
             group.map_or_else(|| vec![address], |it| it.broker_addrs.into_values().collect());
         if key == "brokerPermission" {
-            hazards.extend(self.rerouted_keys(broker).await);
+            hazards.extend(self.rerouted_keys(broker, true).await);
         }
         Ok(SettingPlan {
             hazards,
@@ -215,9 +215,12 @@ impl Admin {
             let reason = format!("{broker} is being retired; cancel the retirement to resume it");
             return Err(Error::Invalid(reason));
         }
-        let mut hazards = Vec::from_iter(self.rerouted_keys(&broker).await);
+        // A broker of RocketMQ has no status, and its FIFO topics are drained too.
+        let drains_fifo = status.is_none();
+        let mut hazards = Vec::from_iter(self.rerouted_keys(&broker, drains_fifo).await);
         if !writable {
             let topics = self.topics().await.unwrap_or_default().into_iter();
+            let topics = topics.filter(|it| drains_fifo || it.kind != "fifo");
             let only_here = topics.filter(|it| it.brokers == [broker.as_str()]).map(|it| it.name);
             let stopped = |topics| Hazard::StoppedSends { broker: broker.clone(), topics };
             hazards.extend(Hazard::if_any(only_here, stopped));

@@ -14,6 +14,7 @@ mod events;
 mod flows;
 mod message_commands;
 mod mirrors;
+mod ordering;
 mod schemas_in_transit;
 mod serializers;
 mod sql;

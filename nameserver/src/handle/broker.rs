@@ -15,6 +15,7 @@ use protocol::header::route::{
 };
 use protocol::json::{self, Dialect};
 use protocol::language::version;
+use protocol::ordering::PEERS_FIELD;
 use protocol::reply::Refusal;
 use remoting::blocking::in_place;
 use tracing::{info, warn};
@@ -23,7 +24,7 @@ use super::{Answer, body, done, failed, unreadable};
 use crate::dispatch::Connection;
 use crate::handle::topic::ZONE_NAME;
 use crate::kv::ORDER_TOPIC_CONFIG;
-use crate::routes::{Leaving, Registered, Registration, Rejected};
+use crate::routes::{BROKERS_MAX, Leaving, Registered, Registration, Rejected};
 use crate::server::NameServer;
 
 /// Bodies from this size on are read while other connections go on.
@@ -73,6 +74,9 @@ fn take_in(
     request: &Command<'_>,
 ) -> Result<Registered, Refusal> {
     let (topics, filter_servers) = registered_body(request, header.compressed)?;
+    let peers = request.fields.bytes(PEERS_FIELD).map(json::read::<Vec<String>>);
+    let mut peers = peers.transpose().map_err(unreadable)?.unwrap_or_default();
+    peers.truncate(BROKERS_MAX);
     let registration = Registration {
         cluster: header.cluster_name,
         name: header.broker_name,
@@ -89,6 +93,7 @@ fn take_in(
         connection,
         begins_table: request.fields.get(BEGINS_TABLE).is_some(),
         ends_table: request.fields.get(ENDS_TABLE).is_some(),
+        peers,
     };
     match server.register(&registration, server.running_ms()) {
         Ok(registered) => {

@@ -9,6 +9,7 @@ use protocol::header::route::{
 };
 use protocol::json::{self, Dialect};
 use protocol::language::version;
+use protocol::ordering::KEY_QUEUES_FIELD;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{name, paging};
 use remoting::blocking::in_place;
@@ -40,13 +41,19 @@ pub(crate) fn route(server: &NameServer, request: &Command<'_>) -> Answer {
         OLD_TEMPLATE => name::DEFAULT_TOPIC,
         topic => topic,
     };
-    let route = server.routes.read().route(topic);
+    let is_for_keys = request.fields.get(KEY_QUEUES_FIELD).is_some();
+    let (route, key_queues) = {
+        let routes = server.routes.read();
+        let has_keys = is_for_keys || routes.is_fifo(topic);
+        (routes.route(topic), has_keys.then(|| routes.key_queues(topic)).flatten())
+    };
     let Some(route) = route else { return Err(unknown_topic(topic)) };
     let zone_mode = request.fields.get(ZONE_MODE).is_some_and(|it| it.eq_ignore_ascii_case("true"));
     let zone = request.fields.get(ZONE_NAME).filter(|zone| zone_mode && !zone.trim().is_empty());
     let view = View { acting_master: config.support_acting_master, zone };
-    let ordered = config.order_message_enable;
+    let ordered = config.order_message_enable && !is_for_keys;
     let order = if ordered { server.kv.get(ORDER_TOPIC_CONFIG, topic) } else { None };
+    let order = order.or(key_queues.filter(|_| zone.is_none()));
     let standard =
         request.version >= version::V4_9_4 || header.accept_standard_json_only == Some(true);
     let dialect = if standard { Dialect::Standard } else { Dialect::Fastjson };

@@ -87,6 +87,7 @@ impl Table {
     }
 
     fn forget_group(&mut self, name: &str) {
+        self.remember(name);
         self.groups.remove(name);
         self.clusters.retain(|_, names| {
             names.remove(name);

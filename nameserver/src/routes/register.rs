@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use protocol::body::{DataVersion, TopicConfig, TopicQueueMappingInfo};
-use protocol::perm;
+use protocol::{ordering, perm};
 
 use super::{
     BROKERS_MAX, Group, MASTER, Member, NAME_BYTES_MAX, Notice, Queues, SILENCE_MAX_MS,
@@ -33,6 +33,8 @@ pub struct Registration {
     /// This is the first part of a master's whole table, or the last one, or both.
     pub begins_table: bool,
     pub ends_table: bool,
+    /// The other groups of its cluster, whether or not they run.
+    pub peers: Vec<String>,
 }
 
 /// What a broker is told, and what to do besides.
@@ -101,8 +103,12 @@ impl Table {
         let host = |address: &str| address.rsplit_once(':').map(|(host, _)| host.to_owned());
         let displaced = before.map(|it| it.address).filter(|it| host(it) != host(address));
         group.describe(registration);
+        self.departed.remove(&name);
         let lowest = group.min_id() == Some(*id);
         let stands_in = registration.acting_master.is_some() && *id != MASTER && lowest;
+        if *id == MASTER || stands_in {
+            group.peers.clone_from(&registration.peers);
+        }
         let read_only = stands_in && registration.acting_master == Some(true);
         let answer = Registered {
             first,
@@ -247,6 +253,7 @@ fn refuse_long(registration: &Registration) -> Result<(), Rejected> {
         ("replication address", ha_address),
     ];
     let names = names.into_iter().chain(zone.as_ref().map(|zone| ("zone name", zone)));
+    let names = names.chain(registration.peers.iter().map(|peer| ("broker name", peer)));
     let names = names.map(|(what, text)| (what, text.len(), NAME_BYTES_MAX));
     let topics = topics.iter().map(|(key, config)| key.len().max(config.topic_name.len()));
     let topics = topics.map(|bytes| ("topic name", bytes, TOPIC_NAME_BYTES_MAX));
@@ -311,6 +318,8 @@ impl From<&TopicConfig> for Queues {
             write: config.write_queue_nums,
             perm: config.perm,
             sys_flag: config.topic_sys_flag,
+            for_keys: if perm::may_write(config.perm) { config.write_queue_nums } else { 0 },
+            is_fifo: ordering::is_fifo(&config.attributes),
         }
     }
 }

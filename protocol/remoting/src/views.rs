@@ -195,7 +195,9 @@ pub fn merge_tables(views: &[ClusterInfo]) -> ClusterInfo {
 
 /// The queues of each group come from the same nameserver as its master.
 fn merge_routes(views: &[TopicRouteData]) -> TopicRouteData {
-    let order_topic_conf = views.iter().find_map(|view| view.order_topic_conf.clone());
+    // A nameserver that lists no absent group misses none. Of the others, the longest list knows the most groups.
+    let lists: Option<Vec<&String>> = views.iter().map(|it| it.order_topic_conf.as_ref()).collect();
+    let order_topic_conf = lists.into_iter().flatten().max_by_key(|list| list.len()).cloned();
     let mut merged = TopicRouteData { order_topic_conf, ..TopicRouteData::default() };
     let all_groups = views.iter().flat_map(|view| &view.broker_datas);
     for name in BTreeSet::from_iter(all_groups.map(|group| &group.broker_name)) {

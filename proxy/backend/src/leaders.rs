@@ -84,11 +84,16 @@ impl Backend {
             .filter(|route| !route.leaders.is_empty())
     }
 
-    /// Asks the nameservers for a route again.
-    pub async fn refresh_route(&self, topic: &str) -> Option<Arc<Route>> {
+    /// Makes the next use of a route ask the nameservers.
+    pub fn doubt_route(&self, topic: &str) {
         if let Self::Cluster(cluster) = self {
             cluster.routes.doubt(topic);
         }
+    }
+
+    /// Asks the nameservers for a route again.
+    pub async fn refresh_route(&self, topic: &str) -> Option<Arc<Route>> {
+        self.doubt_route(topic);
         self.route(topic).await.ok().flatten()
     }
 

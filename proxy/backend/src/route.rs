@@ -1,8 +1,10 @@
 //! The route of a topic, in the form that the proxy uses.
 
 use protocol::body::{QueueData, TopicRouteData};
+use protocol::ordering::{self, KeyQueues, QUEUES_MAX};
 use protocol::perm;
-use protocol::record::JavaHash;
+use protocol::reply::Refusal;
+use remoting::pool::Failed;
 
 /// The masters that hold a topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -18,6 +20,8 @@ pub struct Route {
     /// The broker group that leads each queue of a static topic, by queue id; `None` while the
     /// queue moves, or while its group is not registered. Other topics have no entries.
     pub leaders: Vec<Option<String>>,
+    /// While a broker group is down, the queues that order keys select in place of `writable`.
+    pub key_queues: Option<KeyQueues>,
 }
 
 /// One broker's queues of a topic.
@@ -62,7 +66,7 @@ impl Route {
         let holders = data.queue_datas.iter().filter_map(|queues| Holder::new(data, queues));
         let mut brokers: Vec<Holder> = holders.collect();
         brokers.sort_by(|a, b| a.broker.cmp(&b.broker));
-        let mut route = Self::of(brokers);
+        let mut route = Self { key_queues: KeyQueues::of(data), ..Self::of(brokers) };
 
         // Only a static topic has mappings.
         let mappings = data.topic_queue_mapping_by_broker.iter().flat_map(|all| all.values());
@@ -102,16 +106,27 @@ impl Route {
         let writable =
             writable.flat_map(|(at, broker)| (0..broker.write_queues).map(move |id| (at, id)));
         let writable = writable.take(QUEUES_MAX).collect();
-        Self { brokers, writable, is_static: false, leaders: Vec::new() }
+        Self { brokers, writable, is_static: false, leaders: Vec::new(), key_queues: None }
     }
 
-    /// Returns the entry of `writable` for a key, such as a message group or a lite topic. Stock
-    /// proxies choose the same queue, and brokers use the same rule to decide which of them owns a
-    /// lite topic.
+    /// Returns the entry of `writable` for a lite topic. Brokers use the same rule to decide which
+    /// of them owns it.
     pub fn queue_of(&self, key: &str) -> Option<(usize, i32)> {
-        let hash = i64::from(JavaHash::default().with(key.as_bytes()).0);
-        let buckets = i32::try_from(self.writable.len()).unwrap_or(i32::MAX);
-        self.writable.get(consistent_hash(hash, buckets) as usize).copied()
+        self.writable.get(ordering::index_of_key(key, self.writable.len())).copied()
+    }
+
+    /// Returns the queue for an order key, as an index into `brokers` and a queue id. Fails while
+    /// that queue is down, because the key must not go to another.
+    pub fn ordered_queue_of(&self, key: &str) -> Result<Option<(usize, i32)>, Failed> {
+        let Some(key_queues) = &self.key_queues else { return Ok(self.queue_of(key)) };
+        let (broker, queue_id) = key_queues.place(key);
+        match self.brokers.iter().position(|holder| holder.broker == broker) {
+            Some(holder) => Ok(Some((holder, queue_id))),
+            None => {
+                let Refusal { code, remark } = ordering::waits_for(broker);
+                Err(Failed::Refused { code: code.to_wire(), remark: remark.into_owned() })
+            }
+        }
     }
 
     /// The brokers, beginning with those on which the topic is readable. A topic that has moved can
@@ -129,25 +144,6 @@ impl Route {
     /// Returns the queues on the broker with this name.
     pub fn holder(&self, broker: &str) -> Option<&Holder> {
         self.brokers.iter().find(|holder| holder.broker == broker)
-    }
-}
-
-/// The limit of writable queues in a route. Further queues are not used.
-const QUEUES_MAX: usize = 65_536;
-
-/// Guava's `consistentHash`: the bucket of a message group, as stock proxies choose it.
-pub fn consistent_hash(input: i64, buckets: i32) -> i32 {
-    let mut state = input.cast_unsigned();
-    let mut candidate = 0i32;
-    loop {
-        state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
-        let next =
-            f64::from(((state >> 33) as u32).cast_signed().wrapping_add(1)) / f64::from(1u32 << 31);
-        let next = (f64::from(candidate.wrapping_add(1)) / next) as i32;
-        if next < 0 || next >= buckets {
-            return candidate;
-        }
-        candidate = next;
     }
 }
 
@@ -198,15 +194,19 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_stays_or_moves_to_the_new_one_when_a_bucket_is_added() {
-        for input in -500..500i64 {
-            let mut before = consistent_hash(input, 1);
-            assert_eq!(before, 0);
-            for buckets in 2..50 {
-                let now = consistent_hash(input, buckets);
-                assert!(now == before || now == buckets - 1, "{input} {buckets}");
-                before = now;
-            }
+    fn a_key_keeps_its_queue_or_is_refused_while_a_group_is_down() {
+        let mut whole = data();
+        whole.queue_datas[1].perm = perm::READ_WRITE;
+        let mut partial = whole.clone();
+        partial.broker_datas.retain(|group| group.broker_name != "a");
+        partial.order_topic_conf = Some("a:2;acting:1;c:2".to_owned());
+        let (whole, partial) = (Route::new(&whole), Route::new(&partial));
+
+        for key in (0..100).map(|number| format!("order-{number}")) {
+            let (holder, queue_id) = whole.ordered_queue_of(&key).unwrap().unwrap();
+            // The first holder is the one that has left.
+            let expected = holder.checked_sub(1).map(|holder| Some((holder, queue_id)));
+            assert_eq!(partial.ordered_queue_of(&key).ok(), expected, "{key}");
         }
     }
 }

@@ -403,15 +403,18 @@ pub async fn produce(
 
     let route = &*table.route;
     let place = |(group, entry): (Option<String>, Entry)| {
-        let by_group = || group.and_then(|group| route.queue_of(&group));
-        let queue = table.queue_of(&entry).map(|queue| queue.or_else(by_group));
+        let queue = match (table.queue_of(&entry), group) {
+            (Ok(None), Some(group)) => route.ordered_queue_of(&group),
+            (queue, _) => queue,
+        };
         (queue, entry)
     };
     Ok(store_placed(backend, topic, route, messages.into_iter().map(place).collect()).await)
 }
 
 /// Stores messages in a topic, and returns one result per message. Messages with the same key go to
-/// the same queue, in order. Messages without a key go to any queue.
+/// the same queue, in order, and fail while that queue is down. Messages without a key go to any
+/// queue.
 pub async fn store(
     backend: &Backend,
     topic: &str,
@@ -419,7 +422,7 @@ pub async fn store(
     messages: Vec<(Option<String>, Entry)>,
 ) -> Vec<Result<Placement, Failed>> {
     let place = |(key, entry): (Option<String>, Entry)| {
-        (Ok(key.and_then(|key| route.queue_of(&key))), entry)
+        (key.map_or(Ok(None), |key| route.ordered_queue_of(&key)), entry)
     };
     store_placed(backend, topic, route, messages.into_iter().map(place).collect()).await
 }
@@ -441,6 +444,8 @@ async fn store_placed(
         let queue = match queue {
             Ok(queue) => queue,
             Err(failed) => {
+                // The broker group may have returned.
+                backend.doubt_route(topic);
                 outcomes[at] = Err(failed);
                 continue;
             }

@@ -157,14 +157,15 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
     let mut template = args.template()?;
     let cluster = args.target.cluster()?;
     names::resolve(&cluster, &mut args.topic).await?;
-    let mut producer = Producer::new(&cluster, &args.topic).await?;
+    let mut producer = Producer::new(cluster, &args.target, &args.topic).await?;
     if input == Input::Raw {
         let body = whole_body(&args).await?;
-        let message = [producer.prepare(template.complete(
+        let mut message = [producer.prepare(template.complete(
             Draft { body, ..Draft::default() },
             None,
             false,
         )?)];
+        Box::pin(producer.follow_value(&mut message[0])).await?;
         let sent = producer.send(&message).await?;
         if !args.quiet {
             print_sent(&args, &sent, &message[0].id, out)?;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use protocol::body::ClusterInfo;
 use protocol::internal::{is_of_group, is_of_proxies};
+use protocol::ordering::is_fifo;
 use serde::Serialize;
 
 use super::Progress;
@@ -33,6 +34,8 @@ pub struct AddPlan {
     pub users: Vec<String>,
     /// The topics whose order keys move to other queues. With `skip_ordered`, they are not created.
     pub ordered_topics: Vec<String>,
+    /// They stay on their groups, because their keys must not move.
+    pub fifo_topics: Vec<String>,
     pub compacted_topics: Vec<String>,
     pub static_topics: Vec<String>,
     pub warnings: Vec<String>,
@@ -61,6 +64,9 @@ impl Admin {
             )));
         }
         let mut spread = Spread::plan(&info, &from, &to).await?;
+        let fifo = spread.topics.iter().filter(|(_, it)| is_fifo(&it.attributes));
+        let fifo_topics = Vec::from_iter(fifo.map(|(topic, _)| topic.clone()));
+        spread.topics.retain(|_, it| !is_fifo(&it.attributes));
         let ordered = self.ordered_topics(&from, &spread).await?;
         if options.skip_ordered {
             spread.topics.retain(|topic, _| !ordered.contains(topic));
@@ -85,6 +91,7 @@ impl Admin {
             groups: of_users(spread.groups.keys()),
             users: spread.users.keys().cloned().collect(),
             ordered_topics: ordered.into_iter().collect(),
+            fifo_topics,
             compacted_topics: of_users(spread.compacted.keys()),
             static_topics: spread.static_topics.iter().cloned().collect(),
             warnings,

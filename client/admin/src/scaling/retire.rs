@@ -122,7 +122,7 @@ impl Admin {
         }
         // The start of a retirement and its cancellation change the queues that producers use.
         if options.cancel == earlier.is_some() {
-            hazards.extend(self.rerouted_keys(&broker).await);
+            hazards.extend(self.rerouted_keys(&broker, true).await);
         }
         Ok(RetirePlan {
             hazards,

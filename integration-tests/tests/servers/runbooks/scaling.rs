@@ -235,9 +235,9 @@ fn a_group_is_added_under_load() {
     site.start_broker("b");
     let plan = site.output("cluster broker add b --dry-run");
     let warnings = String::from_utf8_lossy(&plan.stderr);
-    assert!(warnings.contains("order keys will move to other queues in steps"), "{warnings}");
+    assert!(warnings.contains("fifo topics stay where they are: steps"), "{warnings}");
     assert!(warnings.contains("compacted topics stay where they are: prices"), "{warnings}");
-    assert!(site.run("cluster broker add b -y").contains("2 topics and 1 group"));
+    assert!(site.run("cluster broker add b -y").contains("1 topic and 1 group"));
     assert!(site.run("cluster broker add b").contains("0 topics and 0 groups"));
     wait_until("messages on b", || {
         producer.sent().iter().filter(|it| it.broker == "b").count() > 20

@@ -60,10 +60,15 @@ fn a_topic_reaches_another_broker_group_only_on_request() {
         ("topic update orders --every-broker", ""),
         ("apply -f - --every-broker", file.as_str()),
         ("apply -f - --every-broker", changed.as_str()),
-        ("cluster broker add broker-b", ""),
     ] {
         server.refuses(line, input, "order keys");
     }
+    says(
+        &server,
+        "cluster broker add broker-b --yes",
+        "",
+        "fifo topics stay where they are: orders",
+    );
     assert_eq!(layout(&server), json!([4, ["broker-a"]]));
 
     says(&server, "topic update orders --every-broker --yes", "", MOVES);
@@ -72,8 +77,11 @@ fn a_topic_reaches_another_broker_group_only_on_request() {
     let attributes =
         json!({"message.type": "FIFO", "reserve.time": "6", "retention.ms": "21600000"});
     assert_eq!(described[1]["attributes"], attributes);
-    says(&server, "cluster broker drain broker-b --yes", "", MOVES);
-    says(&server, "cluster broker resume broker-b", "", MOVES);
+    // A drain leaves a FIFO topic writable.
+    for line in ["cluster broker drain broker-b --yes", "cluster broker resume broker-b"] {
+        let ran = server.run(line, "");
+        assert!(ran.is_ok && !ran.err.contains(MOVES), "{line}: {ran:?}");
+    }
 }
 
 #[test]

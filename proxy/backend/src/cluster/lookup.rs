@@ -15,6 +15,7 @@ use protocol::frame::Command;
 use protocol::header::group::GetSubscriptionGroupConfig;
 use protocol::header::route::GetRouteInfo;
 use protocol::header::topic::GetTopicConfig;
+use protocol::ordering::{KEY_QUEUES_FIELD, READS_FIFO_FIELD};
 use protocol::reply::ReplyCode;
 use protocol::request::{Request, RequestCode};
 use remoting::peer::CallError;
@@ -72,7 +73,8 @@ impl Cluster {
 
     async fn route_data(&self, topic: String) -> Result<Option<TopicRouteData>, Failed> {
         let request = GetRouteInfo { topic, accept_standard_json_only: Some(true) };
-        let command = Command::request(RequestCode::GetRouteInfo.to_wire(), &request);
+        let mut command = Command::request(RequestCode::GetRouteInfo.to_wire(), &request);
+        command.fields = command.fields.with(KEY_QUEUES_FIELD, "true");
         match self.nameserver(command).await {
             Ok(reply) => read(&reply).map(Some),
             Err(error) if error.has_code(ReplyCode::TopicNotExist) => Ok(None),
@@ -92,15 +94,23 @@ impl Cluster {
 
         let request = GetTopicConfig { topic };
         let addresses = route.readable_first().map(|holder| holder.address.clone()).collect();
-        self.ask_any(addresses, &request, ReplyCode::TopicNotExist).await
+        self.ask_any(addresses, command_of(&request), ReplyCode::TopicNotExist).await
     }
 
+    /// For `reads_fifo`, see [`READS_FIFO_FIELD`].
     pub(crate) async fn group(
         self: &Arc<Self>,
         group: &str,
+        reads_fifo: bool,
     ) -> Result<Arc<SubscriptionGroupConfig>, Failed> {
-        let fetch = || self.clone().fetch_group(group.to_owned());
-        let config = self.groups.get(group, || Box::pin(fetch())).await?;
+        let fetch = || self.clone().fetch_group(group.to_owned(), reads_fifo);
+        let cache = if reads_fifo { &self.fifo_groups } else { &self.groups };
+        let config = cache.get(group, || Box::pin(fetch())).await?;
+        if reads_fifo && config.as_ref().is_some_and(|config| config.consume_message_orderly) {
+            // The next lookup finds that the group has become ordered, or has been changed again.
+            self.groups.doubt(group);
+            self.fifo_groups.doubt(group);
+        }
         config.ok_or_else(|| {
             let remark = format!("the consumer group `{group}` does not exist on any broker");
             refused(ReplyCode::SubscriptionGroupNotExist, remark)
@@ -110,6 +120,7 @@ impl Cluster {
     async fn fetch_group(
         self: Arc<Self>,
         group: String,
+        reads_fifo: bool,
     ) -> Result<Option<SubscriptionGroupConfig>, Failed> {
         let table = self.table().await?;
 
@@ -119,17 +130,20 @@ impl Cluster {
         groups.sort_by_key(|group| !self.membership.includes(group));
         let masters = groups.into_iter().filter_map(master_of);
 
-        let request = GetSubscriptionGroupConfig { group };
+        let mut request = command_of(&GetSubscriptionGroupConfig { group });
+        if reads_fifo {
+            request.fields = request.fields.with(READS_FIFO_FIELD, "true");
+        }
         let unknown = ReplyCode::SubscriptionGroupNotExist;
-        self.ask_any(masters.cloned().collect(), &request, unknown).await
+        self.ask_any(masters.cloned().collect(), request, unknown).await
     }
 
     /// Asks the brokers in turn, and returns the first successful response. Returns `None` if all
     /// respond with `unknown`.
-    async fn ask_any<R: Request, T: serde::de::DeserializeOwned>(
+    async fn ask_any<T: serde::de::DeserializeOwned>(
         &self,
         addresses: Vec<String>,
-        request: &R,
+        request: Command<'static>,
         unknown: ReplyCode,
     ) -> Result<Option<T>, Failed> {
         let no_broker = || refused(ReplyCode::SystemError, "no master broker is available yet");
@@ -138,9 +152,10 @@ impl Cluster {
         let mut left = addresses.len();
         for address in &addresses {
             left -= 1;
-            let asking = self.connections.shared.ask(address, request, Vec::new(), ANSWER_TIMEOUT);
+            let call = self.connections.shared.call(address, request.clone(), ANSWER_TIMEOUT);
+            let asking = async { successful(call.await?) };
             match with_failover_timeout(address, left, asking).await {
-                Ok((_, reply)) => return read(&reply).map(Some),
+                Ok(reply) => return read(&reply).map(Some),
                 Err(error) if error.has_code(unknown) => {}
                 Err(error) => failure = Some(error),
             }
@@ -401,6 +416,10 @@ impl Cluster {
     ) -> Result<Command<'static>, Failed> {
         self.nameservers.forward(&self.connections, command).await
     }
+}
+
+fn command_of<R: Request>(request: &R) -> Command<'static> {
+    Command::request(R::CODE.to_wire(), request)
 }
 
 /// The address of a broker group's master, which has the id 0.

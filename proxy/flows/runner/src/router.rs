@@ -6,11 +6,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use backend::partitions::{PartitionTable, TABLE_PERIOD};
-use backend::route::{Route, consistent_hash};
+use backend::route::Route;
 use backend::{Entry, Failed};
 use protocol::kafka::placement::Partitions;
-use protocol::perm;
-use protocol::record::JavaHash;
+use protocol::{ordering, perm};
 use remoting::clock;
 
 use crate::brokers::Brokers;
@@ -39,6 +38,8 @@ pub(crate) struct Router {
     statics: HashMap<String, Vec<String>>,
     /// The topics in `cached` that have Kafka's placement.
     partitioned: HashMap<String, (Partitions, Arc<PartitionTable>)>,
+    /// For a topic in `cached`, a broker group that is down and may have queues of it.
+    unknown_groups: HashMap<String, String>,
     /// The lanes of the last checkpoint, and after [`Self::route`] those for the next one.
     pub(crate) lanes: BTreeMap<String, Lanes>,
     /// A message that has passed an outbox enters no other one, where later messages could overtake
@@ -53,7 +54,18 @@ impl Router {
         stored: BTreeMap<String, Layout>,
     ) -> Self {
         let (cached, statics, partitioned, lanes) = Default::default();
-        Self { instance, home, cached, stored, statics, partitioned, lanes, is_forwarder: false }
+        let unknown_groups = HashMap::new();
+        Self {
+            instance,
+            home,
+            cached,
+            stored,
+            statics,
+            partitioned,
+            unknown_groups,
+            lanes,
+            is_forwarder: false,
+        }
     }
 
     /// Makes the next message for each topic look up its queues again.
@@ -138,7 +150,13 @@ impl Router {
                 return Ok((broker, queue.unsigned_abs()));
             }
             (None, Some(brokers)) => choose_static(brokers, choice),
-            (None, None) => choose(&self.cached[topic].0, &self.home, choice),
+            (None, None) => {
+                if let (Choice::Key(_), Some(group)) = (choice, self.unknown_groups.get(topic)) {
+                    let reason = ordering::waits_for(group).remark;
+                    return Err(format!("cannot send to `{topic}`: {reason}").into());
+                }
+                choose(&self.cached[topic].0, &self.home, choice)
+            }
         };
         Ok((broker.as_str(), queue))
     }
@@ -148,6 +166,7 @@ impl Router {
             self.cached.clear();
             self.statics.clear();
             self.partitioned.clear();
+            self.unknown_groups.clear();
         }
 
         let brokers = self.instance.shared.brokers.clone();
@@ -192,6 +211,19 @@ impl Router {
         for holder in &route.brokers {
             let queues = if holder.writable { holder.write_queues } else { 0 };
             layout.insert(holder.broker.clone(), queues.unsigned_abs());
+        }
+
+        // A task that starts while a group is down has never seen its queues.
+        self.unknown_groups.remove(topic);
+        if let Some(listed) = &route.key_queues {
+            brokers.backend.doubt_route(topic);
+            if listed.is_complete {
+                for (broker, queue) in &listed.queues {
+                    layout.insert(broker.clone(), queue.unsigned_abs() + 1);
+                }
+            } else if !layout.contains_key(&listed.queues[0].0) {
+                self.unknown_groups.insert(topic.to_owned(), listed.queues[0].0.clone());
+            }
         }
 
         // A cached route also omits a broker that has just received the topic.
@@ -276,8 +308,7 @@ fn choose_static<'b>(brokers: &'b [String], choice: &Choice) -> (&'b String, u32
 }
 
 fn queue_of_key(key: &str, total: u32) -> u32 {
-    let hash = i64::from(JavaHash::default().with(key.as_bytes()).0);
-    consistent_hash(hash, total.cast_signed()).unsigned_abs()
+    ordering::index_of_key(key, total as usize) as u32
 }
 
 /// Returns a broker and a queue of a layout that is not empty.

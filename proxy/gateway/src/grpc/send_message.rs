@@ -47,6 +47,7 @@ struct Part<'m> {
     entries: Vec<Entry>,
     /// The message group or lite topic, which selects the queue.
     key: Option<&'m str>,
+    is_lite: bool,
     /// The partition of the record's key, which takes precedence.
     partition: Option<(usize, i32)>,
     priority: Option<i32>,
@@ -263,6 +264,7 @@ fn split_into_parts<'m>(
                     indexes,
                     entries,
                     key,
+                    is_lite: kind == MessageType::Lite,
                     partition: None,
                     priority,
                     flags,
@@ -304,14 +306,14 @@ async fn send_part<'r>(
     client: &str,
     until: Option<Instant>,
 ) -> Result<(&'r str, Vec<SendResult>), Failure> {
+    let fixed = fixed_queue(route, part).inspect_err(|_| gateway.backend.doubt_route(topic))?;
     let mut failure = None;
     let mut refusing = Vec::new();
     let mut pace = Pace::default();
     let mut attempt = 0;
     while attempt < ATTEMPTS_MAX {
-        let Some((holder, queue_id)) = choose_queue(gateway, route, part, turn, &refusing) else {
-            break;
-        };
+        let queue = fixed.or_else(|| choose_queue(gateway, route, part, turn, &refusing));
+        let Some((holder, queue_id)) = queue else { break };
         let broker = &route.brokers[holder].broker;
 
         let messages = SendRequest {
@@ -421,10 +423,18 @@ fn is_unsent(failed: &Failed) -> bool {
     matches!(failed, Failed::Call(CallError::Connect { .. } | CallError::Full(_)))
 }
 
-/// Chooses the queue for a part, as an index into the brokers of the route and a queue id.
-///
-/// A key decides alone. Other parts take the queues in turn, but skip the brokers in `refusing`
-/// and, if possible, those that have failed recently.
+/// The queue that the key of a part selects, as an index into the brokers of the route and a queue
+/// id.
+fn fixed_queue(route: &Route, part: &Part<'_>) -> Result<Option<(usize, i32)>, Failed> {
+    match part.key.filter(|_| part.partition.is_none()) {
+        Some(key) if part.is_lite => Ok(route.queue_of(key)),
+        Some(key) => route.ordered_queue_of(key),
+        None => Ok(part.partition),
+    }
+}
+
+/// Chooses the queue for a part without a key. Such parts take the queues in turn, but skip the
+/// brokers in `refusing` and, if possible, those that have failed recently.
 fn choose_queue(
     gateway: &Gateway,
     route: &Route,
@@ -432,16 +442,9 @@ fn choose_queue(
     turn: usize,
     refusing: &[usize],
 ) -> Option<(usize, i32)> {
-    if part.partition.is_some() {
-        return part.partition;
-    }
-
     let count = route.writable.len();
     if count == 0 {
         return None;
-    }
-    if let Some(key) = part.key {
-        return route.queue_of(key);
     }
 
     // A priority selects the queue within a broker, which delivers from its higher queues first.

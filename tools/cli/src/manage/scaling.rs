@@ -75,6 +75,7 @@ pub(super) async fn add(
     for (kind, names) in [
         ("compacted", &plan.compacted_topics[..]),
         ("static", &plan.static_topics),
+        ("fifo", &plan.fifo_topics),
         ("ordered", skipped),
     ] {
         if !names.is_empty() {

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use admin::cluster::{BrokerQueue, Cluster, queues};
+use admin::ordered_queues::OrderedQueues;
 use admin::placement::{Partition, Placement};
-use admin::send::{Draft, NEW_TOPIC_QUEUES, SEND_OK, Sent, ids, queue_like, queue_of};
+use admin::send::{Draft, Marks, NEW_TOPIC_QUEUES, SEND_OK, Sent, has_chosen_partitions, ids};
 use admin::{Error, ErrorKind};
 use anyhow::{Context as _, Result, ensure};
 use protocol::header::send::SendMessageReply;
@@ -18,8 +19,10 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::peer::CallError;
 
+use crate::events::server::Server;
 use crate::names;
 use crate::outage::Outage;
+use crate::target::Target;
 use crate::terminal::notice;
 
 /// The maximum number of messages and of bytes in one send request. The size is well below a broker's limit.
@@ -55,6 +58,10 @@ enum Queue {
     Partition(Partition),
     /// The partition of its key, which was unknown when the message was prepared.
     OfKey,
+    /// The queue of this order key, which was unknown too.
+    OfOrderKey(String),
+    /// The partition that has the current value of its key.
+    OfValue(i32),
 }
 
 impl Outgoing {
@@ -65,10 +72,12 @@ impl Outgoing {
 
 /// Sends messages to the queues of a topic, round-robin unless they are ordered.
 pub(super) struct Producer<'c> {
-    cluster: &'c Cluster,
+    cluster: Cluster,
+    /// Selects a proxy, in case the topic has an enforced schema. It is `None` after that choice.
+    target: Option<&'c Target>,
     topic: &'c str,
     /// The queues at the start. Ordered messages keep their place in this list, even if the route changes.
-    ordered: Vec<BrokerQueue>,
+    ordered: OrderedQueues,
     /// The queues that currently accept messages.
     available: Vec<BrokerQueue>,
     /// Set if the topic places keys as Kafka does.
@@ -89,15 +98,16 @@ pub(super) struct Producer<'c> {
 }
 
 impl<'c> Producer<'c> {
-    pub(super) async fn new(cluster: &'c Cluster, topic: &'c str) -> Result<Self> {
-        let Writable { queues: available, placement, is_new, .. } =
-            writable_queues(cluster, topic).await?;
+    pub(super) async fn new(cluster: Cluster, target: &'c Target, topic: &'c str) -> Result<Self> {
+        let Writable { queues: available, ordered, placement, is_new, .. } =
+            writable_queues(&cluster, topic).await?;
         let now = clock::now_ms();
         let is_retry = topic.starts_with(protocol::name::RETRY_PREFIX);
         Ok(Self {
             cluster,
+            target: Some(target),
             topic,
-            ordered: available.clone(),
+            ordered,
             // Start at a varying queue, so that running this command once for each message also uses all queues.
             next: usize::try_from(now).unwrap_or_default() % available.len(),
             available,
@@ -116,6 +126,21 @@ impl<'c> Producer<'c> {
     pub(super) async fn is_compacted(&self) -> bool {
         let config = self.cluster.topic_config(&self.available[0].address, self.topic).await;
         config.ok().flatten().is_some_and(|it| protocol::attributes::is_compacted(&it.attributes))
+    }
+
+    /// Directs a message for a compacted topic to the partition in which a Kafka producer has stored its key.
+    pub(super) async fn follow_value(&self, message: &mut Outgoing) -> Result<()> {
+        if !properties::contains(&message.properties, name::KEYS) {
+            return Ok(());
+        }
+        let any = &self.available[0];
+        let config = self.cluster.topic_config(&any.address, self.topic).await.ok().flatten();
+        if config.is_some_and(|config| has_chosen_partitions(&config.attributes))
+            && let Some(found) = self.cluster.queue_of_value(any, &message.properties).await?
+        {
+            message.queue = Queue::OfValue(found.queue.queue_id);
+        }
+        Ok(())
     }
 
     /// Fails if any message was not confirmed.
@@ -137,14 +162,22 @@ impl<'c> Producer<'c> {
         let own = [(name::WAIT_STORE_MSG_OK, "true"), (name::UNIQ_KEY, &id)];
         let properties = properties::encode(draft.ordered_properties().into_iter().chain(own));
         let Draft { body, properties: given, origin, .. } = draft;
-        let by_key = given.get(name::SHARDING_KEY).map(|key| queue_of(key, self.ordered.len()));
-        let by_origin =
-            origin.as_ref().map(|(broker, queue)| queue_like(&self.ordered, broker, *queue));
+        let by_key = || {
+            let key = given.get(name::SHARDING_KEY)?;
+            Some(
+                self.ordered
+                    .of_key(key)
+                    .map_or_else(|_| Queue::OfOrderKey(key.clone()), Queue::Ordered),
+            )
+        };
+        let by_origin = origin
+            .as_ref()
+            .map(|(broker, queue)| Queue::Ordered(self.ordered.like(broker, *queue)));
         let choose = |placement: &Placement| placement.choose(origin.as_ref(), &properties, &body);
         let queue = match self.placement.as_ref().map(choose) {
             Some(Ok(Some(partition))) => Queue::Partition(partition),
             Some(Err(_)) => Queue::OfKey,
-            Some(Ok(None)) | None => by_origin.or(by_key).map_or(Queue::Any, Queue::Ordered),
+            Some(Ok(None)) | None => by_origin.or_else(by_key).unwrap_or(Queue::Any),
         };
         let placing = [name::TIMER_DELAY_MS, name::LITE_TOPIC, name::PRIORITY];
         let is_single = placing.iter().any(|name| given.contains_key(*name))
@@ -192,11 +225,16 @@ impl<'c> Producer<'c> {
         let subject = format!("message {}", self.sent + 1);
         let mut outage = Outage::default();
         let mut may_be_stored = false;
+        let keeps_queue = matches!(messages[0].queue, Queue::OfValue(_));
+        let marks = Marks { keeps_queue, ..Marks::default() };
         loop {
             self.next += 1;
             let sending = async {
                 let queue = self.locate(&messages[0])?;
-                let sent = self.cluster.send(&queue, own, payload.clone(), batch, now).await?;
+                let sent = self
+                    .cluster
+                    .send_marked(&queue, own, payload.clone(), batch, now, marks)
+                    .await?;
                 Ok::<_, Error>((queue, sent))
             };
             match sending.await {
@@ -209,7 +247,7 @@ impl<'c> Producer<'c> {
                     }
                     outage.end(&subject);
                     if self.is_new && self.creators.insert(broker_queue.address.clone()) {
-                        names::name_new_topic(self.cluster, &broker_queue.address, self.topic)
+                        names::name_new_topic(&self.cluster, &broker_queue.address, self.topic)
                             .await;
                     }
                     if may_be_stored {
@@ -224,6 +262,14 @@ impl<'c> Producer<'c> {
                     }
                     self.sent += messages.len() as u64;
                     return Ok(reply);
+                }
+                Err(error) if error.is(ReplyCode::NeedsProxy) && self.target.is_some() => {
+                    Box::pin(self.use_proxy()).await.with_context(|| {
+                        format!(
+                            "cannot find a proxy to check the enforced schema of `{}`",
+                            self.topic
+                        )
+                    })?;
                 }
                 Err(error) if begun.elapsed() < patience(&error, self.is_stream) => {
                     may_be_stored |= is_unanswered(&error);
@@ -243,6 +289,16 @@ impl<'c> Producer<'c> {
         }
     }
 
+    /// Sends all further messages through a proxy.
+    async fn use_proxy(&mut self) -> Result<()> {
+        if let Some(target) = self.target.take() {
+            let proxy = Server::with_target(target.clone());
+            self.cluster = proxy.cluster_behind().await?;
+            self.read_route().await;
+        }
+        Ok(())
+    }
+
     /// Reads the route again if it is old. A key's partition depends on the number of partitions.
     pub(super) async fn follow_route(&mut self) {
         if self.route_read.elapsed() > ROUTE_AGE_MAX {
@@ -259,7 +315,13 @@ impl<'c> Producer<'c> {
 
         match (&message.queue, &self.placement) {
             (Queue::Partition(partition), Some(placement)) => placement.locate(partition),
-            (Queue::Ordered(index), _) => Ok(self.ordered[*index].clone()),
+            (Queue::Ordered(index), _) => self.ordered.locate(*index),
+            (Queue::OfOrderKey(key), _) => self.ordered.locate(self.ordered.of_key(key)?),
+            (Queue::OfValue(queue_id), _) => {
+                let mut found = self.available[0].clone();
+                found.queue.queue_id = *queue_id;
+                Ok(found)
+            }
             _ => Ok(self.available[self.next % self.available.len()].clone()),
         }
     }
@@ -268,27 +330,15 @@ impl<'c> Producer<'c> {
     async fn read_route(&mut self) {
         // A topic has no route while its brokers restart, and must not be created on others then.
         let exists = !self.is_new || self.sent > 0;
-        if let Ok(Writable { queues: found, placement, is_static, is_new }) =
-            writable_queues(self.cluster, self.topic).await
+        if let Ok(Writable { queues: found, ordered, placement, is_static, is_new }) =
+            writable_queues(&self.cluster, self.topic).await
             && !(is_new && exists)
         {
-            match found.get(..self.ordered.len()).filter(|_| is_static) {
-                Some(moved) => self.ordered.clone_from_slice(moved),
-                None => follow_masters(&mut self.ordered, &found),
-            }
+            self.ordered.follow(ordered, is_static);
             self.available = found;
             self.placement = placement.or_else(|| self.placement.take());
         }
         self.route_read = clock::instant();
-    }
-}
-
-/// Updates the addresses of the queues. An ordered message waits for its queue while that has no master.
-fn follow_masters(ordered: &mut [BrokerQueue], found: &[BrokerQueue]) {
-    for known in ordered {
-        if let Ok(at) = found.binary_search_by(|it| it.queue.cmp(&known.queue)) {
-            known.address.clone_from(&found[at].address);
-        }
     }
 }
 
@@ -322,6 +372,7 @@ fn patience(error: &Error, is_stream: bool) -> Duration {
 /// The queues that accept the messages of a topic.
 struct Writable {
     queues: Vec<BrokerQueue>,
+    ordered: OrderedQueues,
     placement: Option<Placement>,
     is_static: bool,
     /// The topic has no route, and the brokers of these queues create it.
@@ -351,26 +402,12 @@ async fn writable_queues(cluster: &Cluster, topic: &str) -> Result<Writable> {
         true => gets_kafka_name.then(|| Placement::of_new(topic, &route)),
         false => Box::pin(Placement::read(cluster, topic, &route)).await?,
     };
+    let ordered = match is_new {
+        true => {
+            OrderedQueues::new(&protocol::body::TopicRouteData::default(), &broker_queues, false)
+        }
+        false => Box::pin(OrderedQueues::read(cluster, &route, &broker_queues)).await?,
+    };
     let is_static = route.topic_queue_mapping_by_broker.is_some_and(|it| !it.is_empty());
-    Ok(Writable { queues: broker_queues, placement, is_static, is_new })
-}
-
-#[cfg(test)]
-mod tests {
-    use protocol::body::MessageQueue;
-
-    use super::*;
-
-    #[test]
-    fn messages_in_order_wait_for_their_queue() {
-        let broker_queue = |broker: &str, address: &str| BrokerQueue {
-            queue: MessageQueue::new("t", broker, 0),
-            address: address.to_owned(),
-        };
-        let mut ordered = [broker_queue("a", "first:1")];
-        follow_masters(&mut ordered, &[broker_queue("b", "b:1")]);
-        assert_eq!(ordered, [broker_queue("a", "first:1")]);
-        follow_masters(&mut ordered, &[broker_queue("a", "second:1"), broker_queue("b", "b:1")]);
-        assert_eq!(ordered, [broker_queue("a", "second:1")]);
-    }
+    Ok(Writable { queues: broker_queues, ordered, placement, is_static, is_new })
 }
