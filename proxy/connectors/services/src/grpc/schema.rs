@@ -132,7 +132,7 @@ mod tests {
         assert!(encode(r#"{"s":{"a":[1.5e300,0.1,9007199254740992]}}"#).is_ok());
         for bad in [
             r#"{"s":{"a":[{"b":1790000000000000001}]}}"#,
-            r#"{"n":9007199254740993.0}"#,
+            r#"{"n":9007199254740993.5}"#,
             r#"{"n":-9223372036854775809}"#,
             r#"{"m":{"a":18446744073709551616}}"#,
             r#"{"other":1}"#,
@@ -158,6 +158,20 @@ mod tests {
             google.protobuf.Empty empty = 19; google.protobuf.NullValue nothing = 20;
         }
         service S { rpc One(R) returns (R); }"#;
+
+    #[test]
+    fn no_number_is_rounded_inside_an_any() {
+        let method = method(json!({"proto": ALL_TYPES, "method": "p.S/One"})).unwrap();
+        let encode = |text: &'static str| method.encode(&text.into());
+        let plain = encode(r#"{"any":{"@type":"x/p.R","bigId":9007199254740993}}"#).unwrap();
+        assert_eq!(
+            encode(r#"{"any":{"@type":"x/p.R","bigId":9007199254740993.0}}"#).unwrap(),
+            plain
+        );
+
+        let untyped = r#"{"any":{"@type":"x/google.protobuf.Value","value":1790000000000000001}}"#;
+        assert!(encode(untyped).unwrap_err().is_refusal);
+    }
 
     /// Inputs on which the encoder must agree with `prost-reflect`, whether they are valid or not.
     const INPUTS: &[&str] = &[
@@ -196,7 +210,6 @@ mod tests {
         r#"{"any":{"@type":"x/p.R","bigId":1e18}}"#,
         r#"{"any":{"@type":"x/google.protobuf.Empty","value":{}}}"#,
         r#"{"any":{"@type":"x/google.protobuf.Duration","value":"1s","other":1}}"#,
-        r#"{"any":{"@type":"x/google.protobuf.Value","value":1790000000000000001}}"#,
         r#"{"any":{"@type":"x/p.Unknown","value":""}}"#,
         r#"{"any":{"@type":"p.R"}}"#,
         r#"{"any":{}}"#,

@@ -52,23 +52,10 @@ pub(super) struct Time {
 
 impl Dialect {
     /// Protobuf's own JSON has long integers and the keys of maps as strings.
-    ///
-    /// With `may_round`, the standard dialect also takes a number from 2^53 on that has a fraction
-    /// or an exponent, and rounds it to a double.
-    pub(super) fn integer(
-        self,
-        kind: Kind,
-        value: &Value<'_>,
-        may_round: bool,
-    ) -> Result<i128, String> {
+    pub(super) fn integer(self, kind: Kind, value: &Value<'_>) -> Result<i128, String> {
         let number = match (self, value) {
-            (Self::Exact, Value::Number(digits)) => exact_integer(digits),
+            (_, Value::Number(digits)) => digits.parse().ok().or_else(|| exact_integer(digits)),
             (Self::Exact, Value::Text(digits)) if is_json(digits) => exact_integer(digits),
-            (Self::Standard, Value::Number(digits)) => digits.parse().ok().or_else(|| {
-                let double: f64 = digits.parse().ok()?;
-                let fits = double.fract() == 0.0 && (may_round || double.abs() < INEXACT_MIN);
-                fits.then_some(double as i128)
-            }),
             (Self::Standard, Value::Text(digits)) => digits.parse().ok(),
             _ => None,
         };

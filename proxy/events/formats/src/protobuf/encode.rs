@@ -53,8 +53,6 @@ struct Encoder<'s> {
     model: &'s Model,
     dialect: Dialect,
     ignores_unknown: bool,
-    /// Set within an `Any` or an extension, where the standard dialect rounds numbers from 2^53 on.
-    may_round: bool,
     out: &'s mut Vec<u8>,
     /// The steps to the current value, such as `.name` and `[0]`. An error leaves them in place.
     path: Vec<String>,
@@ -62,7 +60,7 @@ struct Encoder<'s> {
 
 impl<'s> Encoder<'s> {
     fn new(model: &'s Model, dialect: Dialect, out: &'s mut Vec<u8>) -> Self {
-        Self { model, dialect, ignores_unknown: false, may_round: false, out, path: Vec::new() }
+        Self { model, dialect, ignores_unknown: false, out, path: Vec::new() }
     }
 
     fn document(mut self, message: usize, json: &[u8]) -> Outcome {
@@ -89,20 +87,11 @@ impl<'s> Encoder<'s> {
         Ok(())
     }
 
-    fn with_rounding(&mut self, write: impl FnOnce(&mut Self) -> Outcome) -> Outcome {
-        let before = std::mem::replace(&mut self.may_round, true);
-        let result = write(self);
-        self.may_round = before;
-        result
-    }
-
     fn message(&mut self, message: &Message, value: &Value<'_>) -> Outcome {
         let fields = &message.fields;
         match (message.well_known, value) {
             (None, _) => self.members(message, object(value)?.iter().collect()),
-            (Some(WellKnown::Any), _) => {
-                self.with_rounding(|this| this.any(fields, object(value)?))
-            }
+            (Some(WellKnown::Any), _) => self.any(fields, object(value)?),
             (Some(WellKnown::OneField), _) => self.field(&fields[0], value),
             (Some(WellKnown::Value), _) => self.untyped(fields, value),
             (Some(WellKnown::FieldMask), _) => {
@@ -122,11 +111,10 @@ impl<'s> Encoder<'s> {
 
     /// Writes a `google.protobuf.Value`, which has a field for each of JSON's types.
     fn untyped(&mut self, fields: &[Field], value: &Value<'_>) -> Outcome {
-        let checks_size = !self.is_exact() && !self.may_round;
         let index = match value {
             Value::Null => 0,
             // The schema does not show that the number becomes a double.
-            Value::Number(digits) if checks_size && is_large_and_rounded(digits) => {
+            Value::Number(digits) if !self.is_exact() && is_large_and_rounded(digits) => {
                 return Err("would be rounded; send it as a string".to_owned());
             }
             Value::Number(_) => 1,
@@ -177,11 +165,7 @@ impl<'s> Encoder<'s> {
                 }
 
                 let start = this.out.len();
-                if field.is_extension() {
-                    this.with_rounding(|this| this.field(field, &value.value))?;
-                } else {
-                    this.field(field, &value.value)?;
-                }
+                this.field(field, &value.value)?;
 
                 // A reader would merge two lists or two messages, so the earlier one is removed.
                 if last.get(index).is_some_and(|last| *last != position) {
@@ -393,9 +377,9 @@ impl<'s> Encoder<'s> {
                 *number.ok_or_else(|| format!("is not a value of {}", known.full_name))? as u64
             }
             (Kind::Sint32 | Kind::Sint64, _) => {
-                varint::to_zigzag(dialect.integer(kind, value, self.may_round)? as i64)
+                varint::to_zigzag(dialect.integer(kind, value)? as i64)
             }
-            _ => dialect.integer(kind, value, self.may_round)? as u64,
+            _ => dialect.integer(kind, value)? as u64,
         };
 
         match wire_type(kind) {

@@ -240,12 +240,6 @@ impl Model {
     }
 }
 
-impl Field {
-    pub(super) fn is_extension(&self) -> bool {
-        self.name.starts_with('[')
-    }
-}
-
 impl Message {
     pub(super) fn numbered(&self, number: u32) -> Option<&Field> {
         self.fields.binary_search_by_key(&number, |it| it.number).ok().map(|it| &self.fields[it])
