@@ -173,7 +173,13 @@ impl Content {
                 head.item_bytes += json.len() + 1;
                 items.push((item(index, order), Some(json.into())));
             } else if function.has_items() {
-                let json = value::normalized(json);
+                let written = value::normalized(json);
+                // A total counts its members as they arrive, so equal numbers must share an entry. An entry that exists
+                // in another spelling stays in use.
+                let is_stored = || context.store.get(&item(index, written.as_bytes())).is_some();
+                let plain = is_total.then(|| value::with_plain_numbers(&written));
+                let plain = plain.filter(|plain| *plain != written && !is_stored());
+                let json: &str = plain.as_deref().unwrap_or(&written);
                 let entry = item(index, json.as_bytes());
                 let old = context.store.get(&entry).map_or(Ok(0), occurrences)?;
                 let new = match function {
@@ -280,12 +286,14 @@ impl<'a> Panes<'a> {
         self.items(list).map(|(_, json)| codec::text(json)).collect()
     }
 
+    /// Equal numbers are one member, as they are one key. It has the shortest of their spellings.
     fn set(&self, list: usize) -> Result<Vec<&'a str>, Error> {
-        let values = self.items(list).map(|(json, _)| codec::text(json));
-        let mut values = values.collect::<Result<Vec<_>, _>>()?;
-        values.sort_unstable();
-        values.dedup();
-        Ok(values)
+        let member = |json: &'a str| (value::with_plain_numbers(json), json.len(), json);
+        let members = self.items(list).map(|(json, _)| codec::text(json).map(member));
+        let mut members = members.collect::<Result<Vec<_>, _>>()?;
+        members.sort_unstable();
+        members.dedup_by(|a, b| a.0 == b.0);
+        Ok(members.into_iter().map(|(.., json)| json).collect())
     }
 
     fn numbers(&self, list: usize) -> Result<Vec<(BigDecimal, u64)>, Error> {

@@ -77,6 +77,22 @@ fn values_pass_unchanged_and_sums_are_exact() {
 }
 
 #[test]
+fn equal_numbers_are_one_distinct_value() {
+    let values = ["2.50", "2.5", "25e-1", "3.0", "3", "[1.0]", "[1]", r#""07""#, r#""7""#];
+    let mut task = window(tumbling(1000), &[Distinct, CountDistinct]);
+    let mut total = window(Shape::Total { ttl_ms: None }, &[CountDistinct]);
+    let mut results = Vec::new();
+    for value in values {
+        add(&mut task, r#""k""#, 1, value);
+        results.extend(add(&mut total, r#""k""#, 1, value));
+    }
+
+    let fields = r#""distinct":[2.5,3,"07","7",[1]],"countdistinct":5}"#;
+    assert!(data(&advance(&mut task, 1000))[0].ends_with(fields));
+    assert!(data(&results).last().unwrap().ends_with(r#""countdistinct":5}"#));
+}
+
+#[test]
 fn the_last_window_closes_without_more_input() {
     let mut task = window(tumbling(60_000), &[Count]);
     let mut busy = Progress::default();
