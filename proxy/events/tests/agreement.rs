@@ -125,19 +125,21 @@ mod naive {
                 !operands.iter().any(|operand| operate(operator, operand, value))
             }
             ("anything-but", one) => !is(one, value),
-            ("numeric", Value::Array(bounds)) => value.as_f64().is_some_and(|number| {
-                bounds.chunks(2).all(|pair| {
-                    let bound = pair[1].as_f64().expect("a number");
-                    match pair[0].as_str().expect("a comparison") {
-                        "=" => number == bound,
-                        "!=" => number != bound,
-                        "<" => number < bound,
-                        "<=" => number <= bound,
-                        ">" => number > bound,
-                        _ => number >= bound,
-                    }
+            ("numeric", Value::Array(bounds)) => {
+                value.as_f64().or_else(|| value.as_str()?.parse().ok()).is_some_and(|number| {
+                    bounds.chunks(2).all(|pair| {
+                        let bound = pair[1].as_f64().expect("a number");
+                        match pair[0].as_str().expect("a comparison") {
+                            "=" => number == bound,
+                            "!=" => number != bound,
+                            "<" => number < bound,
+                            "<=" => number <= bound,
+                            ">" => number > bound,
+                            _ => number >= bound,
+                        }
+                    })
                 })
-            }),
+            }
             ("prefix" | "suffix", Value::Object(inner)) => {
                 let operand = lower(&inner["equals-ignore-case"]).into();
                 lower(value).is_some_and(|text| operate(operator, &operand, &text.into()))

@@ -64,6 +64,15 @@ impl Decimal {
         Some(Self { negative, point, mantissa, more })
     }
 
+    /// The number that a text holds, such as `9.50`, `+5` or `007`.
+    pub fn of_text(text: &str) -> Option<Self> {
+        let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+        let is_digit = |letter: char| letter.is_ascii_digit();
+        let has_digits = unsigned.trim_start_matches('.').starts_with(is_digit)
+            && unsigned.trim_end_matches('.').ends_with(is_digit);
+        has_digits.then(|| Self::parse(text.trim_start_matches('+'))).flatten()
+    }
+
     /// A key that two numbers share only if they are equal.
     #[inline]
     pub fn key(&self) -> [u8; 21] {
@@ -113,7 +122,8 @@ fn exponent(text: &str) -> Option<i64> {
     };
     let mut exponent = 0_i64;
     for byte in digits.bytes() {
-        exponent = exponent.saturating_mul(10).saturating_add(i64::from(byte.checked_sub(b'0')?));
+        let digit = char::from(byte).to_digit(10)?;
+        exponent = exponent.saturating_mul(10).saturating_add(digit.into());
     }
     // This bound is far above `EXPONENT_MAX`, and later additions cannot overflow.
     let exponent = exponent.min(i64::from(i32::MAX));
@@ -174,6 +184,18 @@ mod tests {
                 assert_eq!(a.cmp(&b), i.cmp(&j), "{left} and {right}");
                 assert_eq!(a.rank().cmp(&b.rank()), i.cmp(&j), "{left} and {right}");
             }
+        }
+    }
+
+    #[test]
+    fn only_a_whole_text_holds_a_number() {
+        for text in ["9.50", "+9.5", "009.5", ".95e1", "95E-1"] {
+            assert_eq!(Decimal::of_text(text), Decimal::parse("9.5"), "{text}");
+        }
+        for text in
+            ["", "-", ".", "e5", "1e", "1e+", "12e4f5", "1.2.3", "2026-01", "+-1", "9 ", "NaN"]
+        {
+            assert_eq!(Decimal::of_text(text), None, "{text}");
         }
     }
 

@@ -7,6 +7,7 @@ mod ranges;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;
 
+use json::decimal::Decimal;
 use smallvec::SmallVec;
 
 use super::scan::Leaf;
@@ -315,6 +316,12 @@ impl Index {
         let plain = |bytes: &[u8]| exact.then(|| key(leaf.node, Kind::Exact, bytes).hash);
         match leaf.scalar() {
             Scalar::Text(text) => {
+                if !node.ranges.is_empty()
+                    && let Some(number) = Decimal::of_text(text)
+                {
+                    node.ranges.find(&number, found);
+                }
+
                 let mut fold = None;
                 for (kind, _) in &node.kinds {
                     let Kind::Part(size) = kind else {
@@ -483,7 +490,7 @@ fn access(node: u32, predicate: &Predicate) -> Access {
             folded_access(node, *anchor, &text.to_ascii_lowercase())
         }
         Predicate::Wildcard(wildcard) => first(&wildcard_keys(node, wildcard)),
-        Predicate::Numeric(bounds) => Range::of(bounds).map_or(Access::Path, Access::Range),
+        Predicate::Numeric { bounds, .. } => Range::of(bounds).map_or(Access::Path, Access::Range),
         Predicate::Cidr(network) => {
             let bits = network.prefix_len();
             let kind =

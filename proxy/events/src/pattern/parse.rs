@@ -449,7 +449,7 @@ impl Parser {
                 return wrong(value.at, "no number is within this range");
             }
         }
-        Ok(Predicate::Numeric(bounds.into()))
+        Ok(Predicate::Numeric { bounds: bounds.into(), reads_text: self.dialect == Dialect::Ferro })
     }
 
     fn anything_but(&mut self, value: &Json<'_>) -> Parsed<Predicate> {

@@ -33,8 +33,11 @@ pub(crate) enum Predicate {
     IgnoreCaseAws(Anchor, Box<str>),
     Wildcard(Wildcard),
     Regex(Box<regex::Regex>),
-    /// Numeric comparisons that must all hold.
-    Numeric(Box<[(Relation, Decimal)]>),
+    /// Numeric comparisons that must all hold. With `reads_text`, a string that holds a number counts as that number.
+    Numeric {
+        bounds: Box<[(Relation, Decimal)]>,
+        reads_text: bool,
+    },
     /// A string that is an IP address in this network.
     Cidr(IpNet),
     /// Any value at all.
@@ -82,7 +85,7 @@ impl Predicate {
             (Self::Null, Scalar::Null) => true,
             (Self::Bool(wanted), Scalar::Bool(truth)) => *wanted == truth,
             (Self::Number(wanted), Scalar::Number(number)) => *wanted == number,
-            (Self::Numeric(bounds), Scalar::Number(number)) => {
+            (Self::Numeric { bounds, .. }, Scalar::Number(number)) => {
                 bounds.iter().all(|(relation, bound)| relation.holds(&number, bound))
             }
             (_, Scalar::Text(text)) => self.holds_text(text),
@@ -112,6 +115,9 @@ impl Predicate {
             Self::IgnoreCaseAws(Anchor::End, wanted) => has_suffix_aws(wanted, text),
             Self::Wildcard(wildcard) => wildcard.holds(text),
             Self::Regex(regex) => regex.is_match(text),
+            Self::Numeric { reads_text: true, .. } => {
+                Decimal::of_text(text).is_some_and(|number| self.holds(Scalar::Number(number)))
+            }
             Self::Cidr(network) => address(text).is_some_and(|address| network.contains(&address)),
             _ => false,
         }

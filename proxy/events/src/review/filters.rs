@@ -93,7 +93,10 @@ fn property_path(name: &str) -> String {
 fn matches_no_text(predicate: &Predicate) -> bool {
     matches!(
         predicate,
-        Predicate::Null | Predicate::Bool(_) | Predicate::Number(_) | Predicate::Numeric(_)
+        Predicate::Null
+            | Predicate::Bool(_)
+            | Predicate::Number(_)
+            | Predicate::Numeric { reads_text: false, .. }
     )
 }
 

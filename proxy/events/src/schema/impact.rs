@@ -370,8 +370,9 @@ impl Asking<'_> {
                 (is("number") || is("integer") && number.is_whole())
                     && within(members, &[(Relation::Equal, *number)])
             }
-            Predicate::Numeric(bounds) => {
-                (is("number") || is("integer")) && within(members, bounds)
+            Predicate::Numeric { bounds, reads_text } => {
+                *reads_text && is("string")
+                    || (is("number") || is("integer")) && within(members, bounds)
             }
             _ => is("string"),
         }

@@ -10,11 +10,12 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use json::big_decimal::BigDecimal;
+use json::decimal::Decimal;
 
 use crate::comparisons::{self, Comparison, is, list};
 use crate::exact;
 use crate::operators::LITERAL;
-use crate::ranks::{COLLATION, COMPARE, DIFFER, NUMERIC, SORT_KEY, UNWRAP, WRAP, number};
+use crate::ranks::{COLLATION, COMPARE, DIFFER, NUMERIC, SORT_KEY, UNWRAP, WRAP};
 use crate::selects::{self, ResultColumn, Select};
 use crate::tokens::{Kind, Token, quoted, tokens};
 
@@ -224,8 +225,9 @@ impl<'a> Query<'a> {
             return Vec::new();
         }
 
-        let has_word =
-            operands.iter().any(|it| self.string(it).is_some_and(|it| number(&it).is_none()));
+        let has_word = operands
+            .iter()
+            .any(|it| self.string(it).is_some_and(|it| Decimal::of_text(&it).is_none()));
         let has_number =
             operands.iter().any(|it| self.literal(it).is_some() || self.string(it).is_some());
         // The equality of a join needs its index.
@@ -261,7 +263,7 @@ impl<'a> Query<'a> {
         for item in operands[1..].iter().filter(|it| is(&self.tokens, it.end, &[",", ")"])) {
             has_number |= self.literal(item).is_some();
             edits.extend(self.long_literal(NUMERIC, item, operands));
-            if let Some(text) = self.string(item).filter(|text| number(text).is_some()) {
+            if let Some(text) = self.string(item).filter(|text| Decimal::of_text(text).is_some()) {
                 let end = self.bytes(item).end;
                 edits.push((end, end, format!(", {NUMERIC}('{text}')")));
             }
@@ -316,7 +318,7 @@ impl<'a> Query<'a> {
     /// The text of an operand that is a number.
     fn literal(&self, operand: &Range<usize>) -> Option<String> {
         let text: String = self.tokens[operand.clone()].iter().map(|token| token.text).collect();
-        number(&text).map(|_| text)
+        Decimal::of_text(&text).map(|_| text)
     }
 
     fn string(&self, operand: &Range<usize>) -> Option<String> {

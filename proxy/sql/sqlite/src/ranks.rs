@@ -12,7 +12,6 @@ use rusqlite::types::ValueRef;
 
 use crate::exact::{Numbers, SharedNumbers};
 use crate::functions::FLAGS;
-use crate::operand::number_length;
 use crate::value::Value;
 
 /// Orders texts only. SQLite puts all of them after the numbers.
@@ -37,9 +36,11 @@ const TEXT: u8 = 3;
 const BLOB: u8 = 4;
 
 pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> rusqlite::Result<()> {
-    connection.create_collation(COLLATION, |a, b| match (number(a), number(b)) {
-        (Some(x), Some(y)) => x.cmp(&y).then_with(|| a.cmp(b)),
-        (x, y) => (x.is_none(), a).cmp(&(y.is_none(), b)),
+    connection.create_collation(COLLATION, |a, b| {
+        match (Decimal::of_text(a), Decimal::of_text(b)) {
+            (Some(x), Some(y)) => x.cmp(&y).then_with(|| a.cmp(b)),
+            (x, y) => (x.is_none(), a).cmp(&(y.is_none(), b)),
+        }
     })?;
 
     let shared = numbers.clone();
@@ -73,21 +74,15 @@ pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> rusq
     })
 }
 
-/// The number that a text holds, such as `9.50`, `+5` or `007`.
-pub(crate) fn number(text: &str) -> Option<Decimal> {
-    let is_number = !text.is_empty() && number_length(text, u8::is_ascii_digit) == text.len();
-    is_number.then(|| Decimal::parse(text.trim_start_matches('+'))).flatten()
-}
-
 fn decimal(value: ValueRef<'_>, numbers: &Numbers) -> Option<Decimal> {
     match value {
         ValueRef::Null | ValueRef::Blob(_) => None,
         ValueRef::Integer(integer) => Some(integer.into()),
         ValueRef::Real(float) => match numbers.original(float) {
-            Some(digits) => number(digits),
+            Some(digits) => Decimal::of_text(digits),
             None => Decimal::parse(&format!("{:e}", float.clamp(f64::MIN, f64::MAX))),
         },
-        ValueRef::Text(text) => number(str::from_utf8(text).ok()?),
+        ValueRef::Text(text) => Decimal::of_text(str::from_utf8(text).ok()?),
     }
 }
 
