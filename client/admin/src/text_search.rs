@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 
 use encoding_rs::{DecoderResult, GBK};
+use protocol::kafka::{HEADERS_PROPERTY, records};
 use protocol::properties::{self, name};
 use regex::bytes::{Regex, RegexBuilder};
 
@@ -10,7 +11,8 @@ use regex::bytes::{Regex, RegexBuilder};
 const PROBE_BYTES: usize = 512;
 const PHRASE_BYTES_MAX: usize = 4096;
 
-/// Text in the body, the tag, a key or a user's property, in any case. `NAME=VALUE` also matches that property.
+/// Text in the body, the tag, a key, a user's property or a header, in any case. `NAME=VALUE` also matches that property
+/// or header.
 #[derive(Debug, Clone)]
 pub struct Phrase {
     text: String,
@@ -37,13 +39,29 @@ impl Phrase {
     pub fn is_in(&self, properties: &[u8], body: &Body<'_>) -> bool {
         self.regex.is_match(body.bytes)
             || self.is_in_properties(properties)
+            || self.is_in_headers(properties, body.bytes)
             || body.gbk().is_some_and(|text| self.regex.is_match(text.as_bytes()))
             || body.unescaped().is_some_and(|text| self.regex.is_match(text))
     }
 
+    fn pair(&self) -> Option<(&[u8], &[u8])> {
+        self.text.split_once('=').map(|(name, value)| (name.as_bytes(), value.as_bytes()))
+    }
+
+    /// Searches the headers of a Kafka record that are not properties, such as repeated and empty ones.
+    fn is_in_headers(&self, stored: &[u8], body: &[u8]) -> bool {
+        let json = properties::get(stored, HEADERS_PROPERTY);
+        let json = json.or_else(|| records::Body::of(stored, body).long_headers);
+        let headers = json.and_then(|json| records::merge_headers(&[], json)).unwrap_or_default();
+        headers.iter().any(|(name, value)| {
+            let value = value.as_deref().unwrap_or_default();
+            self.pair() == Some((&**name, value)) || self.regex.is_match(value)
+        })
+    }
+
     fn is_in_properties(&self, stored: &[u8]) -> bool {
         let Self { text, regex } = self;
-        let pair = text.split_once('=').map(|(name, value)| (name.as_bytes(), value.as_bytes()));
+        let pair = self.pair();
         properties::pairs(stored).any(|(name, value)| {
             // Brokers add the same properties to all messages, so a word in them would match everything.
             let is_own = || match std::str::from_utf8(name) {

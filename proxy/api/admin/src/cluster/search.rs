@@ -73,10 +73,10 @@ async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<S
     let text = query.q.trim();
     let key = ["id:", "key:"].iter().find_map(|prefix| text.strip_prefix(prefix)).map(str::trim);
     let has_names = query.only != Some(SearchScope::Messages) && key.is_none() && !text.is_empty();
-    let text = key.unwrap_or(text);
-    // A key cannot contain a space, because spaces separate the keys of a message.
-    let has_messages =
-        query.only != Some(SearchScope::Names) && !text.is_empty() && !text.contains(' ');
+    // The filter of a topic needs quotes around a key with a space, so they are accepted here too.
+    let unquoted = key.and_then(|key| serde_json::from_str::<String>(key).ok());
+    let text = unquoted.as_deref().or(key).unwrap_or(text);
+    let has_messages = query.only != Some(SearchScope::Names) && !text.is_empty();
     let figures = admin.figures().await?;
     let reader = caller.clone();
     let all = figures.clone();

@@ -269,6 +269,7 @@ mod tests {
             ("UNIQ_KEY", "ABC1"),
             ("CLUSTER", "DefaultCluster"),
             ("region", "far north"),
+            (protocol::kafka::HEADERS_PROPERTY, r#"[[1,"hop","a"],[2,"hop","b"]]"#),
         ]);
         let record = Record {
             body_crc: 0,
@@ -294,7 +295,8 @@ mod tests {
     fn a_message_must_match_every_term() {
         let found = r#" ; LAMP cable ; "köln west" ; "paid": true ; north ; k1 ; ABC1 ; tag:paid ; tag:new tag:paid ;
             tag:new||paid ; key:k:2 ; key: "k1" ; id:ABC1 ; id:b:1:7 ; id:7F00000100002A9F0000000000000064 ;
-            region="far north" ; level=warn ; $.id=9007199254740993 ; $.sum > 19.8 $.sum<=19.9 ; $.no = 17 ;
+            region="far north" ; level=warn ; $.id=9007199254740993 ; $.sum > 19.8 $.sum<=19.9 ; $.no = 17 ; $.no > 9 ;
+            hop=a ; hop=b ;
             $.city == "Köln West" ; $.city ~ West ; $.paid=true ; $.items.name=cable ; $.items[0].name='lamp' ;
             $.items[*].name != lamp ; $["a b"] ; $['a b'] ; $.items[-1].name=cable ;
             $..name=lamp ; $.sum != 3 lamp ; -tag:new ; lamp -sofa ; -"17 18" ; -$.none ; -key:k ; -id:b:1:8"#;
@@ -303,7 +305,7 @@ mod tests {
         }
         let not_found = r#"lamp sofa ; "lamp cable" ; cluster ; ABC ; l.mp ; tag:pai ; key:k ; id:b:1:8 ; region=far ;
             $.id=9007199254740992 ; $.sum > 19.9 ; $.sum = "19.90" ; $.items[1].name=lamp ; $.none ; $.none != 1 ;
-            $.no != 17 ; -tag:new||paid ; -LAMP ; cable -$.paid=true ; -key:k1 ; -region="far north""#;
+            $.no != 17 ; hop=c ; -hop=b ; -tag:new||paid ; -LAMP ; cable -$.paid=true ; -key:k1 ; -region="far north""#;
         for query in not_found.split(';') {
             assert!(!matches(query), "{query}");
         }
