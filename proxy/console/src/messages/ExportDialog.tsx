@@ -10,7 +10,6 @@ import {
   Facts,
   Field,
   format,
-  get,
   NumberInput,
   type RequestOptions,
   Segments,
@@ -43,8 +42,8 @@ export function ExportDialog({ topic, scope, onClose }: { topic: string; scope: 
   const request = { path: { topic: shownName(topic) }, query: { ...query, limit } };
   const name = `${shownName(topic)}.${kind}`;
   const run = async () => {
-    // The browser does not report the failure of a download to the page, so a search checks the request first.
-    await get("/v1/topics/{topic}/messages", { path: { topic }, query: { ...query, q: "", limit: 1 }, signal });
+    // The browser does not report the failure of a download to the page, so an empty export checks the request first.
+    await send("GET", ROUTE, { ...request, query: { ...query, limit: 0 }, signal });
     if (kind === "jsonl") return downloadUrl(apiUrl(ROUTE, request), name);
     const { parts, count } = await buildCsv({ ...request, signal }, scope.columns, setWritten);
     download(parts, name);

@@ -41,6 +41,7 @@ interface Props {
   topic: string;
   /** `topic` names an archive, which can only be searched. */
   isArchive?: boolean;
+  compacted?: boolean;
   /** When the topic last stored a message. */
   lastStoredMs: number | null | undefined;
   /** Changes when the user has sent messages, which starts the search again. */
@@ -49,7 +50,7 @@ interface Props {
   empty: ComponentChildren;
 }
 
-export function MessageBrowser({ topic, isArchive, lastStoredMs, revision, empty }: Props) {
+export function MessageBrowser({ topic, isArchive, compacted, lastStoredMs, revision, empty }: Props) {
   const scope = readScope();
   const [live, selected] = [!isArchive && param("live") !== "", param("message")];
   const list = useMessages(topic, scope, live, revision, isArchive);
@@ -148,7 +149,10 @@ export function MessageBrowser({ topic, isArchive, lastStoredMs, revision, empty
           <Card
             title={t.messages}
             actions={actions}
-            footer={list.items && !(blank && !live) && <Progress list={list} scope={scope} live={live} held={held} />}
+            footer={
+              list.items &&
+              !(blank && !live) && <Progress list={list} scope={scope} live={live} held={held} compacted={compacted} />
+            }
           >
             {!blank && !isArchive && <SearchedVolume topic={topic} scope={scope} list={list} live={live} />}
             <ErrorNote error={list.error} retry={list.reload} />
@@ -194,7 +198,8 @@ function SearchedVolume({ topic, scope, list, live }: { topic: string; scope: Sc
 }
 
 /** Says how far the search has come, or what the tail has received. */
-function Progress({ list, scope, live, held }: { list: List; scope: Scope; live: boolean; held: boolean }) {
+function Progress(props: { list: List; scope: Scope; live: boolean; held: boolean; compacted?: boolean }) {
+  const { list, scope, live, held, compacted } = props;
   const { page, tail, items = [] } = list;
   const counts = tail && t.received(tail.received, tail.skipped);
   if (live) {
@@ -217,6 +222,7 @@ function Progress({ list, scope, live, held }: { list: List; scope: Scope; live:
       <span class="grow" role="status">
         <b>{(scope.q ? t.matchCount : t.messageCount)(items.length)}</b> <span class="muted">{counts ?? extent}</span>
       </span>
+      {compacted && <span class="muted">{t.onlyLatest}</span>}
       {list.searching && <span class="spinner muted" />}
       {(list.searching || page?.next) && (
         <Button compact onClick={list.searching ? list.stop : list.further}>

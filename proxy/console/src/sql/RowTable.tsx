@@ -18,7 +18,7 @@ import {
 } from "../kit";
 import type { Result } from "./run";
 import { t } from "./texts";
-import { hasNumbers, isBytes, type ResultColumn, type Row, textOf, type Value } from "./values";
+import { hasNumbers, isBytes, isTime, type ResultColumn, type Row, textOf, type Value } from "./values";
 
 const PAGE_ROWS = 100;
 const CELL_CHARACTERS_MAX = 200;
@@ -86,7 +86,7 @@ export function resultColumns({ columns, rows }: Result): Column<number>[] {
 function cell(value: Value, type: ResultColumn["type"]) {
   if (value === null) return <i class="muted">NULL</i>;
   if (isBytes(value)) return <i class="muted">{t.bytes(Math.floor(value.base64.replace(/=+$/, "").length * 0.75))}</i>;
-  if (type === "timestamp" && typeof value === "number" && !Number.isNaN(new Date(value).getTime())) {
+  if (isTime(value, type)) {
     return <time title={String(value)}>{`${format.date(value)} ${format.clock(value)}${format.millis(value)}`}</time>;
   }
   const text = textOf(value);

@@ -23,9 +23,15 @@ export function textOf(value: Value | undefined): string {
 export const hasNumbers = (rows: readonly Row[], at: number) =>
   rows.some((row) => isNumber(row[at])) && rows.every((row) => row[at] === null || isNumber(row[at]));
 
+/** Whether a value is shown as a date and a time. */
+export const isTime = (value: Value, type: ResultColumn["type"] | undefined): value is number =>
+  type === "timestamp" && typeof value === "number" && !Number.isNaN(new Date(value).getTime());
+
 export function toCsv(columns: readonly ResultColumn[], rows: readonly Row[]): string[] {
+  const cell = (value: Value, at: number) =>
+    isTime(value, columns[at]?.type) ? new Date(value).toISOString() : textOf(value);
   // The byte order mark makes spreadsheets read the file as UTF-8.
-  return ["\ufeff", csvLine(columns.map(({ name }) => name)), ...rows.map((row) => csvLine(row.map(textOf)))];
+  return ["\ufeff", csvLine(columns.map(({ name }) => name)), ...rows.map((row) => csvLine(row.map(cell)))];
 }
 
 export function toJsonLines(columns: readonly ResultColumn[], rows: readonly Row[]): string[] {

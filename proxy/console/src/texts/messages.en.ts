@@ -81,6 +81,7 @@ export default {
   listedPart: (_scanned: number, total: number, time: string) => `of ${count(total)}, back to ${time}`,
   searchedAll: (total: number) => `in ${messages(total)}; the search is complete`,
   listedAll: "in total",
+  onlyLatest: "Only the latest message of each key is shown.",
   searchFurther: "Search further",
   showMore: "Show earlier",
   stop: "Stop",

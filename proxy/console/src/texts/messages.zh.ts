@@ -79,6 +79,7 @@ export default {
   listedPart: (_scanned, total, time) => `共 ${count(total)} 条，回溯至 ${time}`,
   searchedAll: (total) => `已搜索全部 ${count(total)} 条消息`,
   listedAll: "已全部显示",
+  onlyLatest: "仅显示每个消息键的最新一条消息。",
   searchFurther: "继续搜索",
   showMore: "显示更早的消息",
   stop: "停止",

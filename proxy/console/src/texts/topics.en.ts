@@ -68,6 +68,7 @@ export default {
     settings: "Settings",
   },
   stores: (n: number) => plural(n, "message"),
+  storesWithReplaced: (n: number) => `${plural(n, "message")}, including replaced values`,
   receives: (rate: string) => `${rate} per second`,
   receivesDelayed: (sent: string, stored: string) => `${sent} sent with a delay and ${stored} stored per second`,
   alsoDelayed: (rate: string) => `${rate} are sent with a delay`,

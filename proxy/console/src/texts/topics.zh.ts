@@ -69,6 +69,7 @@ export default {
     settings: "设置",
   },
   stores: (n) => `${count(n)} 条消息`,
+  storesWithReplaced: (n) => `${count(n)} 条消息（含已被替换的值）`,
   receives: (rate) => `每秒 ${rate} 条`,
   receivesDelayed: (sent, stored) => `每秒发送 ${sent} 条定时消息，写入 ${stored} 条`,
   alsoDelayed: (rate) => `定时消息的发送速率为 ${rate}`,

@@ -172,7 +172,13 @@ export function TopicPage(props: { name: string; tab: string }) {
       {tab === "messages" ? (
         <>
           {topic && <ErrorNote error={query.error} retry={query.reload} />}
-          <MessageBrowser topic={name} lastStoredMs={topic?.lastStoredMs} revision={revision} empty={empty} />
+          <MessageBrowser
+            topic={name}
+            compacted={topic?.compacted}
+            lastStoredMs={topic?.lastStoredMs}
+            revision={revision}
+            empty={empty}
+          />
         </>
       ) : inCatalog ? (
         <LazyCatalogTab topic={name} tab={tab} entry={entry} />
@@ -220,7 +226,7 @@ function Summary({ topic, entry }: { topic?: Schema<"TopicDetail">; entry?: Entr
     </>
   );
   const parts = [
-    messages != null && t.stores(messages),
+    messages != null && (topic?.compacted ? t.storesWithReplaced : t.stores)(messages),
     topic?.bytes && sizeText(topic),
     rate != null &&
       (delayedRate
