@@ -1,6 +1,7 @@
 //! The routes that search, follow, import and trace messages, and those for dead letters.
 
 mod browse;
+mod compacted;
 mod copies;
 mod dead_letters;
 mod fifo;
