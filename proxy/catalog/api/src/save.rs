@@ -106,6 +106,10 @@ async fn save<D: Declaration>(store: &Store, mut after: D, dry_run: bool) -> Res
         let before = record.as_ref().map(|it| store::decode::<D>(&it.value));
         let before = before.transpose().map_err(|error| kept(kind, &key, &error))?;
         let revision = record.as_ref().and_then(|it| it.value["revision"].as_i64()).unwrap_or(0);
+        if expected == Some(0) && revision != 0 {
+            let error = Error::conflict(format!("the {kind} `{key}` already exists"));
+            return Err(error.code("alreadyExists").with("kind", kind).with("name", key));
+        }
         if let Some(expected) = expected.filter(|it| *it != revision) {
             let message = format!(
                 "{kind} `{key}`: this change is based on revision {expected}, but the stored revision is {revision}; read it again"

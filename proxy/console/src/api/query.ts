@@ -2,7 +2,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, type RequestOptions, request } from "./http";
 import type { Answer, Options, Route } from "./routes";
-import { isConfirming } from "./versions";
+import { countOwnChange, isConfirming } from "./versions";
 
 const REFRESH_MS = 5000;
 const TIMEOUT_MS = 20_000;
@@ -117,6 +117,7 @@ export function useAction<Arguments extends unknown[], T>(
     setState({ busy: true });
     try {
       const result = await change(...values);
+      countOwnChange();
       setState({ busy: false });
       return result;
     } catch (error) {

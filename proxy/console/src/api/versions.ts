@@ -4,6 +4,8 @@
 export interface Version {
   route: string;
   tag: string;
+  /** The number of changes that this tab had made when the object was read. */
+  ownChanges: number;
 }
 
 /** What the user has seen in one dialog. */
@@ -21,6 +23,16 @@ export const ANY_VERSION = "*";
 
 const versions = new WeakMap<object, Version>();
 const dialogs: Seen[] = [];
+let ownChanges = 0;
+
+export const countOwnChange = () => void ownChanges++;
+
+/** A page shows the result of its user's change only after a moment. That change is no conflict. */
+export const basisOf = (version: Version | undefined) =>
+  version && version.ownChanges < ownChanges ? { ...version, tag: ANY_VERSION } : version;
+
+/** A route without its query and the names of its parameters. */
+const shapeOf = (route: string) => route.replace(/\?.*|(?<=\{)\w+/g, "");
 
 export const versionOf = (answer: object | undefined) => answer && versions.get(answer);
 
@@ -32,7 +44,7 @@ export function withVersion<T>(answer: T, version: Version | undefined): T {
 
 export function versionIn(route: string, response: Response): Version | undefined {
   const tag = response.headers.get("etag");
-  return tag ? { route: route.replace(/\?.*/, ""), tag } : undefined;
+  return tag ? { route: shapeOf(route), tag, ownChanges } : undefined;
 }
 
 /** Applies `seen` to all changes until the returned function is called. Dialogs are modal, so the changes are theirs. */
@@ -48,7 +60,7 @@ export function condition(method: string, route: string, url: URL, given: string
   const seen = method === "GET" ? undefined : dialogs.at(-1);
   const [key, isDryRun] = [`${method} ${url.pathname}`, url.searchParams.get("dryRun") === "true"];
   const previewed = isDryRun ? undefined : seen?.dryRuns.get(key);
-  const basis = seen?.basis?.route === route.replace(/\?.*/, "") ? seen.basis.tag : undefined;
+  const basis = seen?.basis?.route === shapeOf(route) ? seen.basis.tag : undefined;
   return {
     // The parts after the first dot stand for the effects of the dry run.
     tag: (seen?.acceptsAnyEffect ? previewed?.replace(/\.[\w.]*/, "") : previewed) ?? given ?? basis,

@@ -4,7 +4,7 @@ import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { withShownNames } from "../api/names";
 import { useAction, useQuery } from "../api/query";
-import { ANY_VERSION, expecting, type Seen, type Version } from "../api/versions";
+import { ANY_VERSION, basisOf, expecting, type Seen, type Version } from "../api/versions";
 import type { Permission } from "../frame/session";
 import { t } from "../texts";
 import { Button, classes } from "./Button";
@@ -126,7 +126,7 @@ interface ActionDialogProps<Result, Preview> extends DialogProps {
 export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<Result, Preview>) {
   const { dryRun, confirmName } = props;
   const [typed, setTyped] = useState("");
-  const [seen] = useState<Seen>(() => ({ basis: props.basis, dryRuns: new Map() }));
+  const [seen] = useState<Seen>(() => ({ basis: basisOf(props.basis), dryRuns: new Map() }));
   useLayoutEffect(() => expecting(seen), []);
   const [acceptsAnyEffect, setAcceptsAnyEffect] = useState(false);
   seen.acceptsAnyEffect = acceptsAnyEffect;
