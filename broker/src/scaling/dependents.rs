@@ -27,7 +27,8 @@ pub fn list(context: &Context<'_>) -> Outcome {
     let mut all = Dependents {
         status: broker.state.scaling.status(),
         now_ms,
-        transactions: broker.transactions.waiting() as i64,
+        transactions: broker.transactions.waiting() as i64
+            + broker_core::transaction::discarded::count(broker),
         timers: broker.timers.count(&broker.state.timers).cast_signed(),
         released_timers: released_timers(broker),
         ..Dependents::default()

@@ -406,6 +406,27 @@ async fn after_the_last_attempt_a_message_goes_to_the_dead_letters() {
 }
 
 #[tokio::test]
+async fn a_last_delivery_comes_alone() {
+    for order in [false, true] {
+        let stage = Stage::new().await;
+        stage.topic(1).await;
+        let config = format!(r#"{{"groupName":"{GROUP}","consumeEnable":true,"retryMaxTimes":1}}"#);
+        assert_eq!(stage.call(request(200, Fields::default(), config.as_bytes())).await.code, 0);
+        stage.send_all(0, (0..3).map(|at| at.to_string())).await;
+
+        let wait = PopMessage { poll_time: 20_000, order: Some(order), ..pop_request() };
+        let failing = PopMessage { invisible_time: 1, ..wait.clone() };
+        assert_eq!(bodies(&stage.pop(&failing).await), ["0", "1", "2"]);
+        for body in ["0", "1", "2"] {
+            let got = stage.pop(&wait).await;
+            assert_eq!(bodies(&got), [body], "order: {order}");
+            assert_eq!(stage.ack(&got[0]).await, 0);
+        }
+        stage.end().await;
+    }
+}
+
+#[tokio::test]
 async fn a_group_that_is_put_elsewhere_pops_from_there() {
     let stage = Stage::new().await;
     stage.topic(1).await;

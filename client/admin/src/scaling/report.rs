@@ -140,7 +140,10 @@ impl Rows {
             );
         }
         if all.transactions > 0 {
-            let how = (Handling::Wait, "their producers must commit them or roll them back");
+            let how = (
+                Handling::Wait,
+                "their producers must commit them or roll them back; discarded ones first need `ferromq message transaction check`",
+            );
             self.add(DependentKind::Transactions, "", Some(all.transactions), how);
         }
         let timers = all.timers + all.released_timers.end - all.released_timers.start;

@@ -186,6 +186,7 @@ fn every_id_of_a_message_finds_it_but_only_in_its_own_topic() {
             (&json!("delayed"), &json!(ids[0]))
         );
         assert_eq!(column(&trace["timeline"], "kind"), "sent due");
+        assert_eq!(trace["message"]["heldState"], "delayed");
         assert!(
             run(
                 server.nameserver,

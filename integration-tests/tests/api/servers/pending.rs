@@ -86,6 +86,24 @@ fn delayed_messages_of_all_brokers_are_paged_by_due_time_and_can_be_cancelled() 
 }
 
 #[test]
+fn a_trace_names_the_client_and_shows_no_due_time_of_a_cancelled_message() {
+    let site = Site::start(&["a"], &[]);
+    site.create_topic("later", "delay");
+    let http = &site.http;
+    let message = json!([{"body": "x", "keys": ["k"], "delayMs": 3_600_000}]);
+    http.post("topics/later/messages", message);
+    let id = wait_until("the delayed message", || {
+        http.get("timers?topic=later")["items"][0]["id"].as_str().map(str::to_owned)
+    });
+    http.post("timers/cancel?topic=later&key=k", Value::Null);
+
+    let trace = http.get(&format!("topics/later/messages/{id}/trace"));
+    assert_eq!(trace["message"]["heldState"], "cancelled");
+    let steps = trace["timeline"].as_array().unwrap();
+    assert_eq!((steps.len(), &steps[0]["detail"]), (1, &json!("127.0.0.1:0")), "{trace}");
+}
+
+#[test]
 fn an_open_transaction_is_listed_and_its_producer_is_asked_on_request() {
     let settings = [("transactionTimeOut", "600000"), ("transactionCheckMax", "1")];
     let site = Site::start(&["a"], &settings);

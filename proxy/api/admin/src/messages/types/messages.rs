@@ -23,7 +23,7 @@ pub(crate) struct Message {
     pub(crate) position: String,
     pub(crate) stored_ms: i64,
     pub(crate) born_ms: i64,
-    /// The address of the producer. Its port is 0 for a message that was sent over HTTP.
+    /// The address of the producer. Its port is 0 for an imported message, and for an event that was sent over HTTP.
     pub(crate) born_host: String,
     /// The number of failed deliveries before this copy was stored.
     pub(crate) reconsume_times: i32,
