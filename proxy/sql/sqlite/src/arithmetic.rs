@@ -1,5 +1,5 @@
 //! Makes a query compute with decimals: `price * 0.908` becomes `ferromq_multiply(price, 0.908)`. It also replaces `->>`
-//! and `json_extract`, which would round a long number.
+//! and the JSON functions that would round a long number.
 //!
 //! SQLite's operators compute with floats and cannot be replaced. Arithmetic binds more tightly than almost everything
 //! else, so the rewrite needs no grammar of statements. It only tracks whether an operand or a keyword comes next.
@@ -13,7 +13,7 @@ use crate::exact;
 use crate::operand::number_length;
 use crate::operators::{LITERAL, Operator};
 use crate::tokens::{Kind, Token, tokens};
-use crate::value::{EXTRACT, SCALAR};
+use crate::value::{EXTRACT, QUOTE_LONG, SCALAR};
 
 /// The keywords that can stand where an operand could, and that are never names.
 #[rustfmt::skip]
@@ -25,7 +25,7 @@ const RESERVED: [&str; 27] = [
 const LEVELS: [&[&str]; 2] = [&["+", "-"], &["*", "/", "%"]];
 const TIGHTER_OPERATORS: [&str; 3] = ["||", "->", "->>"];
 /// With these, SQLite itself turns a long number into the nearest float.
-const ROUNDING_WORDS: [&str; 4] = ["cast", "json_each", "json_tree", "jsonb_extract"];
+const ROUNDING_WORDS: [&str; 2] = ["cast", "jsonb_extract"];
 
 /// Returns the text unchanged if its operands cannot be found, as in an invalid query.
 pub fn rewrite(sql: &str) -> String {
@@ -227,14 +227,7 @@ impl Rewriter<'_> {
 
         let name = self.at - 1;
         self.parentheses()?;
-        if is(&self.tokens, name, &["json_extract"])
-            && let [document, _] = &comparisons::list(&self.tokens, name + 2, &[])[..]
-        {
-            let [name, comma, last] = [name, document.end, self.at - 1].map(|at| self.tokens[at]);
-            self.edits.push((name.start, name.end(), format!("{EXTRACT}(")));
-            self.edits.push((comma.start, comma.end(), ") -> (".to_owned()));
-            self.edits.push((last.end(), last.end(), ")".to_owned()));
-        }
+        self.keep_long_numbers(name);
         while self.is_ahead(1, &["("]) && self.eat(&["filter", "over"]) {
             self.parentheses()?;
         }
@@ -242,6 +235,41 @@ impl Rewriter<'_> {
             self.at += 2;
         }
         Some(())
+    }
+
+    /// Rewrites the call that was read last, if it is one that reads numbers from JSON. `name` is its first token.
+    fn keep_long_numbers(&mut self, name: usize) {
+        let tokens = &self.tokens;
+        if !is(tokens, name, &["json_extract", "json_each", "json_tree"]) {
+            return;
+        }
+        let arguments = comparisons::list(tokens, name + 2, &[]);
+        let Some((document, paths)) = arguments.split_first() else { return };
+        let [first, separator, last] =
+            [document.start, document.end, self.at - 1].map(|at| tokens[at]);
+
+        if !is(tokens, name, &["json_extract"]) {
+            // The rows of `json_each` are one level below its path. Deeper numbers stay as they are in their JSON.
+            let depth = match paths.first().map(|path| &tokens[path.clone()]) {
+                _ if is(tokens, name, &["json_tree"]) => 0,
+                None => 1,
+                Some([path]) if path.kind == Kind::String => {
+                    let unquoted = path.text.split('"').step_by(2);
+                    1 + unquoted.map(|part| part.matches(['.', '[']).count()).sum::<usize>()
+                }
+                Some(_) => 0,
+            };
+            self.edits.push((first.start, first.start, format!(" {QUOTE_LONG}(")));
+            self.edits.push((
+                separator.start,
+                separator.end(),
+                format!(", {depth}){}", separator.text),
+            ));
+        } else if paths.len() == 1 {
+            self.edits.push((tokens[name].start, tokens[name].end(), format!("{EXTRACT}(")));
+            self.edits.push((separator.start, separator.end(), ") -> (".to_owned()));
+            self.edits.push((last.end(), last.end(), ")".to_owned()));
+        }
     }
 
     fn parentheses(&mut self) -> Option<()> {

@@ -64,8 +64,6 @@ struct Query<'a> {
     names: &'a [String],
     columns: &'a dyn Fn(&str) -> Option<Ranking>,
     aliases: HashMap<String, Vec<Alias>>,
-    /// `json_each` and `json_tree` round long numbers, so a long literal must be rounded to equal their values.
-    has_json_table: bool,
 }
 
 struct Alias {
@@ -83,9 +81,8 @@ impl<'a> Query<'a> {
     ) -> Self {
         let tokens = tokens(sql);
         let selects = selects::find(&tokens);
-        let has_json_table = has(&tokens, &["json_each", "json_tree"]);
         let aliases = HashMap::new();
-        let mut query = Self { sql, tokens, selects, names, columns, aliases, has_json_table };
+        let mut query = Self { sql, tokens, selects, names, columns, aliases };
 
         for index in 0..query.selects.len() {
             let select = &query.selects[index];
@@ -247,7 +244,7 @@ impl<'a> Query<'a> {
 
         let Range { start, end } = self.bytes(&(operands[0].start..*end));
         let mut edits = vec![(start, start, format!(" {function}("))];
-        edits.extend(operands.iter().filter_map(|it| self.long_literal(LITERAL, it, operands)));
+        edits.extend(operands.iter().filter_map(|it| self.long_literal(LITERAL, it)));
         edits.extend(operands.windows(2).map(|pair| {
             let Range { start, end } = self.bytes(&(pair[0].end..pair[1].start));
             (start, end, ",".to_owned())
@@ -262,7 +259,7 @@ impl<'a> Query<'a> {
         let mut has_number = false;
         for item in operands[1..].iter().filter(|it| is(&self.tokens, it.end, &[",", ")"])) {
             has_number |= self.literal(item).is_some();
-            edits.extend(self.long_literal(NUMERIC, item, operands));
+            edits.extend(self.long_literal(NUMERIC, item));
             if let Some(text) = self.string(item).filter(|text| Decimal::of_text(text).is_some()) {
                 let end = self.bytes(item).end;
                 edits.push((end, end, format!(", {NUMERIC}('{text}')")));
@@ -301,18 +298,11 @@ impl<'a> Query<'a> {
     }
 
     /// Passes the digits of a long literal to a function, because SQLite would round it.
-    fn long_literal(
-        &self,
-        function: &str,
-        operand: &Range<usize>,
-        all: &[Range<usize>],
-    ) -> Option<Edit> {
-        let digits = self.literal(operand).filter(|digits| exact::is_long(digits));
-        let digits = digits.filter(|digits| BigDecimal::parse(digits).is_some())?;
-        let is_rounded = |it: &Range<usize>| is(&self.tokens, it.end - 1, &["value", "atom"]);
+    fn long_literal(&self, function: &str, operand: &Range<usize>) -> Option<Edit> {
+        let digits = self.literal(operand)?;
         let Range { start, end } = self.bytes(operand);
-        (!self.has_json_table || !all.iter().any(is_rounded))
-            .then(|| (start, end, format!(" {function}('{digits}')")))
+        let is_long = exact::is_long(&digits) && BigDecimal::parse(&digits).is_some();
+        is_long.then(|| (start, end, format!(" {function}('{digits}')")))
     }
 
     /// The text of an operand that is a number.

@@ -1,12 +1,13 @@
-//! An SQL value, and the value that `->>` and `json_extract` give for a part of a JSON document.
+//! An SQL value, and the value that `->>`, `json_extract` and `json_each` give for a part of a JSON document.
 //!
 //! SQLite's own versions round a long number to a float, which merges different ids. Ours return its digits as text.
 
 use std::borrow::Cow;
 use std::ffi::c_uint;
 
+use json::big_decimal::FLOAT_DIGITS;
 use rusqlite::Connection;
-use rusqlite::functions::{Context, FunctionFlags};
+use rusqlite::functions::{Context, FunctionFlags, SqlFnArg};
 use rusqlite::types::{Assign, ToSql, ValueRef};
 
 use crate::exact::{self, Number};
@@ -16,6 +17,8 @@ use crate::functions::FLAGS;
 pub const SCALAR: &str = "ferromq_scalar";
 /// The same for `json_extract(a, b)`, whose objects and arrays stay JSON for other JSON functions.
 pub(crate) const EXTRACT: &str = "ferromq_extract";
+/// Wraps the document of `json_each` and `json_tree`. It turns the long numbers at a depth into strings, or all for 0.
+pub(crate) const QUOTE_LONG: &str = "ferromq_quote_long";
 /// The subtype with which SQLite marks JSON.
 const JSON_SUBTYPE: c_uint = b'J' as c_uint;
 
@@ -86,6 +89,10 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_scalar_function(SCALAR, 1, FLAGS, |context| {
         Ok(Value::of_json(&argument(context)).into_owned())
     })?;
+    connection.create_scalar_function(QUOTE_LONG, 2, FLAGS, |context| {
+        let quoted = with_long_numbers_quoted(&argument(context), context.get(1)?);
+        Ok(quoted.map_or_else(|| Document::Unchanged(context.get_arg(0)), Document::Quoted))
+    })?;
     let flags = FLAGS | FunctionFlags::SQLITE_RESULT_SUBTYPE;
     connection.create_scalar_function(EXTRACT, 1, flags, |context| {
         let json = argument(context);
@@ -94,7 +101,41 @@ pub(crate) fn register(connection: &Connection) -> rusqlite::Result<()> {
     })
 }
 
-/// The text is empty for NULL.
+enum Document {
+    Unchanged(SqlFnArg),
+    Quoted(String),
+}
+
+impl ToSql for Document {
+    fn to_sql(&self, target: Assign<'_>) -> rusqlite::Result<()> {
+        match self {
+            Self::Unchanged(argument) => argument.to_sql(target),
+            Self::Quoted(json) => json.to_sql(target),
+        }
+    }
+}
+
+/// Returns `None` if there is nothing to change.
+fn with_long_numbers_quoted(json: &str, wanted_depth: i64) -> Option<String> {
+    let mut digits = json.as_bytes().split(|byte| !byte.is_ascii_digit() && *byte != b'.');
+    if !digits.any(|run| run.len() > FLOAT_DIGITS as usize) || json::check(json).is_err() {
+        return None;
+    }
+
+    let mut quoted = String::with_capacity(json.len());
+    let mut depth = 0;
+    for token in json::scan::tokens(json) {
+        depth += i64::from(matches!(token, "{" | "[")) - i64::from(matches!(token, "}" | "]"));
+        let is_number = token.starts_with(|letter: char| letter == '-' || letter.is_ascii_digit());
+        match (is_number && [0, depth].contains(&wanted_depth)).then(|| Value::of_number(token)) {
+            Some(Value::Text(digits)) => json::write_text(&digits, &mut quoted),
+            _ => quoted += token,
+        }
+    }
+    Some(quoted)
+}
+
+/// The text is empty for NULL and for a blob.
 fn argument<'a>(context: &'a Context<'_>) -> Cow<'a, str> {
     match context.get_raw(0) {
         ValueRef::Text(json) => String::from_utf8_lossy(json),
