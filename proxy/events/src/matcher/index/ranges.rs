@@ -52,7 +52,6 @@ pub(super) struct Ranges {
 }
 
 impl Ranges {
-    #[cfg(test)]
     pub(super) fn is_empty(&self) -> bool {
         self.sorted.is_empty()
     }
