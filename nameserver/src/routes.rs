@@ -190,9 +190,13 @@ impl Table {
         }
     }
 
-    /// Takes the right to send to this group from its topics (205), until it registers anew.
+    /// Takes the right to send to this group from its topics (205), until it registers anew. The FIFO
+    /// topics of a FerroMQ group with peers keep it, because their keys must not move.
     pub fn wipe_write_perm(&mut self, name: &str) -> usize {
-        self.change_perms(name, |perm| perm & !perm::WRITE)
+        let has_peers = self.groups.get(name).is_some_and(|group| !group.peers.is_empty());
+        self.change_perms(name, |queues| {
+            if has_peers && queues.is_fifo { queues.perm } else { queues.perm & !perm::WRITE }
+        })
     }
 
     /// Makes all topics of this group readable and writable (327).
@@ -229,12 +233,12 @@ impl Table {
         }
     }
 
-    fn change_perms(&mut self, name: &str, change: impl Fn(i32) -> i32) -> usize {
+    fn change_perms(&mut self, name: &str, change: impl Fn(&Queues) -> i32) -> usize {
         let Some(hosted) = self.hosted.get(name) else { return 0 };
         for topic in hosted {
             let topic = self.topics.get_mut(topic).expect("what a group hosts is a topic");
             let queues = Arc::make_mut(topic).get_mut(name).expect("hosted by this group");
-            queues.perm = change(queues.perm);
+            queues.perm = change(queues);
         }
         hosted.len()
     }

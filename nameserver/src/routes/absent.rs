@@ -29,14 +29,10 @@ impl Table {
         let peers = holders.keys().flat_map(|name| self.groups[name].peers.iter());
         let mut absent =
             BTreeSet::from_iter(peers.map(String::as_str).filter(|it| !self.leads(it)));
-        for (name, queues) in holders.iter() {
-            // A drain takes the permission from all topics here, until the master has registered them again.
-            let is_wiped = queues.is_fifo && !perm::may_write(queues.perm);
-            // A broker of RocketMQ names no peers, and cannot be forgotten.
-            if (is_wiped || !self.leads(name)) && !self.groups[name].peers.is_empty() {
-                absent.insert(&**name);
-            }
-        }
+        // A broker of RocketMQ names no peers, and cannot be forgotten.
+        let names = holders.keys().map(|name| &**name);
+        absent
+            .extend(names.filter(|name| !self.leads(name) && !self.groups[*name].peers.is_empty()));
 
         let mut listed = BTreeMap::new();
         for name in absent {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use protocol::perm;
+
 use super::{Group, MASTER, Member, Notice, Table};
 
 /// A broker that is to be forgotten.
@@ -82,7 +84,7 @@ impl Table {
             self.forget_group(name);
         } else if group.data.enable_acting_master && !group.members.contains_key(&MASTER) {
             // Whoever stands in for a master serves what is there and takes nothing new.
-            self.wipe_write_perm(name);
+            self.change_perms(name, |queues| queues.perm & !perm::WRITE);
         }
     }
 

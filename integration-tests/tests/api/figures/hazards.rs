@@ -150,6 +150,7 @@ fn fill(shop: &Shop) -> String {
     let targets = json!([{"name": "out", "type": "stdout"}]);
     for (path, body) in [
         ("topics/steps", json!({"kind": "fifo", "queues": 2})),
+        ("topics/chats", json!({"kind": "lite"})),
         ("topics/idle", json!({})),
         ("topics/input", json!({})),
         ("topics/%25DLQ%25billing", json!({})),
