@@ -25,7 +25,7 @@ pub(crate) struct Enrichment {
     /// The JSON that replaces a missing value.
     default: Option<String>,
     /// Whether the definition says what happens without a value, so that its author expects such events.
-    expects_missing: bool,
+    pub(super) expects_missing: bool,
 }
 
 #[derive(Debug, Clone, Copy)]

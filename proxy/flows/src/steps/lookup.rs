@@ -64,9 +64,26 @@ impl Lookup {
         }
 
         let value = services.lookup(&self.topic, &key, self.key_format).await;
-        Ok(match value.map_err(Failure::new)? {
-            Some(value) => Fetched::Value(value),
-            None => Fetched::Missing(format!("the topic `{}` has no key {key:?}", self.topic)),
-        })
+        match value {
+            Ok(Some(value)) => Ok(Fetched::Value(value)),
+            Ok(None) => {
+                Ok(Fetched::Missing(format!("the topic `{}` has no key {key:?}", self.topic)))
+            }
+            Err(reason) => self.unfit(reason, &View::new(event)),
+        }
+    }
+
+    /// A mapping leaves out an absent field, and then no longer fits the keys of the topic.
+    fn unfit(&self, reason: String, view: &View<'_>) -> Result<Fetched, Failure> {
+        let absent = self.fields().into_iter().find(|path| matches!(path.find(view), Ok(None)));
+        let Some(path) = absent.map(Path::text) else { return Err(Failure::new(reason)) };
+
+        if self.enrichment.expects_missing {
+            return Ok(Fetched::Missing(format!("the event has no value at `{path}`")));
+        }
+        Err(Failure::new(format!(
+            "the event has no `{path}`, which the key needs; correct the name, or set `onMissing` if the field is \
+             optional"
+        )))
     }
 }

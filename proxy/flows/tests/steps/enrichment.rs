@@ -125,6 +125,8 @@ fn a_misspelled_field_in_a_key_or_a_url_makes_a_dead_letter() {
         ("{id: $.data.cutsomer}", "", r#"{"customer":"known"}"#, 1),
         ("$.data.customerId", "onMissing: keep", r#"{"customer":"guest"}"#, 0),
         ("$.data.customerId", "", r#"{"customerId":null,"customer":"guest"}"#, 0),
+        ("{id: $.data.buyer}", "", r#"{"n":1}"#, 1),
+        ("{id: $.data.buyer}", "onMissing: keep", r#"{"n":1}"#, 0),
         ("$.data.address2", "", r#"{"address":"a","address1":"b"}"#, 0),
         ("$.data.after.id", "", r#"{"after":null}"#, 0),
     ] {

@@ -87,6 +87,7 @@ impl Services for Mock {
     ) -> Result<Option<Bytes>, String> {
         Ok(match key {
             "known" | "1790000000000000001" => Some(FETCHED.into()),
+            "{}" => return Err("the topic's keys have fields".to_owned()),
             "text" => Some("a \"word\"".into()),
             _ => None,
         })
