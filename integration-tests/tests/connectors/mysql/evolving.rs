@@ -340,8 +340,8 @@ fn a_copy_follows_harmless_types_and_one_command_makes_the_other_changes() {
         server.create(copy);
         server.sql(
             name,
-            "CREATE TABLE t (id int PRIMARY KEY, a int, b varchar(150), c date);
-             INSERT INTO t VALUES (1, 7, 'ann', '2026-01-31'), (2, 8, 'bo', NULL)",
+            "CREATE TABLE t (id int PRIMARY KEY, a int, b varchar(150), c date, d int);
+             INSERT INTO t VALUES (1, 7, 'ann', '2026-01-31', 1), (2, 8, 'bo', NULL, 0)",
         );
         let mut flow = flow(name, server, server, true);
         flow["flows"][0]["targets"][0]["config"]["followColumns"] = true.into();
@@ -356,13 +356,14 @@ fn a_copy_follows_harmless_types_and_one_command_makes_the_other_changes() {
         expect_equal(2);
 
         let types = server.either(
-            "ALTER a TYPE varchar(255), ALTER b TYPE varchar(30), ALTER c TYPE timestamp",
-            "MODIFY a varchar(255), MODIFY b varchar(30), MODIFY c datetime",
+            "ALTER a TYPE varchar(255), ALTER b TYPE varchar(30), ALTER c TYPE timestamp,
+             ALTER d TYPE boolean USING d = 1",
+            "MODIFY a varchar(255), MODIFY b varchar(30), MODIFY c datetime, MODIFY d boolean",
         );
         server.sql(
             name,
             &format!(
-                "ALTER TABLE t {types}; INSERT INTO t VALUES (3, 'x', 'cy', '2026-01-31 08:15')"
+                "ALTER TABLE t {types}; INSERT INTO t VALUES (3, 'x', 'cy', '2026-01-31 08:15', true)"
             ),
         );
         expect_equal(3);

@@ -71,6 +71,13 @@ impl Conversion {
             }
             text = replaced.into();
         }
+        // A copy keeps its integers when the source turns them into booleans.
+        if self.is_copy
+            && matches!(sql_type, SqlType::Integer { .. })
+            && let Ok(truth) = text.parse::<bool>()
+        {
+            text = Cow::Borrowed(if truth { "1" } else { "0" });
+        }
         if self.is_copy && sql_type.alters(&text) {
             return Err(format!(
                 "the type {} would round or cut the value of the field `{}`; widen the column",
