@@ -1,5 +1,6 @@
 //! The templates of all areas, indexed by a word of each.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::LazyLock;
 
@@ -26,7 +27,8 @@ static BY_KEYWORD: LazyLock<HashMap<String, Vec<Template>>> = LazyLock::new(|| {
     table
 });
 
-/// The templates that can describe a sentence or a part of it. The longest come first.
+/// The templates that can describe a sentence or a part of it. Of equal readings, the first wins: the one that splits
+/// the sentence into clauses, and then the longest.
 pub(crate) fn candidates(sentence: &str) -> Vec<&'static Template> {
     let lower = sentence.to_ascii_lowercase();
     let words = BTreeSet::from_iter(lower.split(|c: char| !c.is_ascii_alphabetic()).chain([""]));
@@ -34,6 +36,6 @@ pub(crate) fn candidates(sentence: &str) -> Vec<&'static Template> {
 
     let indexed = words.into_iter().filter_map(|word| table.get(word)).flatten();
     let mut templates = Vec::from_iter(indexed.filter(|template| template.may_be_in(sentence)));
-    templates.sort_by_key(|template| std::cmp::Reverse(template.weight));
+    templates.sort_by_key(|template| (!template.joins_clauses(), Reverse(template.weight)));
     templates
 }

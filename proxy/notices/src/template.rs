@@ -76,6 +76,10 @@ impl Template {
         Some(Self { code, start, holes, chinese: chinese.replace("\\n", "\n"), weight })
     }
 
+    pub(crate) fn joins_clauses(&self) -> bool {
+        self.weight == 0 && self.pieces().any(|piece| matches!(piece, ": " | "; " | ". "))
+    }
+
     /// The longest word that every sentence of this template has, in lower case.
     pub(crate) fn keyword(&self) -> Option<String> {
         let shape = Vec::from_iter(self.pieces()).join("\0").to_ascii_lowercase();

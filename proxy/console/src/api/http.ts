@@ -1,6 +1,8 @@
 // Sends requests to the HTTP API and turns every failure into an ApiError.
+
 import { signal } from "@preact/signals";
 import { learnNames } from "./kafkaNames";
+import { NOTICES_HEADER, takeNotices } from "./notices";
 import { condition, versionIn, withVersion } from "./versions";
 
 const TIMEOUT_MS = 30_000;
@@ -64,6 +66,7 @@ export async function send(method: Method, route: string, options: RequestOption
       method,
       headers: {
         "x-ferromq": "console",
+        ...NOTICES_HEADER,
         ...(json && { "content-type": "application/json" }),
         ...(options.isNew ? { "if-none-match": "*" } : tag && { "if-match": tag }),
         ...options.headers,
@@ -78,7 +81,7 @@ export async function send(method: Method, route: string, options: RequestOption
   answered(response);
   if (response.ok) return response;
   if (response.status === 401 && route !== "/v1/sign-in") refusals.value++;
-  const answer = await response.json().catch(() => null);
+  const answer = takeNotices(await response.json().catch(() => null));
   if (typeof answer?.error === "string") throw new ApiError(answer.error, response.status, answer.code, answer.values);
   throw new ApiError(`HTTP ${response.status}`, response.status, "console.status", { status: response.status });
 }
@@ -87,7 +90,7 @@ export async function send(method: Method, route: string, options: RequestOption
 export async function request<T>(method: Method, route: string, options: RequestOptions = {}): Promise<T> {
   const response = await send(method, route, options);
   const text = await response.text().catch((error) => Promise.reject(asApiError(error)));
-  const answer = text === "" ? undefined : JSON.parse(text, options.exact ? keepNumber : undefined);
+  const answer = text === "" ? undefined : takeNotices(JSON.parse(text, options.exact ? keepNumber : undefined));
   learnNames(route, answer);
   return withVersion(answer, versionIn(route, response));
 }

@@ -1,4 +1,5 @@
 // One broker group: its replicas, traffic, tiered storage and settings.
+
 import { Crown, Pause, Play } from "lucide-preact";
 import { useState } from "preact/hooks";
 import {
@@ -19,6 +20,7 @@ import {
   Table,
   useGet,
 } from "../kit";
+import { reportText } from "../texts/reports";
 import { DrainDialog, ElectDialog, UPDATE } from "./dialogs";
 import { Disk, type Group, GroupState, masterOf, type Replica } from "./parts";
 import { Settings } from "./Settings";
@@ -29,8 +31,10 @@ export function BrokerPage({ name }: { name: string }) {
   const [dialog, setDialog] = useState<"drain" | "resume" | "elect" | undefined>(undefined);
   const group = query.data;
   const close = () => setDialog(undefined);
+  // Only a broker's settings say whether a controller manages its group.
+  const isKnown = group?.epoch != null || group?.replicas.some((one) => !one.error);
   const unelectable =
-    group?.epoch == null ? t.noController : !group.replicas.some((one) => one.electable) && t.noCandidate;
+    isKnown && group?.epoch == null ? t.noController : !group?.replicas.some((one) => one.electable) && t.noCandidate;
   const actions = group && (
     <>
       <PeriodPicker />
@@ -51,7 +55,7 @@ export function BrokerPage({ name }: { name: string }) {
       title={name}
       parent={{ label: common.pages.brokers, href: href(["brokers"]) }}
       badges={group && group.state !== "ok" && <GroupState group={group} />}
-      note={group && t.summary(group.cluster, group.epoch)}
+      note={group && (isKnown ? t.summary(group.cluster, group.epoch) : t.ofCluster(group.cluster))}
       actions={actions}
     >
       <Loaded query={query} rows={10}>
@@ -83,12 +87,12 @@ function Details({ group }: { group: Group }) {
   return (
     <>
       {group.drained && <Notice tone="warn">{t.drainedText}</Notice>}
-      {group.replicas.map(({ address, error, problem, tiering }) => {
+      {group.replicas.map(({ address, error, problem, tiering, refusing }) => {
         const fault = error ?? problem ?? tiering?.problem;
         return (
           fault && (
-            <Notice key={address} tone={error ? "bad" : "warn"}>
-              {!fault.includes(address) && <b>{address}</b>} <span translate={false}>{fault}</span>
+            <Notice key={address} tone={error || refusing ? "bad" : "warn"}>
+              {!fault.includes(address) && <b>{address}</b>} <span translate={false}>{reportText(fault)}</span>
             </Notice>
           )
         );
@@ -157,7 +161,9 @@ function Replicas({ replicas }: { replicas: Replica[] }) {
   );
 }
 
-function ReplicaState({ replica: { error, master, inSync } }: { replica: Replica }) {
+function ReplicaState({ replica: { error, master, inSync, refusing, waiting } }: { replica: Replica }) {
+  if (waiting) return <Badge tone="warn">{t.waitsForMaster}</Badge>;
+  if (refusing) return <Badge tone="bad">{t.refusing}</Badge>;
   if (error) return <Badge tone="bad">{t.unreachable}</Badge>;
   if (inSync === false) return <Badge tone="warn">{t.outOfSync}</Badge>;
   return <Status tone="good">{inSync && !master ? t.inSync : t.running}</Status>;

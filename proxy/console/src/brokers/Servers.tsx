@@ -1,5 +1,7 @@
 // The proxies, nameservers and controllers.
+
 import { Badge, Card, Empty, format, Loaded, Status, Table, useGet } from "../kit";
+import { reportText } from "../texts/reports";
 import { t } from "./texts";
 
 const ALL = { query: { limit: 1000 } };
@@ -10,6 +12,8 @@ export function Servers() {
     useGet("/v1/nameservers", ALL),
     useGet("/v1/controllers", ALL),
   ];
+  // The addresses of the controllers are among the settings of the brokers.
+  const hasBrokers = nameservers.data?.items.some(({ brokers }) => brokers);
   return (
     <>
       <Card title={t.proxies}>
@@ -66,9 +70,9 @@ export function Servers() {
         </Card>
         <Card title={t.controllers}>
           <Loaded query={controllers} rows={2}>
-            {({ items }) =>
+            {({ items, missing }) =>
               items.length === 0 ? (
-                <p class="padded muted">{t.noControllers}</p>
+                <p class="padded muted">{hasBrokers && !missing?.length ? t.noControllers : t.unknownControllers}</p>
               ) : (
                 <Table
                   label={t.controllers}
@@ -95,7 +99,7 @@ export function Servers() {
 
 function Reachable({ error }: { error: string | null | undefined }) {
   return error ? (
-    <Badge tone="bad" title={error}>
+    <Badge tone="bad" title={reportText(error)}>
       {t.unreachable}
     </Badge>
   ) : (

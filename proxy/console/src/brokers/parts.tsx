@@ -10,6 +10,7 @@ export const masterOf = (group: Group) => group.replicas.find((replica) => repli
 export function GroupState({ group }: { group: Group }) {
   const { state } = group;
   if (masterOf(group)?.error) return <Badge tone="bad">{t.unreachable}</Badge>;
+  if (masterOf(group)?.refusing) return <Badge tone="bad">{t.refusing}</Badge>;
   if (state === "ok") return <Status tone="good">{t.states.ok}</Status>;
   return <Badge tone={state === "noMaster" ? "bad" : "warn"}>{t.states[state]}</Badge>;
 }

@@ -1,4 +1,5 @@
 // The places where traffic, configuration and declarations disagree.
+
 import { CircleCheck, RefreshCw, X } from "lucide-preact";
 import {
   Badge,
@@ -7,10 +8,8 @@ import {
   Empty,
   ErrorNote,
   ferromq,
-  format,
   get,
   ListCard,
-  language,
   narrow,
   param,
   type Schema,
@@ -20,7 +19,7 @@ import {
   useAction,
   usePagedList,
 } from "../kit";
-import { findingInChinese } from "../texts/catalogServer.zh";
+import { translated, withFullStop } from "../texts/reports";
 import { channelHref, graphHref, listHref, typeHref } from "./links";
 import { sampleNow, typeLabel } from "./model";
 import { ChannelName, Name, OwnerFilter, Unknown } from "./parts";
@@ -48,7 +47,7 @@ function causeHref({ kind, channel, type }: Finding): string {
 }
 
 function sentence({ message }: Finding) {
-  const text = language.value === "zh" ? findingInChinese(message) : `${format.sentence(message)}.`;
+  const text = withFullStop(translated(message));
   return text.split(/`([^`]+)`/).map((part, at) => (at % 2 ? <code key={at}>{part}</code> : part));
 }
 

@@ -1,4 +1,5 @@
 // Channels, types and consumers as the pages see them, and the saving of declarations.
+import { takeNotices } from "../api/notices";
 import { applyCommand, exactAt } from "../editor/exact";
 import { get, items, type Json, type JsonObject, parse } from "../editor/json";
 import { href, type Permission, post, type Schema, send, session, toast } from "../kit";
@@ -43,7 +44,7 @@ export const declaring = (channel?: string) => ({
 
 export async function loadType(query: TypeName, signal: AbortSignal): Promise<TypeDetail> {
   const text = await (await send("GET", "/v1/catalog/type", { query, signal })).text();
-  const [detail, exact]: [Schema<"CatalogTypeDetail">, Json] = [JSON.parse(text), parse(text)];
+  const [detail, exact]: [Schema<"CatalogTypeDetail">, Json] = [takeNotices(JSON.parse(text)), parse(text)];
   return {
     ...detail,
     written: { ...editable(detail.channel, get(exact, ["declaration"])), type: detail.type },

@@ -1,6 +1,7 @@
 // Redrives or purges dead letters, after showing how many.
 
 import { useState } from "preact/hooks";
+import { takeNotices } from "../api/notices";
 import {
   ActionDialog,
   curl,
@@ -38,7 +39,9 @@ function request({ consumer, verb, selection }: Props, to: Redirection): [string
 
 async function run(props: Props, to: Redirection, dryRun?: boolean): Promise<Change> {
   const [route, options] = request(props, to);
-  const answer = await (await send("POST", route, { ...options, query: { ...options.query, dryRun } })).json();
+  const answer = takeNotices(
+    await (await send("POST", route, { ...options, query: { ...options.query, dryRun } })).json(),
+  );
   const { warnings = [], losses, searched } = answer as Partial<Change>;
   if (losses?.length) warnings.push(t.overwritesChanges);
   if (searched != null) warnings.push(t.partlySearched(searched));

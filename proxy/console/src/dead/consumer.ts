@@ -1,5 +1,6 @@
 // The group, rule or flow to which dead letters belong.
 
+import { takeNotices } from "../api/notices";
 import { ferromq, href, type RequestOptions, type Schema, send } from "../kit";
 import type { Selection } from "./selection";
 
@@ -46,5 +47,5 @@ export async function loadLetters(
   signal: AbortSignal,
 ): Promise<Schema<"DeadLetterPage">> {
   const [route, { path, query }] = listRequest(consumer, selection);
-  return (await send("GET", route, { path, query: { ...query, ...page }, signal })).json();
+  return takeNotices(await (await send("GET", route, { path, query: { ...query, ...page }, signal })).json());
 }

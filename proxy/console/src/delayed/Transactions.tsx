@@ -23,6 +23,7 @@ import {
   usePagedList,
 } from "../kit";
 import { MessagePanel } from "../messages/MessagePanel";
+import { translated } from "../texts/reports";
 import { AbortButton } from "./AbortButton";
 import { PendingList } from "./PendingList";
 import { t } from "./texts";
@@ -95,7 +96,7 @@ function TransactionPanel({ transaction, onClose }: { transaction: Transaction; 
               )
             }
           >
-            {transaction.problem ?? t.kafkaOpen}
+            {transaction.problem ? translated(transaction.problem) : t.kafkaOpen}
           </Notice>
           <Command text={ferromq("message transaction list", [transaction.id])} />
         </section>

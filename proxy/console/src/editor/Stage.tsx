@@ -4,6 +4,7 @@ import { ArrowDown, ArrowUp, type LucideIcon, Trash2 } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useId } from "preact/hooks";
 import { Button, Notice } from "../kit";
+import { translated } from "../texts/reports";
 import { Scope, useForm } from "./draft";
 import type { SampleField } from "./events";
 import { isWithin, type Place } from "./json";
@@ -54,7 +55,7 @@ export function Stage({ icon: Icon, title, move, onRemove, ...props }: Props) {
               <div class="stage-mistake">
                 <Notice tone={strict ? "bad" : undefined}>
                   {!own.unfinished && <code>{`${own.field}: `}</code>}
-                  {own.reason}
+                  {translated(own.reason)}
                 </Notice>
               </div>
               <Hint>{t.resultNeedsFix}</Hint>

@@ -1,5 +1,6 @@
 // Requests and commands whose JSON contains users' definitions or events, and so must keep its text.
 
+import { takeNotices } from "../api/notices";
 import { indentJson } from "../body/json";
 import {
   type Answer,
@@ -29,7 +30,7 @@ export async function exactAt<T>(method: Method, route: string, options: Request
   const body = json === undefined ? {} : { raw: stringify(json), headers: { "content-type": "application/json" } };
   const response = await send(method, route, { ...rest, ...body });
   const text = await response.text();
-  return withVersion(text === "" ? undefined : parse(text), versionIn(route, response)) as T;
+  return withVersion(text === "" ? undefined : takeNotices(parse(text)), versionIn(route, response)) as T;
 }
 
 export function exact<M extends Method, P extends Route<Lowercase<M>>>(

@@ -7,6 +7,7 @@ import { entries, get, items, type Json, textOf } from "../editor/json";
 import { targetAddress, targetIcon } from "../editor/Target";
 import { t as shared } from "../editor/texts";
 import { Badge, Card, type Column, format, href, shownName, Table, type useRates } from "../kit";
+import { translated } from "../texts/reports";
 import { backlog as backlogOf } from "./Inside";
 import type { Flow, FlowStatus } from "./model";
 import { hasOutsideSource, sourceNames } from "./Source";
@@ -102,7 +103,7 @@ export function Pipeline({ flow, rate }: { flow: Flow; rate: ReturnType<typeof u
     const ms = Math.max(0, ...tasks(part).map((task) => task.lagSeconds * 1000));
     const reason = tasks(part).find((task) => task.waiting)?.waiting;
     return reason ? (
-      <Badge tone="bad" title={reason}>
+      <Badge tone="bad" title={translated(reason)}>
         {ms ? format.duration(ms) : t.states.waiting}
       </Badge>
     ) : ms ? (

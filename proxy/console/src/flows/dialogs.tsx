@@ -89,7 +89,7 @@ function Check({ subject, ok, warning, detail, fix }: Finding) {
     <li>
       <Icon class={`icon ${tone}`} role="img" aria-label={label} />
       <p translate={ok && !warning}>
-        <b>{format.sentence(reportText(subject === "target `target`" ? "target" : subject))}</b>: {reportText(detail)}
+        <b>{format.sentence(reportText(subject))}</b>: {reportText(detail)}
       </p>
       {fix && (
         <div class="command">

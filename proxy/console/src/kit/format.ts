@@ -1,4 +1,5 @@
 // Numbers and times as text. An unknown value is a dash, never 0.
+import { signal } from "@preact/signals";
 import { locale } from "../frame/preferences";
 import { t } from "../texts";
 
@@ -56,8 +57,18 @@ export const duration = known((ms) => {
   return `${number(ms / size, { maximumFractionDigits: size > 1 && ms < size * 10 ? 1 : 0 })} ${unit}`;
 });
 
-/** A time relative to now: 3 min ago, in 8 s. */
+let ticker: ReturnType<typeof setInterval> | undefined;
+/** Changes each second while a visible component reads it. */
+const second = signal(0, {
+  watched() {
+    ticker = setInterval(() => document.hidden || this.value++, 1000);
+  },
+  unwatched: () => clearInterval(ticker),
+});
+
+/** A time relative to now: 3 min ago, in 8 s. A component that shows it renders again each second. */
 export const relative = known((ms) => {
+  second.value;
   const seconds = Math.round((ms - Date.now()) / 1000);
   if (seconds === 0) return t.justNow;
   const whole = Math.abs(seconds) < 60 ? Math.abs(seconds) * 1000 : Math.round(Math.abs(seconds) / 60) * 60_000;

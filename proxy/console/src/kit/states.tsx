@@ -91,7 +91,6 @@ export function Empty(props: {
 
 /** "Updated 2 s ago", for the heading of a page. */
 export function Freshness({ query }: { query: Query<unknown> }) {
-  useNow();
   if (query.updatedMs === undefined) return null;
   return (
     <span class="muted small freshness">

@@ -1,5 +1,7 @@
 // Saves the messages that match the browser's filter and period as a file.
+
 import { useState } from "preact/hooks";
+import { takeNotices } from "../api/notices";
 import { download, downloadUrl } from "../body/download";
 import { readLines } from "../body/lines";
 import {
@@ -95,7 +97,7 @@ async function buildCsv(request: RequestOptions, fields: string[], progress: (co
   let [count, characters] = [0, 0];
   for await (const lines of readLines(response.body as ReadableStream<Uint8Array>)) {
     const rows = lines.filter(Boolean).map((line) => {
-      const message = JSON.parse(line);
+      const message = takeNotices(JSON.parse(line));
       if (message.error) throw new ApiError(message.error, 503, message.code, message.values);
       return csvRow({ ...message, topic: shownName(message.topic) }, fields);
     });

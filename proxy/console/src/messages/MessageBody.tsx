@@ -1,8 +1,10 @@
 // The body of a message. A body with a schema id or a format is shown as JSON, and on request as it is stored.
+
 import type { ComponentProps } from "preact";
 import { useMemo, useState } from "preact/hooks";
 import { BodyViewer } from "../body/BodyViewer";
 import { Notice, Segments } from "../kit";
+import { translated } from "../texts/reports";
 import { bodyBytes, type Message } from "./message";
 import { t } from "./texts";
 
@@ -24,7 +26,7 @@ export function MessageBody({ message, ...props }: Props) {
         <Notice tone="warn">
           <p>
             {decoded.format ? t.damaged(FORMATS[decoded.format]) : t.undecodable}{" "}
-            <span translate={false}>{decoded.error}</span>
+            <span translate={false}>{translated(decoded.error ?? "")}</span>
           </p>
         </Notice>
       ) : (

@@ -1,4 +1,5 @@
 // One message beside a list: its identity, properties and body, and its state in every consumer.
+
 import { ChevronDown, ChevronUp } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
@@ -18,6 +19,7 @@ import {
   Panel,
   useQuery,
 } from "../kit";
+import { translated } from "../texts/reports";
 import { MessageBody } from "./MessageBody";
 import { LITE_TOPIC, type Message, ORDER_KEY, PRIORITY, properties } from "./message";
 import { ResendDialog } from "./ResendDialog";
@@ -190,7 +192,7 @@ function Identity({ message, archive }: { message: Message; archive?: string }) 
               {integer && <span class="muted">{t.asInteger(...integer)}</span>}
               {decodedKey?.error && (
                 <span class="muted">
-                  {t.undecodable} <span translate={false}>{decodedKey.error}</span>
+                  {t.undecodable} <span translate={false}>{translated(decodedKey.error)}</span>
                 </span>
               )}
             </span>,

@@ -1,5 +1,7 @@
 // Loads the rows of the message browser: a search, its further pages, and the live tail that continues it.
+
 import { useEffect, useRef, useState } from "preact/hooks";
+import { takeNotices } from "../api/notices";
 import { readLines } from "../body/lines";
 import { ApiError, get, type Missing, type Schema, send } from "../kit";
 import type { Message } from "./message";
@@ -166,7 +168,7 @@ async function readTail(response: Response, update: Update) {
     for await (const lines of readLines(response.body as ReadableStream<Uint8Array>)) {
       for (const text of lines.filter(Boolean)) {
         const line: Schema<"TailLine"> & { error?: string; code?: string; values?: Record<string, unknown> } =
-          JSON.parse(text);
+          takeNotices(JSON.parse(text));
         if (line.error) throw new ApiError(line.error, 503, line.code, line.values);
         if (line.message) counts.received += 1;
         if (line.message) fresh.push(line.message);

@@ -1,8 +1,6 @@
 // Small parts that several pages of mirrors show.
-
-import { withShownNames } from "../api/names";
 import { Badge, common, format, Notice, Status, shownName, type Tone } from "../kit";
-import { reportText } from "../texts/reports";
+import { reportText, withFullStop } from "../texts/reports";
 import type { Mirror } from "./model";
 import { t } from "./texts";
 
@@ -38,10 +36,9 @@ export function Sites({ mirror: { definition } }: { mirror: Mirror }) {
 
 export const Name = ({ children }: { children: string }) => <span translate={false}>{children}</span>;
 
-/** A sentence of the server, which has a translation only if the console knows it. */
+/** A sentence of the server. */
 export function Sentence({ text }: { text: string }) {
-  const shown = withShownNames(reportText(text));
-  return <span translate={false}>{format.sentence(shown).replace(/[\w”)]$/, "$&.")}</span>;
+  return <span translate={false}>{withFullStop(reportText(text))}</span>;
 }
 
 const SENTENCES_MAX = 20;

@@ -18,7 +18,7 @@ import {
   useGet,
   withShownNames,
 } from "../kit";
-import { reportText, translated } from "../texts/reports";
+import { reportText, translated, withFullStop } from "../texts/reports";
 import { findingTexts, t } from "./texts";
 
 type Finding = Schema<"Finding">;
@@ -102,7 +102,7 @@ function FindingList({ findings, detailed }: { findings: Finding[]; detailed?: b
               <p class="muted small">{evidence}</p>
               {detailed && (
                 <p class="small" translate={false}>
-                  {sentence(reportText(finding.advice)).replace(/[\w”]$/, "$&.")}
+                  {withFullStop(reportText(finding.advice))}
                 </p>
               )}
               {detailed && finding.action.command && <Command bare text={commandOf(finding)} />}
@@ -120,9 +120,15 @@ function FindingList({ findings, detailed }: { findings: Finding[]; detailed?: b
 /** Returns the title and the evidence. A newer server can send a code that the console does not know. */
 function sentences({ code, values, subject, evidence }: Finding): readonly [string, string] {
   const plain = (name: string) => (Array.isArray(values[name]) ? values[name].join(", ") : String(values[name] ?? ""));
-  const text = (name: string) => (name === "error" || code === "notChecked" ? translated(plain(name)) : plain(name));
+  const text = (name: string) =>
+    plain(name).includes(" ") || code === "notChecked" ? translated(plain(name)) : plain(name);
   const known = code === "other" ? undefined : findingTexts[code];
-  return known?.(text, (name) => Number(values[name] ?? Number.NaN)) ?? [sentence(subject), sentence(evidence)];
+  return (
+    known?.(text, (name) => Number(values[name] ?? Number.NaN)) ?? [
+      sentence(reportText(subject)),
+      sentence(reportText(evidence)),
+    ]
+  );
 }
 
 /** The name of a group can contain characters that a shell needs in quotes. */

@@ -25,9 +25,11 @@ const TOPIC = "demo";
 const TRIAL_MESSAGES_MAX = 10;
 
 /** Whether the cluster has nothing but what the steps create: at most one topic, and a few messages in `demo`. */
-function useIsUnused({ counts, history, missing }: Schema<"Overview">, isWanted: boolean): boolean {
+function useIsUnused({ brokers, counts, history, missing }: Schema<"Overview">, isWanted: boolean): boolean {
   const hasObjects = counts.topics == null || counts.topics > 1 || counts.groups || counts.flows || counts.delayed;
-  const mayBeUnused = isWanted && !hasObjects && missing.length === 0;
+  // A cluster whose brokers are down looks empty too.
+  const isServing = missing.length === 0 && brokers.some(({ state }) => state === "serving");
+  const mayBeUnused = isWanted && !hasObjects && isServing;
   const topics = useGet("/v1/topics", mayBeUnused ? { query: { limit: 1 } } : null).data?.items;
   if (!mayBeUnused || !topics) return false;
 

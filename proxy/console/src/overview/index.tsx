@@ -65,7 +65,7 @@ function Overview() {
               <FindingsCard findings={overview.findings} />
             </div>
             <div class="columns">
-              <GroupsCard overview={overview} />
+              {!overview.findings.items.some(({ code }) => code === "noBrokers") && <GroupsCard overview={overview} />}
               <div class="stack overview-side">
                 {can(["Get", "Cluster"]) && <BrokersCard brokers={overview.brokers} />}
                 {overview.brokers.length <= FEW_BROKERS && Boolean(overview.counts.topics) && (

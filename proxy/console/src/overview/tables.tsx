@@ -36,6 +36,8 @@ const GROUP_TONES: Partial<Record<Group["state"], Tone>> = {
 const BROKER_TONES: Record<Broker["state"], Tone> = {
   serving: "good",
   inSync: "good",
+  refusing: "bad",
+  waiting: "warn",
   drained: "warn",
   outOfSync: "warn",
   unreachable: "bad",
@@ -98,6 +100,11 @@ function GroupState({ group }: { group: Group }) {
   );
 }
 
+function roleOf({ id, state }: Broker): string {
+  if (state === "waiting") return format.UNKNOWN;
+  return id === 0 ? t.master : t.slave(id);
+}
+
 export function BrokersCard({ brokers }: { brokers: Broker[] }) {
   const healthy = (broker: Broker) => Number(BROKER_TONES[broker.state] === "good");
   // A long list is cut, so the brokers with a fault come first.
@@ -125,7 +132,7 @@ export function BrokersCard({ brokers }: { brokers: Broker[] }) {
           rowHref={(row) => href(["brokers", row.name])}
           columns={[
             { title: t.broker, class: "name", cell: (row) => <span title={row.address}>{row.name}</span> },
-            { title: t.role, class: "muted", cell: (row) => (row.id === 0 ? t.master : t.slave(row.id)) },
+            { title: t.role, class: "muted", cell: roleOf },
             {
               title: t.state,
               cell: (row) => <Status tone={BROKER_TONES[row.state]}>{t.conditions[row.state]}</Status>,

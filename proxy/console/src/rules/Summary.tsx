@@ -5,6 +5,7 @@ import { targetAddress, targetIcon } from "../editor/Target";
 import { t as shared } from "../editor/texts";
 import { useTrends } from "../editor/trends";
 import { Badge, Card, type Column, common, Figures, format, type Schema, Table, useQuery } from "../kit";
+import { translated } from "../texts/reports";
 import { waitingEvents } from "./dialogs";
 import { rateOf } from "./List";
 import { type Rule, ruleHref, rulePath } from "./model";
@@ -81,7 +82,7 @@ function Targets({ rule, rates, dead, waiting }: Props & { waiting: Schema<"Wait
     if (!source) return format.count(dead && 0);
     return (
       <a href={ruleHref(rule, "dead-letters")}>
-        <Badge tone="bad" title={source.reasons[0]?.reason}>
+        <Badge tone="bad" title={source.reasons[0] && translated(source.reasons[0].reason)}>
           {format.count(source.count)}
         </Badge>
       </a>

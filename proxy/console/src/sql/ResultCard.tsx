@@ -1,4 +1,5 @@
 // The state of a run, its error or its warnings, and its rows as a table or a chart.
+
 import { Download } from "lucide-preact";
 import { download } from "../body/download";
 import {
@@ -18,6 +19,7 @@ import {
   Split,
   useParam,
 } from "../kit";
+import { translated } from "../texts/reports";
 import { Bars, Line } from "./charts";
 import { exportCommand } from "./Options";
 import { RowPanel, RowTable } from "./RowTable";
@@ -146,5 +148,5 @@ function sentenceOf(error: unknown): string {
   if (error.code === "console.resultTooLarge") return t.resultTooLarge(format.bytes(RESULT_CHARACTERS_MAX));
   // The refusal of a table has no values from which `errorText` could build its sentence.
   const isBare = error.code === "forbidden" && !error.values.resource;
-  return t.failure(error.message) ?? (isBare ? format.sentence(error.message) : errorText(error));
+  return isBare ? format.sentence(translated(error.message)) : errorText(error);
 }

@@ -1,5 +1,7 @@
 // Runs a query, and collects the lines of its result.
+
 import { useEffect, useRef, useState } from "preact/hooks";
+import { takeNotices } from "../api/notices";
 import { readLines } from "../body/lines";
 import { parse } from "../editor/json";
 import { ApiError, type Schema, send } from "../kit";
@@ -55,7 +57,7 @@ function withLine(result: Result, text: string): Result {
   if (text.startsWith('{"rows"')) {
     return { ...result, rows: result.rows.concat((parse(text) as unknown as { rows: Row[] }).rows) };
   }
-  const { error, code, values, columns, progress, done }: Line = JSON.parse(text);
+  const { error, code, values, columns, progress, done }: Line = takeNotices(JSON.parse(text));
   if (error !== undefined) throw new ApiError(error, 200, code, values);
   return {
     ...result,

@@ -1,5 +1,6 @@
-// The sentence for an error. English shows the server's sentence; Chinese translates the codes that it knows.
+// The sentence for an error. Some codes have the console's own words; the others show the server's notice.
 import { ApiError } from "../api/http";
+import { withShownNames } from "../api/names";
 import { language } from "../frame/preferences";
 import { translated } from "./reports";
 
@@ -61,7 +62,8 @@ const zh: Sentences = {
     `${KINDS[String(kind)] ?? "对象"}名称“${name}”由 Broker、事件总线或数据流保留，不能在这里修改。`,
   hidesMessages: () => "此修改会隐藏仍在队列中的消息。确认预览后才能强制执行。",
   dropsWaitingEvents: () => "此修改会丢弃等待中的事件。确认预览后才能强制执行。",
-  importIncomplete: ({ stored, count, reason }) => `${count} 条消息中的前 ${stored} 条已保存，随后导入失败：${reason}`,
+  importIncomplete: ({ stored, count, reason }) =>
+    `${count} 条消息中的前 ${stored} 条已保存，随后导入失败：${translated(String(reason))}`,
   partlyApplied: ({ changed }) => `修改只在 ${[changed].flat().join("、")} 上生效。请在其他 Broker 恢复后重试。`,
   noSuchTimer: ({ topic, key }) => `主题“${topic}”没有 ID 或 Key 为“${key}”的定时消息，它可能已经投递。`,
   noProducer: ({ group }) => `生产者组“${group}”没有在线的生产者。请启动一个生产者后再次回查。`,
@@ -80,7 +82,7 @@ export function errorText(error: unknown): string {
   if (!(error instanceof ApiError)) return error instanceof Error ? error.message : String(error);
   const sentence = (language.value === "zh" ? zh : en)[error.code]?.(error.values);
   return (
-    sentence ??
+    (sentence && withShownNames(sentence)) ??
     translated(error.message).replace(/^[a-z]+(?= )/, (word) => word.charAt(0).toUpperCase() + word.slice(1))
   );
 }

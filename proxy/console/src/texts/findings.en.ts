@@ -14,7 +14,10 @@ const sentences: Record<Exclude<Schema<"FindingCode">, "other" | "diskSlow">, Se
     v("others")
       ? [`No broker of ${v("cluster")} is registered`, `The nameservers know only brokers of ${v("others")}.`]
       : ["No broker is registered", "Clients cannot send or receive until a broker registers with the nameservers."],
-  brokerUnreachable: (v) => [`The broker ${v("address")} of ${v("broker")} cannot be queried`, `Error: ${v("error")}`],
+  brokerUnreachable: (v) =>
+    v("waiting")
+      ? [`The broker ${v("address")} of ${v("broker")} waits for a master`, v("error")]
+      : [`The broker ${v("address")} of ${v("broker")} cannot be queried`, `Error: ${v("error")}`],
   loopbackAddress: (v) => [
     `${v("broker")} advertises a loopback address`,
     `Clients on other machines cannot reach ${v("address")}. Set brokerIP1.`,

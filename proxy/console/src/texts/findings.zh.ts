@@ -11,7 +11,10 @@ const sentences: typeof en = {
     v("others")
       ? [`集群 ${v("cluster")} 没有已注册的 Broker`, `NameServer 上只有 ${v("others")} 的 Broker。`]
       : ["没有已注册的 Broker", "在 Broker 注册到 NameServer 之前，客户端无法收发消息。"],
-  brokerUnreachable: (v) => [`无法查询 ${v("broker")} 的节点 ${v("address")}`, `错误：${v("error")}`],
+  brokerUnreachable: (v) =>
+    v("waiting")
+      ? [`${v("broker")} 的节点 ${v("address")} 正在等待主节点`, v("error")]
+      : [`无法查询 ${v("broker")} 的节点 ${v("address")}`, `错误：${v("error")}`],
   loopbackAddress: (v) => [
     `${v("broker")} 公布的是回环地址`,
     `其他机器上的客户端无法访问 ${v("address")}。请设置 brokerIP1。`,

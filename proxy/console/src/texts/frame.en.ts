@@ -107,7 +107,7 @@ export default {
   pageEmpty: "This page of the list is empty.",
   range: (first: string, last: string, total: string) => `${first}–${last} of ${total}`,
   total: (total: string) => `${total} in total`,
-  missing: (brokers: string) => `No answer from ${brokers}. The figures on this page are incomplete.`,
+  missing: (brokers: string) => `This page is incomplete, because the data of ${brokers} cannot be read.`,
   updated: (age: string) => `Updated ${age}`,
   stale: (age: string) => `The data below was loaded ${age}.`,
 

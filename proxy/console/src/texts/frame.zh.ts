@@ -109,7 +109,7 @@ export default {
   pageEmpty: "列表的这一页没有内容。",
   range: (first, last, total) => `第 ${first}–${last} 项，共 ${total} 项`,
   total: (total) => `共 ${total} 项`,
-  missing: (brokers) => `${brokers} 没有响应，本页数据不完整。`,
+  missing: (brokers) => `无法读取 ${brokers} 的数据，本页不完整。`,
   updated: (age) => `${age}更新`,
   stale: (age) => `以下数据加载于${age}。`,
 

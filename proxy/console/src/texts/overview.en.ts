@@ -65,6 +65,8 @@ export default {
   slave: (id: number) => `Slave ${id}`,
   conditions: {
     serving: "Serving",
+    refusing: "Refuses sends",
+    waiting: "Waits for a master",
     drained: "Drained",
     inSync: "In sync",
     outOfSync: "Out of sync",

@@ -64,7 +64,15 @@ export default {
   disk: "磁盘",
   master: "主节点",
   slave: (id) => `从节点 ${id}`,
-  conditions: { serving: "服务中", drained: "已排空", inSync: "已同步", outOfSync: "未同步", unreachable: "无法访问" },
+  conditions: {
+    serving: "服务中",
+    refusing: "拒绝发送",
+    waiting: "等待主节点",
+    drained: "已排空",
+    inSync: "已同步",
+    outOfSync: "未同步",
+    unreachable: "无法访问",
+  },
 
   firstSteps: "快速开始",
   hideSteps: "隐藏快速开始",

@@ -38,8 +38,6 @@ export default {
   resultCut: "The connection ended before the result was complete. Run the query again.",
   resultTooLarge: (limit: string) =>
     `The result is larger than the console's limit of ${limit}. Select fewer rows or columns, or export it with this command:`,
-  /** The translation of an error of the server, if there is one. */
-  failure: (_message: string): string | undefined => undefined,
   /** The translation of a description in the server's schema. */
   described: (description: string) => description,
 

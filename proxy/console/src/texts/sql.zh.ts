@@ -1,6 +1,6 @@
 import { count } from "../kit/format";
 import type en from "./sql.en";
-import { descriptions, failure } from "./sqlServer.zh";
+import { descriptions } from "./sqlServer.zh";
 
 export default {
   note: "用 SQLite 方言查询主题和事件总线中已存储的消息。查询不会改变消费位点。",
@@ -35,7 +35,6 @@ export default {
   leaveOutBroker: "在控制台中，可以在“选项”里排除 Broker 组。",
   resultCut: "连接在结果完整之前中断。请重新运行查询。",
   resultTooLarge: (limit) => `结果超过了控制台的上限 ${limit}。请减少行或列，或者用以下命令导出：`,
-  failure,
   described: (description) => descriptions.get(description) ?? description,
 
   view: "结果的视图",

@@ -1,10 +1,12 @@
 // The newest messages of a type, any of which can be kept as an example.
+
 import { BookmarkPlus, Inbox, RefreshCw } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { JsonText } from "../../body/BodyViewer";
 import { exact } from "../../editor/exact";
 import { stringify } from "../../editor/json";
 import { Badge, Button, Card, Empty, format, href, Loaded, Time, useQuery } from "../../kit";
+import { translated } from "../../texts/reports";
 import { typeHref } from "../links";
 import { declaring, type TypeDetail } from "../model";
 import { t } from "../texts";
@@ -69,7 +71,8 @@ export function Samples({ detail }: { detail: TypeDetail }) {
                   {faults.length > 0 && <code class="warn">{[...new Set(faults)].join(", ")}</code>}
                   {decoded?.error ? (
                     <p>
-                      <Badge tone="warn">{t.binary.damaged}</Badge> <span translate={false}>{decoded.error}</span>
+                      <Badge tone="warn">{t.binary.damaged}</Badge>{" "}
+                      <span translate={false}>{translated(decoded.error)}</span>
                     </p>
                   ) : (json ?? text) ? (
                     <JsonText text={json ?? text ?? ""} />

@@ -1,4 +1,5 @@
 // Saves a new version of a schema, which is written by hand or inferred from traffic, after showing its impact.
+
 import { useEffect, useState } from "preact/hooks";
 import { indentJson } from "../../body/json";
 import { exact } from "../../editor/exact";
@@ -17,6 +18,7 @@ import {
   toast,
   useQuery,
 } from "../../kit";
+import { translated } from "../../texts/reports";
 import { declare, declareCommand, onChannel, type TypeDetail } from "../model";
 import { Name, useValues } from "../parts";
 import { Contact } from "../teams";
@@ -116,7 +118,7 @@ export function Faults({ faults }: { faults: Schema<"Fault">[] }) {
     <ul translate={false}>
       {faults.map(({ path, error }, at) => (
         <li key={at}>
-          <code>{path}</code> {error}
+          <code>{path}</code> {translated(error)}
         </li>
       ))}
     </ul>

@@ -1,4 +1,5 @@
 // The fields of a type's schema beside those of its traffic, and the versions of the schema.
+
 import { Braces, Pencil, RefreshCw, WandSparkles } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { stringify } from "../../editor/json";
@@ -20,6 +21,7 @@ import {
   useGet,
 } from "../../kit";
 import { FORMATS, isOfFormat, ROUTE, subjectHref } from "../../subjects/model";
+import { translated } from "../../texts/reports";
 import { declaring, sampleNow, type TypeDetail } from "../model";
 import { Name, Unknown } from "../parts";
 import { t } from "../texts";
@@ -128,7 +130,7 @@ export function SchemaTab({ detail }: { detail: TypeDetail }) {
   );
   return (
     <>
-      {sampleError && <Notice tone="warn">{t.notSampled(1, sampleError)}</Notice>}
+      {sampleError && <Notice tone="warn">{t.notSampled(1, translated(sampleError))}</Notice>}
       {isDerived && subject && <Notice>{t.fromSubject(FORMATS[newest.format], subject)}</Notice>}
       <ErrorNote error={sample.error} />
       <Card
