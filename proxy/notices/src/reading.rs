@@ -108,6 +108,7 @@ impl<'t> Reader<'t> {
 
 /// Of two equal readings, the first stays.
 fn better<'t>(first: Option<Reading<'t>>, second: Option<Reading<'t>>) -> Option<Reading<'t>> {
-    let score = |reading: &Option<Reading<'_>>| reading.as_ref().map(|it| it.score);
+    let score =
+        |reading: &Option<Reading<'_>>| reading.as_ref().map(|it| (it.score, it.template.rank()));
     if score(&second) > score(&first) { second } else { first }
 }

@@ -21,14 +21,13 @@ const FILES: [&str; 9] = [
 /// Templates without a whole word have the empty key.
 static BY_KEYWORD: LazyLock<HashMap<String, Vec<Template>>> = LazyLock::new(|| {
     let mut table = HashMap::<String, Vec<Template>>::new();
-    for template in FILES.into_iter().flat_map(str::lines).filter_map(Template::parse) {
+    for template in FILES.into_iter().flat_map(str::lines).flat_map(Template::parse) {
         table.entry(template.keyword().unwrap_or_default()).or_default().push(template);
     }
     table
 });
 
-/// The templates that can describe a sentence or a part of it. Of equal readings, the first wins: the one that splits
-/// the sentence into clauses, and then the longest.
+/// The templates that can describe a sentence or a part of it. The longest come first.
 pub(crate) fn candidates(sentence: &str) -> Vec<&'static Template> {
     let lower = sentence.to_ascii_lowercase();
     let words = BTreeSet::from_iter(lower.split(|c: char| !c.is_ascii_alphabetic()).chain([""]));
@@ -36,6 +35,6 @@ pub(crate) fn candidates(sentence: &str) -> Vec<&'static Template> {
 
     let indexed = words.into_iter().filter_map(|word| table.get(word)).flatten();
     let mut templates = Vec::from_iter(indexed.filter(|template| template.may_be_in(sentence)));
-    templates.sort_by_key(|template| (!template.joins_clauses(), Reverse(template.weight)));
+    templates.sort_by_key(|template| Reverse(template.weight));
     templates
 }

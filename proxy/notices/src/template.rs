@@ -4,7 +4,7 @@
 const SPECIFIC_LETTERS_MIN: usize = 12;
 /// A value that the Chinese text omits is only grammar, such as `s` or `are`.
 const OMITTED_BYTES_MAX: usize = 20;
-/// The characters with which a value can begin if it follows another value directly.
+/// The characters beside which one value can end and the next begin, if no fixed text is between them.
 const SEPARATORS: [char; 7] = [' ', ',', ';', ':', '.', '(', '\n'];
 
 #[derive(Debug)]
@@ -32,7 +32,12 @@ pub(crate) struct Hole {
 enum Role {
     /// Between backticks, and never translated.
     Quoted,
+    /// `{#}`.
     Number,
+    /// `{_}`: one word, which is never translated.
+    Name,
+    /// `{.}`: a notice that ends with a full stop.
+    Sentence,
     /// A name, or a notice of several words.
     Phrase,
     /// A notice, also if it is one word.
@@ -41,29 +46,42 @@ enum Role {
 }
 
 impl Template {
-    /// Returns `None` unless the row has three columns.
-    pub(crate) fn parse(row: &'static str) -> Option<Self> {
-        let (code, texts) = row.split_once('\t')?;
-        let (english, chinese) = texts.split_once('\t')?;
-        let (pieces, numbers) = split(&english.replace("\\n", "\n"));
+    /// The templates of a row. A fragment such as `; try again` also gets one for the text that it is added to.
+    pub(crate) fn parse(row: &'static str) -> Vec<Self> {
+        let [code, english, chinese] = Vec::from_iter(row.split('\t'))[..] else {
+            return Vec::new();
+        };
+        let plain = Self::new(code, english, chinese);
+        let extended = if english.starts_with([' ', ',', ';', '.']) {
+            let next = |number: usize| Some(format!("${}", number + 2));
+            Some(Self::new(code, &format!("{{}}{english}"), &format!("$1{}", fill(chinese, next))))
+        } else if english.ends_with(' ') {
+            let number = plain.holes.len() + 1;
+            Some(Self::new(code, &format!("{english}{{}}"), &format!("{chinese}${number}")))
+        } else {
+            None
+        };
+        std::iter::once(plain).chain(extended).collect()
+    }
+
+    fn new(code: &'static str, english: &str, chinese: &str) -> Self {
+        let (pieces, markers) = split(&english.replace("\\n", "\n"));
         let letters = pieces.concat().bytes().filter(u8::is_ascii_alphabetic).count();
 
         let mut holes = Vec::new();
         let mut backticks = 0;
-        for (index, is_number) in numbers.into_iter().enumerate() {
+        for (index, marker) in markers.into_iter().enumerate() {
             let before = &pieces[index];
             backticks += before.matches('`').count();
             let is_marked = |sign: char| chinese.contains(&format!("{sign}{}", index + 1));
-            let role = if is_number {
-                Role::Number
-            } else if backticks % 2 == 1 {
-                Role::Quoted
-            } else if is_marked('@') {
-                Role::Word
-            } else if is_marked('$') {
-                Role::Phrase
-            } else {
-                Role::Omitted
+            let role = match marker {
+                Some('#') => Role::Number,
+                Some('_') => Role::Name,
+                Some('.') => Role::Sentence,
+                _ if backticks % 2 == 1 => Role::Quoted,
+                _ if is_marked('@') => Role::Word,
+                _ if is_marked('$') => Role::Phrase,
+                _ => Role::Omitted,
             };
             let is_open = !(1..SPECIFIC_LETTERS_MIN).contains(&letters)
                 || before.ends_with(": ")
@@ -72,12 +90,21 @@ impl Template {
         }
 
         let weight = if letters == 0 { 0 } else { pieces.iter().map(String::len).sum() };
-        let start = pieces.into_iter().next()?;
-        Some(Self { code, start, holes, chinese: chinese.replace("\\n", "\n"), weight })
+        let start = pieces.into_iter().next().unwrap_or_default();
+        Self { code, start, holes, chinese: chinese.replace("\\n", "\n"), weight }
     }
 
-    pub(crate) fn joins_clauses(&self) -> bool {
-        self.weight == 0 && self.pieces().any(|piece| matches!(piece, ": " | "; " | ". "))
+    /// Decides between readings that cover as much text: the template with the higher rank encloses the other.
+    /// One that begins with a value ranks lowest, because that value could take in all that precedes it.
+    pub(crate) fn rank(&self) -> u8 {
+        let second = self.pieces().nth(1).unwrap_or_default();
+        if !self.start.is_empty() {
+            2
+        } else if ["; ", ": ", ". "].iter().any(|end| second.starts_with(end)) {
+            3
+        } else {
+            u8::from(self.weight == 0)
+        }
     }
 
     /// The longest word that every sentence of this template has, in lower case.
@@ -102,22 +129,8 @@ impl Template {
             .then_some(rest)
     }
 
-    /// The Chinese text, with `$1` or `@1` replaced by the first value, and so on.
     pub(crate) fn in_chinese(&self, values: &[String]) -> String {
-        let mut text = String::new();
-        let mut chars = self.chinese.chars().peekable();
-        while let Some(sign) = chars.next() {
-            let number = chars.peek().and_then(|digit| digit.to_digit(10));
-            let value = number.and_then(|number| values.get((number as usize).checked_sub(1)?));
-            match value.filter(|_| matches!(sign, '$' | '@')) {
-                Some(value) => {
-                    text.push_str(value);
-                    chars.next();
-                }
-                None => text.push(sign),
-            }
-        }
-        text
+        fill(&self.chinese, |index| values.get(index).cloned())
     }
 
     fn pieces(&self) -> impl Iterator<Item = &str> {
@@ -132,14 +145,16 @@ impl Hole {
         let mut values = if is_last {
             Vec::from_iter(text.strip_suffix(self.after.as_str()))
         } else if self.after.is_empty() {
-            let before_separator = text.match_indices(SEPARATORS).map(|(at, _)| &text[..at]);
-            Vec::from_iter(before_separator.chain([text, ""]))
+            let ends = text.match_indices(SEPARATORS).flat_map(|(at, _)| [at, at + 1]);
+            Vec::from_iter([text.len(), 0].into_iter().chain(ends).map(|end| &text[..end]))
         } else {
             Vec::from_iter(text.match_indices(self.after.as_str()).map(|(at, _)| &text[..at]))
         };
         values.retain(|value| match self.role {
             Role::Quoted => !value.contains('`'),
             Role::Number => value.parse::<f64>().is_ok(),
+            Role::Name => !value.is_empty() && !value.contains(' '),
+            Role::Sentence => value.ends_with('.'),
             Role::Omitted => value.len() <= OMITTED_BYTES_MAX,
             Role::Phrase | Role::Word => is_last || value.matches('`').count().is_multiple_of(2),
         });
@@ -148,7 +163,8 @@ impl Hole {
 
     /// Whether the value can be a notice itself.
     pub(crate) fn is_translated(&self, value: &str) -> bool {
-        self.role == Role::Word || self.role == Role::Phrase && value.contains(' ')
+        matches!(self.role, Role::Word | Role::Sentence)
+            || self.role == Role::Phrase && value.contains(' ')
     }
 
     /// Whether the value can stay as it is.
@@ -157,16 +173,34 @@ impl Hole {
     }
 }
 
-/// Splits a format string into its fixed parts, and says for each value between them whether it is `{#}`.
-fn split(english: &str) -> (Vec<String>, Vec<bool>) {
+/// Replaces `$1` or `@1` in a Chinese text by the value with the index 0, and so on.
+fn fill(chinese: &str, value: impl Fn(usize) -> Option<String>) -> String {
+    let mut text = String::new();
+    let mut chars = chinese.chars().peekable();
+    while let Some(sign) = chars.next() {
+        let digit = chars.peek().filter(|_| matches!(sign, '$' | '@'));
+        let index = digit.and_then(|digit| (digit.to_digit(10)? as usize).checked_sub(1));
+        match index.and_then(&value) {
+            Some(found) => {
+                text.push_str(&found);
+                chars.next();
+            }
+            None => text.push(sign),
+        }
+    }
+    text
+}
+
+/// Splits a format string into its fixed parts, and the markers inside the braces between them.
+fn split(english: &str) -> (Vec<String>, Vec<Option<char>>) {
     let mut pieces = Vec::new();
-    let mut numbers = Vec::new();
+    let mut markers = Vec::new();
     let mut piece = String::new();
     let mut chars = english.chars().peekable();
     while let Some(char) = chars.next() {
         let is_escaped = matches!(char, '{' | '}') && chars.next_if_eq(&char).is_some();
         if char == '{' && !is_escaped {
-            numbers.push(chars.next_if_eq(&'#').is_some());
+            markers.push(chars.next_if(|marker| *marker != '}'));
             chars.next();
             pieces.push(std::mem::take(&mut piece));
         } else {
@@ -174,7 +208,7 @@ fn split(english: &str) -> (Vec<String>, Vec<bool>) {
         }
     }
     pieces.push(piece);
-    (pieces, numbers)
+    (pieces, markers)
 }
 
 /// Whether a value has English words, and is not just a list of names, a quotation or an amount such as `5 MiB`.

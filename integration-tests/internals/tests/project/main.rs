@@ -12,5 +12,6 @@ mod inventory;
 mod limits;
 mod manual;
 mod modules;
+mod notices;
 mod routes;
 mod shares;
