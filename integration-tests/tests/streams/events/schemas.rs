@@ -60,6 +60,8 @@ fn events_are_held_against_the_schema_of_their_type() {
         letters.contains("direct-bad").then_some(letters)
     });
     assert!(letters.contains("does not fit version 1"), "{letters}");
+    let redriven = ask(proxy, "POST", "/v1/buses/default/redrive", &json!({}));
+    assert!(redriven.to_string().contains("still violates its schema"), "{redriven}");
 
     ask(proxy, "PUT", SCHEMA, &json!({"enforce": "tag"}));
     assert_eq!(put("tagged", json!({"n": true})).0, 202);

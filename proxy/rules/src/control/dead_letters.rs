@@ -134,6 +134,7 @@ enum Obstacle {
     },
     Disabled(String),
     FilterFails,
+    Invalid,
     Unmatched,
     Unreadable,
     /// The text explains the cluster level that the redrive needs.
@@ -157,6 +158,7 @@ impl Settled {
                 ),
                 Obstacle::Disabled(rule) => format!("the rule `{rule}` is disabled; enable it"),
                 Obstacle::FilterFails => "the filter still fails; correct it".to_owned(),
+                Obstacle::Invalid => "the event still violates its schema; change the schema, or purge".to_owned(),
                 Obstacle::Unmatched => {
                     "the filter that had failed does not match now; purge, or name the target with --to-target (over \
                      HTTP: `toTarget`)"
@@ -345,6 +347,12 @@ impl Redrive<'_> {
         }
         if compiled.rule.state == State::Disabled {
             return Err(Obstacle::Disabled(rule));
+        }
+
+        if letter.is_invalid()
+            && let Some(validator) = configuration.validator(&letter.bus)
+        {
+            validator.validate(&mut event.clone()).map_err(|_| Obstacle::Invalid)?;
         }
 
         let decoded = || {

@@ -48,6 +48,8 @@ pub(crate) const WHY: &str = "EB_WHY";
 pub(crate) const STATUS: &str = "EB_STATUS";
 /// Begins the stored error of an event for which a filter has failed.
 pub(super) const FILTER_FAILED: &str = "expr: ";
+/// Begins the stored error of an event that violates its schema.
+pub(crate) const SCHEMA_VIOLATED: &str = "schema: ";
 /// A longer error message is truncated to this many bytes.
 const ERROR_BYTES_MAX: usize = 1024;
 /// An event that exceeds one of these limits is compressed into the body. The delivery's and the
@@ -103,6 +105,11 @@ impl StoredDelivery {
     /// Whether this is the dead letter of an event that no filter has accepted or rejected yet.
     pub(crate) fn is_undecided(&self) -> bool {
         self.error.as_deref().is_some_and(|error| error.starts_with(FILTER_FAILED))
+    }
+
+    /// Whether this is the dead letter of an event that has not passed the schemas of its bus.
+    pub(crate) fn is_invalid(&self) -> bool {
+        self.error.as_deref().is_some_and(|error| error.starts_with(SCHEMA_VIOLATED))
     }
 
     /// Returns the properties and the body of the message that stores this delivery and its event.

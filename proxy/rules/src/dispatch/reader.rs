@@ -24,7 +24,7 @@ use crate::bus::stored::{bytes, read_event, salvage_event};
 use crate::delivery::Deliveries;
 use crate::delivery::job::{InFlight, Job};
 use crate::delivery::queue::DeliveryQueue;
-use crate::delivery::stored::StoredDelivery;
+use crate::delivery::stored::{SCHEMA_VIOLATED, StoredDelivery};
 use crate::names::{GROUP, Reader};
 use crate::plan::Plan;
 use crate::plan::validator::CHECKED;
@@ -302,7 +302,7 @@ impl Router<'_> {
             Ok(mut event) => {
                 let validator = self.buses.configuration.validator(bus);
                 match validator.map(|validator| validator.validate(&mut event)) {
-                    Some(Err(violation)) => (event, violation.message),
+                    Some(Err(violation)) => (event, [SCHEMA_VIOLATED, &violation.message].concat()),
                     _ => return (event, None),
                 }
             }

@@ -199,7 +199,7 @@ pub(super) fn save(
     let saved = resource.put(before.as_ref(), &body.to_string())?;
     if body["enforce"] == "reject" && (saved["ofTopic"] == true || subject.starts_with("topic:")) {
         notice(
-            "note: only proxies check messages; `ferromq pub` and remoting clients need a proxy as their nameserver",
+            "note: remoting producers of this topic need a proxy as their nameserver, because brokers refuse unchecked messages",
         );
     }
     server.out.tell(&saved, || say(&summary(&saved)))
