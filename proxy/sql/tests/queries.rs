@@ -374,6 +374,12 @@ fn text_that_holds_a_number_counts_as_that_number() {
         ("SELECT offset FROM # WHERE @ NOT IN (9.5, 250, -1) AND @ IS NOT 30", "[4]"),
         ("SELECT offset FROM # WHERE @ = 25 * 10 OR @ = '30'", "[1][2]"),
         ("SELECT offset FROM # WHERE json_extract(body, '$.t') > (SELECT avg(@) FROM #)", "[1][4]"),
+        ("SELECT offset FROM # WHERE CASE @ WHEN 9.5 THEN 1 WHEN '30' THEN 1 END", "[0][2]"),
+        ("SELECT nullif(@, 250) FROM # LIMIT 2", r#"["9.50"][null]"#),
+        ("SELECT offset FROM # WHERE @ IS NOT DISTINCT FROM 250", "[1]"),
+        ("SELECT offset FROM # WHERE (@, offset) > (9.5, 0)", "[1][2][4]"),
+        ("SELECT count(*) OVER (ORDER BY @ RANGE 25 PRECEDING) FROM # ORDER BY offset LIMIT 3", "[2][1][2]"),
+        ("SELECT rank() OVER (ORDER BY column1) FROM (VALUES (100), ('100.00'))", "[1][1]"),
         ("SELECT max(@), offset FROM #", r#"["250.00",1]"#),
         ("SELECT min(@) FILTER (WHERE @ > 0), max(max(@, 300)) FROM #", r#"["9.50",300]"#),
         ("SELECT max(@) OVER (ROWS 1 PRECEDING) FROM # LIMIT 3", r#"["9.50"]["250.00"]["250.00"]"#),
@@ -408,7 +414,7 @@ fn an_alias_of_an_indexed_column_still_narrows_the_scan() {
 
 #[test]
 fn a_long_number_in_a_field_keeps_its_digits() {
-    let ids = ["18446744073709551615", "7", "18446744073709551614", "18446744073709551615.00"];
+    let ids = ["18446744073709551615", "7", "18446744073709551614", "1.84467440737095516150e19"];
     let source =
         messages(&ids.map(|id| ("", "", format!(r#"{{"id":{id},"a":[{{"id":{id}}}]}}"#))), 1);
     let groups = r#"[7,1]["18446744073709551614",1]["18446744073709551615",2]"#;

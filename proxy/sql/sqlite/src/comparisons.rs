@@ -10,6 +10,8 @@ const OPENERS: [&str; 16] = [
     "(", ",", "select", "distinct", "all", "where", "on", "having", "by", "and", "or", "not",
     "case", "when", "then", "else",
 ];
+const OPERATOR_WORDS: [&str; 10] =
+    ["<", ">", "=", "!", "is", "not", "between", "in", "distinct", "from"];
 const JOINERS: [&str; 12] =
     ["+", "-", "*", "/", "%", "||", "->", "->>", ".", "over", "filter", "collate"];
 
@@ -41,6 +43,7 @@ pub fn find(tokens: &[Token<'_>]) -> Vec<Comparison> {
             // After an operand, it is a part of an operator such as `IS NOT`.
             true => is_start,
             false if is(tokens, at, &["and"]) => ranges.pop_if(|it| *it == depth).is_none(),
+            false if is(tokens, at, &["distinct"]) => !is(tokens, at + 1, &["from"]),
             false => is(tokens, at, &OPENERS),
         };
     }
@@ -73,11 +76,14 @@ pub(crate) fn list(tokens: &[Token<'_>], at: usize, ends: &[&str]) -> Vec<Range<
 fn comparison(tokens: &[Token<'_>], start: usize) -> Option<Comparison> {
     let operand = |at| Some(at..operand_end(tokens, at)?);
     let left = operand(start)?;
-    let right = (left.end..)
-        .take(4)
-        .find(|at| !is(tokens, *at, &["<", ">", "=", "!", "is", "not", "between", "in"]))?;
+    let right = (left.end..).take(5).find(|at| !is(tokens, *at, &OPERATOR_WORDS))?;
     let operator: String =
         tokens[left.end..right].iter().map(|it| it.text.to_lowercase()).collect();
+    let operator = match operator.as_str() {
+        "isnotdistinctfrom" => "is".to_owned(),
+        "isdistinctfrom" => "isnot".to_owned(),
+        _ => operator,
+    };
     let mut end = operand_end(tokens, right)?;
     let mut operands = vec![left, right..end];
     match &*operator {

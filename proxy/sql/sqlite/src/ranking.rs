@@ -12,10 +12,10 @@ use std::ops::Range;
 use json::big_decimal::BigDecimal;
 use json::decimal::Decimal;
 
-use crate::comparisons::{self, Comparison, is, list};
+use crate::comparisons::{self, Comparison, is, list, operand_end};
 use crate::exact;
 use crate::operators::LITERAL;
-use crate::ranks::{COLLATION, COMPARE, DIFFER, NUMERIC, SORT_KEY, UNWRAP, WRAP};
+use crate::ranks::{COLLATION, COMPARE, DIFFER, NULL_IF, NUMERIC, SORT_KEY, UNWRAP, WRAP};
 use crate::selects::{self, ResultColumn, Select};
 use crate::tokens::{Kind, Token, quoted, tokens};
 
@@ -54,6 +54,7 @@ pub fn rewrite(
         .or_else(|| attempt(sql, &|query| query.orders(false)))
         .unwrap_or_else(|| sql.to_owned());
     let sql = attempt(&sql, &|query| query.comparisons()).unwrap_or(sql);
+    let sql = attempt(&sql, &|query| query.choices()).unwrap_or(sql);
     attempt(&sql, &|query| query.extremes()).unwrap_or(sql)
 }
 
@@ -141,7 +142,7 @@ impl<'a> Query<'a> {
         let mut edits = Vec::new();
         for at in (0..tokens.len()).filter(|at| is(tokens, *at, &["order"])) {
             let select = self.selects.iter().find(|select| select.order == Some(at));
-            let uses_keys = uses_keys && select.map_or(!has_distances, |it| !it.is_compound);
+            let uses_keys = uses_keys && select.is_none_or(|it| !it.is_compound);
             for mut term in list(tokens, at + 2, &AFTER_ORDER) {
                 if term.len() > 2 && is(tokens, term.end - 2, &["nulls"]) {
                     term.end -= 2;
@@ -149,7 +150,11 @@ impl<'a> Query<'a> {
                 if term.len() > 1 && is(tokens, term.end - 1, &["asc", "desc"]) {
                     term.end -= 1;
                 }
-                edits.extend(self.order(&term, select, uses_keys));
+                if select.is_some() || !has_distances {
+                    edits.extend(self.order(&term, select, uses_keys));
+                } else if self.ranking(&term) != Ranking::Never {
+                    edits.extend(self.call(NUMERIC, &term));
+                }
             }
         }
         edits
@@ -216,9 +221,12 @@ impl<'a> Query<'a> {
     fn comparison(&self, comparison: &Comparison) -> Vec<Edit> {
         let Comparison { operands, operator, end } = comparison;
         let of = |operand: &Range<usize>| &self.tokens[operand.clone()];
+        let rows = operands.iter().filter(|it| comparisons::is_row(of(it))).count();
+        if rows == operands.len() && matches!(operator.as_str(), "<" | "<=" | ">" | ">=") {
+            return self.rows(operands);
+        }
         let ranking = operands.iter().map(|operand| self.ranking(operand)).min();
-        if ranking == Some(Ranking::Never) || operands.iter().any(|it| comparisons::is_row(of(it)))
-        {
+        if ranking == Some(Ranking::Never) || rows > 0 {
             return Vec::new();
         }
 
@@ -250,6 +258,57 @@ impl<'a> Query<'a> {
             (start, end, ",".to_owned())
         }));
         edits.push((end, end, format!(") {test} 0 ")));
+        edits
+    }
+
+    /// Rewrites `(a, b) > (1, 2)`, which then agrees with `ORDER BY a, b`.
+    fn rows(&self, operands: &[Range<usize>]) -> Vec<Edit> {
+        let items = |row: &Range<usize>| list(&self.tokens, row.start + 1, &[]);
+        let rows = Vec::from_iter(operands.iter().map(items));
+        let mut edits = Vec::new();
+        for index in 0..rows.iter().map(Vec::len).min().unwrap_or(0) {
+            let column = rows.iter().map(|row| &row[index]);
+            if column.clone().all(|item| self.ranking(item) != Ranking::Never) {
+                edits.extend(column.flat_map(|item| self.call(SORT_KEY, item)));
+            }
+        }
+        edits
+    }
+
+    /// Rewrites `CASE x WHEN 1` and `nullif(x, 0)`, which hide an equality.
+    fn choices(&self) -> Vec<Edit> {
+        let tokens = &self.tokens;
+        let mut edits = Vec::new();
+        // For each unfinished `CASE`, its operand and the literals with which it is compared.
+        let mut cases: Vec<(_, Vec<Range<usize>>)> = Vec::new();
+        let operand = |at: usize| Some(at..operand_end(tokens, at)?);
+        for (at, token) in tokens.iter().enumerate() {
+            if is(tokens, at, &["nullif"]) && is(tokens, at + 1, &["("]) {
+                let arguments = list(tokens, at + 2, &[]);
+                if arguments.iter().all(|it| self.ranking(it) != Ranking::Never) {
+                    edits.push((token.start, token.end(), NULL_IF.to_owned()));
+                }
+            } else if is(tokens, at, &["case"]) {
+                let value = operand(at + 1).filter(|it| is(tokens, it.end, &["when"]));
+                cases.push((value.filter(|it| self.ranking(it) != Ranking::Never), Vec::new()));
+            } else if is(tokens, at, &["when"])
+                && let Some((_, items)) = cases.last_mut()
+            {
+                items.extend(operand(at + 1).filter(|it| is(tokens, it.end, &["then"])));
+            } else if is(tokens, at, &["end"])
+                && !is(tokens, at - 1, &["."])
+                && let Some((Some(value), items)) = cases.pop()
+                && items.iter().any(|item| self.literal(item).is_some())
+            {
+                edits.extend(self.call(NUMERIC, &value));
+                for item in &items {
+                    edits.extend(self.long_literal(NUMERIC, item));
+                    edits.extend(
+                        self.string(item).into_iter().flat_map(|_| self.call(NUMERIC, item)),
+                    );
+                }
+            }
+        }
         edits
     }
 

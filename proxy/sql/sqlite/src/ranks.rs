@@ -20,6 +20,8 @@ pub(crate) const COLLATION: &str = "ferromq_rank";
 pub(crate) const COMPARE: &str = "ferromq_compare";
 /// 0 if two values are equal, and otherwise 1.
 pub(crate) const DIFFER: &str = "ferromq_differ";
+/// `nullif`, with the equality of [`DIFFER`].
+pub(crate) const NULL_IF: &str = "ferromq_nullif";
 /// The number that a text holds, or else the value itself. Equal numbers give equal results.
 pub(crate) const NUMERIC: &str = "ferromq_numeric";
 /// A blob that sorts like its value: numbers first, then other texts, then blobs.
@@ -49,11 +51,11 @@ pub(crate) fn register(connection: &Connection, numbers: &SharedNumbers) -> rusq
     })?;
     let shared = numbers.clone();
     connection.create_scalar_function(DIFFER, 2, FLAGS, move |context| {
-        Ok(match (context.get_raw(0), context.get_raw(1)) {
-            (ValueRef::Null, _) | (_, ValueRef::Null) => None,
-            (ValueRef::Text(a), ValueRef::Text(b)) => Some(a != b),
-            (a, b) => Some(compare(a, b, &shared.lock()) != Some(Ordering::Equal)),
-        })
+        Ok(differ(context, &shared.lock()))
+    })?;
+    let shared = numbers.clone();
+    connection.create_scalar_function(NULL_IF, 2, FLAGS, move |context| {
+        Ok((differ(context, &shared.lock()) != Some(false)).then(|| context.get_arg(0)))
     })?;
     let shared = numbers.clone();
     connection.create_scalar_function(NUMERIC, 1, FLAGS, move |context| {
@@ -83,6 +85,14 @@ fn decimal(value: ValueRef<'_>, numbers: &Numbers) -> Option<Decimal> {
             None => Decimal::parse(&format!("{:e}", float.clamp(f64::MIN, f64::MAX))),
         },
         ValueRef::Text(text) => Decimal::of_text(str::from_utf8(text).ok()?),
+    }
+}
+
+fn differ(context: &Context<'_>, numbers: &Numbers) -> Option<bool> {
+    match (context.get_raw(0), context.get_raw(1)) {
+        (ValueRef::Null, _) | (_, ValueRef::Null) => None,
+        (ValueRef::Text(a), ValueRef::Text(b)) => Some(a != b),
+        (a, b) => Some(compare(a, b, numbers) != Some(Ordering::Equal)),
     }
 }
 
@@ -152,7 +162,7 @@ fn numeric(value: ValueRef<'_>, numbers: &Numbers) -> Value<'static> {
     }
 }
 
-/// Without `keeps_value`, 3 and 3.0 have the same key.
+/// Without `keeps_value`, 3, 3.0 and `'3.00'` have the same key.
 fn sort_key(value: ValueRef<'_>, keeps_value: bool, numbers: &Numbers) -> Option<Vec<u8>> {
     let bits;
     let (kind, bytes) = match value {
@@ -173,11 +183,15 @@ fn sort_key(value: ValueRef<'_>, keeps_value: bool, numbers: &Numbers) -> Option
     if let Some(decimal) = decimal(value, numbers) {
         key.push(RANKED);
         key.extend(decimal.rank());
+        // An id such as `007` is not mixed with 7.
+        let is_padded = kind == TEXT && matches!(bytes, [b'0', b'0'..=b'9', ..]);
+        if !keeps_value && !is_padded {
+            key.push(u8::MAX);
+            return Some(key);
+        }
     }
-    if keeps_value || kind >= TEXT {
-        key.push(kind);
-        key.extend_from_slice(bytes);
-    }
+    key.push(kind);
+    key.extend_from_slice(bytes);
     Some(key)
 }
 

@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::ffi::c_uint;
 
-use json::big_decimal::FLOAT_DIGITS;
+use json::big_decimal::{BigDecimal, FLOAT_DIGITS};
 use rusqlite::Connection;
 use rusqlite::functions::{Context, FunctionFlags, SqlFnArg};
 use rusqlite::types::{Assign, ToSql, ValueRef};
@@ -19,6 +19,8 @@ pub const SCALAR: &str = "ferromq_scalar";
 pub(crate) const EXTRACT: &str = "ferromq_extract";
 /// Wraps the document of `json_each` and `json_tree`. It turns the long numbers at a depth into strings, or all for 0.
 pub(crate) const QUOTE_LONG: &str = "ferromq_quote_long";
+/// A longer number, such as `1e999`, keeps its exponent.
+const PLAIN_BYTES_MAX: usize = 100;
 /// The subtype with which SQLite marks JSON.
 const JSON_SUBTYPE: c_uint = b'J' as c_uint;
 
@@ -56,6 +58,13 @@ impl<'a> Value<'a> {
             None if json.contains('.') && !json.contains(['e', 'E']) => {
                 let digits = json.trim_end_matches('0').trim_end_matches('.');
                 digits.parse().map_or(Self::Text(Cow::Borrowed(digits)), Self::Integer)
+            }
+            None if json.contains(['e', 'E']) => {
+                let plain = BigDecimal::parse(json).map(|number| number.trimmed().to_string());
+                let plain = plain.filter(|digits| digits.len() <= PLAIN_BYTES_MAX);
+                let text = plain.map_or(Cow::Borrowed(json), Cow::Owned);
+                let integer = text.parse().ok();
+                integer.map_or(Self::Text(text), Self::Integer)
             }
             None => Self::Text(Cow::Borrowed(json)),
         }

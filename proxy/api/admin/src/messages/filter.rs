@@ -238,8 +238,12 @@ fn condition(text: &str) -> Result<(Option<Pattern>, &str), String> {
     let literal =
         json::parse(value.as_bytes()).ok().filter(|it| !is_quoted && it.value.is_scalar());
     let is_number = matches!(literal, Some(Json { value: json::Value::Number(_), .. }));
-    // Without quotes, 17 matches both the number and the string.
-    let values = if literal.is_some() { format!("{value},{string}") } else { string.clone() };
+    // Without quotes, a value also matches the string that holds it.
+    let values = match literal {
+        Some(_) if is_number => format!(r#"{{"numeric":["=",{value}]}}"#),
+        Some(_) => format!("{value},{string}"),
+        None => string.clone(),
+    };
     let pattern = match operator {
         _ if value.is_empty() && !is_quoted => {
             return Err(format!("`{operator}` needs a value after it"));
@@ -295,7 +299,7 @@ mod tests {
     fn a_message_must_match_every_term() {
         let found = r#" ; LAMP cable ; "köln west" ; "paid": true ; north ; k1 ; ABC1 ; tag:paid ; tag:new tag:paid ;
             tag:new||paid ; key:k:2 ; key: "k1" ; id:ABC1 ; id:b:1:7 ; id:7F00000100002A9F0000000000000064 ;
-            region="far north" ; level=warn ; $.id=9007199254740993 ; $.sum > 19.8 $.sum<=19.9 ; $.no = 17 ; $.no > 9 ;
+            region="far north" ; level=warn ; $.id=9007199254740993 ; $.sum > 19.8 $.sum<=19.9 ; $.no = 17 ; $.no > 9 ; $.no = 17.0 ;
             hop=a ; hop=b ;
             $.city == "Köln West" ; $.city ~ West ; $.paid=true ; $.items.name=cable ; $.items[0].name='lamp' ;
             $.items[*].name != lamp ; $["a b"] ; $['a b'] ; $.items[-1].name=cable ;
