@@ -117,13 +117,18 @@ export async function startShop() {
   return shop;
 }
 
-/** Starts a nameserver with a controller, two replicas of broker-a whose `fileReservedTime` differs, and a proxy. */
-export async function startReplicas() {
+/**
+ * Starts a nameserver with a controller, two replicas of broker-a whose `fileReservedTime` differs, and a proxy.
+ * `settings` are further keys of the brokers. `servers` has the processes by their addresses.
+ */
+export async function startReplicas(settings = {}) {
+  const servers = new Map();
   const start = async (words, keys) => {
     const sets = Object.entries({ httpPort: "off", ...keys }).map(([key, value]) => `--set=${key}=${value}`);
-    return startProcess(["server", ...words, ...sets]).line(
-      new RegExp(`${words[0]}(?: is)? ready.*?(127\\.0\\.0\\.1:\\d+)`),
-    );
+    const server = startProcess(["server", ...words, ...sets]);
+    const address = await server.line(new RegExp(`${words[0]}(?: is)? ready.*?(127\\.0\\.0\\.1:\\d+)`));
+    servers.set(address, server);
+    return address;
   };
   const controllerAddr = `127.0.0.1:${await freePort()}`;
   const controller = {
@@ -141,9 +146,10 @@ export async function startReplicas() {
     };
     const role = { brokerName: "broker-a", brokerRole: "SLAVE", brokerId: -1, enableControllerMode: true };
     const store = { storePathRootDir: newFolder(), mappedFileSizeCommitLog: 64 << 20, fileReservedTime };
-    await start(["broker"], { namesrvAddr, controllerAddr, ...ports, ...role, ...store });
+    await start(["broker"], { namesrvAddr, controllerAddr, ...ports, ...role, ...store, ...settings });
   }
-  return connect(namesrvAddr, await start(["proxy"], { namesrvAddr, grpcServerPort: 0, remotingListenPort: 0 }));
+  const proxy = await start(["proxy"], { namesrvAddr, grpcServerPort: 0, remotingListenPort: 0 });
+  return { ...(await connect(namesrvAddr, proxy)), servers };
 }
 
 /** Returns the ways to call a running cluster. */
