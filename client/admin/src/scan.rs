@@ -98,11 +98,15 @@ impl Admin {
         select: Arc<Select<T>>,
     ) -> Result<Found<T>, Error> {
         let deadline = (clock::instant() + scan.time_max).into();
+        // A tail needs no snapshot, because its next search finds the keys that were written meanwhile.
+        let begins_snapshot = scan.since.is_none() && scan.after.is_none();
         let (mut queues, missing) = match scan.scope.moved.is_empty() {
-            // A tail needs no snapshot, because its next search finds the keys that were written meanwhile.
-            true => ranges(&self.cluster, &scan.scope, scan.patience, scan.since.is_none()).await?,
+            true => ranges(&self.cluster, &scan.scope, scan.patience, begins_snapshot).await?,
             false => Box::pin(moved::ranges(&self.cluster, &scan.scope, scan.patience)).await?,
         };
+        if let Some(after) = &scan.after {
+            after.resume_snapshot(&mut queues);
+        }
         let newest = self.narrow(scan, &mut queues).await?;
         let total = queues.iter().map(|it| it.offsets.end - it.offsets.start).sum();
         let mut key = self.indexed_key(scan, &queues).await;
@@ -121,7 +125,13 @@ impl Admin {
             let mut search = Search { shared: Arc::new(shared), lanes, items, missing };
             let stop = tokio::time::timeout_at(deadline, search.run(scan.bytes_max)).await;
             if !search.lanes.iter().any(|lane| lane.is_incomplete) {
-                return Ok(search.finish(stop.unwrap_or(Stop::Time), scan, newest, total));
+                let mut found = search.finish(stop.unwrap_or(Stop::Time), scan, newest, total);
+                if let Some(next) = found.next.as_mut().filter(|_| begins_snapshot)
+                    && self.is_compacted(&queues).await == Some(true)
+                {
+                    next.keep_snapshot(&queues);
+                }
+                return Ok(found);
             }
             key = None;
         }
@@ -163,10 +173,14 @@ impl Admin {
             return cursor.is_of_index.then_some(key);
         }
         // The index of a compacted topic has replaced values, and lacks those that outlived their log file.
+        (!self.is_compacted(queues).await?).then_some(key)
+    }
+
+    /// Returns `None` if the broker does not tell.
+    async fn is_compacted(&self, queues: &[QueueRange]) -> Option<bool> {
         let first = &queues.first()?.place;
         let config = self.cluster.topic_config(&first.address, &first.queue.topic);
-        let config = config.await.ok().flatten()?;
-        (!is_compacted(&config.attributes)).then_some(key)
+        Some(is_compacted(&config.await.ok().flatten()?.attributes))
     }
 }
 

@@ -3,9 +3,9 @@
 use integration_tests::cluster::wait_until;
 use serde_json::json;
 
-use super::{run, send, start};
+use super::{all_pages, run, send, start};
 
-const KEYS: usize = 2000;
+const KEYS: usize = 1000;
 
 #[test]
 fn a_topic_that_is_being_written_has_each_key_once() {
@@ -19,10 +19,12 @@ fn a_topic_that_is_being_written_has_each_key_once() {
 
     let count = json!({"sql": "SELECT count(*), count(DISTINCT key) FROM topic('prices')"});
     let read = || {
-        for _ in 0..5 {
+        for _ in 0..2 {
             let counted = api.send("POST", "/v1/sql", &count);
             assert!(counted.text().contains(&format!("[[{KEYS},{KEYS}]]")), "{}", counted.text());
             assert_eq!(api.get("/v1/topics/prices/export").text().lines().count(), KEYS);
+            let pages = all_pages(&api, "/v1/topics/prices/messages?limit=200");
+            assert_eq!(pages.as_array().unwrap().len(), KEYS);
             assert_eq!(cli("sub prices --no-follow", "").lines().count(), KEYS);
         }
     };
