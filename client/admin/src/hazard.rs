@@ -262,7 +262,7 @@ impl Hazard {
             Self::RevivedObject { kind, name, broker } => ("comesBack", Confirmation,
                 format!("leave the {kind} `{name}` on {broker}, which has no master, so that it comes back; repeat the deletion when {broker} has a master")),
             Self::ForgottenBroker { broker, compacted } => ("forgetsBroker", Confirmation,
-                format!("give up all messages, delayed messages, offsets and archived events on {broker}{}, so that queries, replays, exports and backups succeed without them",
+                format!("give up all messages, delayed messages, offsets and archived events on {broker}{}, so that queries, replays, exports and backups succeed without them, and move its order keys to other groups",
                     if compacted.is_empty() { String::new() } else { format!(", and its compacted topics ({})", listed(compacted, ", ")) })),
             Self::EndedRollback => ("endsRollback", Confirmation,
                 "make a rollback to the previous release impossible".to_owned()),
