@@ -20,7 +20,7 @@ const TABLES: [(&str, &str); 16] = [
     ("topics", "broker_ topic_ messages_in throughput_in message_size producer_"),
     ("groups", "consumer_ messages_out throughput_out send_to_dlq pulls_ lag_"),
     ("proxies", "proxy_ grpc_ kafka_connections kafka_request"),
-    ("transactions", "commit_ rollback_ finish_ half_ kafka_"),
+    ("transactions", "commit_ rollback_ finish_ half_ discarded_ kafka_"),
     ("storage", "storage_ disk_ damage kept_ promised_ queues append flush_"),
     ("requests", "rpc_ refused_ unsigned_"),
     ("timers", "timer_ timing_ delay_"),

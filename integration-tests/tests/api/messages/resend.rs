@@ -61,6 +61,6 @@ fn a_message_is_sent_again_only_to_the_chosen_group() {
         resend("billing", "", &delayed[0])
             .error(400, "invalid")
             .to_string()
-            .contains("still delayed")
+            .contains("is delayed")
     );
 }
