@@ -31,6 +31,12 @@ def answer(request: Request) -> Response:
     if style == "local":
         other = request.headers["Host"].replace("127.0.0.1", "localhost")
         return page(items[:1], Link=f'<http://{other}/foreign/{name}>; rel="next"')
+    if style == "grows":
+        # The validator does not cover the link.
+        if request.headers["If-None-Match"] == f'"{after}"':
+            return Response(304, "")
+        link = {"Link": f'<?after={after + 1}>; rel="next"'} if items[after + 1 :] else {}
+        return page(items[after : after + 1], "", ETag=f'"{after}"', **link)
     if style == "foreign":
         return page(items[1:])
     if style == "loop":

@@ -137,6 +137,18 @@ fn links_take_no_credentials_to_another_origin_and_a_loop_repeats_nothing() {
 
 #[test]
 #[ignore = "needs Python"]
+fn a_new_page_is_found_behind_an_unchanged_one() {
+    let api = Api::start();
+    let cluster = Cluster::start();
+    api.add("grows", &["1"]);
+    api.save(&cluster, "grows", json!({"next": "link"}));
+    cluster.wait("grows", "the first page", || cluster.read_bytes("grows").len() == 1);
+    api.add("grows", &["2"]);
+    cluster.wait("grows", "the second page", || cluster.read_bytes("grows") == [b"1", b"2"]);
+}
+
+#[test]
+#[ignore = "needs Python"]
 fn an_expired_link_is_replaced_and_a_large_response_is_reported() {
     let api = Api::start();
     let cluster = Cluster::start();

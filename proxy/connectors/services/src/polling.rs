@@ -157,6 +157,8 @@ impl Poller {
         outlet: &mut Outlet,
     ) -> Result<(), SourceError> {
         for _ in 0..self.pages_max {
+            // A page can get a link to another one while its body, and so its validator, stay the same.
+            position.condition.take_if(|_| self.layout.follows_header);
             let (url, answer) = self.requests.fetch(position).await?;
             if visited.len() >= 100 * PAGES_REMEMBERED {
                 visited.clear();

@@ -23,7 +23,7 @@ pub(super) struct Layout {
     id: Option<Path>,
     cursor: Option<Path>,
     next: Option<Path>,
-    follows_header: bool,
+    pub(super) follows_header: bool,
     pub(super) omits_empty: bool,
 }
 
