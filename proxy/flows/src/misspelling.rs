@@ -9,15 +9,18 @@ use crate::error::Failure;
 use crate::expression::Expression;
 use crate::path::{Path, View};
 
-/// The paths into the data that a key needs. SQL can replace an absent value, so its paths do not count.
+/// The paths into the data that a key needs. An expression with several paths may choose between them, so these do not
+/// count.
 pub(crate) fn needed_fields(key: &Expression) -> Vec<&Path> {
     match key {
-        Expression::Path(path) if path.reads_data() => vec![path],
         Expression::List(items) => items.iter().flat_map(needed_fields).collect(),
         Expression::Map(members) => {
             members.iter().flat_map(|(_, value)| needed_fields(value)).collect()
         }
-        _ => Vec::new(),
+        _ => match key.paths()[..] {
+            [path] if path.reads_data() => vec![path],
+            _ => Vec::new(),
+        },
     }
 }
 

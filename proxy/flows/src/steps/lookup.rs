@@ -1,6 +1,7 @@
 //! The step `lookup`, which adds the value of a key in a compacted topic.
 
 use events::event::Event;
+use flow_state::value::with_plain_numbers;
 use protocol::naming::Name;
 use registry::KeyFormat;
 
@@ -10,7 +11,7 @@ use crate::expression::Expression;
 use crate::field::{Checked, Field};
 use crate::message_key::FORMATS;
 use crate::misspelling::needed_fields;
-use crate::path::{Path, View};
+use crate::path::{Found, Path, View};
 use crate::services::Services;
 use crate::source;
 
@@ -63,7 +64,15 @@ impl Lookup {
             return Err(Failure::new(format!("the key is longer than {KEY_BYTES_MAX} bytes")));
         }
 
-        let value = services.lookup(&self.topic, &key, self.key_format).await;
+        let mut value = services.lookup(&self.topic, &key, self.key_format).await;
+        // As in a join, the numbers 7.0 and 7 are one key.
+        if !matches!(value, Ok(Some(_)))
+            && let Some(Found::Json(json)) = &found
+            && let plain = with_plain_numbers(json)
+            && plain != *json
+        {
+            value = services.lookup(&self.topic, &plain, self.key_format).await;
+        }
         match value {
             Ok(Some(value)) => Ok(Fetched::Value(value)),
             Ok(None) => {

@@ -41,6 +41,16 @@ fn a_lookup_adds_the_value_or_does_what_on_missing_says() {
 }
 
 #[test]
+fn a_lookup_compares_numbers_by_value_and_finds_a_wrong_name_in_an_expression() {
+    let by_number = plan("lookup: {topic: t, key: $.data.k, into: $.data, onMissing: drop}");
+    assert_eq!(outcome(&by_number, r#"{"k":1790000000000000001.0}"#).0, [FETCHED]);
+    assert!(outcome(&by_number, r#"{"k":"1790000000000000001.0"}"#).0.is_empty());
+
+    let by_sql = plan("lookup: {topic: t, key: '${{ $.data.customerId }}', into: $.data.v}");
+    assert_eq!(outcome(&by_sql, r#"{"customer_id":"known"}"#), (vec![], 1));
+}
+
+#[test]
 fn the_status_of_a_call_decides_between_value_missing_and_dead_letter() {
     let plan = plan("call: {url: 'http://h/${$.data}', into: $.data}");
     assert_eq!(outcome(&plan, "200"), (vec![FETCHED.to_owned()], 0));
