@@ -61,7 +61,7 @@ use crate::placement::claims::Claims;
 use crate::produce::rounds::Rounds;
 use crate::transaction::pending::Transactions;
 
-/// A new group reads all of a queue whose first message is younger than this.
+/// A new group reads all of a queue whose oldest message is younger than this.
 const RECENT_MS: i64 = 24 * 3_600_000;
 
 /// The generation of the topic table that each nameserver has, where it is known.
@@ -125,7 +125,7 @@ pub struct Broker {
     pub rejection: Mutex<Option<String>>,
     pub forwarding: InFlight,
     pub store_host: SocketAddr,
-    /// The age below which the first message of a queue counts as recent. Tests lower it.
+    /// The age below which the oldest message of a queue counts as recent. Tests lower it.
     pub recent_ms: AtomicI64,
     pub started_ms: i64,
     started: Instant,

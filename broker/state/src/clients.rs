@@ -24,7 +24,7 @@ pub const CLIENT_ID_BYTES_MAX: usize = 1024;
 /// Bytes of a producer group, and of each name in a lock.
 pub const NAME_BYTES_MAX: usize = 255;
 
-use crate::filters::Selector;
+use crate::filters::{Selector, stored_form};
 use crate::small_map::SmallMap;
 
 /// One client of a group.
@@ -433,6 +433,21 @@ impl Clients {
     /// The filters of a group's members for a topic.
     pub fn filters(&self, group: &str, topic: &str) -> Vec<Arc<Selector>> {
         self.table.lock().consumers.get(group).map(|it| it.filters(topic)).unwrap_or_default()
+    }
+
+    /// The filters of a group's members for a topic in their stored form, if they differ.
+    pub fn different_filters(&self, group: &str, topic: &str) -> Vec<(String, String)> {
+        let table = self.table.lock();
+        let members = table.consumers.get(group).into_iter().flat_map(ConsumerGroup::variants);
+        let pairs = members.filter_map(|member| {
+            let data = &member.topics.get(topic)?.data;
+            Some(stored_form(data.expression_type == "SQL92", &data.sub_string))
+        });
+        let pairs = BTreeSet::from_iter(pairs);
+        if pairs.len() < 2 {
+            return Vec::new();
+        }
+        pairs.into_iter().map(|(kind, text)| (kind.to_owned(), text.to_owned())).collect()
     }
 
     /// The filter of the member on a connection, and those of the members if they differ. It is `None` for a member

@@ -20,6 +20,7 @@ use protocol::level::Level;
 use store::Restore;
 use timer::Change;
 
+use super::filters::StoredFilters;
 use super::migration;
 use super::readers::Activity;
 use super::records::stored::Stored;
@@ -71,6 +72,8 @@ pub enum Event {
         earliest_ms: i64,
         position: u64,
     },
+    /// The members of a group consume a topic with different filters, or no longer do.
+    Filters(Box<StoredFilters>),
     /// A group that pops a moved queue has consumed all segments up to this offset.
     Floor {
         group: String,
@@ -160,6 +163,7 @@ impl Event {
             Self::KnownGroups(known) => return json_line(out, "known-groups", known),
             Self::Imported(cursor) => return json_line(out, "imported", cursor),
             Self::Mirror(change) => return json_line(out, "mirror", change),
+            Self::Filters(filters) => return json_line(out, "filters", filters),
             Self::Reader(activity) => return json_line(out, "reader", activity),
             Self::Popped { group, topic, queue_id, offset } => {
                 format!("popped {group} {topic} {queue_id} {offset}\n")
@@ -231,6 +235,7 @@ impl Event {
             "known-groups" => Self::KnownGroups(json::read(rest.as_bytes()).ok()?),
             "imported" => Self::Imported(json::read(rest.as_bytes()).ok()?),
             "mirror" => Self::Mirror(json::read(rest.as_bytes()).ok()?),
+            "filters" => Self::Filters(json::read(rest.as_bytes()).ok()?),
             "reader" => Self::Reader(json::read(rest.as_bytes()).ok()?),
             "popped" => Self::Popped {
                 group: word()?,
@@ -352,6 +357,10 @@ mod tests {
                 earliest_ms: 4,
                 position: 8,
             },
+            Event::Filters(Box::new(StoredFilters {
+                filters: vec![("SQL92".into(), "a = 'b'\n".into())],
+                ..StoredFilters::default()
+            })),
             Event::Floor { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
             Event::Popped { group: group.clone(), topic: topic.clone(), queue_id: 3, offset: 9 },
             Event::Reader(Box::new(Activity { has_ended: true, ..Activity::new(&group, &topic) })),

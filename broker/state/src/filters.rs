@@ -10,12 +10,38 @@ use protocol::body::SubscriptionData;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::sql::Sql;
+use serde::{Deserialize, Serialize};
 
 /// Limit (Consuming): Different filters with which one group pops one topic. A further one replaces
 /// the filter that would expire first.
 const FILTERS_MAX: usize = 32;
+/// A member that pops counts as live for at least this long after a request. It is also the time
+/// in which members return to a broker that has started.
+pub const LIVE_MS: i64 = 60_000;
 /// The filters of the connected members are looked up again after this time.
 const CONNECTED_MS: i64 = 1000;
+
+/// A longer filter is stored as `*`, which skips nothing.
+const STORED_BYTES_MAX: usize = 4096;
+
+/// The different filters with which a group consumes a topic. They are in the log, so that after a
+/// restart or a failover the first member to return does not skip the messages of the others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StoredFilters {
+    pub group: String,
+    pub topic: String,
+    /// The kind and the expression of each filter. It is empty once the members agree.
+    pub filters: Vec<(String, String)>,
+}
+
+/// The form in which a filter is stored.
+pub fn stored_form(is_sql: bool, expression: &str) -> (&str, &str) {
+    match expression {
+        text if text.len() > STORED_BYTES_MAX => ("TAG", "*"),
+        text => (if is_sql { "SQL92" } else { "TAG" }, text),
+    }
+}
 
 /// A filter that compares the text of tags, as client libraries do. The store compares only hashes.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -147,6 +173,8 @@ pub struct PopFilters {
     /// The filters of the connected members, which may not have sent a request for a long time.
     connected: Vec<Arc<Selector>>,
     connected_at_ms: i64,
+    /// The filters that the log has; `None` until they are restored.
+    stored: Option<Vec<(String, String)>>,
 }
 
 #[derive(Debug)]
@@ -176,6 +204,34 @@ impl PopFilters {
         self.requested.reserve_exact(1);
         self.requested.push(Requested { is_sql, expression, selector: selector.clone(), until_ms });
         selector
+    }
+
+    /// The first call makes the `stored` filters live until `until_ms`.
+    pub fn restore(&mut self, stored: impl FnOnce() -> Vec<(String, String)>, until_ms: i64) {
+        if self.stored.is_none() {
+            let stored = stored();
+            for (kind, expression) in &stored {
+                self.record(kind, expression, until_ms);
+            }
+            self.stored = Some(stored);
+        }
+    }
+
+    /// The filters to store, if the log has others. The caller must store them.
+    pub fn take_change(&mut self, now_ms: i64) -> Option<Vec<(String, String)>> {
+        let differ = self.requested(now_ms).nth(1).is_some();
+        let stored = self.stored.as_mut()?;
+        if !differ && (stored.is_empty() || !self.connected.is_empty()) {
+            return None;
+        }
+
+        let live = self.requested.iter().filter(|it| differ && it.until_ms > now_ms);
+        let pairs = live.map(|it| stored_form(it.is_sql, &it.expression));
+        if pairs.clone().eq(stored.iter().map(|(kind, text)| (&**kind, &**text))) {
+            return None;
+        }
+        *stored = pairs.map(|(kind, text)| (kind.to_owned(), text.to_owned())).collect();
+        Some(stored.clone())
     }
 
     /// The filters of recent requests.
@@ -220,6 +276,25 @@ mod tests {
         ] {
             assert_eq!(parse(wide).covers(&parse(narrow)), covers, "{wide}, {narrow}");
         }
+    }
+
+    #[test]
+    fn filters_are_stored_only_while_they_differ() {
+        let mut filters = PopFilters::default();
+        filters.restore(Vec::new, 0);
+        filters.record("TAG", "a", 900);
+        assert_eq!(filters.take_change(0), None);
+
+        filters.record("SQL92", "b > 1", 500);
+        let stored = filters.take_change(0).unwrap();
+        assert_eq!(filters.take_change(499), None);
+        assert_eq!(filters.take_change(500), Some(Vec::new()));
+        assert_eq!(filters.take_change(500), None);
+
+        let mut restarted = PopFilters::default();
+        restarted.restore(|| stored, 100);
+        let own = restarted.record("TAG", "a", 900);
+        assert!(restarted.selection(&own, 99).has_others());
     }
 
     #[test]

@@ -497,6 +497,7 @@ impl State {
                     Since { time_ms: *time_ms, earliest_ms: *earliest_ms, position: *position };
                 self.subscriptions.insert(group, topic, since);
             }
+            Event::Filters(stored) => self.subscriptions.set_filters(stored, now_ms),
             Event::Floor { group, topic, queue_id, offset } => {
                 self.floors.set(group, topic, *queue_id, *offset);
             }

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use parking_lot::RwLock;
 
 use super::events::Event;
+use super::filters::StoredFilters;
 
 /// In place of a topic, it marks the moment at which an operator created the group.
 pub const CREATION: &str = "*";
@@ -30,6 +31,9 @@ struct Entry {
     since: Since,
     /// Whether the other broker groups were asked for an earlier moment. It is not in the log.
     is_compared: bool,
+    /// See [`StoredFilters::filters`].
+    filters: Vec<(String, String)>,
+    filters_ms: i64,
 }
 
 /// By topic and group.
@@ -59,11 +63,32 @@ impl Subscriptions {
         }
     }
 
+    /// The filters of a group's members, unless they were recorded after `until_ms`.
+    pub fn filters(&self, group: &str, topic: &str, until_ms: i64) -> Vec<(String, String)> {
+        let table = self.0.read();
+        let entry = table.get(topic).and_then(|it| it.get(group));
+        entry
+            .filter(|it| it.filters_ms <= until_ms)
+            .map(|it| it.filters.clone())
+            .unwrap_or_default()
+    }
+
+    /// Does nothing for a group that has not begun to consume the topic.
+    pub(super) fn set_filters(&self, stored: &StoredFilters, now_ms: i64) {
+        let mut table = self.0.write();
+        if let Some(entry) = table.get_mut(&stored.topic).and_then(|it| it.get_mut(&stored.group)) {
+            entry.filters.clone_from(&stored.filters);
+            entry.filters_ms = now_ms;
+        }
+    }
+
     /// Keeps the earlier of two moments.
     pub(super) fn insert(&self, group: &str, topic: &str, since: Since) {
         let mut table = self.0.write();
         let entry = table.entry(topic.to_owned()).or_default().entry(group.to_owned());
-        let known = &mut entry.or_insert(Entry { since, is_compared: false }).since;
+        let known = &mut entry
+            .or_insert(Entry { since, is_compared: false, filters: Vec::new(), filters_ms: 0 })
+            .since;
         known.time_ms = known.time_ms.min(since.time_ms);
         known.earliest_ms = known.earliest_ms.min(since.earliest_ms);
         known.position = known.position.min(since.position);
@@ -97,6 +122,11 @@ impl Subscriptions {
                 earliest_ms: entry.since.earliest_ms,
                 position: entry.since.position,
             }));
+            for (group, entry) in groups.iter().filter(|(_, it)| !it.filters.is_empty()) {
+                let filters = entry.filters.clone();
+                let stored = StoredFilters { group: group.clone(), topic: topic.clone(), filters };
+                events.push(Event::Filters(Box::new(stored)));
+            }
         }
         events
     }

@@ -61,3 +61,15 @@ async fn an_ordered_member_stops_at_a_message_of_another_one() {
     assert_eq!(bodies(&stage.pop(&new).await), ["3", "4", "5"]);
     stage.end().await;
 }
+
+#[tokio::test]
+async fn the_first_member_after_a_restart_skips_nothing_of_the_others() {
+    let stage = stage_after(&with("Aa||BB")).await;
+    assert_eq!(bodies(&stage.pop(&with("Aa")).await), ["1", "4"]);
+    let stage = Stage::on(stage.end().await).await;
+
+    stage.send(0, "6", "BB").await;
+    assert!(stage.pop(&with("Aa")).await.is_empty());
+    assert_eq!(bodies(&stage.pop(&with("Aa||BB")).await), ["3", "5", "6"]);
+    stage.end().await;
+}

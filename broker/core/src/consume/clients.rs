@@ -21,7 +21,9 @@ use remoting::clock;
 use tracing::{debug, warn};
 
 use crate::answer::{Context, Outcome};
+use crate::broker::Broker;
 use crate::consume::filter::MessageFilter;
+use crate::consume::subscribed;
 use crate::readers;
 
 /// The time in which a starting client sends its first heartbeat to all brokers.
@@ -96,6 +98,11 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
         clock::now_ms(),
     );
     notify(context, heard.changed, &heard.joined_with_sql);
+    for consumer in &data.consumer_data_set {
+        for subscription in &consumer.subscription_data_set {
+            store_filters(broker, &consumer.group_name, &subscription.topic);
+        }
+    }
 
     for doubt in &heard.doubts {
         warn!("{doubt}");
@@ -111,6 +118,19 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
         reply.fields.put("IS_SUB_CHANGE", wanted.as_bytes());
     }
     Ok(reply)
+}
+
+/// Keeps the filters of members that pull in the log while they differ. Pops store their own.
+fn store_filters(broker: &Broker, group: &str, topic: &str) {
+    let filters = broker.clients.different_filters(group, topic);
+    if filters != broker.state.subscriptions.filters(group, topic, i64::MAX)
+        && subscribed::awaited_filters(broker, group, topic).is_empty()
+        && subscribed::subject(group, topic) == Some(topic)
+        && broker.state.topics.made(topic).is_some()
+        && broker.state.pops.find(group, topic).is_none()
+    {
+        subscribed::record_filters(broker, group, topic, filters);
+    }
 }
 
 /// Tells the members of groups of a change. A new member of the groups `joined_with_sql` is told

@@ -139,7 +139,7 @@ fn first(context: &Context<'_>) -> Outcome {
     };
 
     match start {
-        Some(Start::Recent) => Ok(offset_reply(0)),
+        Some(Start::Recent) => Ok(offset_reply(starter.of_recent_pull())),
         Some(Start::First(offset)) => Ok(offset_reply(offset)),
         // Other consumers may want the earlier messages too, and choose their own start.
         Some(Start::Within(offset))

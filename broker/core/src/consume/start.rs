@@ -193,6 +193,14 @@ impl Starter<'_> {
         }
     }
 
+    /// The offset at which a pull begins to read a recent queue.
+    pub(crate) fn of_recent_pull(self) -> i64 {
+        let min = Readable::of(self.broker, self.topic, self.queue).min_offset();
+        let is_whole =
+            self.topic.has_moved(self.queue_id) || self.broker.store.is_first_offset(min);
+        if is_whole { 0 } else { min }
+    }
+
     fn last_segment_start(self) -> i64 {
         self.topic.segments(self.queue_id).last().map_or(0, |last| last.logic_offset.max(0))
     }
@@ -213,8 +221,7 @@ pub(crate) fn is_recent(
     begins_after(&broker.store, queue, first, after_ms, access)
 }
 
-/// Whether a queue has all it ever had from the offset `first` on, and none of it was stored at or
-/// before `after_ms`.
+/// Whether all messages that a queue has from the offset `first` on were stored after `after_ms`.
 fn begins_after(
     store: &Store,
     queue: QueueRef,
@@ -223,10 +230,6 @@ fn begins_after(
     access: Access,
 ) -> Result<bool, ReadError> {
     let min = store.oldest_offset(queue);
-    if min > first && !store.is_first_offset(min) {
-        return Ok(false);
-    }
-
     let one = Limits { messages: 1, bytes: 1, scan: 1 };
     let read = store.read(queue, first.max(min), one, access, EvenDamaged)?;
     if read.status == Status::Cold {
@@ -241,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_time_of_its_first_message_makes_a_queue_recent() {
+    fn only_the_time_of_its_oldest_message_makes_a_queue_recent() {
         let dir = tempfile::tempdir().unwrap();
         let clock = store::Clock::new(|| 0, || 0);
         let config = store::Config { maintenance: false, ..store::Config::new(dir.path(), clock) };

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::events::Event;
+use broker_state::filters::{LIVE_MS, StoredFilters};
 use broker_state::groups::GROUPS_MAX;
 use broker_state::subscriptions::{CREATION, Since};
 use broker_state::topics;
@@ -101,6 +102,31 @@ pub(crate) fn record_start_before_creation(broker: &Broker, group: &str, topic: 
     {
         record_start(broker, group, topic);
     }
+}
+
+/// Records the different filters of a group's members; an empty list if they agree again.
+pub(crate) fn record_filters(
+    broker: &Broker,
+    group: &str,
+    topic: &str,
+    filters: Vec<(String, String)>,
+) {
+    record_start(broker, group, topic);
+    let stored = StoredFilters { group: group.to_owned(), topic: topic.to_owned(), filters };
+    record(broker, &[Event::Filters(Box::new(stored))]);
+}
+
+/// Whether members may not have reached this broker since its start.
+pub(crate) fn awaits_members(broker: &Broker) -> bool {
+    broker.running() < Duration::from_millis(LIVE_MS.unsigned_abs())
+}
+
+/// The filters from before this broker's start, while their members may still return.
+pub(crate) fn awaited_filters(broker: &Broker, group: &str, topic: &str) -> Vec<(String, String)> {
+    if !awaits_members(broker) {
+        return Vec::new();
+    }
+    broker.state.subscriptions.filters(group, topic, broker.started_ms)
 }
 
 /// The event that makes a group receive the messages that are stored from now on, in any topic.

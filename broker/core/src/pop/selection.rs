@@ -12,7 +12,8 @@ use bytes::Bytes;
 use store::Read;
 
 use super::batch::{PopBatch, Taken};
-use super::take::{LIVE_MS, Pop};
+use super::take::Pop;
+use crate::consume::subscribed::awaits_members;
 
 /// Limit (Consuming): Messages of one queue that a pop leaves for members with other filters. The
 /// queue then waits for these members.
@@ -57,11 +58,9 @@ pub(super) enum Due {
 
 /// `attempts` is the number of deliveries so far.
 pub(super) fn decide_due(pop: &Pop, selected_by: SelectedBy, kind: Kind, attempts: u16) -> Due {
-    // The members that select the message may not have found this broker yet.
-    let is_starting = || pop.broker.running().as_millis() < u128::from(LIVE_MS.unsigned_abs());
     match selected_by {
         SelectedBy::Others => Due::Leave,
-        SelectedBy::NoMember if kind == Kind::Topic && is_starting() => Due::Leave,
+        SelectedBy::NoMember if kind == Kind::Topic && awaits_members(&pop.broker) => Due::Leave,
         SelectedBy::NoMember if kind == Kind::Topic && attempts == 0 => Due::Skip,
         SelectedBy::Requester | SelectedBy::NoMember => Due::Deliver,
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use broker_state::deliveries;
 use broker_state::error::{invalid, unreadable};
-use broker_state::filters::Selector;
+use broker_state::filters::{LIVE_MS, Selector};
 use broker_state::pops::ledger::{Ledger, Offer};
 use broker_state::pops::wait_queues::WaitQueue;
 use broker_state::pops::{Kind, PopSubscription};
@@ -28,7 +28,7 @@ use crate::access::waiting::disabled;
 use crate::broker::Broker;
 use crate::consume::filter::MessageFilter;
 use crate::consume::readable::Readable;
-use crate::consume::whole_batch;
+use crate::consume::{subscribed, whole_batch};
 use crate::group_protocol::admit_rocketmq;
 use crate::traces;
 
@@ -43,8 +43,6 @@ pub(super) const WAIT_MS_MAX: i64 = 300_000;
 /// A waiting client gets its answer this long before its own timeout.
 pub(super) const ANSWER_EARLIER_MS: i64 = 50;
 
-/// A member counts as live for this long after the end of its poll.
-pub(super) const LIVE_MS: i64 = 60_000;
 /// A member may need its invisible time for its messages, so it is live for that time, up to this limit.
 const LIVE_MS_MAX: i64 = 300_000;
 
@@ -111,9 +109,26 @@ impl Pop {
 
         let (kind, text) = filter_of(request);
         let live_ms = pop.wait_ms.max(0) + pop.invisible_ms.clamp(LIVE_MS, LIVE_MS_MAX);
-        let selector = pop.subscription.filters.lock().record(kind, text, now_ms + live_ms);
-        pop.selector = Some(selector);
+        pop.selector = Some(pop.record_filter(kind, text, now_ms, live_ms));
         Ok(pop)
+    }
+
+    /// Makes a filter count for `live_ms`, and keeps the group's filters in the log while they differ.
+    fn record_filter(&self, kind: &str, text: &str, now_ms: i64, live_ms: i64) -> Arc<Selector> {
+        let broker = &*self.broker;
+        let PopSubscription { group, topic, filters, .. } = &*self.subscription;
+        // The lock keeps the changes in their order in the log.
+        let mut filters = filters.lock();
+        filters.restore(
+            || broker.state.subscriptions.filters(group, topic, i64::MAX),
+            now_ms + live_ms,
+        );
+        let selector = filters.record(kind, text, now_ms + live_ms);
+
+        if let Some(filters) = filters.take_change(now_ms) {
+            subscribed::record_filters(broker, group, topic, filters);
+        }
+        selector
     }
 
     /// Applies the stock broker's rules, in its order. `bornTime` is ignored, because it comes from

@@ -62,7 +62,7 @@ fn a_message_is_consumed_only_if_the_broker_has_delivered_it() {
     // These members do not answer the request for their running information.
     for (group, state, filters) in [
         ("agreeing", "keepsUp", json!({"orders": "sms"})),
-        ("differing", "subscriptionsDiffer", json!({})),
+        ("differing", "subscriptionsDiffer", json!({"orders": "mail"})),
     ] {
         let found = shop.get(&format!("groups/{group}"));
         assert_eq!(found["state"], state);

@@ -116,6 +116,17 @@ fn a_reset_reaches_every_broadcasting_member_and_leaves_no_offset() {
 }
 
 #[test]
+fn a_new_group_starts_after_a_purge_if_the_later_messages_are_recent() {
+    let server = shop();
+    server.ok("topic purge orders --yes");
+    send(&mut server.wire(), ("orders", 0), &[], "5");
+    send(&mut server.wire(), ("orders", 0), &[], "6");
+
+    let query = ask::query_offset(&("new".to_owned(), "orders".to_owned(), 0));
+    assert_eq!(server.wire().ask(&query).unwrap().0.offset, 4);
+}
+
+#[test]
 fn a_cluster_file_cannot_have_negative_retries_and_needs_no_type_of_policy() {
     let server = Server::start(&[]);
     server.refuses("apply -f -", "groups: [{name: g, retries: -1}]", "retries is -1");

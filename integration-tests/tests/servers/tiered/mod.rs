@@ -172,8 +172,7 @@ fn old_messages_are_read_from_the_archive_and_a_lost_disk_comes_back_from_it() {
     assert_eq!(wire.ask(&min).unwrap().0.offset, 0);
 
     let new_group = ask::query_offset(&("new".to_owned(), TOPIC.to_owned(), 0));
-    let code = wire.call(ask::request(&new_group)).unwrap().code;
-    assert_eq!(code, ReplyCode::QueryNotFound.to_wire(), "a new group starts at the end");
+    assert_eq!(wire.ask(&new_group).unwrap().0.offset, 0, "the queue is recent, wherever it is");
     metrics_are_true(&server);
 
     // It also starts like this.

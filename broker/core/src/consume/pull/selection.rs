@@ -15,13 +15,15 @@ use store::{Read, Status};
 
 use super::flag;
 use crate::broker::Broker;
-use crate::consume::readable;
+use crate::consume::{readable, subscribed};
 use crate::moved::reads::Pulled;
 
 /// The filters of the member on a connection and of the others, if these may select more.
 pub(super) fn of(broker: &Broker, request: &PullMessage, peer_id: u64) -> Option<Selection> {
     let PullMessage { consumer_group: group, topic, .. } = request;
     let (mut own, mut all) = broker.clients.filters_for_pull(group, topic, peer_id)?;
+    let awaited = subscribed::awaited_filters(broker, group, topic);
+    all.extend(awaited.iter().map(|(kind, text)| Arc::new(Selector::parse(kind, text))));
     if let Some(pops) = broker.state.pops.find(group, topic) {
         all.extend(pops.filters.lock().requested(clock::now_ms()).cloned());
     }
