@@ -199,9 +199,7 @@ impl Group<'_> {
         let mut sources = BTreeMap::<String, Source>::new();
         for (topic, offsets) in state.offsets.of_group(self.name) {
             // Like `mqadmin`, omit the topics that the connected members no longer subscribe to.
-            // If the members differ, each heartbeat replaces the topics.
-            if !members.is_remoting || members.differ || members.subscriptions.contains_key(&topic)
-            {
+            if !members.is_remoting || members.subscriptions.contains_key(&topic) {
                 sources.entry(topic).or_default().offsets = offsets;
             }
         }

@@ -218,7 +218,7 @@ impl ConsumerGroup {
     }
 
     /// Takes what a member says; true when that is news. The newest subscription of a topic holds,
-    /// and what the member does not name any more is gone.
+    /// and what no member names any more is gone.
     fn subscribe(&mut self, data: &ConsumerData) -> bool {
         let mut changed = false;
         for new in &data.subscription_data_set {
@@ -230,12 +230,25 @@ impl ConsumerGroup {
                 }
             }
         }
-        let named =
-            |topic: &String| data.subscription_data_set.iter().any(|new| new.topic == *topic);
         let before = self.subscriptions.len();
-        self.subscriptions.retain(|topic, _| named(topic));
-        self.digest = digest(self.subscriptions.values());
+        self.drop_unused_subscriptions();
         changed || self.subscriptions.len() != before
+    }
+
+    /// Replaces each subscription that no member has by that of a member, or else removes it.
+    fn drop_unused_subscriptions(&mut self) {
+        let members = &self.members;
+        self.subscriptions.retain(|topic, known| {
+            let mut all = members.values().filter_map(|it| it.topics.get(topic)).map(|it| &it.data);
+            let Some(first) = all.next() else { return false };
+            if first.sub_string != known.sub_string
+                && all.all(|it| it.sub_string != known.sub_string)
+            {
+                known.clone_from(first);
+            }
+            true
+        });
+        self.digest = digest(self.subscriptions.values());
     }
 
     /// What does not go together with a member that has just joined.
@@ -608,6 +621,7 @@ impl Table {
         let consumers = self.consumers.get_mut(group)?;
         consumers.members.remove(&peer_id)?;
         consumers.find_variants();
+        consumers.drop_unused_subscriptions();
         let changed = Changed { group: group.to_owned(), members: consumers.peers() };
         if consumers.members.is_empty() {
             self.consumers.remove(group);
