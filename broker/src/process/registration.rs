@@ -545,8 +545,8 @@ async fn lacks(broker: &Broker, address: &str, version: DataVersion) -> Result<b
 
 /// A topic as nameservers are to know it: what the broker does not permit, no topic permits.
 fn shown(broker: &Broker, mut permission: i32, topic: &TopicConfig) -> TopicConfig {
-    // A drain must not move the keys of a FIFO topic. Only a retirement does that.
-    if !perm::may_write(permission) && ordering::is_fifo(&topic.attributes) {
+    // A drain must not move the keys that keep an order. Only a retirement does that.
+    if !perm::may_write(permission) && keeps_order(broker, topic) {
         let status = broker.state.scaling.status();
         if status.phase == Phase::Drained && status.retirement.is_none() {
             permission = broker.config.load().permission;
@@ -558,6 +558,17 @@ fn shown(broker: &Broker, mut permission: i32, topic: &TopicConfig) -> TopicConf
     let both = perm::may_read(permission) && perm::may_write(permission);
     let perm = if both { topic.perm } else { topic.perm & permission };
     TopicConfig { perm, ..topic.clone() }
+}
+
+/// Whether a topic has the type FIFO, or is a bus that an ordered target reads as `EVENTBRIDGE%BUS%RULE%TARGET`.
+fn keeps_order(broker: &Broker, topic: &TopicConfig) -> bool {
+    let is_of_target = |group: &String| {
+        group.starts_with("EVENTBRIDGE%")
+            && !group.contains("%%")
+            && group.matches('%').count() == 3
+    };
+    ordering::is_fifo(&topic.attributes)
+        || broker.state.offsets.groups_of(&topic.topic_name).iter().any(is_of_target)
 }
 
 /// The permission of the broker in routes. A drained group shows no writable queues.

@@ -70,7 +70,8 @@ pub(crate) fn is_declared_ordered(topic: &TopicConfig) -> bool {
 
 impl Admin {
     /// The hazard of a broker group that stops or starts to accept messages. A cluster that cannot list its ordered topics
-    /// must not prevent such a change. `with_fifo` is false for a drain, which leaves FIFO topics writable.
+    /// must not prevent such a change. `with_fifo` is false for a drain, which leaves FIFO topics writable, and
+    /// the buses of ordered targets too.
     pub(crate) async fn rerouted_keys(&self, broker: &str, with_fifo: bool) -> Option<Hazard> {
         let topics = Box::pin(self.ordered_topics_on(broker, with_fifo)).await;
         let topics = topics.unwrap_or_else(|_| vec![format!("any ordered topics of {broker}")]);
@@ -87,7 +88,7 @@ impl Admin {
         for name in self.static_topics().await? {
             topics.remove(&name);
         }
-        let consumed = self.consumed_in_order().await?;
+        let consumed = self.read_in_order(with_fifo).await?;
         topics.retain(|name, it| {
             (is_declared_ordered(it) || consumed.contains(name))
                 && !internal::is_of_proxies(name)
@@ -96,11 +97,22 @@ impl Admin {
         Ok(topics.into_keys().collect())
     }
 
-    /// The topics that an ordered consumer group reads.
+    /// The topics that an ordered consumer group or an ordered target of a rule reads.
     pub(crate) async fn consumed_in_order(&self) -> Result<BTreeSet<String>, Error> {
+        self.read_in_order(true).await
+    }
+
+    async fn read_in_order(&self, with_targets: bool) -> Result<BTreeSet<String>, Error> {
+        // An ordered target reads its bus as the group `EVENTBRIDGE%BUS%RULE%TARGET`.
+        let is_of_target = |group: &str| {
+            group.starts_with("EVENTBRIDGE%")
+                && !group.contains("%%")
+                && group.matches('%').count() == 3
+        };
         let figures = Box::pin(self.figures()).await?;
-        let consumed =
-            figures.groups.iter().filter(|it| it.ordered).flat_map(|it| &it.subscriptions);
+        let ordered =
+            figures.groups.iter().filter(|it| it.ordered || with_targets && is_of_target(&it.name));
+        let consumed = ordered.flat_map(|it| &it.subscriptions);
         Ok(consumed.map(|it| it.topic.clone()).collect())
     }
 

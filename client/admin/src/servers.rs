@@ -221,6 +221,7 @@ impl Admin {
         if !writable {
             let topics = self.topics().await.unwrap_or_default().into_iter();
             let topics = topics.filter(|it| drains_fifo || it.kind != "fifo");
+            let topics = topics.filter(|it| !protocol::internal::is_of_proxies(&it.name));
             let only_here = topics.filter(|it| it.brokers == [broker.as_str()]).map(|it| it.name);
             let stopped = |topics| Hazard::StoppedSends { broker: broker.clone(), topics };
             hazards.extend(Hazard::if_any(only_here, stopped));
