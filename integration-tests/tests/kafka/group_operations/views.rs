@@ -53,10 +53,13 @@ fn both_kinds_show_their_type_members_and_lag_without_a_false_alarm() {
     let port = scrape::port(&site.process).unwrap();
     for (group, label, kind, owner, lag) in [
         (SHARE_GROUP, "workers", "share", Value::Null, 2),
-        (CONSUMER_GROUP, "readers", "consumer", "reader".into(), 3),
+        (CONSUMER_GROUP, "readers", "consumer", "test-reader".into(), 3),
     ] {
         let row = &site.shell.json(&format!("group show {group}"))[0];
-        assert_eq!((&row["kafkaType"], &row["kafkaMembers"]), (&kind.into(), &json!(["reader"])));
+        assert_eq!(
+            (&row["kafkaType"], &row["kafkaMembers"]),
+            (&kind.into(), &json!(["test-reader"]))
+        );
         let listed = site.shell.ok("group list", "");
         let is_row = |line: &str| line.starts_with(group) && line.trim_end().ends_with(kind);
         assert!(listed.lines().any(is_row), "{listed}");

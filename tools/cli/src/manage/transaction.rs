@@ -5,11 +5,13 @@ use std::io::Write;
 
 use admin::Admin;
 use admin::pending::{PendingPage, PendingTransaction, Selection};
+use admin::text::counted;
 use clap_complete::engine::ArgValueCompleter;
 use serde_json::json;
 
 use super::common::{Args, Common, Output};
 use crate::failure::Failure;
+use crate::terminal::notice;
 use crate::{complete, names};
 
 /// The transactions that one request asks for, and that one command checks.
@@ -164,17 +166,26 @@ async fn check(
         return Err(Failure::NotFound(first.no_producer()));
     }
 
-    let count = answerable.len();
-    let all = page.items.len();
-    let restarts = match answerable.iter().filter(|it| it.discarded).count() {
-        0 => String::new(),
-        discarded => format!(", with new checks for {discarded} discarded"),
-    };
+    let restarted = answerable.iter().filter(|it| it.discarded).count();
     let rest = if page.next.is_some() { "; more may match, so repeat the command" } else { "" };
-    let subject = format!("for the outcome of {count} of {all} transactions{restarts}{rest}");
-    if dry_run {
-        return Ok(Output::dry_run(&format!("ask {subject}"), &[]));
+    let (action, done) = if restarted == 0 {
+        let subject =
+            format!("for the outcome of {} of {} transactions", answerable.len(), page.items.len());
+        (format!("ask {subject}{rest}"), format!("asked {subject}{rest}"))
+    } else {
+        let subject = format!("the checks of {}", counted(restarted, "discarded transaction"));
+        (format!("restart {subject}{rest}"), format!("restarted {subject}{rest}"))
+    };
+    if let Some(unheard) = answerable.iter().find(|it| it.producers == 0) {
+        let group = &unheard.producer_group;
+        notice(&format!(
+            "no producer of the group `{group}` is connected, so the broker asks only when one connects"
+        ));
     }
+    if dry_run {
+        return Ok(Output::dry_run(&action, &[]));
+    }
+
     for it in answerable {
         match admin.check_transaction(&it.broker, topic, it.offset).await {
             // The transaction has ended since it was listed.
@@ -182,5 +193,5 @@ async fn check(
             result => drop(result?),
         }
     }
-    Ok(Output::Change(format!("asked {subject}")))
+    Ok(Output::Change(done))
 }
