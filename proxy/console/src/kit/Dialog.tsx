@@ -149,6 +149,10 @@ export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<R
   const [outdated, setOutdated] = useState<unknown>(undefined);
   const [settled, setSettled] = useState<unknown>(undefined);
   const conflict = conflictOf(preview.error) ?? (change.error === settled ? undefined : conflictOf(change.error));
+  // A preview that grows must not cover the input in which the user types.
+  useLayoutEffect(() => {
+    document.querySelector(".dialog-body .input:focus")?.scrollIntoView({ block: "nearest" });
+  }, [preview.data, preview.error]);
   const hasBasis = (seen.basis && seen.basis.tag !== ANY_VERSION) || props.onContinue;
   const proceed = () => {
     seen.basis &&= { ...seen.basis, tag: ANY_VERSION };
