@@ -293,6 +293,12 @@ async fn absent(cluster: &Cluster) -> Missing {
 }
 
 impl DeadLetterPlan {
+    /// The broker, the queue and the offsets of the selected dead letters.
+    pub fn places(&self) -> Vec<(&str, i32, &[Range<i64>])> {
+        let shares = self.brokers.iter().filter(|it| !it.selected.is_empty());
+        shares.map(|it| (it.broker.name.as_str(), it.queue, it.selected.as_slice())).collect()
+    }
+
     /// Returns the number of dead letters that this call has redriven or purged. `progress` gets the number of finished
     /// ones after each request.
     pub async fn apply(self, progress: &(dyn Fn(i64) + Sync)) -> (i64, Outcome) {

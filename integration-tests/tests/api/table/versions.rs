@@ -113,6 +113,15 @@ fn a_confirmation_has_the_effect_of_its_dry_run() {
     // The version of a read says nothing about the messages.
     let reading = having_seen(&api, &api.get("/v1/topics/t"));
     assert_eq!(reading.send("POST", "/v1/topics/t/purge?force=true", NONE).ok()["messages"], 6);
+
+    // Other messages are another effect, although their number is the same.
+    publish();
+    stores(3);
+    let deleting = having_seen(&api, &api.send("DELETE", "/v1/topics/t?dryRun=true", NONE));
+    api.send("POST", "/v1/topics/t/purge?force=true", NONE).ok();
+    publish();
+    stores(3);
+    deleting.send("DELETE", "/v1/topics/t?force=true", NONE).error(412, "effectChanged");
 }
 
 #[test]

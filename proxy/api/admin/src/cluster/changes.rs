@@ -132,7 +132,7 @@ async fn delete_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<J
     let topic = call.param("topic");
     let detail = Box::pin(admin.topic_detail(topic)).await?;
     versions::check_topic(topic, Some(&detail))?;
-    version::check_effect(detail.row.messages)?;
+    versions::check_messages(&detail)?;
     let plan = Box::pin(admin.plan_delete_topic(topic)).await?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || call.dry_run)?;
     if !call.dry_run {
@@ -156,9 +156,10 @@ async fn purge_topic(context: Arc<Context>, call: Call<ForceQuery>) -> Result<Js
     let admin = context.admin()?;
     let name = call.param("topic").to_owned();
     let dry_run = call.dry_run;
-    versions::read_topic(admin, &name).await?;
+    if let Some(topic) = versions::read_topic(admin, &name).await? {
+        versions::check_messages(&topic)?;
+    }
     let plan = Box::pin(admin.plan_purge_topic(&name)).await.map_err(conflict_if_illegal)?;
-    version::check_effect(plan.messages)?;
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || dry_run)?;
     let mut messages = plan.messages;
     let mut unread = plan.unread.clone();

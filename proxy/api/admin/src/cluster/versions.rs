@@ -17,17 +17,27 @@ pub(crate) fn check_topic(name: &str, topic: Option<&TopicDetail>) -> Result<()>
     version::check("topic", name, settings)
 }
 
+/// Fails if the newest message of a queue is not the one that a dry run has counted. Its time tells a topic from one
+/// that was deleted and created again.
+pub(crate) fn check_messages(topic: &TopicDetail) -> Result<()> {
+    let queues = topic.queue_list.iter().filter(|it| it.messages > 0);
+    version::check_effect(Vec::from_iter(
+        queues.map(|it| (&it.broker, it.queue, it.end, it.last_stored_ms)),
+    ))
+}
+
 pub(crate) fn check_group(name: &str, group: Option<&GroupDetail>) -> Result<()> {
     version::check("group", name, group.map(|group| &group.settings))
 }
 
 /// Reads the topic for [`check_topic`], if the request needs its version.
-pub(crate) async fn read_topic(admin: &Admin, name: &str) -> Result<()> {
+pub(crate) async fn read_topic(admin: &Admin, name: &str) -> Result<Option<Box<TopicDetail>>> {
     if !version::is_needed() {
-        return Ok(());
+        return Ok(None);
     }
     let topic = found(Box::pin(admin.topic_detail(name)).await)?;
-    check_topic(name, topic.as_ref())
+    check_topic(name, topic.as_ref())?;
+    Ok(topic.map(Box::new))
 }
 
 /// Reads the group for [`check_group`], if the request needs its version.

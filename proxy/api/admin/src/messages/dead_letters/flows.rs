@@ -1,6 +1,6 @@
 //! The dead letters of flows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use admin::locate::{PATIENCE, Position};
@@ -170,10 +170,9 @@ async fn settle<Q: Sync>(
     }
 
     if api::version::is_needed() {
-        let trial =
-            Settlement { only: only.clone(), purges: true, dry_run: true, ..Settlement::default() };
-        let planned = Box::pin(flows.settle(name, trial)).await?;
-        api::version::check_action("flow", name, planned.redriven)?;
+        let planned = Box::pin(selected(state, name, &query, LISTED_MAX)).await?;
+        let ids = BTreeSet::from_iter(planned.letters.iter().map(|letter| &letter.id));
+        api::version::check_action("flow", name, (planned.total, ids))?;
     }
 
     let done = flows.settle(name, Settlement { only, dry_run: call.dry_run, ..request }).await?;

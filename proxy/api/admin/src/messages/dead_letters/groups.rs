@@ -210,7 +210,7 @@ async fn settle(
     let planning =
         async { Ok(Box::pin(admin.plan_dead_letters(group, &selection, redrive)).await?) };
     let plan = limited(state, selection.filter.is_some(), planning).await?;
-    api::version::check_action("group", group, plan.selected)?;
+    api::version::check_action("group", group, plan.places())?;
     let hazards = guard(&call.caller, &plan.hazards, call.dry_run)?;
     let selected = plan.selected;
     let pending = plan.pending;

@@ -174,7 +174,9 @@ async fn settle<Q: Sync>(
     let mut request = Settlement { rule, target, only, to, purges, dry_run: true };
     if api::version::is_needed() {
         let planned = Box::pin(index.settle(bus, &request)).await?;
-        api::version::check_action("bus", bus, planned.count)?;
+        let (_, letters, _) = Box::pin(selected(state, call, &query)).await?;
+        let places = Vec::from_iter(letters.iter().map(position));
+        api::version::check_action("bus", bus, (planned.count, places))?;
     }
     request.dry_run = call.dry_run;
     let settled = index.settle(bus, &request).await?;
