@@ -26,7 +26,7 @@ struct Authors {
 #[derive(Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct UserDefinitions {
     rules: Vec<UserRule>,
-    flows: Vec<UserFlow>,
+    flows: Vec<UserDefinition>,
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -38,7 +38,7 @@ struct UserRule {
 }
 
 #[derive(Debug, Serialize, JsonSchema)]
-struct UserFlow {
+struct UserDefinition {
     name: String,
     /// The flow is not paused.
     running: bool,
@@ -108,7 +108,7 @@ pub(crate) fn definitions_of(configuration: &Configuration, user: &str) -> UserD
             ["flow", name] => {
                 let Some(record) = configuration.records.get(&definition) else { continue };
                 let running = record.value["paused"] != true;
-                found.flows.push(UserFlow { name: name.to_owned(), running });
+                found.flows.push(UserDefinition { name: name.to_owned(), running });
             }
             _ => {}
         }
