@@ -223,7 +223,7 @@ fn mistakes_and_limits_have_clear_errors() {
         ("SELECT count(*) FROM topic('many') a CROSS JOIN topic('t') b ON a.body ->> 'n' = b.body ->> 'n'", Limit("scans"), "MATERIALIZED"),
         ("SELECT replace(hex(zeroblob(1000000)), 0, hex(zeroblob(1000000)))", Limit("value"), "16 MiB"),
         ("SELECT zeroblob(20000000)", Limit("value"), "16 MiB"),
-        ("SELECT zeroblob(10000000) || offset AS v FROM topic('many') ORDER BY v", Limit("memory"), "256 MiB"),
+        ("SELECT zeroblob(5000000) || offset AS v FROM topic('many') ORDER BY v", Limit("memory"), "256 MiB"),
     ];
     for (sql, kind, part) in cases {
         let error = run(&orders(), sql, true).expect_err(sql);
