@@ -262,7 +262,7 @@ pub(crate) async fn a_mistake_of_a_client_gets_a_client_code(stage: Stage) {
         let status = answer.status.unwrap();
         assert_eq!(status.code(), code, "{}", status.message);
     }
-    let sql = FilterExpression { r#type: FilterType::Sql.into(), expression: "a > 1".into() };
+    let sql = FilterExpression { r#type: FilterType::Sql.into(), expression: "a >".into() };
     let request = ReceiveMessageRequest { filter_expression: Some(sql), ..receive("t", "g", 0) };
     assert_eq!(stage.receive(request, None).await.0.code(), Code::IllegalFilterExpression);
     stage.end().await;
