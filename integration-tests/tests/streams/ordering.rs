@@ -29,8 +29,7 @@ fn publish(site: &Site, key: &str) -> [bool; 2] {
 fn a_key_waits_for_its_broker_group_and_the_other_keys_continue() {
     let mut site = Site::separate("a", 2, 1, &[]);
     site.create_topic_with("steps", 2, "+message.type=FIFO");
-    site.create_topic_with("events", 2, "+message.type=MIXED");
-    wait_until("the routes", || ["steps", "events"].iter().all(|it| site.queues(it).len() == 4));
+    site.create_topic("events", 2);
     site.apply(json!({"buses": [{"name": "shop", "topic": "events"}]}));
     let keys = keys();
     let listed = |site: &Site| printed(&site.run("tools admin topicRoute -t steps", ""));
@@ -94,6 +93,6 @@ fn a_new_group_of_a_fifo_topic_is_ordered_unless_an_operator_has_chosen() {
     }
     wait_until("the finding", || {
         receive("chosen");
-        printed(&site.run("doctor -o json", "")).contains("groupUnordered")
+        printed(&site.run("doctor -o json", "")).contains("group update chosen --ordered true")
     });
 }
