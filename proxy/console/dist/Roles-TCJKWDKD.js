@@ -1,1 +1,0 @@
-import{i as a,j as b,k as c,l as d}from"./chunk-I7MXSABI.js";import"./chunk-IS5TQW2V.js";import"./chunk-GWFQS7SB.js";import"./chunk-WOT6VMZA.js";export{c as Names,b as NotEnforced,d as default,a as roleHref};

@@ -1,1 +1,0 @@
-import{j as e}from"./chunk-7A3CFFHK.js";import{Qc as f,Ua as t,Ub as r,Wc as o,Yc as i}from"./chunk-GWFQS7SB.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};
