@@ -120,8 +120,6 @@ pub struct Changed {
 #[derive(Debug, Default)]
 pub struct Heard {
     pub changed: Vec<Changed>,
-    /// The groups that the client has joined as a push consumer with an SQL92 filter.
-    pub joined_with_sql: Vec<String>,
     /// A beat without subscriptions came from a client whose subscriptions are not known.
     pub full_beat_wanted: bool,
     /// What is probably a mistake: messages go to whoever does not want them, or to nobody.
@@ -350,12 +348,6 @@ impl Clients {
             let before = group.insert(&member, consumer);
             let is_new_filter = before != group.members.get(&peer.id).map(|it| it.subscriptions);
             if before.is_none() {
-                let mut subscriptions = consumer.subscription_data_set.iter();
-                if consumer.consume_type == ConsumeType::Passively
-                    && subscriptions.any(|it| it.expression_type == "SQL92")
-                {
-                    heard.joined_with_sql.push(consumer.group_name.clone());
-                }
                 heard.doubts.extend(group.doubts(consumer, &member));
                 let groups = table.groups_of.entry(peer.id).or_default();
                 groups.consumers.insert(consumer.group_name.clone());
@@ -441,6 +433,11 @@ impl Clients {
         let is_own =
             own.is_some() || group.members.values().all(|it| it.subscriptions == group.digest);
         Some((group.message_model, data.cloned(), is_own))
+    }
+
+    /// When the member on a connection joined a group.
+    pub fn joined_ms(&self, group: &str, peer_id: u64) -> Option<i64> {
+        Some(self.table.lock().consumers.get(group)?.members.get(&peer_id)?.joined_ms)
     }
 
     /// The filters of a group's members for a topic.

@@ -1,9 +1,8 @@
 //! Heartbeats, unregistering, consumer lists and queue locks.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use broker_state::clients::{CLIENT_ID_BYTES_MAX, Changed, GROUPS_PER_CLIENT_MAX, NAME_BYTES_MAX};
+use broker_state::clients::{CLIENT_ID_BYTES_MAX, GROUPS_PER_CLIENT_MAX, NAME_BYTES_MAX};
 use broker_state::error::invalid;
 use protocol::body::{
     CheckClientRequestBody, GetConsumerListByGroupResponseBody, HeartbeatData,
@@ -25,9 +24,6 @@ use crate::broker::Broker;
 use crate::consume::filter::MessageFilter;
 use crate::consume::subscribed;
 use crate::readers;
-
-/// The time in which a starting client sends its first heartbeat to all brokers.
-const FIRST_HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// Code 34. Creates the groups that the heartbeat names, and their retry topics.
 pub fn heartbeat(context: &Context<'_>) -> Outcome {
@@ -97,7 +93,7 @@ pub fn heartbeat(context: &Context<'_>) -> Outcome {
         request.version,
         clock::now_ms(),
     );
-    notify(context, heard.changed, &heard.joined_with_sql);
+    broker.notify_changed(heard.changed);
     for consumer in &data.consumer_data_set {
         for subscription in &consumer.subscription_data_set {
             store_filters(broker, &consumer.group_name, &subscription.topic);
@@ -130,26 +126,6 @@ fn store_filters(broker: &Broker, group: &str, topic: &str) {
         && broker.state.pops.find(group, topic).is_none()
     {
         subscribed::record_filters(broker, group, topic, filters);
-    }
-}
-
-/// Tells the members of groups of a change. A new member of the groups `joined_with_sql` is told
-/// later: Java's client loses the heartbeat of a rebalance that starts during its first one, and
-/// pulls with an SQL92 filter are refused until the next.
-fn notify(context: &Context<'_>, mut changes: Vec<Changed>, joined_with_sql: &[String]) {
-    let mut later = Vec::new();
-    for change in changes.iter_mut().filter(|it| joined_with_sql.contains(&it.group)) {
-        change.members.retain(|peer| peer.id != context.peer.id);
-        later.push(Changed { group: change.group.clone(), members: vec![context.peer.clone()] });
-    }
-    context.broker.notify_changed(changes);
-
-    if !later.is_empty() {
-        let broker = context.broker.clone();
-        tokio::spawn(async move {
-            tokio::time::sleep(FIRST_HEARTBEAT).await;
-            broker.notify_changed(later);
-        });
     }
 }
 

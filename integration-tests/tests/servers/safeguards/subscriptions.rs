@@ -47,8 +47,11 @@ fn join(server: &Server, client: &str, message_model: MessageModel, filter: &str
 /// A pull without a filter, as a push consumer sends it. Returns the code, the bodies and the next offset.
 fn pull(member: &mut Wire, from: i64, sub_version: i64) -> (ReplyCode, String, i64) {
     let everything = ask::pull(&("billing".to_owned(), "orders".to_owned(), 0), from);
-    let request = PullMessage { sys_flag: 0, subscription: None, sub_version, ..everything };
-    let reply = member.call(ask::request(&request)).unwrap();
+    send_pull(member, &PullMessage { sys_flag: 0, subscription: None, sub_version, ..everything })
+}
+
+fn send_pull(member: &mut Wire, request: &PullMessage) -> (ReplyCode, String, i64) {
+    let reply = member.call(ask::request(request)).unwrap();
     let next = reply.fields.get("nextBeginOffset").unwrap().parse().unwrap();
     (ReplyCode::from_wire(reply.code).unwrap(), bodies(&reply.body).concat(), next)
 }
@@ -94,6 +97,20 @@ fn a_pull_that_is_newer_than_its_heartbeat_gets_all_tags() {
     let server = shop();
     let mut member = join(&server, "one", MessageModel::Clustering, "paid");
     assert_eq!(pull(&mut member, 0, 1), found("1234", 4));
+}
+
+#[test]
+fn a_new_member_with_an_sql_filter_is_served_although_its_pull_is_newer() {
+    let server = shop();
+    let mut member = join(&server, "one", MessageModel::Clustering, "TAGS = 'paid'");
+    let request = PullMessage {
+        sys_flag: 0,
+        subscription: None,
+        sub_version: 1,
+        expression_type: Some("SQL92".to_owned()),
+        ..ask::pull(&("billing".to_owned(), "orders".to_owned(), 0), 0)
+    };
+    assert_eq!(send_pull(&mut member, &request), found("14", 4));
 }
 
 #[test]

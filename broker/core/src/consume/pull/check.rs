@@ -6,6 +6,7 @@ use protocol::body::{MessageModel, Passage};
 use protocol::header::pull::{PullMessage, SNAPSHOT_END};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name, perm};
+use remoting::clock;
 
 use super::{Pull, flag};
 use crate::access::permit::copy_check;
@@ -15,6 +16,9 @@ use crate::consume::conversion::Reader;
 use crate::consume::filter::MessageFilter;
 use crate::group_protocol::admit_rocketmq;
 use crate::moved::reads;
+
+/// A client's first heartbeat is the only one for up to this long.
+const FIRST_HEARTBEAT_MS: i64 = 35_000;
 
 /// The values of `forbiddenType`, which name the rule that forbade a pull.
 mod forbidden {
@@ -120,9 +124,16 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         };
         // Java's client raises the version at each rebalance, and omits the heartbeat if it is just
         // sending one. A refusal would stop it until its next heartbeat, 30 seconds later.
-        is_ahead = subscription.sub_version < request.sub_version;
+        let is_newer = subscription.sub_version < request.sub_version;
         let kinds = [Some(&*subscription.expression_type), request.expression_type.as_deref()];
-        if is_ahead && kinds.contains(&Some("SQL92")) {
+        is_ahead = is_newer && !kinds.contains(&Some("SQL92"));
+        // No client applies SQL92 itself, so the filter of the heartbeat has to be the current one.
+        let has_just_joined = || {
+            let joined_ms = broker.clients.joined_ms(group, context.peer.id);
+            joined_ms.is_some_and(|joined_ms| clock::now_ms() - joined_ms < FIRST_HEARTBEAT_MS)
+        };
+        let is_served = !is_newer || is_ahead || kinds == [Some("SQL92"); 2] && has_just_joined();
+        if !is_served {
             let remark = "the consumer's subscription not latest";
             return Err(Refusal::new(ReplyCode::SubscriptionNotLatest, remark).into());
         }
