@@ -58,9 +58,6 @@ fn a_message_is_sent_again_only_to_the_chosen_group() {
     );
     let delayed = send(&api, "orders", [json!({"body": "later", "delayMs": 3_600_000})]);
     assert!(
-        resend("billing", "", &delayed[0])
-            .error(400, "invalid")
-            .to_string()
-            .contains("is delayed")
+        resend("billing", "", &delayed[0]).error(400, "invalid").to_string().contains("is delayed")
     );
 }
