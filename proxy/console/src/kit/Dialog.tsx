@@ -2,6 +2,7 @@
 import { X } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef, useState } from "preact/hooks";
+import { ApiError } from "../api/http";
 import { withShownNames } from "../api/names";
 import { useAction, useQuery } from "../api/query";
 import { ANY_VERSION, basisOf, expecting, type Seen, type Version } from "../api/versions";
@@ -139,7 +140,8 @@ export function ActionDialog<Result, Preview = never>(props: ActionDialogProps<R
   );
   const change = useAction(async () => {
     const result = await props.run().catch((error) => {
-      if (conflictOf(error)) setRound((count) => count + 1);
+      // A refused change can leave a new version too: a flow is paused and resumed while its deletion is tried.
+      if (conflictOf(error) || (error instanceof ApiError && error.status === 409)) setRound((count) => count + 1);
       throw error;
     });
     props.onClose();

@@ -153,6 +153,7 @@ const sources: Record<string, Text> = {
       body: "JSON 请求体。设置后，请求方法为 POST 而不是 GET。",
       "header.NAME": "一个请求头。",
       items: "JSON 响应中条目数组的路径。未设置时，整个响应是一个条目。",
+      omitsEmpty: "API 是否在空页中省略 `items`。否则数据流会在这样的页面等待，而不是跳过它。",
       id: "条目中事件 ID 的路径。未设置时，ID 是条目的哈希值。",
       cursor: "响应中游标的路径，例如 `$.next` 或 `$.orders[-1].id`。",
       cursorParameter: "传递游标的查询参数。",
