@@ -309,7 +309,7 @@ fn conditions(
             let refuses = report.is_some_and(|it| it.runtime.contains_key("refusesSends"))
                 || found(Code::SendsRefused).next().is_some();
             let is_waiting = found(Code::BrokerUnreachable).any(|it| {
-                it.values.get("waiting").is_some() && it.name("address") == Some(address.as_str())
+                it.values.contains_key("waiting") && it.name("address") == Some(address.as_str())
             });
             let state = match report.map(|it| it.runtime.contains_key("replicationTrouble")) {
                 None if is_waiting => BrokerCondition::Waiting,

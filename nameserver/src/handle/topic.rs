@@ -53,7 +53,7 @@ pub(crate) fn route(server: &NameServer, request: &Command<'_>) -> Answer {
     let view = View { acting_master: config.support_acting_master, zone };
     let ordered = config.order_message_enable && !is_for_keys;
     let order = if ordered { server.kv.get(ORDER_TOPIC_CONFIG, topic) } else { None };
-    let order = order.or(key_queues.filter(|_| zone.is_none()));
+    let order = order.or_else(|| key_queues.filter(|_| zone.is_none()));
     let standard =
         request.version >= version::V4_9_4 || header.accept_standard_json_only == Some(true);
     let dialect = if standard { Dialect::Standard } else { Dialect::Fastjson };

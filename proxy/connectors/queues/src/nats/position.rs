@@ -33,7 +33,7 @@ impl StreamInfo {
         let config = &info["config"];
         let limit = |value: &Value| value.as_u64().filter(|limit| *limit > 0);
         let has_size_limit = config["discard"] != "new"
-            && limit(&config["max_msgs"]).or(limit(&config["max_bytes"])).is_some();
+            && ["max_msgs", "max_bytes"].iter().any(|key| limit(&config[key]).is_some());
         let replaces = limit(&config["max_msgs_per_subject"]).is_some() && !has_size_limit;
         let expired_ms =
             limit(&config["max_age"]).map_or(-1, |ns| now_ms - (ns / 1_000_000) as i64);
