@@ -11,6 +11,8 @@ use crate::template::Template;
 
 /// Notices inside notices, including the items of a list.
 const DEPTH_MAX: usize = 32;
+/// The work for a value grows with its length, so each such part of it is a step.
+const STEP_BYTES: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct Reading<'t> {
@@ -33,7 +35,7 @@ struct Reader<'t> {
     depth: usize,
 }
 
-/// Each value that is tried uses one of `steps_left`. Without any, the best reading so far is returned.
+/// Each value that is tried uses some of `steps_left`. Without any, the best reading so far is returned.
 pub(crate) fn read<'t>(sentence: &'t str, steps_left: &mut usize) -> Option<Rc<Reading<'t>>> {
     let templates = table::candidates(sentence).into();
     let mut reader = Reader { templates, known: HashMap::new(), steps_left: *steps_left, depth: 0 };
@@ -90,7 +92,8 @@ impl<'t> Reader<'t> {
 
         let mut best = None;
         for value in hole.values(text, index + 1 == template.holes.len()) {
-            let Some(steps_left) = self.steps_left.checked_sub(1) else { break };
+            let steps = 1 + value.len() / STEP_BYTES;
+            let Some(steps_left) = self.steps_left.checked_sub(steps) else { break };
             self.steps_left = steps_left;
             let rest = &text[value.len() + hole.after.len()..];
             let Some(mut whole) = self.fill(template, index + 1, rest) else { continue };

@@ -9,7 +9,7 @@ use crate::reading::{self, Reading};
 
 /// A longer text gets no notice.
 const SENTENCE_BYTES_MAX: usize = 8 * 1024;
-/// The values that are tried for all sentences of one response.
+/// The work for all sentences of one response.
 const STEPS_MAX: usize = 400_000;
 /// The fields that hold the data of users.
 const DATA: [&str; 10] = [
