@@ -1,1 +1,0 @@
-import{i as a,j as b,k as c,l as d}from"./chunk-GMVSGDUI.js";import"./chunk-OTYZIDOT.js";import"./chunk-BJPQ3ELV.js";import"./chunk-WOT6VMZA.js";export{c as Names,b as NotEnforced,d as default,a as roleHref};

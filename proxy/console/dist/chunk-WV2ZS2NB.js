@@ -1,1 +1,0 @@
-import{j as e}from"./chunk-JFF3AJMR.js";import{$c as o,Vc as f,Ya as t,Yb as r,bd as i}from"./chunk-BJPQ3ELV.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};
