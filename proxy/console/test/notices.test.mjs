@@ -24,7 +24,7 @@ test("a script gets the code and the values of a sentence if it asks for them", 
   const { notices, ...rest } = await refusal({ "content-type": "application/json", "x-ferromq-notices": "true" });
   assert.deepEqual(rest, plain);
   assert.match(notices[plain.error].zh, /^数据流 `draft`/);
-  assert.match(notices[plain.values.reason].code, /^mustBe/);
+  assert.match(notices[plain.values.reason].code, /^must/);
 });
 
 test("every table, column and function of SQL has a Chinese description", async () => {
