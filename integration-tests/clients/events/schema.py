@@ -7,7 +7,9 @@ from pathlib import Path
 
 proxy = sys.argv[1]
 command = [
-    Path(sys.executable).with_name("schemathesis"), "run", f"http://{proxy}/v1/openapi.json",
+    Path(sys.executable).with_name("schemathesis"),
+    "--config-file", Path(__file__).resolve().with_name("schemathesis.toml"),
+    "run", f"http://{proxy}/v1/openapi.json",
     "--phases", "examples,fuzzing", "--max-examples", "10",
     # The other routes include endless streams, and changes that would stop the broker under test.
     "--include-path-regex", "^/v1/(apply|buses|connections|destinations|event-counters|flows|rules|test-)",
