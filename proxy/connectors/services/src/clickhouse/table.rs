@@ -195,6 +195,15 @@ pub(super) async fn check_integers(
     table: &str,
     rows: &str,
 ) -> Result<(), SinkError> {
+    let mut large = Vec::new();
+    for row in rows.lines() {
+        let fields = cdc::parse_row(row.as_bytes()).map_err(SinkError::refused)?;
+        large.extend(fields.into_iter().filter(may_wrap));
+    }
+    if large.is_empty() {
+        return Ok(());
+    }
+
     let query = format!(
         "SELECT groupArray([name, type]) AS columns FROM system.columns WHERE {} \
          AND match(type, '^(LowCardinality[(]|Nullable[(])*U?Int[0-9]')",
@@ -207,20 +216,21 @@ pub(super) async fn check_integers(
         .unwrap_or_default();
     let columns: Vec<Column> =
         columns.into_iter().map(|(name, kind)| Column { name, kind }).collect();
-    if columns.is_empty() {
-        return Ok(());
-    }
 
-    for row in rows.lines() {
-        for field in cdc::parse_row(row.as_bytes()).map_err(SinkError::refused)? {
-            let digits = field.value.text().unwrap_or_default().trim_start_matches('-');
-            let is_integer = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
-            if is_integer && let Some(column) = columns.iter().find(|it| it.name == field.name) {
-                column.check(&field).map_err(SinkError::refused)?;
-            }
+    for field in &large {
+        if let Some(column) = columns.iter().find(|it| it.name == field.name) {
+            column.check(field).map_err(SinkError::refused)?;
         }
     }
     Ok(())
+}
+
+/// Whether the value is an integer that some integer type cannot hold.
+fn may_wrap(field: &Field<'_>) -> bool {
+    let text = field.value.text().unwrap_or_default();
+    let digits = text.trim_start_matches('-');
+    let is_integer = !digits.is_empty() && digits.bytes().all(|it| it.is_ascii_digit());
+    is_integer && !matches!(text.parse::<i8>(), Ok(0..))
 }
 
 /// Reports what keeps the target's tables from being copies of the source's tables.
