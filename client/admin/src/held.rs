@@ -1,4 +1,4 @@
-//! What has become of delayed and transactional messages that are not in their topic.
+//! The states of delayed and transactional messages that are not in their topic.
 
 use futures_util::future::join_all;
 use protocol::body::{HeldMessage, HeldState};

@@ -43,7 +43,7 @@ pub struct Sent {
     pub reply: SendMessageReply,
 }
 
-/// What a request says besides its messages.
+/// The optional fields of a send request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Marks {
     /// See [`protocol::enforcement`].

@@ -29,7 +29,8 @@ pub(crate) fn are_wanted(request: &Request) -> bool {
 
 pub(crate) async fn attach(mut reply: Reply, annotate: Annotate) -> Reply {
     let has_type = |name: &str| reply.headers.get(CONTENT_TYPE).is_some_and(|it| it == name);
-    let (is_json, is_lines) = (has_type(JSON), has_type(LINES));
+    let is_json = has_type(JSON);
+    let is_lines = has_type(LINES);
 
     if is_lines {
         let lines = reply.body.into_data_stream().map_ok(move |line| {

@@ -200,7 +200,8 @@ mod tests {
         let mut partial = whole.clone();
         partial.broker_datas.retain(|group| group.broker_name != "a");
         partial.order_topic_conf = Some("a:2;acting:1;c:2".to_owned());
-        let (whole, partial) = (Route::new(&whole), Route::new(&partial));
+        let whole = Route::new(&whole);
+        let partial = Route::new(&partial);
 
         for key in (0..100).map(|number| format!("order-{number}")) {
             let (holder, queue_id) = whole.ordered_queue_of(&key).unwrap().unwrap();

@@ -48,7 +48,7 @@ pub(super) fn requests_differ(pop: &Pop, now_ms: i64) -> bool {
     pop.subscription.filters.lock().requested(now_ms).nth(1).is_some()
 }
 
-/// What a pop does with a message that is due.
+/// The action of a pop for a due message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Due {
     Deliver,

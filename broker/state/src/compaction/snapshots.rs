@@ -100,7 +100,7 @@ impl Snapshots {
         }
     }
 
-    /// Drops half of the snapshots, so that the pass over the replaced messages is rare.
+    /// Drops half of the snapshots at once, because each call examines all replaced messages.
     fn drop_least_used(&mut self) {
         let mut by_use = Vec::from_iter(self.used_ms.iter().map(|(end, used_ms)| (*used_ms, *end)));
         by_use.sort_unstable();

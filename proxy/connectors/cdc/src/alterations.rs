@@ -153,7 +153,7 @@ impl Comparison<'_> {
         is_needed.then(|| Alteration::Widen { column: own.name.clone(), sql_type, drops_not_null })
     }
 
-    /// What the copy's column `own` needs after the source has changed its column from `old` to
+    /// The change of the copy's column `own` after the source has changed its column from `old` to
     /// `new`, or `None` if [`Self::alterations`] has that already. With `converts`, it can get a
     /// type of another family.
     pub(crate) fn retyped(

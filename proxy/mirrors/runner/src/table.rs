@@ -236,7 +236,8 @@ impl Table {
     }
 
     fn describe(&self, verb: &str, reason: impl std::fmt::Display) -> worker::Error {
-        let (broker, site) = (&self.stored.broker, self.site.name());
+        let broker = &self.stored.broker;
+        let site = self.site.name();
         format!("cannot {verb} the mirror's state on the broker `{broker}` of the site `{site}`: {reason}")
             .into()
     }

@@ -33,8 +33,9 @@ pub(super) async fn versioned_tables(session: &mut Session) -> Result<Vec<TableN
 }
 
 impl Layout {
-    /// Begins a transaction, in which the table cannot be altered. The caller must end it soon, unless the result is
-    /// `None`, which means that there is no such table, or that it is system-versioned.
+    /// Begins a transaction, in which the table cannot be altered. The caller must end it soon.
+    ///
+    /// Returns `None`, and leaves no transaction open, if the table does not exist or is system-versioned.
     pub(super) async fn begin(
         capture: &Capture,
         facts: &Facts,

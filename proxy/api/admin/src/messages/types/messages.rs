@@ -58,7 +58,7 @@ pub(crate) struct Message {
     /// Set if the message is not in its topic. Its offset is then -1, and its position is its offset id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Held>,
-    /// What has become of a message that is not in its topic. Brokers of RocketMQ do not report it.
+    /// The state of a message that is not in its topic. Brokers of RocketMQ do not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held_state: Option<HeldState>,
 }
