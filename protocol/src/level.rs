@@ -52,6 +52,8 @@ pub enum Feature {
     SealedDefinitions,
     /// Brokers know the topics with an enforced schema, and refuse the messages that no proxy has checked.
     EnforcedTopics,
+    /// Brokers store the batches of Kafka's producers whole, and keep the state of these producers.
+    WholeBatches,
 }
 
 impl Feature {
@@ -63,6 +65,7 @@ impl Feature {
             | Self::ClusterRecords
             | Self::SecondSecret
             | Self::EnforcedTopics
+            | Self::WholeBatches
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
             | Self::SealedDefinitions
@@ -77,6 +80,7 @@ impl Feature {
             Self::PurgesAtFullSlave => "applying the master's purges on a full disk",
             Self::ClusterRecords => "storing a record for the whole cluster",
             Self::EnforcedTopics => "refusing unchecked messages at brokers",
+            Self::WholeBatches => "storing a Kafka batch whole",
             Self::SecondSecret => "keeping the old password of a user",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::SealedDefinitions => "sealing the secrets of definitions",

@@ -67,6 +67,10 @@ pub mod sys_flag {
     pub const COMPRESSION_LZ4: i32 = 0x100;
     pub const COMPRESSION_ZSTD: i32 = 0x200;
     pub const COMPRESSION_ZLIB: i32 = 0x300;
+    /// The body is a batch of a Kafka producer. Such a record also has [`INNER_BATCH`].
+    pub const KAFKA_BATCH: i32 = 0x1_0000;
+    /// With [`KAFKA_BATCH`]: the key of each record is also its message group.
+    pub const KAFKA_ORDERED: i32 = 0x2_0000;
 
     pub const fn transaction(flag: i32) -> i32 {
         flag & TRANSACTION_MASK
