@@ -1,6 +1,9 @@
 //! The names, marks and hashes that brokers, proxies and tools share for the Kafka protocol. Clusters store them, so
 //! they must not change.
 
+pub mod batch;
+pub mod codec;
+pub mod error;
 pub mod field;
 pub mod group_settings;
 pub mod placement;

@@ -1,7 +1,7 @@
 //! A proxy reads ahead for a quick consumer, which must get the same records as without that.
 
 use bytes::Bytes;
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 
 use crate::client::{Client, decode, fetch_request, plain, retry};
 use crate::setup::Site;

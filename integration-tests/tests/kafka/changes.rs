@@ -6,7 +6,7 @@ use integration_tests::cluster::{self, Process, a_moment, wait_until};
 use integration_tests::demo::master_address_of;
 use integration_tests::shell::printed;
 use kafka_protocol::error::ResponseError as E;
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 
 use crate::client::{numbered, plain, record, retry};
 use crate::groups::OUTSIDER;

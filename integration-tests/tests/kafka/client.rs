@@ -12,8 +12,8 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{
     Decodable as _, Encodable as _, HeaderVersion as _, Request, StrBytes,
 };
-use kafka_wire::batch::{self, Batch, Record};
-use kafka_wire::codec::Codec;
+use protocol::kafka::batch::{self, Batch, Record};
+use protocol::kafka::codec::Codec;
 
 pub(crate) type Answer<T> = Result<T, ResponseError>;
 

@@ -12,7 +12,7 @@ use integration_tests::shell::printed;
 use integration_tests::{kafka, scrape};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, OffsetFetchRequest};
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 
 use crate::access::secured;
 use crate::client::{Client, answer, plain, record, retry, text};
@@ -60,7 +60,7 @@ fn kcat(site: &Site, arguments: &str, input: &str) -> String {
 fn kcat_writes_with_every_codec_and_reads_alone_and_in_a_group() {
     let site = Site::standalone(&[]);
     let line = "hello".repeat(100) + "\n";
-    for codec in kafka_wire::codec::Codec::NAMES {
+    for codec in protocol::kafka::codec::Codec::NAMES {
         kcat(&site, &format!("-P -t demo -X compression.codec={codec}"), &line);
     }
     assert_eq!(kcat(&site, "-C -t demo -e", ""), line.repeat(5));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use integration_tests::cluster::wait_until;
 use integration_tests::shell::{Shell, printed};
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 use serde_json::{Value, json};
 
 use crate::access::{secured, signed_in};

@@ -9,8 +9,8 @@ use integration_tests::shell::printed;
 use integration_tests::wire::Wire;
 use integration_tests::{ask, scrape};
 use kafka_protocol::error::ResponseError as E;
-use kafka_wire::batch::Record;
 use protocol::header::pop::PopMessage;
+use protocol::kafka::batch::Record;
 use serde_json::json;
 
 use crate::access::{secured, signed_in};

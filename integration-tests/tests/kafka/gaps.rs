@@ -5,7 +5,7 @@ use std::time::Duration;
 use integration_tests::cluster::{Process, Standalone};
 use integration_tests::faketime;
 use kafka_protocol::messages::FetchRequest;
-use kafka_wire::batch::{Batch, Record};
+use protocol::kafka::batch::{Batch, Record};
 use remoting::clock;
 
 use crate::changes::{COMPACT, delete_log, with_short_log};

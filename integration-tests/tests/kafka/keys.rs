@@ -6,7 +6,7 @@ use bytes::Bytes;
 use integration_tests::cluster::wait_until;
 use integration_tests::demo::master_address_of;
 use integration_tests::wire::Wire;
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 use protocol::kafka::partition_of;
 use protocol::request::RequestCode;
 use serde_json::{Value, json};

@@ -5,8 +5,8 @@ use std::io::Write as _;
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Decodable as _;
-use kafka_wire::batch::{self, Record};
-use kafka_wire::codec::Codec;
+use protocol::kafka::batch::{self, Record};
+use protocol::kafka::codec::Codec;
 
 use crate::client::{answer, fetch_request, patched, plain, record, retry};
 use crate::setup::Site;

@@ -2,7 +2,7 @@
 
 use integration_tests::cluster::wait_until;
 use integration_tests::shell::printed;
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 use serde_json::{Value, json};
 
 use crate::changes::{COMPACT, delete_log, with_short_log};

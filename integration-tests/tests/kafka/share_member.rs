@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     ShareFetchResponse, metadata_request,
 };
 use kafka_protocol::protocol::{Decodable as _, Encodable as _};
-use kafka_wire::batch::{Batch, Record};
+use protocol::kafka::batch::{Batch, Record};
 
 use super::client::{Answer, Client, answer, retry, text};
 

@@ -10,10 +10,10 @@ use integration_tests::demo::master_address_of;
 use integration_tests::shell::{Shell, printed};
 use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError::*;
-use kafka_wire::batch::{self, Record};
-use kafka_wire::codec::Codec;
 use protocol::frame::Command;
 use protocol::header::send::ReadKey;
+use protocol::kafka::batch::{self, Record};
+use protocol::kafka::codec::Codec;
 use protocol::request::Request as _;
 
 use crate::access::{secured, signed_in};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use integration_tests::cluster::wait_until;
 use integration_tests::shell::broker_groups;
 use kafka_protocol::error::ResponseError::*;
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 use remoting::clock;
 
 use crate::changes::{COMPACT, RETIRE};

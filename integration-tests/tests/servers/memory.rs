@@ -13,8 +13,8 @@ use futures_util::future::join_all;
 use integration_tests::ask;
 use integration_tests::cluster::wait_until;
 use integration_tests::wire::{Wire, success};
-use kafka_wire::codec::Codec;
 use protocol::header::pull::PullMessage;
+use protocol::kafka::codec::Codec;
 use tokio::runtime::Runtime;
 
 use clients::{Grpc, Protocol, connect};

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use bytes::Bytes;
-use kafka_wire::batch::{Batch, Record, RecordOf};
+use protocol::kafka::batch::{Batch, Record, RecordOf};
 use protocol::kafka::records::{to_message, to_record};
 use protocol::record::Record as Stored;
 

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 
 use self::client::{Client, answer, decode, fetch_request, patched, plain, produce_request, text};
 

@@ -13,7 +13,7 @@ mod share_member;
 mod ways;
 mod writers;
 
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 
 use self::ways::Way;
 use self::writers::Writer;

@@ -8,7 +8,7 @@ use integration_tests::ask;
 use integration_tests::cluster::{Standalone, wait_until};
 use integration_tests::shell::{self, Shell};
 use integration_tests::wire::Wire;
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 use protocol::request::RequestCode;
 use serde_json::json;
 use tempfile::TempDir;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use integration_tests::cluster::wait_until;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::*;
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 
 use crate::client::{Answer, Client, answer, patched, plain, produce_request, record, text};
 use crate::groups::{Member, OUTSIDER};

@@ -11,11 +11,11 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{FetchRequest, ProduceRequest, RequestHeader, TopicName};
 use kafka_protocol::protocol::{Encodable as _, Request};
-use kafka_wire::codec::Codec;
 use protocol::frame::Command;
 use protocol::grpc::{
     Message, MessageQueue, ReceiveMessageRequest, Resource, SendMessageRequest, SystemProperties,
 };
+use protocol::kafka::codec::Codec;
 use protocol::kafka::records::RecordOf;
 
 use super::site::Addresses;
@@ -105,7 +105,7 @@ pub(super) fn produce(partitions: i32, records: i64, bytes: usize, codec: Codec)
         headers: Vec::new(),
     };
     let batch =
-        kafka_wire::batch::encode(&Vec::from_iter((0..records).map(record)), codec).unwrap();
+        protocol::kafka::batch::encode(&Vec::from_iter((0..records).map(record)), codec).unwrap();
 
     let partition =
         |index| PartitionProduceData::default().with_index(index).with_records(Some(batch.clone()));

@@ -9,8 +9,8 @@ use events::event::message::{
     PARTITION_KEY, PLAIN,
 };
 use events::event::{ATTRIBUTE_BYTES_MAX, Event};
-use kafka_wire::batch::{Header, Record};
 use protocol::kafka::BINARY_KEY_PREFIX as BINARY_PREFIX;
+use protocol::kafka::batch::{Header, Record};
 use serde_json::{Value, json};
 
 pub(crate) const RECORD_TYPE: &str = "kafka.record";

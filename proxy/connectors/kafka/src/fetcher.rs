@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_wire::batch::Batch;
 use parking_lot::Mutex;
+use protocol::kafka::batch::Batch;
 use remoting::clock;
 use tokio::sync::{mpsc, oneshot};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use connector::{CHUNK_BYTES_MAX, CHUNK_EVENTS_MAX, Chunk, Outlet};
 use events::event::Event;
 use kafka_protocol::error::ResponseError;
-use kafka_wire::batch::{Batch, Record};
+use protocol::kafka::batch::{Batch, Record};
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use tokio::sync::watch;
@@ -359,13 +359,14 @@ pub(crate) fn committed_batches(fetched: Fetched, position: &mut Position) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use kafka_wire::codec::Codec;
+    use protocol::kafka::codec::Codec;
 
     #[test]
     fn a_control_batch_that_decompresses_to_a_large_size_is_refused() {
         for (bytes, is_accepted) in [(6, true), (1 << 20, false)] {
             let marker = Record { value: Some(vec![0; bytes].into()), ..Record::default() };
-            let mut batch = kafka_wire::batch::encode(&[marker], Codec::Zstd).unwrap().to_vec();
+            let mut batch =
+                protocol::kafka::batch::encode(&[marker], Codec::Zstd).unwrap().to_vec();
             batch[22] |= 0x20;
             let checksum = crc32c::crc32c(&batch[21..]);
             batch[17..21].copy_from_slice(&checksum.to_be_bytes());

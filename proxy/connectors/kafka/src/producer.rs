@@ -8,8 +8,8 @@ use connector::SinkError;
 use futures_util::future::join_all;
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_wire::batch::{self, Record};
-use kafka_wire::codec::Codec;
+use protocol::kafka::batch::{self, Record};
+use protocol::kafka::codec::Codec;
 use remoting::blocking::spawn_blocking;
 
 use crate::cluster::{Cluster, PAUSES, Topic, topic_name};

@@ -16,8 +16,8 @@ use connector::{
     Sink, SinkError, ValueKind,
 };
 use futures_util::future::BoxFuture;
-use kafka_wire::batch::{Header, Record};
-use kafka_wire::codec::Codec;
+use protocol::kafka::batch::{Header, Record};
+use protocol::kafka::codec::Codec;
 use protocol::kafka::partition_of;
 use remoting::clock;
 

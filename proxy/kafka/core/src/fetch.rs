@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use kafka_wire::Reader;
-use kafka_wire::codec::Codec;
+use protocol::kafka::codec::Codec;
 use protocol::read_queues::{QueueRead, ReadQueues, WAIT_MAX_MS};
 use remoting::budget::{self, Purpose, Reservation};
 use remoting::clock;

@@ -1,11 +1,8 @@
 //! The parts of Kafka's protocol that the server and the connector share. This crate does no I/O.
 
-pub mod batch;
-pub mod codec;
-mod error;
 mod reader;
 pub mod sasl;
 
-pub use error::{Error, Result};
+pub use protocol::kafka::error::{Error, Result};
 pub use protocol::varint::put as put_unsigned;
 pub use reader::Reader;

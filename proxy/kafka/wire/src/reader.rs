@@ -1,9 +1,8 @@
 //! Reads Kafka's primitive types. No length is trusted before the bytes are there.
 
 use bytes::{Buf as _, Bytes};
+use protocol::kafka::error::{Error, Result};
 use protocol::varint;
-
-use crate::error::{Error, Result};
 
 /// The maximum number of elements in an array.
 const ELEMENTS_MAX: usize = 1_000_000;
@@ -83,16 +82,6 @@ impl Reader {
         let size = self.bytes.len() - rest.len();
         self.bytes.advance(size);
         Ok(value)
-    }
-
-    /// A zigzag-encoded integer of a record.
-    pub fn varint(&mut self) -> Result<i64> {
-        self.unsigned().map(varint::from_zigzag)
-    }
-
-    /// A key, a value or a part of a header in a record.
-    pub fn field(&mut self) -> Result<Option<Bytes>> {
-        usize::try_from(self.varint()?).ok().map(|length| self.take(length)).transpose()
     }
 
     /// The length of an array, a string or a byte string, unless it is null.
@@ -188,15 +177,6 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn varints_survive_a_round_trip() {
-        for value in [0, -1, 63, 64, -65, i64::from(i32::MAX), i64::MIN, i64::MAX] {
-            let mut out = Vec::new();
-            varint::put_signed(&mut out, value);
-            assert_eq!(Reader::new(out.into(), false).varint(), Ok(value));
-        }
-    }
 
     #[test]
     fn a_length_beyond_the_input_is_an_error() {

@@ -4,10 +4,9 @@ use std::num::NonZeroU32;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use protocol::kafka::error::{Error, Result};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::{digest, hmac, pbkdf2};
-
-use crate::error::{Error, Result};
 
 /// Kafka accepts 4,096 to 16,384 iterations. Fewer would make the proof easier to attack.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=100_000;

@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
-use kafka_wire::batch::Batch;
+use protocol::kafka::batch::Batch;
 use remoting::clock;
 
 use super::connection::{Connection, first_error, text};

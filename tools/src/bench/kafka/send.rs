@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, CreateTopicsRequest, EndTxnRequest, InitProducerIdRequest,
     ProduceRequest, ProducerId,
 };
-use kafka_wire::batch::{self, Record};
-use kafka_wire::codec::Codec;
+use protocol::kafka::batch::{self, Record};
+use protocol::kafka::codec::Codec;
 use remoting::clock;
 
 use super::connection::{Connection, FRAME_BYTES_MAX, TIMEOUT_MS, first_error, text};

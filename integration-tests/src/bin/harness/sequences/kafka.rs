@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 use kafka_protocol::error::ResponseError::{OffsetOutOfRange, PolicyViolation};
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 use remoting::clock;
 use serde_json::json;
 

@@ -5,7 +5,7 @@ use std::thread::{JoinHandle, sleep, spawn};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use kafka_wire::batch::Record;
+use protocol::kafka::batch::Record;
 use remoting::clock;
 
 use crate::kafka::{Producer, Proxies, is_temporary};

@@ -5,8 +5,8 @@ use std::fmt::Display;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_wire::batch::{Builder, RecordOf};
-use kafka_wire::codec::Codec;
+use protocol::kafka::batch::{Builder, RecordOf};
+use protocol::kafka::codec::Codec;
 use protocol::kafka::records;
 use protocol::record::{Record as Stored, sys_flag};
 

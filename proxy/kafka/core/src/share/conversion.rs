@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use kafka_wire::codec::Codec;
+use protocol::kafka::codec::Codec;
 use protocol::kafka::records;
 use protocol::pop_queues::{Decision, SettledRange};
 use protocol::record::{Record as Stored, sys_flag};

@@ -1,4 +1,4 @@
-//! The reasons why bytes cannot be decoded or encoded.
+//! The reasons why Kafka's bytes cannot be decoded or encoded.
 
 pub type Result<T> = std::result::Result<T, Error>;
 
@@ -19,7 +19,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn new(message: impl ToString) -> Self {
+    pub fn new(message: impl ToString) -> Self {
         Self::Other(message.to_string())
     }
 }

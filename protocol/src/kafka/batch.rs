@@ -2,14 +2,13 @@
 
 use std::ops::Deref;
 
-use bytes::{BufMut as _, Bytes};
-use protocol::kafka::field::put_field;
-pub use protocol::kafka::records::{Header, Record, RecordOf};
-use protocol::varint;
+use bytes::{Buf as _, BufMut as _, Bytes};
 
-use crate::codec::Codec;
-use crate::error::{Error, Result};
-use crate::reader::Reader;
+use super::codec::Codec;
+pub use super::error::{Error, Result};
+use super::field::{put_field, take_field};
+pub use super::records::{Header, Record, RecordOf};
+use crate::varint;
 
 /// The size limit of one batch after decompression.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
@@ -17,6 +16,8 @@ const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 const SMALL_BYTES_MAX: usize = 128 << 10;
 /// Limit (Kafka): Headers of a record.
 const HEADERS_MAX: i64 = 10_000;
+/// The size of the base offset, with which a batch begins.
+pub(super) const OFFSET_BYTES: usize = 8;
 /// The offset and the length precede the bytes that the length counts.
 const PREFIX_BYTES: usize = 12;
 /// The checksum covers the batch from this byte on.
@@ -50,18 +51,18 @@ pub struct Batch {
 #[derive(Debug)]
 pub struct Records {
     batch: Batch,
-    reader: Reader,
+    bytes: Bytes,
 }
 
 impl Records {
     /// The number of remaining records, limited to what the remaining bytes can hold.
     pub fn count_max(&self) -> usize {
-        (self.batch.count.max(0) as usize).min(self.reader.len() / RECORD_BYTES_MIN)
+        (self.batch.count.max(0) as usize).min(self.bytes.len() / RECORD_BYTES_MIN)
     }
 
     /// Whether all bytes of the batch have been decoded.
     pub fn is_exhausted(&self) -> bool {
-        self.reader.is_empty()
+        self.bytes.is_empty()
     }
 }
 
@@ -71,7 +72,7 @@ impl Iterator for Records {
     fn next(&mut self) -> Option<Self::Item> {
         (self.batch.count > 0).then(|| {
             self.batch.count -= 1;
-            self.batch.record(&mut self.reader)
+            self.batch.record(&mut self.bytes)
         })
     }
 }
@@ -89,37 +90,47 @@ impl Batch {
         let Some(length) = Self::whole_length(bytes) else { return Ok(None) };
         let whole = bytes.split_to(length);
 
-        let mut reader = Reader::new(whole.clone(), false);
-        let base_offset = reader.i64()?;
-        let _length = reader.i32()?;
-        let leader_epoch = reader.i32()?;
-        if reader.take(1)?[0] != MAGIC {
+        let base_offset = (&whole[..]).get_i64();
+        if *whole.get(CHECKED_FROM - 5).ok_or(Error::Malformed)? != MAGIC {
             return Err(Error::OldFormat(base_offset));
         }
-        if reader.i32()? as u32 != crc32c::crc32c(&whole[CHECKED_FROM..]) {
+        let checksum = whole.get(CHECKED_FROM - 4..CHECKED_FROM).ok_or(Error::Malformed)?;
+        if checksum != crc32c::crc32c(&whole[CHECKED_FROM..]).to_be_bytes() {
             return Err(Error::Checksum(base_offset));
         }
+        Self::decode(whole.slice(OFFSET_BYTES..), base_offset).map(Some)
+    }
 
-        let attributes = reader.i16()?;
-        let last_delta = reader.i32()?;
-        let base_time_ms = reader.i64()?;
-        let max_time_ms = reader.i64()?;
-        let producer = reader.i64()?;
-        Ok(Some(Self {
+    /// Decodes the header of a batch that begins at its length field. The checksum is not verified.
+    pub(super) fn decode(mut bytes: Bytes, base_offset: i64) -> Result<Self> {
+        let mut header = bytes.get(4..HEADER_BYTES - OFFSET_BYTES).ok_or(Error::Malformed)?;
+        let leader_epoch = header.get_i32();
+        header.advance(5);
+        let attributes = header.get_i16();
+        let last_delta = header.get_i32();
+        let base_time_ms = header.get_i64();
+        let max_time_ms = header.get_i64();
+        let producer = header.get_i64();
+        let producer_epoch = header.get_i16();
+        let base_sequence = header.get_i32();
+        let count = header.get_i32();
+
+        bytes.advance(HEADER_BYTES - OFFSET_BYTES);
+        Ok(Self {
             base_offset,
             next_offset: base_offset
                 .checked_add(i64::from(last_delta) + 1)
                 .ok_or(Error::Malformed)?,
             leader_epoch,
             producer,
-            producer_epoch: reader.i16()?,
-            base_sequence: reader.i32()?,
+            producer_epoch,
+            base_sequence,
             attributes,
             base_time_ms,
             max_time_ms,
-            count: reader.i32()?,
-            records: whole.slice(HEADER_BYTES..),
-        }))
+            count,
+            records: bytes,
+        })
     }
 
     pub fn is_transactional(&self) -> bool {
@@ -158,36 +169,72 @@ impl Batch {
             let plain = codec.decompress(bytes, bytes_max);
             bytes = plain.map_err(|error| error.downcast().unwrap_or_else(Error::new))?;
         }
-        Ok(Records { batch: self, reader: Reader::new(bytes, false) })
+        Ok(Records { batch: self, bytes })
     }
 
-    fn record(&self, reader: &mut Reader) -> Result<Record> {
-        let length = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
-        let Some(after) = reader.len().checked_sub(length) else { return Err(Error::Malformed) };
-
-        reader.skip(1)?;
-        let created_ms = self.base_time_ms.saturating_add(reader.varint()?);
+    /// Removes a record from the start of `bytes`.
+    fn record(&self, bytes: &mut Bytes) -> Result<Record> {
+        let mut rest = &bytes[..];
+        let raw = RawRecord::take(&mut rest).ok_or(Error::Malformed)?;
+        let created_ms = self.base_time_ms.saturating_add(raw.time_delta_ms);
         let time_ms =
             if self.attributes & LOG_APPEND_TIME == 0 { created_ms } else { self.max_time_ms };
-        let offset = self.base_offset.saturating_add(reader.varint()?);
-        let key = reader.field()?;
-        let value = reader.field()?;
-        let count = reader.varint()?;
+        let offset = self.base_offset.saturating_add(raw.offset_delta);
         if !(self.base_offset..self.next_offset).contains(&offset) {
             return Err(Error::Malformed);
         }
-        if count > HEADERS_MAX {
+        if raw.header_count > HEADERS_MAX {
             return Err(Error::new(format!("a record has more than {HEADERS_MAX} headers")));
         }
 
+        let slice = |field: &[u8]| bytes.slice_ref(field);
+        let mut fields = raw.headers;
         let mut headers = Vec::new();
-        for _ in 0..count {
-            headers.push((reader.field()?.unwrap_or_default(), reader.field()?));
+        for _ in 0..raw.header_count {
+            let name = take_field(&mut fields).ok_or(Error::Malformed)?;
+            let value = take_field(&mut fields).ok_or(Error::Malformed)?;
+            headers.push((slice(name.unwrap_or_default()), value.map(slice)));
         }
+        let record = Record {
+            offset,
+            time_ms,
+            key: raw.key.map(slice),
+            value: raw.value.map(slice),
+            headers,
+        };
 
-        // This fails if the fields are longer than their record.
-        reader.skip(reader.len().checked_sub(after).unwrap_or(usize::MAX))?;
-        Ok(Record { offset, time_ms, key, value, headers })
+        let size = bytes.len() - rest.len();
+        bytes.advance(size);
+        Ok(record)
+    }
+}
+
+/// A record whose headers have not been decoded yet.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct RawRecord<'a> {
+    pub time_delta_ms: i64,
+    pub offset_delta: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub header_count: i64,
+    /// The rest of the record.
+    pub headers: &'a [u8],
+}
+
+impl<'a> RawRecord<'a> {
+    /// Removes a record from the start of `bytes`.
+    #[inline]
+    pub fn take(bytes: &mut &'a [u8]) -> Option<Self> {
+        // One byte of unused attributes precedes the fields.
+        let mut fields = take_field(bytes)??.get(1..)?;
+        Some(Self {
+            time_delta_ms: varint::get_signed(&mut fields)?,
+            offset_delta: varint::get_signed(&mut fields)?,
+            key: take_field(&mut fields)?,
+            value: take_field(&mut fields)?,
+            header_count: varint::get_signed(&mut fields)?,
+            headers: fields,
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, Read, Write as _};
 use bytes::Bytes;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
-use crate::error::Error;
+use super::error::Error;
 
 /// The framing of the Java library snappy-java: a magic number and two versions. Other clients
 /// write one raw block.
