@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::Bytes;
+use protocol::whole_batch::{self, Kind};
 use smallvec::SmallVec;
 
 /// The limits of one read.
@@ -41,10 +42,12 @@ pub enum Status {
     BeyondEnd,
 }
 
-/// The location of a message that a read returned.
+/// The location of a message that a read returned, or of a batch that the filter takes whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
+    /// For a whole batch, its first offset, which may precede the requested one.
     pub queue_offset: i64,
+    /// Message `i` of a batch has the position of the batch plus `i`.
     pub position: u64,
     pub size: u32,
     pub tags_code: i64,
@@ -68,6 +71,11 @@ pub struct Read {
 }
 
 impl Read {
+    /// The number of messages, including each one of a whole batch.
+    pub fn messages(&self) -> usize {
+        self.records().map(|(_, record)| whole_batch::count(record)).sum()
+    }
+
     /// The records with their offsets.
     pub fn records(&self) -> impl Iterator<Item = (i64, &[u8])> {
         let mut slices = self.slices.iter();
@@ -100,6 +108,13 @@ pub trait Filter {
     fn takes_damaged(&self) -> bool {
         false
     }
+
+    /// Whether a batch of this kind is returned as it is stored, instead of its messages. A whole batch of Kafka's
+    /// passes the filter, and counts as one message for the limits. A batch whose first messages are purged is
+    /// always opened.
+    fn takes_whole(&self, _kind: Kind) -> bool {
+        false
+    }
 }
 
 impl<F: FnMut(i64) -> bool> Filter for F {
@@ -130,6 +145,20 @@ impl Filter for EvenDamaged {
 
     fn takes_damaged(&self) -> bool {
         true
+    }
+}
+
+/// Like [`All`], and returns Kafka's batches as they are stored.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KafkaBatches;
+
+impl Filter for KafkaBatches {
+    fn by_tags(&mut self, _tags_code: i64) -> bool {
+        true
+    }
+
+    fn takes_whole(&self, kind: Kind) -> bool {
+        kind == Kind::Kafka
     }
 }
 
