@@ -13,11 +13,12 @@ use crate::stock::free_port;
 const JVM: [&str; 4] =
     ["-Xmx1g", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"];
 
-/// One broker that is also the controller.
+/// A broker. The first one of a cluster is also its controller.
 #[derive(Debug)]
 pub struct Broker {
     pub process: Process,
     pub address: String,
+    port: u16,
 }
 
 impl Broker {
@@ -27,12 +28,36 @@ impl Broker {
 
     /// `settings` are further lines of `server.properties`.
     pub fn start_with(class_path: &str, data: &Path, settings: &str) -> Result<Self> {
-        let path = |name: &str| data.join(name).display().to_string();
         let port = free_port()?;
-        let file = path("server.properties");
-        std::fs::write(&file, broker_settings(port, &path("log")) + settings)?;
-        let format =
-            ["kafka.tools.StorageTool", "format", "--standalone", "-t", "figures", "-c", &file];
+        let settings = broker_settings(port, &data.join("log").display().to_string()) + settings;
+        Self::launch(class_path, &data.join("server.properties"), &settings, "--standalone", port)
+    }
+
+    /// Starts another broker of this cluster.
+    pub fn add(&self, class_path: &str, data: &Path, id: u32) -> Result<Self> {
+        let port = free_port()?;
+        let settings = broker_settings(self.port, &format!("{}/log-{id}", data.display()));
+        let settings = format!(
+            "{settings}process.roles=broker
+node.id={id}
+listeners=PLAINTEXT://127.0.0.1:{port}
+listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT
+"
+        );
+        let file = data.join(format!("server-{id}.properties"));
+        Self::launch(class_path, &file, &settings, "--no-initial-controllers", port)
+    }
+
+    fn launch(
+        class_path: &str,
+        file: &Path,
+        settings: &str,
+        quorum: &str,
+        port: u16,
+    ) -> Result<Self> {
+        std::fs::write(file, settings)?;
+        let file = file.display().to_string();
+        let format = ["kafka.tools.StorageTool", "format", quorum, "-t", "figures", "-c", &file];
         let formatted = java(class_path, &format).output().context("cannot run java")?;
         ensure!(formatted.status.success(), "{}", String::from_utf8_lossy(&formatted.stderr));
         let mut process = Process::start(java(class_path, &["kafka.Kafka", &file]))?;
@@ -40,7 +65,7 @@ impl Broker {
         let wait = || until_ok("the start of Kafka", || Ok(TcpStream::connect(&address)?));
         // On a loaded machine, the start can take longer than one wait.
         wait().or_else(|_| wait()).or_else(|_| wait()).with_context(|| process.condition())?;
-        Ok(Self { process, address })
+        Ok(Self { process, address, port })
     }
 }
 

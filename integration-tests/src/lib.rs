@@ -17,6 +17,7 @@ pub mod queues;
 pub mod records;
 pub mod retention;
 pub mod s3;
+pub mod samples;
 pub mod scrape;
 pub mod shell;
 pub mod sources;

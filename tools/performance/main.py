@@ -101,7 +101,8 @@ def missing(results: Results, *, quick: bool) -> list[Section]:
     return [
         section
         for section in SECTIONS
-        if commands.get(section.name) != (section.quick_command if quick else section.command)
+        if section.applies_to(results.program.version)
+        and commands.get(section.name) != (section.quick_command if quick else section.command)
     ]
 
 

@@ -67,6 +67,11 @@ TABLES = {
     "flow_latency": Table(rows.FLOW_LATENCY, [P50, P99], "Kafka Streams"),
     "background": Table(rows.BACKGROUND, [P50, P99], None),
 }
+BATCH_TABLES = {
+    "batch_bytes": rows.BATCH_BYTES,
+    "batch_one_reader": rows.batch_cpu("with one reader, us"),
+    "batch_five_readers": rows.batch_cpu("with five readers, us"),
+}
 
 
 def render(results: Results, readme: str) -> dict[Path, str]:
@@ -93,11 +98,21 @@ def render(results: Results, readme: str) -> dict[Path, str]:
         template = Path(__file__).with_name(name).read_text(encoding="utf-8")
         return Template(template).substitute(fields)
 
+    fields |= {name: batch_table(results, columns) for name, columns in BATCH_TABLES.items()}
+    fields["batches"] = fill("batches.template") if "batches" in results.sections else ""
     return {
         PAGE: fill("page.template"),
         CHART: chart.draw(results),
         README: f"{before}{BEGIN}\n\n{fill('readme.template')}\n{END}{after}",
     }
+
+
+def batch_table(results: Results, columns: list[rows.Column]) -> str:
+    lines = [["value, codec", *(row.label for row, _ in columns)]]
+    for load in rows.BATCH_LOADS:
+        cells = [replace(row, prefix=f"{load}: ").compare(results, it) for row, it in columns]
+        lines.append([load, *(cell.show() for cell in cells)])
+    return markdown(lines)
 
 
 def losses(results: Results) -> str:

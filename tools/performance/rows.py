@@ -74,6 +74,34 @@ KAFKA_LATENCY = [
     kafka("from publishing to consuming", "kafka-options", "publish to consume"),
 ]
 
+BATCH_LOADS = [f"{size} B, {codec}" for size in (150, 1024) for codec in ("none", "lz4", "zstd")]
+# Each column is a pair of servers and a measure, whose name follows that of the load.
+Column = tuple[Row, Measure]
+
+
+def batch_bytes(title: str, section: str, ours: str, theirs: str, name: str) -> Column:
+    return Row(title, section, ours, theirs), Measure(title, name, Unit.BYTES)
+
+
+def batch_cpu(name: str) -> list[Column]:
+    servers = [
+        Row("one process", "batches", "standalone", "kafka"),
+        Row("a cluster", "batches", "cluster", "kafka"),
+        Row("three replicas", "batches-replicas", "replicas", "kafka-replicas"),
+        Row("through a proxy", "batches", "separate", "kafka"),
+    ]
+    return [(row, replace(CPU, name=name)) for row in servers]
+
+
+BATCH_BYTES = [
+    batch_bytes("on disk", "batches-disk", "standalone", "kafka", "disk"),
+    batch_bytes("in transactions", "batches-disk", "standalone", "kafka", "disk in transactions"),
+    batch_bytes(
+        "to a replica", "batches-replicas", "replicas", "kafka-replicas", "bytes to a replica"
+    ),
+    batch_bytes("to a consumer", "batches", "standalone", "kafka", "bytes to a consumer"),
+]
+
 STEPS = [
     Row("steps that filter and project", "flow-steps", "FerroMQ", "plain loop"),
     Row("the same in a `js` step", "flow-javascript", "FerroMQ", "plain loop"),

@@ -24,6 +24,11 @@ class Section:
     quick_command: str
     read: Callable[[Output], Iterator[Sample]]
     needs: tuple[Need, ...] = ()
+    # The first release that the section measures.
+    since: tuple[int, ...] = ()
+
+    def applies_to(self, version: str) -> bool:
+        return tuple(map(int, version.partition("-")[0].split("."))) >= self.since
 
 
 def rocketmq(name: str, minutes: float, warmup: int, seconds: int = 3) -> Section:
@@ -47,6 +52,21 @@ def kafka(name: str, minutes: float, rows: str, records: int) -> Section:
     whole = command(records, warm_ups=5, rounds=5, gigabytes=9)
     quick = command(4000, warm_ups=0, rounds=1, gigabytes=1)
     return Section(name, minutes, whole, quick, readers.samples_file, (Need.KAFKA_TESTS,))
+
+
+def batches(name: str, minutes: float, test: str, servers: str | None = None) -> Section:
+    def command(batches: int, warm_ups: int, rounds: int) -> str:
+        words = [f"FERROMQ_KAFKA_BATCHES={batches}"]
+        if servers:
+            words.append(f"FERROMQ_KAFKA_SERVERS={servers}")
+            words.append(f"FERROMQ_KAFKA_WARM_UPS={warm_ups} FERROMQ_KAFKA_ROUNDS={rounds}")
+        words.append(f'"$KAFKA_TESTS" --ignored --nocapture --exact figures::batches::{test}')
+        return " ".join(words)
+
+    whole = command(6000, warm_ups=2, rounds=3)
+    quick = command(100, warm_ups=0, rounds=1)
+    needs = (Need.KAFKA_TESTS,)
+    return Section(name, minutes, whole, quick, readers.samples_file, needs, since=(0, 6))
 
 
 def flow(row: str, minutes: float) -> Section:
@@ -76,6 +96,9 @@ SECTIONS = [
     kafka("kafka-options", 4, "lz4,atomic,latency", 200_000),
     kafka("kafka-services", 3, "services", 100_000),
     kafka("kafka-share", 2.5, "share", 100_000),
+    batches("batches", 4, "cpu_time", "kafka,standalone,cluster,separate"),
+    batches("batches-replicas", 4, "cpu_time", "kafka-replicas,replicas"),
+    batches("batches-disk", 2, "disk"),
     flow("steps", 0.5),
     flow("javascript", 0.5),
     flow("window", 3),

@@ -12,6 +12,7 @@ from xml.etree import ElementTree
 
 import main
 import pages
+import rows
 import readers
 from readers import Output
 from results import FiguresError, Machine, Measurement, Program, Results
@@ -32,6 +33,12 @@ def invented() -> Results:
                 values = sections[row.section].samples.setdefault(row.prefix + measure.name, {})
                 values[row.ours] = [200.0 if measure.unit is Unit.RATE else 50.0] * 3
                 values[row.theirs] = [100.0] * 3
+
+    for columns in pages.BATCH_TABLES.values():
+        for row, measure in columns:
+            for load in rows.BATCH_LOADS:
+                values = sections[row.section].samples.setdefault(f"{load}: {measure.name}", {})
+                values |= {row.ours: [50.0] * 3, row.theirs: [100.0] * 3}
 
     sections["failover"].samples["through the proxy: pause_us"] = {"FerroMQ": [20000.0]}
     sections["failover"].samples["lost"] = {"FerroMQ": [0.0], "stock": [0.0]}
@@ -63,6 +70,16 @@ class Files(unittest.TestCase):
         self.assertEqual(main.names_of(main.missing(resumed, quick=False)), "java pull")
         with self.assertRaisesRegex(FiguresError, "sections: java pull"):
             main.check(self.root)
+
+    def test_an_earlier_release_needs_no_results_of_a_newer_section(self) -> None:
+        results = invented()
+        self.assertIn("50 B / 100 B", pages.render(results, README)[pages.PAGE])
+        del results.sections["batches"]
+        self.assertEqual(main.names_of(main.missing(results, quick=False)), "batches")
+
+        results.program = replace(PROGRAM, version="0.5.0")
+        self.assertEqual(main.missing(results, quick=False), [])
+        self.assertNotIn("Compressed batches", pages.render(results, README)[pages.PAGE])
 
     def test_results_of_another_program_or_machine_are_refused(self) -> None:
         invented().save(self.file)

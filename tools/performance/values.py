@@ -16,6 +16,7 @@ class Unit(Enum):
     RATE = auto()
     MICROSECONDS = auto()
     MEBIBYTES = auto()
+    BYTES = auto()
 
     def show(self, value: float) -> str:
         if math.isnan(value):
@@ -28,6 +29,8 @@ class Unit(Enum):
                 suffixes = [" µs", " ms", " s"]
             case Unit.MEBIBYTES:
                 return f"{value:,.0f} MiB"
+            case Unit.BYTES:
+                return f"{value:,.0f} B"
 
         while value >= 999.5 and len(suffixes) > 1:
             value /= 1000

@@ -2,6 +2,10 @@
 //!
 //! `docs/internals/measurements.md` describes its environment variables.
 
+mod batches;
+mod load;
+mod sides;
+
 use std::any::Any;
 
 use integration_tests::cluster::{ASYNC_FLUSH, Standalone, use_default_log_files, workspace};
@@ -15,8 +19,7 @@ fn figures() {
     use_default_log_files();
     let folder = workspace().join("integration-tests/connectors");
     let data = tempfile::tempdir().unwrap();
-    let libraries = format!("{}/target/kafka/*", folder.display());
-    let given = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
+    let libraries = libraries();
     let mut client = java(&libraries, &["-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]);
     client
         .arg(folder.join("kafka-clients/Figures.java"))
@@ -53,4 +56,13 @@ fn figures() {
     }
     assert!(client.status().unwrap().success());
     drop(running);
+}
+
+/// The class path of Kafka.
+fn libraries() -> String {
+    format!("{}/integration-tests/connectors/target/kafka/*", workspace().display())
+}
+
+fn given(variable: &str, default: &str) -> String {
+    std::env::var(variable).unwrap_or_else(|_| default.to_owned())
 }

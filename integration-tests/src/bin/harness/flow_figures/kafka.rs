@@ -36,7 +36,7 @@ impl Kafka {
         let java = |arguments: &[&str]| kafka::java(class_path, arguments);
         let data = tempfile::tempdir()?;
         let folder = |name: &str| data.path().join(name).display().to_string();
-        let kafka::Broker { process: broker, address } =
+        let kafka::Broker { process: broker, address, .. } =
             kafka::Broker::start(class_path, data.path())?;
 
         let (name, count) = match job {

@@ -7,7 +7,6 @@ mod mirrors;
 mod orders;
 mod ours;
 mod rows;
-mod samples;
 mod side;
 mod usage;
 

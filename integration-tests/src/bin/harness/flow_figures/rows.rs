@@ -5,7 +5,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use integration_tests::{ask, queues};
+use integration_tests::{ask, queues, samples};
 use remoting::clock;
 use serde::de::DeserializeOwned;
 
@@ -13,7 +13,6 @@ use crate::flow_figures::Arguments;
 use crate::flow_figures::kafka::Kafka;
 use crate::flow_figures::orders::{self, CUSTOMERS, Order, Projection, WINDOW_MS, verify};
 use crate::flow_figures::ours::{self, Ours};
-use crate::flow_figures::samples;
 use crate::flow_figures::side::{self, Job, QUEUES, Received, Side, bodies};
 use crate::flow_figures::usage::{cpu_seconds, cpu_since, memory_mib};
 

@@ -1,0 +1,130 @@
+//! Measures the CPU time and the bytes that identical batches cost Kafka and FerroMQ.
+
+use std::collections::BTreeMap;
+
+use integration_tests::cluster::use_default_log_files;
+use integration_tests::samples;
+use protocol::kafka::codec::Codec;
+
+use super::given;
+use super::load::{Load, PARTITIONS, read};
+use super::sides::{Side, used_bytes};
+
+/// The values of all rounds, by measure and then by server, in the order of the servers.
+#[derive(Default)]
+struct Table(BTreeMap<String, Vec<(String, Vec<f64>)>>);
+
+impl Table {
+    fn add(&mut self, load: &Load, measure: &str, side: &Side, value: f64) {
+        let measure = format!("{}: {measure}", load.name);
+        samples::record(&measure, &side.name, value).unwrap();
+        let sides = self.0.entry(measure).or_default();
+        match sides.iter_mut().find(|(name, _)| *name == side.name) {
+            Some((_, values)) => values.push(value),
+            None => sides.push((side.name.clone(), vec![value])),
+        }
+    }
+
+    /// Prints the medians, and their ratios to the first server.
+    #[expect(clippy::print_stdout, reason = "this is the result of the benchmark")]
+    fn print(self) {
+        for (measure, sides) in self.0 {
+            let mut first = None;
+            let cells = sides.into_iter().map(|(name, mut values)| {
+                values.sort_by(f64::total_cmp);
+                let median = values[values.len() / 2];
+                format!("{name} {median:.2} = {:.2}×", median / *first.get_or_insert(median))
+            });
+            println!("| {measure} | {} |", Vec::from_iter(cells).join(" | "));
+        }
+    }
+}
+
+fn loads() -> Vec<Load> {
+    let sizes = [150, 1024].into_iter();
+    let codecs = [Codec::None, Codec::Lz4, Codec::Zstd];
+    sizes.flat_map(|bytes| codecs.map(|codec| Load::new(bytes, codec))).collect()
+}
+
+fn number(variable: &str, default: &str) -> usize {
+    given(variable, default).parse().unwrap_or_else(|_| panic!("{variable} must be a number"))
+}
+
+#[test]
+#[ignore = "needs Kafka, an optimized program and an idle machine"]
+fn cpu_time() {
+    use_default_log_files();
+    let batches = number("FERROMQ_KAFKA_BATCHES", "8000");
+    let warm_ups = number("FERROMQ_KAFKA_WARM_UPS", "1");
+    let rounds = number("FERROMQ_KAFKA_ROUNDS", "5");
+    let names = given("FERROMQ_KAFKA_SERVERS", "kafka,standalone,cluster,separate");
+    let sides = Vec::from_iter(names.split(',').map(Side::start));
+    let loads = loads();
+
+    let mut table = Table::default();
+    for round in 0..warm_ups + rounds {
+        for (index, load) in loads.iter().enumerate() {
+            for side in &sides {
+                let topic = format!("orders-{round}-{index}");
+                let mut client = side.create(&topic);
+                let replicated = side.has_replicas().then(|| side.replica_bytes());
+                let before = side.cpu_seconds();
+                let records = load.produce(&mut client, &topic, batches, false);
+                let produced = side.cpu_seconds();
+                let fetched = read(&mut client, &topic, records);
+                let read_once = side.cpu_seconds();
+                for _ in 1..5 {
+                    read(&mut client, &topic, records);
+                }
+                let read_five_times = side.cpu_seconds();
+                if round < warm_ups {
+                    continue;
+                }
+
+                let mut add =
+                    |measure, sum: f64| table.add(load, measure, side, sum / records as f64);
+                add("producing, us", (produced - before) * 1e6);
+                add("with one reader, us", (read_once - before) * 1e6);
+                add("with five readers, us", (read_five_times - before) * 1e6);
+                add("bytes to a consumer", fetched as f64);
+                if let Some(before) = replicated {
+                    add("bytes to a replica", side.replica_bytes() - before);
+                }
+            }
+        }
+    }
+    table.print();
+}
+
+/// All files of a new FerroMQ count, after its stop. Of Kafka, only the folders of the partitions count.
+#[test]
+#[ignore = "needs Kafka"]
+fn disk() {
+    let batches = number("FERROMQ_KAFKA_BATCHES", "8000");
+    let kafka = Side::start("kafka");
+    let mut table = Table::default();
+    for (index, load) in loads().iter().enumerate() {
+        for (measure, in_transactions) in [("disk", false), ("disk in transactions", true)] {
+            let topic = format!("orders-{index}-{in_transactions}");
+            let fill = |side: &Side| {
+                let mut client = side.create(&topic);
+                let records = load.produce(&mut client, &topic, batches, in_transactions);
+                read(&mut client, &topic, records);
+                records as f64
+            };
+
+            let records = fill(&kafka);
+            let partitions = (0..PARTITIONS).map(|partition| {
+                used_bytes(&kafka.data.path().join(format!("log/{topic}-{partition}")))
+            });
+            table.add(load, measure, &kafka, partitions.sum::<usize>() as f64 / records);
+
+            let mut ours = Side::start("standalone");
+            fill(&ours);
+            ours.processes[0].terminate().unwrap();
+            ours.processes[0].ended().unwrap();
+            table.add(load, measure, &ours, used_bytes(ours.data.path()) as f64 / records);
+        }
+    }
+    table.print();
+}
