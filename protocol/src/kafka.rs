@@ -7,6 +7,7 @@ pub mod error;
 pub mod field;
 pub mod group_settings;
 pub mod placement;
+pub mod producer_state;
 pub mod records;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,11 +10,11 @@ use futures_util::future::BoxFuture;
 use kafka_core::error::Refusal;
 use kafka_core::producers::{Loaded, Row, State, StateSource, write};
 use kafka_core::topics::Topic;
-use kafka_core::topics::table::PRODUCER_EXPIRY_MS;
 use protocol::attributes::COMPACTION_RETENTION_MS;
 use protocol::header::query::ViewMessage;
 use protocol::header::send::ReadKey;
 use protocol::header::topic::CreateTopic;
+use protocol::kafka::producer_state::EXPIRY_MS;
 use protocol::kafka::producers_topic;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
@@ -145,7 +145,7 @@ impl StoredStates {
             }
         }
 
-        let has_expired = row.state.serial == 0 && clock::now_ms() - born_ms > PRODUCER_EXPIRY_MS;
+        let has_expired = row.state.serial == 0 && clock::now_ms() - born_ms > EXPIRY_MS;
         Ok(Loaded { row, is_complete: !has_lost && !has_expired })
     }
 
@@ -184,7 +184,6 @@ impl StoredStates {
 }
 
 fn state_topic(name: &str) -> CreateTopic {
-    let attributes =
-        format!("+cleanup.policy=COMPACTION,+{COMPACTION_RETENTION_MS}={PRODUCER_EXPIRY_MS}");
+    let attributes = format!("+cleanup.policy=COMPACTION,+{COMPACTION_RETENTION_MS}={EXPIRY_MS}");
     CreateTopic { attributes: Some(attributes), ..CreateTopic::plain(name, STATE_QUEUES) }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::kafka::producer_state;
 use serde::{Deserialize, Serialize};
 
 use crate::messages::{self, Note, Sender};
@@ -74,6 +75,21 @@ pub struct Orphan {
     /// The stored name.
     pub topic: String,
     pub partition: i32,
+}
+
+impl Orphan {
+    /// The batches of a state that were neither copied nor discarded, for a caller that knows that
+    /// their transaction has ended.
+    pub fn of(
+        state: &producer_state::State,
+        producer: i64,
+        topic: &str,
+        partition: i32,
+    ) -> Option<Self> {
+        let number =
+            state.transaction.as_ref().filter(|staging| staging.copied < staging.count)?.number;
+        Some(Self { producer: (producer, state.epoch), number, topic: topic.to_owned(), partition })
+    }
 }
 
 impl Transaction {

@@ -39,8 +39,7 @@ pub trait Handlers: std::fmt::Debug + Send + Sync {
         token: Bytes,
     ) -> BoxFuture<'static, Result<String, Refusal>>;
 
-    /// Stores the batch of an open transaction outside its partition. The result is never
-    /// [`Verdict::Append`].
+    /// Stores the batch of an open transaction outside its partition.
     fn stage<'a>(
         &self,
         context: Arc<Context>,

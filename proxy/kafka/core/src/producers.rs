@@ -1,7 +1,6 @@
 //! The appends of idempotent producers, which are conditional on their stored state.
 
 mod decision;
-mod state;
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -12,7 +11,7 @@ use backend::append::{AppendError, Appended, Condition, CopyEntry, GroupEntry};
 use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError::InvalidTxnState;
 use parking_lot::Mutex;
-use protocol::kafka::{GUARD_PROPERTY, Guard, PENDING_FLAG, producers_topic};
+use protocol::kafka::{GUARD_PROPERTY, Guard, producer_state, producers_topic};
 use protocol::properties::{self, name};
 use worker::Queue;
 use worker::topics::unavailable;
@@ -20,10 +19,38 @@ use worker::topics::unavailable;
 use crate::error::Refusal;
 use crate::topics::{Target, Topic};
 pub use decision::Decision;
-pub use state::{Sequence, Staging, State, Verdict};
+pub use protocol::kafka::producer_state::{Judgement, Sequence, Staging, State};
 
 const CACHED_MAX: usize = 100_000;
 const ATTEMPTS_MAX: usize = 5;
+
+/// The answer for a batch, unless its append has failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verdict {
+    /// The batch is stored at this offset, which is -1 if it is no longer known.
+    Stored(i64),
+    OldEpoch,
+    OutOfOrder,
+    /// The batch does not fit the state of its transaction.
+    Refused(Refusal),
+}
+
+impl Verdict {
+    /// Returns `None` for a batch that is to be appended.
+    pub fn of(judgement: Judgement) -> Option<Self> {
+        match judgement {
+            Judgement::Append => None,
+            Judgement::Stored(offset) => Some(Self::Stored(offset)),
+            Judgement::OldEpoch => Some(Self::OldEpoch),
+            Judgement::OutOfOrder => Some(Self::OutOfOrder),
+        }
+    }
+
+    fn in_transaction() -> Self {
+        let message = "the producer has an open transaction, and the batch is not part of it";
+        Self::Refused(Refusal::new(InvalidTxnState, message))
+    }
+}
 
 /// Reads the states that the cache lacks.
 pub trait StateSource: std::fmt::Debug + Send + Sync {
@@ -69,7 +96,7 @@ pub struct StateSlot {
 }
 
 pub fn slot(producer: i64, topic: &str, partition: i32, group: &str) -> StateSlot {
-    StateSlot { group: group.to_owned(), key: format!("{producer}/{topic}/{partition}") }
+    StateSlot { group: group.to_owned(), key: producer_state::key(producer, topic, partition) }
 }
 
 /// Supplies the state for each attempt to store a batch: first from the cache, and after a conflict
@@ -108,8 +135,7 @@ impl Producers {
         Self { backend, source, cache: Mutex::default() }
     }
 
-    /// Stores a batch unless its sequence number forbids that. The result is never
-    /// [`Verdict::Append`].
+    /// Stores a batch unless its sequence number forbids that.
     pub(crate) async fn append(
         &self,
         target: Target<'_>,
@@ -123,15 +149,13 @@ impl Producers {
 
         loop {
             let Loaded { mut row, is_complete } = attempts.row().await?;
-            match row.state.judge(id, batch, is_complete) {
-                _ if row.state.is_pending() => {
-                    let message =
-                        "the producer has an open transaction, and the batch is not part of it";
-                    return Ok(Verdict::Refused(Refusal::new(InvalidTxnState, message)));
-                }
-                Verdict::Append => row.state.push(id, batch),
-                verdict => return Ok(verdict),
+            if row.state.is_pending() {
+                return Ok(Verdict::in_transaction());
             }
+            if let Some(verdict) = Verdict::of(row.state.judge(id, batch, is_complete)) {
+                return Ok(verdict);
+            }
+            row.state.push(id, batch);
 
             let key = &attempts.slot.key;
             let written = write(&self.backend, &queue.broker, key, None, &row, copies).await;
@@ -159,7 +183,7 @@ impl Producers {
         // Only an append proves that the cache is current, so all other verdicts need the stored
         // state.
         let cached =
-            self.take(&slot).filter(|row| row.state.judge(id, batch, true) == Verdict::Append);
+            self.take(&slot).filter(|row| row.state.judge(id, batch, true) == Judgement::Append);
         Attempts { slot, cached, left: 0..ATTEMPTS_MAX, producers: self, topic, queue, producer }
     }
 
@@ -194,7 +218,7 @@ pub async fn write(
         properties::append(&mut keys, GUARD_PROPERTY, &coordinator::encode(guard));
     }
 
-    let flag = if row.state.is_pending() { PENDING_FLAG } else { 0 };
+    let flag = row.state.flag();
     let state = GroupEntry { flag, ..GroupEntry::plain(&topic, -1, &value, &keys) };
     let all = [&[state.into()], copies].concat();
 

@@ -13,14 +13,14 @@ use futures_util::future::BoxFuture;
 use json::Exact;
 use kafka_core::error::Refusal;
 use kafka_core::outages::Outages;
-use kafka_core::topics::table::{Groups, PRODUCER_EXPIRY_MS, State, Topic, follow};
+use kafka_core::topics::table::{Groups, State, Topic, follow};
 use kafka_core::topics::{TopicSource, names};
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{KAFKA_ID, KAFKA_NAME, MESSAGE_TYPE};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::GroupStatus;
 use protocol::kafka::placement::derived_id;
-use protocol::kafka::{CONFIG_TOPIC, HEIR_PREFIX, TopicRecord};
+use protocol::kafka::{CONFIG_TOPIC, HEIR_PREFIX, TopicRecord, producer_state};
 use protocol::request::RequestCode;
 use remoting::clock;
 use worker::{ConfigStore, PutError};
@@ -108,7 +108,7 @@ impl Loader {
         let now_ms = clock::now_ms();
         let mut changes = self.store.entries_under(DELETED_PREFIX);
         // Each deletion also removes two expired entries.
-        changes.retain(|(_, at_ms)| at_ms.as_i64() < Some(now_ms - PRODUCER_EXPIRY_MS));
+        changes.retain(|(_, at_ms)| at_ms.as_i64() < Some(now_ms - producer_state::EXPIRY_MS));
         let mut changes = Vec::from_iter(changes.into_iter().take(2).map(|(name, _)| (name, None)));
         changes.push((stored.to_owned(), Some(Exact::from(serde_json::Value::from(now_ms)))));
 

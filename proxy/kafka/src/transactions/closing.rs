@@ -8,6 +8,7 @@ use std::time::Duration;
 use backend::Failed;
 use backend::append::{AppendError, CopyEntry, GroupEntry};
 use bytes::Bytes;
+use coordinator::transactions::Orphan;
 use kafka_core::batches::{BATCH_BYTES_MAX, Converted, INLINE_BYTES_MAX, convert};
 use kafka_core::context::concurrently;
 use kafka_core::error::Refusal;
@@ -182,7 +183,7 @@ impl<'a> Closing<'a> {
         }
 
         if row.state.number() < self.decision.number {
-            let orphan = row.state.orphan(self.producer, self.stored_topic, self.partition);
+            let orphan = Orphan::of(&row.state, self.producer, self.stored_topic, self.partition);
             report_dropped(self.server, orphan.filter(|_| row.state.topic == id)).await;
             row.state.transaction = Some(Staging {
                 number: self.decision.number,

@@ -5,10 +5,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use coordinator::transactions::{Call, Reply};
+use coordinator::transactions::{Call, Orphan, Reply};
 use kafka_core::error::Refusal;
 use kafka_core::producers::slot;
-use protocol::kafka::COORDINATOR_TOPIC;
+use protocol::kafka::{COORDINATOR_TOPIC, producer_state};
 use tracing::debug;
 
 use super::client::ask;
@@ -77,17 +77,14 @@ async fn search(server: &Server, group: &str) -> Result<(), Refusal> {
 }
 
 fn of_key<'a>(server: &'a Server, key: &'a str) -> Option<Closing<'a>> {
-    let mut parts = key.split('/');
-    let producer = parts.next()?.parse().ok()?;
-    let stored_topic = parts.next()?;
-    let partition = parts.next()?.parse().ok()?;
+    let (producer, stored_topic, partition) = producer_state::parse_key(key)?;
     Some(Closing::new(server, producer, stored_topic, partition))
 }
 
 async fn settle(mut closing: Closing<'_>, group: &str) -> Result<(), Refusal> {
     let Closing { server, producer, stored_topic, partition, .. } = closing;
     let mut row = closing.row_on(group).await?;
-    let orphan = row.state.orphan(producer, stored_topic, partition);
+    let orphan = Orphan::of(&row.state, producer, stored_topic, partition);
 
     if let Some(orphan) = orphan.filter(|orphan| orphan.number == closing.decision.number) {
         let commits = ask(server, Call::Orphan(orphan)).await? == Reply::Commits(true);

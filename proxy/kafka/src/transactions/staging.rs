@@ -1,7 +1,7 @@
 //! Stores the batch of an open transaction outside its partition.
 
 use backend::append::{AppendError, CopyEntry, GroupEntry};
-use coordinator::transactions::Request;
+use coordinator::transactions::{Orphan, Request};
 use kafka_core::error::Refusal;
 use kafka_core::handlers::StagedBatch;
 use kafka_core::producers::{self, Loaded, Row, Staging, StateSlot, Verdict};
@@ -59,12 +59,12 @@ pub(crate) async fn stage(
 
         // The state of an open transaction cannot have expired.
         let is_complete = is_complete || server.receipts.has(producer.0, topic, partition);
-        match state.judge(id, sequence, is_complete) {
-            Verdict::Append => {}
+        match Verdict::of(state.judge(id, sequence, is_complete)) {
+            None => {}
             // The coordinator decides, because its epochs go back when it is restored from a
             // backup.
-            Verdict::OldEpoch if sequence.first == 0 => {}
-            verdict => return Ok(verdict),
+            Some(Verdict::OldEpoch) if sequence.first == 0 => {}
+            Some(verdict) => return Ok(verdict),
         }
 
         // The first batch of a transaction in this partition needs the transaction's number.
@@ -86,8 +86,7 @@ pub(crate) async fn stage(
             if state.transaction.as_ref().is_some_and(has_ended) {
                 return Err(unavailable("the partition has already ended this transaction").into());
             }
-            orphan = state
-                .orphan(producer.0, &topic.name, partition)
+            orphan = Orphan::of(state, producer.0, &topic.name, partition)
                 .filter(|orphan| orphan.number < number && state.topic == id);
             state.transaction = Some(Staging { number, next_offset: end?, ..Staging::default() });
         }

@@ -16,7 +16,9 @@ pub(super) fn offset_of(verdict: Verdict) -> Result<i64, Refusal> {
         Verdict::Stored(_) => (DuplicateSequenceNumber, "the batch was stored before"),
         Verdict::Refused(refusal) => return Err(refusal),
         Verdict::OldEpoch => (InvalidProducerEpoch, "the producer has a newer epoch"),
-        _ => (OutOfOrderSequenceNumber, "the batch does not follow the producer's last batch"),
+        Verdict::OutOfOrder => {
+            (OutOfOrderSequenceNumber, "the batch does not follow the producer's last batch")
+        }
     };
     Err(Refusal::new(code, message))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::state::{Staging, State};
+use protocol::kafka::producer_state::{Staging, State};
 
 /// The coordinator's view of one partition of a decided transaction.
 ///

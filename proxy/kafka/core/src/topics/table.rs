@@ -7,13 +7,11 @@ use backend::route::Route;
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{self, MAX_MESSAGE_BYTES};
 use protocol::body::TopicConfig;
-use protocol::kafka::{EarlierQueue, TopicRecord};
+use protocol::kafka::{EarlierQueue, TopicRecord, producer_state};
 use worker::Queue;
 
 use crate::error::Refusal;
 
-/// How long a broker keeps the state of an idle producer.
-pub const PRODUCER_EXPIRY_MS: i64 = 86_400_000;
 /// A search by time always allows for timestamps that are this far ahead of the store time.
 const LEAD_MIN_MS: i64 = 10_000;
 /// Limit (Kafka): Time by which a timestamp can be in the future, and still be found by every search
@@ -183,7 +181,7 @@ impl Topic {
 /// Adds new queues to a table, and follows those that have moved. No partition ever changes its
 /// number.
 pub fn follow(record: &mut TopicRecord, route: &Route, is_compacted: bool, now_ms: i64) {
-    record.former.retain(|_, at_ms| now_ms - *at_ms < PRODUCER_EXPIRY_MS);
+    record.former.retain(|_, at_ms| now_ms - *at_ms < producer_state::EXPIRY_MS);
     let leaders = match route.readable_first().next() {
         _ if !route.leaders.is_empty() => route.leaders.clone(),
         Some(holder) if is_compacted => {

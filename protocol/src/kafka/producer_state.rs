@@ -1,11 +1,12 @@
 //! The stored state of an idempotent producer in one partition, and the rules for its sequence
 //! numbers.
 
-use coordinator::transactions::Orphan;
 use serde::{Deserialize, Serialize};
 
-use crate::error::Refusal;
+use super::PENDING_FLAG;
 
+/// How long a broker keeps the state of an idle producer.
+pub const EXPIRY_MS: i64 = 86_400_000;
 /// A client has at most this many unanswered batches for a partition.
 const BATCHES_KEPT: usize = 5;
 const USUAL_JSON_BYTES: usize = 384;
@@ -67,30 +68,40 @@ pub struct Sequence {
     pub count: i32,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Verdict {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Judgement {
     Append,
     /// The batch is stored at this offset, which is -1 if it is no longer known.
     Stored(i64),
     OldEpoch,
     OutOfOrder,
-    /// The batch does not fit the state of its transaction.
-    Refused(Refusal),
+}
+
+/// The key of a state in the topic of producers. `topic` is the stored name.
+pub fn key(producer: i64, topic: &str, partition: i32) -> String {
+    format!("{producer}/{topic}/{partition}")
+}
+
+/// The producer, the topic and the partition of a [`key`].
+pub fn parse_key(key: &str) -> Option<(i64, &str, i32)> {
+    let (producer, rest) = key.split_once('/')?;
+    let (topic, partition) = rest.split_once('/')?;
+    Some((producer.parse().ok()?, topic, partition.parse().ok()?))
 }
 
 impl State {
     /// `is_complete` says that no newer state can have expired or been lost.
-    pub fn judge(&self, topic: u64, batch: Sequence, is_complete: bool) -> Verdict {
+    pub fn judge(&self, topic: u64, batch: Sequence, is_complete: bool) -> Judgement {
         let expected = match self.batches.last() {
-            Some(_) if self.topic != topic => return Verdict::Append,
-            Some(_) if batch.epoch < self.epoch => return Verdict::OldEpoch,
+            Some(_) if self.topic != topic => return Judgement::Append,
+            Some(_) if batch.epoch < self.epoch => return Judgement::OldEpoch,
             Some((first, count, _)) if batch.epoch == self.epoch => {
                 let same = self
                     .batches
                     .iter()
                     .find(|(first, count, _)| (*first, *count) == (batch.first, batch.count));
                 if let Some((_, _, offset)) = same {
-                    return Verdict::Stored(*offset);
+                    return Judgement::Stored(*offset);
                 }
                 // Sequence numbers continue with 0 after `i32::MAX`.
                 first.wrapping_add(*count) & i32::MAX
@@ -100,7 +111,11 @@ impl State {
             _ => 0,
         };
 
-        if batch.first == expected || !is_complete { Verdict::Append } else { Verdict::OutOfOrder }
+        if batch.first == expected || !is_complete {
+            Judgement::Append
+        } else {
+            Judgement::OutOfOrder
+        }
     }
 
     pub fn push(&mut self, topic: u64, batch: Sequence) {
@@ -142,20 +157,12 @@ impl State {
                 .is_some_and(|staging| !staging.is_closed || staging.copied < staging.count)
     }
 
-    /// The batches that were neither copied nor discarded, for a caller that knows that their
-    /// transaction has ended.
-    pub fn orphan(&self, producer: i64, topic: &str, partition: i32) -> Option<Orphan> {
-        let number =
-            self.transaction.as_ref().filter(|staging| staging.copied < staging.count)?.number;
-        Some(Orphan {
-            producer: (producer, self.epoch),
-            number,
-            topic: topic.to_owned(),
-            partition,
-        })
+    /// The flag of the message that stores this state.
+    pub fn flag(&self) -> i32 {
+        if self.is_pending() { PENDING_FLAG } else { 0 }
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut json = Vec::with_capacity(USUAL_JSON_BYTES);
         serde_json::to_writer(&mut json, self).expect("a state has no map");
         json
@@ -168,7 +175,7 @@ mod tests {
 
     #[test]
     fn only_the_next_batch_is_appended() {
-        use Verdict::{Append, OldEpoch, OutOfOrder, Stored};
+        use Judgement::{Append, OldEpoch, OutOfOrder, Stored};
         let of = |batches| State { topic: 1, epoch: 3, batches, ..State::default() };
         let none = State::default();
         let two = of(vec![(0, 2, 70), (2, 2, 90)]);
@@ -195,7 +202,7 @@ mod tests {
 
     #[test]
     fn only_the_last_five_batches_of_an_epoch_are_recognized_as_duplicates() {
-        use Verdict::{Append, OldEpoch, OutOfOrder, Stored};
+        use Judgement::{Append, OldEpoch, OutOfOrder, Stored};
         let batch = |epoch, first, count| Sequence { producer: 0, epoch, first, count };
         let mut six = State::default();
         for first in [0, 2, 4, 6, 8, 10] {
