@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use protocol::level::LevelTooLow;
 use protocol::light::NotLight;
 use protocol::record::EncodeError;
 use rustix::io::Errno;
@@ -67,6 +68,10 @@ pub enum PushError {
     MessageTooLarge { bytes: usize, max: usize },
     #[error("the batch would take {bytes} bytes; the limit is {max}")]
     GroupTooLarge { bytes: usize, max: usize },
+    #[error("a Kafka batch must have 1 to 65,535 records, and at most one for each of its bytes")]
+    BatchCount,
+    #[error(transparent)]
+    Level(#[from] LevelTooLow),
     #[error(transparent)]
     NotLight(#[from] NotLight),
     #[error(transparent)]

@@ -32,7 +32,7 @@ pub use kept::unwrap::{ADOPTED, PRESERVED_TOPIC, is_for_kept_file};
 pub use kept::usage::TopicBytes;
 pub use level::{LEVEL_FILE, write_level};
 pub use log::append::Appended;
-pub use log::batch::{Batch, INNER_BASE_BLANK, NewMessage, Stored};
+pub use log::batch::{Batch, INNER_BASE_BLANK, KAFKA_BATCH_BYTES_MAX, NewMessage, Stored};
 pub use log::end::STORE_TIME_LEAD_MAX_MS;
 pub use log::epochs::{Epoch, EpochRefused, Epochs};
 pub use log::flush::WaitDurable;

@@ -5,7 +5,9 @@ pub(crate) mod backlog;
 pub(crate) mod deletion;
 pub(crate) mod files;
 pub(crate) mod index_fields;
+mod kafka_batches;
 pub(crate) mod light;
+mod lookup;
 mod offsets;
 mod purge;
 mod seal;
@@ -21,10 +23,13 @@ use parking_lot::{Mutex, RwLock};
 use protocol::record::{JavaHash, key_prefix};
 
 use crate::error::TooManyQueues;
-pub(crate) use tail::Tail;
+pub(crate) use tail::{Place, Tail};
 
 /// The size of a queue entry in bytes: log position (8), message size (4), tags code (8).
 pub const UNIT: usize = 20;
+
+/// The top 16 bits of the tags code in the entry of a Kafka batch. No hash and no delivery time has them.
+const KAFKA_BATCH_MARK: i64 = 0x4B42;
 
 /// The topic whose queue entries hold the delivery time instead of the tags hash.
 pub(crate) const SCHEDULE_TOPIC: &str = "SCHEDULE_TOPIC_XXXX";
@@ -41,6 +46,9 @@ impl QueueRef {
 }
 
 /// A consume queue entry: the log position, size and tags hash of one message.
+///
+/// A Kafka batch has one entry for all its offsets. Its tags code is no hash, but a mark (16 bits), the number of
+/// offsets (16 bits) and the low 32 bits of the first offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unit {
     pub position: u64,
@@ -52,6 +60,28 @@ impl Unit {
     /// The queue entry for an offset without a message. RocketMQ pads the start of its first queue file with such
     /// entries.
     pub const HOLE: Unit = Unit { position: 0, size: i32::MAX as u32, tags_code: 0 };
+
+    /// The entry of a Kafka batch that has `count` messages.
+    pub fn kafka_batch(position: u64, size: u32, first_offset: i64, count: u16) -> Unit {
+        Unit { position, size, tags_code: kafka_batch_code(first_offset, count) }
+    }
+
+    #[inline]
+    pub fn is_kafka_batch(&self) -> bool {
+        self.tags_code >> 48 == KAFKA_BATCH_MARK
+    }
+
+    /// The number of offsets that the entry stands for: 1, except for a Kafka batch.
+    #[inline]
+    pub fn offsets(&self) -> u32 {
+        if self.is_kafka_batch() { u32::from((self.tags_code >> 32) as u16).max(1) } else { 1 }
+    }
+
+    /// The first offset of the entry, given any of its offsets.
+    pub fn first_offset(&self, offset: i64) -> i64 {
+        let index = (offset as u32).wrapping_sub(self.tags_code as u32);
+        if self.is_kafka_batch() { offset - i64::from(index) } else { offset }
+    }
 
     pub fn encode(&self) -> [u8; UNIT] {
         let mut bytes = [0; UNIT];
@@ -74,6 +104,15 @@ impl Unit {
     pub fn is_hole(&self) -> bool {
         *self == Unit::HOLE
     }
+}
+
+pub(crate) fn kafka_batch_code(first_offset: i64, count: u16) -> i64 {
+    (KAFKA_BATCH_MARK << 48) | (i64::from(count) << 32) | i64::from(first_offset as u32)
+}
+
+/// The number of offsets that the Kafka batches among these encoded entries have after their first.
+pub(crate) fn extra_offsets(bytes: &[u8]) -> usize {
+    units(bytes).map(|unit| unit.offsets() as usize - 1).sum()
 }
 
 /// Decodes the complete queue entries in `bytes`.
@@ -146,6 +185,19 @@ pub(crate) struct State {
     pub(crate) generation: u32,
     /// The log position of a topic deletion that is not yet in the state file.
     pub(crate) reset_at: Option<u64>,
+    pub(crate) batch_ends: BatchEnds,
+    /// The same as last saved in the state file.
+    pub(crate) saved_batch_ends: BatchEnds,
+}
+
+/// The offsets from which a queue has no Kafka batch. They outlast the entries, because the messages may move to a
+/// kept file or an object.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct BatchEnds {
+    /// The offset after the last batch that has entered the queue.
+    pub(crate) entered: i64,
+    /// The end of the last offsets that the queue has skipped. Messages outside the log may have them, in any form.
+    pub(crate) skipped: i64,
 }
 
 impl Default for State {
@@ -163,6 +215,8 @@ impl Default for State {
             file_id: UNKNOWN,
             generation: 0,
             reset_at: None,
+            batch_ends: BatchEnds::default(),
+            saved_batch_ends: BatchEnds::default(),
         }
     }
 }
@@ -189,13 +243,40 @@ impl State {
 
     /// Whether the queue has changes that are not yet in the state file.
     pub(crate) fn has_unsaved(&self) -> bool {
-        self.reset_at.is_some() || self.saved < self.end() || self.saved_min < self.min
+        self.reset_at.is_some()
+            || self.saved < self.end()
+            || self.saved_min < self.min
+            || self.saved_batch_ends != self.batch_ends
+    }
+
+    /// Adds a record that has this many offsets to the tail. Returns the number of new entries.
+    #[inline]
+    pub(crate) fn enter(&mut self, unit: Unit, offsets: u16) -> usize {
+        if unit.is_kafka_batch() {
+            self.tail.push_kafka_batch(unit);
+            self.batch_ends.entered = self.end();
+            return 1;
+        }
+
+        // A batch of RocketMQ repeats its entry, which is the form that release 0.5.0 reads.
+        (0..offsets).for_each(|_| self.tail.push(unit));
+        offsets.into()
+    }
+
+    /// The offset after the first `entries` of the tail.
+    pub(crate) fn offset_after(&self, entries: usize) -> i64 {
+        self.tail_base + self.tail.offsets_of(entries) as i64
+    }
+
+    /// The place in the tail of the entry that has `offset`, or the nearest end of the tail.
+    #[inline]
+    pub(crate) fn find(&self, offset: i64) -> Place {
+        self.tail.find(usize::try_from(offset.saturating_sub(self.tail_base)).unwrap_or(0))
     }
 
     /// Replaces the oldest in-memory queue entries with their range in a queue file. Returns how many were replaced.
     pub(crate) fn move_to_extent(&mut self, extent: files::Extent) -> usize {
-        let covered = usize::try_from(extent.end() - self.tail_base).unwrap_or(0);
-        let count = covered.min(self.tail.len());
+        let count = self.find(extent.end()).entries;
         self.tail.drop_front(count);
         self.tail_base = extent.end();
         self.extents.push(extent);
@@ -203,7 +284,7 @@ impl State {
     }
 
     pub(crate) fn end(&self) -> i64 {
-        self.tail_base + self.tail.len() as i64
+        self.tail_base + self.tail.offsets() as i64
     }
 }
 

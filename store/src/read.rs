@@ -6,7 +6,7 @@ mod fetch;
 pub(crate) mod types;
 
 use std::io;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use protocol::record::{self, Record, RecordError, at};
@@ -488,82 +488,6 @@ impl Core {
         }
         buffer.truncate(size);
         Ok(Some(buffer.into()))
-    }
-
-    /// Appends up to `count` queue entries to `out`, starting at the first existing offset at or
-    /// after `offset`, and returns that offset. Returns `None` at the end of the queue.
-    pub(crate) fn units(
-        &self,
-        queue: &Queue,
-        offset: i64,
-        count: usize,
-        access: Access,
-        out: &mut Vec<u8>,
-    ) -> Result<Option<i64>, ReadError> {
-        self.units_before(queue, &queue.max, offset, count, access, out)
-    }
-
-    /// Like `units`, for the entries before `end`, which is the visible end or the next offset of
-    /// the queue.
-    fn units_before(
-        &self,
-        queue: &Queue,
-        end: &AtomicI64,
-        offset: i64,
-        count: usize,
-        access: Access,
-        out: &mut Vec<u8>,
-    ) -> Result<Option<i64>, ReadError> {
-        let (extent, skip) = {
-            let state = queue.state.lock();
-            let offset = offset.max(state.min);
-            let after = state.extents.partition_point(|extent| extent.end() <= offset);
-            let Some(extent) = state.extents.get(after) else {
-                let offset = offset.max(state.tail_base);
-                let max = end.load(Ordering::Acquire).min(state.end());
-                let count = count.min(usize::try_from(max - offset).unwrap_or(0));
-                let Ok(skip) = usize::try_from(offset - state.tail_base) else { return Ok(None) };
-                let before = out.len();
-                for piece in state.tail.bytes(skip, count) {
-                    out.extend_from_slice(piece);
-                }
-                return Ok((out.len() > before).then_some(offset));
-            };
-            (*extent, u32::try_from((offset - extent.base).max(0)).expect("inside the extent"))
-        };
-
-        // A queue file may contain entries of messages that the replicas have not yet confirmed.
-        let visible = end.load(Ordering::Acquire) - extent.base - i64::from(skip);
-        let count = i64::try_from(count).unwrap_or(i64::MAX).min(visible);
-        let count = u32::try_from(count.max(0)).unwrap_or(u32::MAX).min(extent.count - skip);
-        if count == 0 {
-            return Ok(None);
-        }
-
-        if !self.files.read(&extent, skip, count, access == Access::Blocking, out)? {
-            return Err(ReadError::Cold);
-        }
-        Ok(Some(extent.base + i64::from(skip)))
-    }
-
-    /// The offset and the queue entry of the first message at or after `offset`.
-    pub(crate) fn unit_from(
-        &self,
-        queue: &Queue,
-        mut offset: i64,
-    ) -> io::Result<Option<(i64, Unit)>> {
-        let mut bytes = Vec::new();
-        loop {
-            bytes.clear();
-            let Some(first) = self.units(queue, offset, 16, Access::Blocking, &mut bytes)? else {
-                return Ok(None);
-            };
-            let found = units(&bytes).zip(first..).find(|(unit, _)| !unit.is_hole());
-            if let Some((unit, at)) = found {
-                return Ok(Some((at, unit)));
-            }
-            offset = first + units(&bytes).len() as i64;
-        }
     }
 }
 

@@ -516,7 +516,7 @@ impl<'a> Replay<'a> {
         let unit = Unit {
             position,
             size: u32::try_from(size).expect("a record size is 31 bits"),
-            tags_code: index_fields.tags.code(record.store_timestamp),
+            tags_code: index_fields.tags.code(record.store_timestamp, record.queue_offset),
         };
         let io = |error| OpenError::io("write the queues in", &self.core.config.root)(error);
         self.enter(queue_ref, queue, record.queue_offset, index_fields.offsets, unit)
@@ -565,7 +565,7 @@ impl<'a> Replay<'a> {
             );
             return Ok(());
         }
-        let mut pushed = usize::from(offsets);
+        let mut pushed = 0;
         let gap = queue_offset - state.end();
         if gap > 0 {
             if state.is_empty() || gap > HOLES_MAX {
@@ -575,7 +575,7 @@ impl<'a> Replay<'a> {
                 pushed += usize::try_from(gap).expect("at most HOLES_MAX");
             }
         }
-        (0..offsets).for_each(|_| state.tail.push(unit));
+        pushed += state.enter(unit, offsets);
         let end = state.end();
         self.core.tails.add(pushed);
         queue.next.store(end, Ordering::Relaxed);

@@ -465,7 +465,7 @@ impl Core {
             // The last range of queue entries that starts before the position may also have messages after the position.
             let Some(extent) = after.checked_sub(1).map(|last| state.extents[last]) else {
                 let gone = state.tail.iter().take_while(|unit| unit.position < position).count();
-                let min = state.tail_base + gone as i64;
+                let min = state.offset_after(gone);
                 let moved = state.extents.is_empty() && min > state.min;
                 return Ok(moved.then_some((state.generation, min)));
             };
@@ -474,7 +474,7 @@ impl Core {
                 // Trim in-memory entries only if one of their messages is deleted. Empty filler entries have no log
                 // position.
                 if state.tail.iter().take(gone).any(|unit| !unit.is_hole()) {
-                    return Ok(Some((state.generation, state.tail_base + gone as i64)));
+                    return Ok(Some((state.generation, state.offset_after(gone))));
                 }
             }
             (state.generation, extent)
@@ -593,7 +593,7 @@ mod tests {
             all.iter().for_each(|unit| state.tail.push(*unit));
             core.tails.add(all.len());
             if in_files > 0 {
-                let extent = core.files.add(0, 0, state.tail.bytes(0, in_files)).unwrap();
+                let extent = core.files.add(0, 0, &state.tail, in_files).unwrap()[0];
                 core.files.write_out().unwrap();
                 state.move_to_extent(extent);
             }

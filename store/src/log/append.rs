@@ -492,10 +492,7 @@ impl Core {
             }
 
             let (_, state) = held.as_mut().expect("just set");
-            for _ in 0..offsets {
-                state.tail.push(unit);
-            }
-            entered += usize::from(offsets);
+            entered += state.enter(unit, offsets);
 
             let end = unit.position + u64::from(unit.size);
             let generation = state.generation;
@@ -512,7 +509,7 @@ impl Core {
             let unit = Unit {
                 position: batch.base + u64::from(item.at),
                 size: item.size,
-                tags_code: item.tags.code(store_timestamp),
+                tags_code: item.tags.code(store_timestamp, item.queue_offset),
             };
             enter(item.queue, item.queue_offset, item.offsets, unit);
             // A message that takes no offset in its topic's queue is not added to light (LMQ)

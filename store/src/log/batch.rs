@@ -2,18 +2,22 @@
 
 use std::net::SocketAddr;
 
+use protocol::level::Feature;
 use protocol::properties::{self, name};
 use protocol::record::{self, BLANK_BYTES, Record, at, sys_flag};
 
 use crate::error::PushError;
 use crate::log::group::{self, Mark};
 use crate::queue::QueueRef;
-use crate::queue::index_fields::{IndexFields, Tags};
+use crate::queue::index_fields::{IndexFields, KAFKA_BATCH, Tags, number};
 use crate::queue::light::Light;
 use crate::shared::{Core, Store};
 
 /// After a batch of large messages, the buffer shrinks back to this capacity.
 const KEPT_BYTES: usize = 1 << 20;
+
+/// The size limit for the body of a Kafka batch. The limit of a message applies to its records.
+pub const KAFKA_BATCH_BYTES_MAX: usize = 8 << 20;
 
 /// A message as a client sends it. The store adds the queue offset, log position, store time and
 /// checksum.
@@ -247,25 +251,32 @@ impl Batch {
             properties: &[],
         };
 
+        let mut size_max = core.config.message_bytes_max;
+        let in_one_file = |max: usize| max.min(core.file_bytes() as usize - BLANK_BYTES);
+        let mut bytes_max = self.bytes_max.map_or(core.group_bytes_max, in_one_file);
+        if message.sys_flag & KAFKA_BATCH == KAFKA_BATCH {
+            check_kafka_batch(core, message)?;
+            size_max = in_one_file(usize::MAX);
+            if at == 0 {
+                bytes_max = size_max;
+            }
+        }
+
         // Reject a message that is obviously too large before copying it.
         let estimate = record::OVERHEAD + message.body.len() + topic.name.len();
-        let size = if estimate > core.config.message_bytes_max {
+        let size = if estimate > size_max {
             estimate
         } else {
             record.encode_with_properties(message.properties, &mut self.bytes)?
         };
-        if size > core.config.message_bytes_max {
+        if size > size_max {
             self.bytes.truncate(at);
-            let max = core.config.message_bytes_max;
-            return Err(PushError::MessageTooLarge { bytes: size, max });
+            return Err(PushError::MessageTooLarge { bytes: size, max: size_max });
         }
-
-        let in_one_file = |max: usize| max.min(core.file_bytes() as usize - BLANK_BYTES);
-        let max = self.bytes_max.map_or(core.group_bytes_max, in_one_file);
-        if self.bytes.len() > max {
+        if self.bytes.len() > bytes_max {
             let bytes = self.bytes.len();
             self.bytes.truncate(at);
-            return Err(PushError::GroupTooLarge { bytes, max });
+            return Err(PushError::GroupTooLarge { bytes, max: bytes_max });
         }
 
         let properties_length: usize = message.properties.iter().map(|piece| piece.len()).sum();
@@ -325,6 +336,25 @@ impl Batch {
             let rest = group::rest_of(record);
             Mark::write(record, rest);
         }
+    }
+}
+
+/// Refuses a Kafka batch that the store must not write. Message `i` has the position of its batch plus `i`, so the
+/// record must have a byte for each message.
+#[inline(never)]
+fn check_kafka_batch(core: &Core, message: &NewMessage<'_>) -> Result<(), PushError> {
+    core.level.get().require(Feature::WholeBatches)?;
+
+    let bytes = message.body.len();
+    if bytes > KAFKA_BATCH_BYTES_MAX {
+        return Err(PushError::MessageTooLarge { bytes, max: KAFKA_BATCH_BYTES_MAX });
+    }
+
+    let mut pieces = message.properties.iter();
+    let count = pieces.find_map(|piece| properties::get(piece, name::INNER_NUM));
+    match count.and_then(number::<u16>) {
+        Some(count) if (1..=bytes).contains(&usize::from(count)) => Ok(()),
+        _ => Err(PushError::BatchCount),
     }
 }
 

@@ -131,6 +131,7 @@ impl Core {
         if end >= state.end() {
             return;
         }
+        state.batch_ends.entered = state.batch_ends.entered.min(end);
         if end < state.min {
             self.start_queue_at(&mut state, end);
         } else {
@@ -143,7 +144,7 @@ impl Core {
     }
 
     fn cut_units(&self, state: &mut State, end: i64) {
-        let keep = usize::try_from(end - state.tail_base).unwrap_or(0);
+        let keep = state.find(end).entries;
         self.tails.sub(state.tail.len().saturating_sub(keep));
         state.tail.truncate(keep);
         state.tail_base = state.tail_base.min(end);

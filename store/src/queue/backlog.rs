@@ -90,7 +90,8 @@ mod tests {
 
     #[test]
     fn offsets_in_gaps_are_no_messages() {
-        let extent = |base, count| Extent { base, first_position: 0, file: 0, at: 0, count };
+        let extent =
+            |base, count| Extent { base, first_position: 0, file: 0, at: 0, count, entries: 0 };
         let extents = vec![extent(10, 10), extent(20, 5), extent(100, 10)];
         let state = State { min: 12, tail_base: 1000, extents, ..State::default() };
         for (what, offset, max, first, messages) in [

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use machine::file::read_cached;
 use parking_lot::{Mutex, RwLock};
 
-use super::UNIT;
+use super::{Place, Tail, UNIT, extra_offsets, units};
 use crate::log::segment::sync_dir;
 
 /// A queue file is closed when it has grown to this size.
@@ -19,7 +19,15 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The size of the write buffer.
 const WRITE_BYTES: usize = 128 << 10;
 const BLOCK_MAGIC: u32 = 0xFE44_0CB1;
+/// The magic number of a block in which some entries have several offsets.
+const BATCHES_MAGIC: u32 = 0xFE44_0CB2;
 const BLOCK_HEAD: usize = 24;
+/// The limit of such a block, so that its number of offsets fits into 32 bits and its table into 4 KiB.
+const BATCHES_ENTRIES_MAX: usize = 1 << 16;
+/// A table follows the entries of such a block. It has a row for this many entries: their first offset, counted from
+/// that of the block (u32).
+const ROW_ENTRIES: usize = 64;
+const ROW_BYTES: usize = 4;
 
 /// Consecutive entries of one queue in a queue file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,12 +39,30 @@ pub(crate) struct Extent {
     pub(crate) file: u32,
     /// The byte offset of the first entry in the queue file.
     pub(crate) at: u32,
+    /// The number of offsets.
     pub(crate) count: u32,
+    /// The number of entries in the file if some of them have several offsets, and otherwise 0.
+    pub(crate) entries: u32,
 }
 
 impl Extent {
     pub(crate) fn end(&self) -> i64 {
         self.base + i64::from(self.count)
+    }
+
+    /// Whether an entry must be searched, because some are Kafka batches with several offsets.
+    pub(crate) fn has_batches(&self) -> bool {
+        self.entries > 0
+    }
+
+    /// The size of the entries and their table.
+    fn bytes(&self) -> usize {
+        let entries = if self.has_batches() { self.entries } else { self.count };
+        entries as usize * UNIT + self.table_bytes()
+    }
+
+    fn table_bytes(&self) -> usize {
+        (self.entries as usize).div_ceil(ROW_ENTRIES) * ROW_BYTES
     }
 }
 
@@ -44,7 +70,7 @@ impl Extent {
 struct QueueFile {
     file: File,
     path: PathBuf,
-    /// The number of entries in the queue file that a queue still refers to.
+    /// The number of offsets in the queue file that a queue still refers to.
     live_units: AtomicU64,
 }
 
@@ -82,44 +108,77 @@ impl Files {
         Ok(Files { dir, open: RwLock::new(open), writer: Mutex::new(writer) })
     }
 
-    /// Buffers a block of queue entries and returns its file location. The entries are readable after the next
-    /// `write_out`.
-    pub(crate) fn add<'a>(
+    /// Buffers the first `count` entries of a tail that begins at the offset `base`, and returns their file locations.
+    /// The entries are readable after the next `write_out`.
+    pub(crate) fn add(
+        &self,
+        queue: u32,
+        mut base: i64,
+        tail: &Tail,
+        count: usize,
+    ) -> io::Result<Vec<Extent>> {
+        let has_batches = tail.offsets_of(count) > count;
+        let step = if has_batches { BATCHES_ENTRIES_MAX } else { count.max(1) };
+
+        let mut extents = Vec::new();
+        for skip in (0..count).step_by(step) {
+            let pieces = tail.bytes(skip, step.min(count - skip));
+            let extra = if has_batches { pieces.clone().map(extra_offsets).sum() } else { 0 };
+            let extent = self.add_block(queue, base, pieces, extra)?;
+            base = extent.end();
+            extents.push(extent);
+        }
+        extents.iter().for_each(|extent| self.refer(extent));
+        Ok(extents)
+    }
+
+    fn add_block<'a>(
         &self,
         queue: u32,
         base: i64,
-        units: impl Iterator<Item = &'a [u8]> + Clone,
+        pieces: impl Iterator<Item = &'a [u8]> + Clone,
+        extra_offsets: usize,
     ) -> io::Result<Extent> {
+        let has_batches = extra_offsets > 0;
+        let table = if has_batches { table(pieces.clone()) } else { Vec::new() };
+        let magic = if has_batches { BATCHES_MAGIC } else { BLOCK_MAGIC };
+        let bytes = pieces.clone().map(<[u8]>::len).sum::<usize>();
+        let entries = u32::try_from(bytes / UNIT).expect("a block is smaller than a file");
+        let first = pieces.clone().flat_map(units).find(|unit| !unit.is_hole());
+
         let mut crc = crc32fast::Hasher::new();
-        units.clone().for_each(|piece| crc.update(piece));
-        let bytes = units.clone().map(<[u8]>::len).sum::<usize>();
+        pieces.clone().for_each(|piece| crc.update(piece));
+        crc.update(&table);
+
         let mut writer = self.writer.lock();
-        if writer.at + (writer.buffer.len() + BLOCK_HEAD + bytes) as u64 > FILE_BYTES_MAX {
+        let block_bytes = BLOCK_HEAD + bytes + table.len();
+        if writer.at + (writer.buffer.len() + block_bytes) as u64 > FILE_BYTES_MAX {
             self.flush_buffer(&mut writer)?;
             self.roll(&mut writer)?;
         }
-        let count = u32::try_from(bytes / UNIT).expect("a block is smaller than a file");
+
         let at = writer.at + (writer.buffer.len() + BLOCK_HEAD) as u64;
-        writer.buffer.extend_from_slice(&BLOCK_MAGIC.to_be_bytes());
+        writer.buffer.extend_from_slice(&magic.to_be_bytes());
         writer.buffer.extend_from_slice(&queue.to_be_bytes());
         writer.buffer.extend_from_slice(&base.to_be_bytes());
-        writer.buffer.extend_from_slice(&count.to_be_bytes());
+        writer.buffer.extend_from_slice(&entries.to_be_bytes());
         writer.buffer.extend_from_slice(&crc.finalize().to_be_bytes());
-        for piece in units.clone() {
+        for piece in pieces {
             writer.buffer.extend_from_slice(piece);
             if writer.buffer.len() >= WRITE_BYTES {
                 self.flush_buffer(&mut writer)?;
             }
         }
-        let extent = Extent {
+        writer.buffer.extend_from_slice(&table);
+
+        Ok(Extent {
             base,
-            first_position: units.map(first_position).find(|it| *it < u64::MAX).unwrap_or(u64::MAX),
+            first_position: first.map_or(u64::MAX, |unit| unit.position),
             file: writer.current,
             at: u32::try_from(at).expect("files are smaller than 4 GiB"),
-            count,
-        };
-        self.refer(&extent);
-        Ok(extent)
+            count: u32::try_from(bytes / UNIT + extra_offsets).expect("blocks are limited"),
+            entries: if has_batches { entries } else { 0 },
+        })
     }
 
     /// Writes the buffered blocks of queue entries, which makes them readable.
@@ -176,7 +235,7 @@ impl Files {
 
     /// Whether the queue file that holds this range of entries exists and is long enough.
     pub(crate) fn holds(&self, extent: &Extent) -> bool {
-        let end = u64::from(extent.at) + u64::from(extent.count) * UNIT as u64;
+        let end = u64::from(extent.at) + extent.bytes() as u64;
         self.get(extent.file)
             .and_then(|file| file.file.metadata().ok())
             .is_some_and(|metadata| end <= metadata.len())
@@ -219,8 +278,9 @@ impl Files {
         Ok(())
     }
 
-    /// Appends `count` entries from a queue file to `out`, after skipping `skip`. Returns false if they are not cached
-    /// and `may_wait` is false.
+    /// Appends `count` entries of an extent to `out`, starting with the one that has the offset `skip`, and returns the
+    /// first offset of that entry. Both offsets are counted from that of the extent. An extent with batches may have
+    /// fewer entries. Returns `None` if they are not cached and `may_wait` is false.
     pub(crate) fn read(
         &self,
         extent: &Extent,
@@ -228,20 +288,14 @@ impl Files {
         count: u32,
         may_wait: bool,
         out: &mut Vec<u8>,
-    ) -> io::Result<bool> {
+    ) -> io::Result<Option<u32>> {
         let file = self.get(extent.file).ok_or(io::ErrorKind::NotFound)?;
-        let at = u64::from(extent.at) + u64::from(skip) * UNIT as u64;
-        let from = out.len();
-        out.resize(from + count as usize * UNIT, 0);
-        if may_wait {
-            file.file.read_exact_at(&mut out[from..], at)?;
-            return Ok(true);
+        if extent.has_batches() {
+            return file.search(extent, skip, count as usize, may_wait, out);
         }
-        let read = read_cached(&file.file, at, &mut out[from..])?;
-        if !read {
-            out.truncate(from);
-        }
-        Ok(read)
+
+        let is_read = file.read_entries(extent, skip as usize, count as usize, may_wait, out)?;
+        Ok(is_read.then_some(skip))
     }
 
     pub(crate) fn disk_bytes(&self) -> u64 {
@@ -259,8 +313,94 @@ impl Files {
     }
 }
 
-fn first_position(units: &[u8]) -> u64 {
-    super::units(units).find(|unit| !unit.is_hole()).map_or(u64::MAX, |unit| unit.position)
+impl QueueFile {
+    /// Returns false if the bytes are not cached and `may_wait` is false.
+    fn read(&self, at: u64, may_wait: bool, out: &mut [u8]) -> io::Result<bool> {
+        if may_wait {
+            self.file.read_exact_at(out, at).map(|()| true)
+        } else {
+            read_cached(&self.file, at, out)
+        }
+    }
+
+    /// Appends `count` entries of an extent to `out`, after skipping `skip`.
+    fn read_entries(
+        &self,
+        extent: &Extent,
+        skip: usize,
+        count: usize,
+        may_wait: bool,
+        out: &mut Vec<u8>,
+    ) -> io::Result<bool> {
+        let at = u64::from(extent.at) + (skip * UNIT) as u64;
+        let from = out.len();
+        out.resize(from + count * UNIT, 0);
+
+        let is_read = self.read(at, may_wait, &mut out[from..])?;
+        if !is_read {
+            out.truncate(from);
+        }
+        Ok(is_read)
+    }
+
+    /// The first entry of the table's last row that begins at or before the offset `skip`.
+    fn find_row(&self, extent: &Extent, skip: u32, may_wait: bool) -> io::Result<Option<Place>> {
+        if skip == 0 || extent.entries as usize <= ROW_ENTRIES {
+            return Ok(Some(Place::default()));
+        }
+
+        let mut table = [0; BATCHES_ENTRIES_MAX / ROW_ENTRIES * ROW_BYTES];
+        let table = table.get_mut(..extent.table_bytes()).ok_or(io::ErrorKind::InvalidData)?;
+        let at = u64::from(extent.at) + u64::from(extent.entries) * UNIT as u64;
+        if !self.read(at, may_wait, table)? {
+            return Ok(None);
+        }
+
+        let rows = table.as_chunks::<ROW_BYTES>().0;
+        let after = rows.partition_point(|row| u32::from_be_bytes(*row) <= skip);
+        let row = after.checked_sub(1).ok_or(io::ErrorKind::InvalidData)?;
+        let offsets = u32::from_be_bytes(rows[row]) as usize;
+        Ok(Some(Place { entries: row * ROW_ENTRIES, offsets }))
+    }
+
+    /// Like [`Files::read`], for an extent with batches.
+    fn search(
+        &self,
+        extent: &Extent,
+        skip: u32,
+        count: usize,
+        may_wait: bool,
+        out: &mut Vec<u8>,
+    ) -> io::Result<Option<u32>> {
+        let Some(row) = self.find_row(extent, skip, may_wait)? else { return Ok(None) };
+        let from = out.len();
+        let wanted = (ROW_ENTRIES - 1 + count).min(extent.entries as usize - row.entries);
+        if !self.read_entries(extent, row.entries, wanted, may_wait, out)? {
+            return Ok(None);
+        }
+
+        let place = Place::find(&out[from..], skip as usize - row.offsets);
+        if place.entries >= wanted.min(ROW_ENTRIES) {
+            let text = "a queue file does not match its table of offsets";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        out.drain(from..from + place.entries * UNIT);
+        out.truncate(from + count * UNIT);
+        Ok(Some((row.offsets + place.offsets) as u32))
+    }
+}
+
+/// The table of a block with batches.
+fn table<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
+    let mut table = Vec::new();
+    let mut offsets = 0_u32;
+    for (index, unit) in pieces.flat_map(units).enumerate() {
+        if index.is_multiple_of(ROW_ENTRIES) {
+            table.extend_from_slice(&offsets.to_be_bytes());
+        }
+        offsets += unit.offsets();
+    }
+    table
 }
 
 fn number_of(path: &Path) -> Option<u32> {

@@ -4,8 +4,14 @@ use protocol::properties::{self, KEY_SEPARATOR, name};
 use protocol::record::{self, sys_flag};
 
 use crate::index::keys::{mix, tag_key};
+use crate::queue::kafka_batch_code;
 use crate::queue::light::references::may_enter;
 use crate::shared::Core;
+
+/// The flags of a record that has a Kafka batch.
+pub(crate) const KAFKA_BATCH: i32 = sys_flag::INNER_BATCH | sys_flag::KAFKA_BATCH;
+/// The limit of a delivery time in a queue entry, so that a damaged store time cannot imitate a Kafka batch.
+const DELIVERY_MS_MAX: i64 = 1 << 62;
 
 /// The values that the consume queues and the key index take from the properties of a message.
 #[derive(Debug)]
@@ -16,19 +22,22 @@ pub(crate) struct IndexFields<'p> {
     pub(crate) lights: Option<(&'p [u8], &'p [u8])>,
 }
 
-/// The last field of a queue entry: the hash of the tags, or a delivery time.
+/// The last field of a queue entry: the hash of the tags, a delivery time, or the offsets of a Kafka batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tags {
     Code(i64),
     /// For a scheduled message, the queue entry holds the store time plus this delay.
     Delay(i64),
+    /// A Kafka batch with this many messages.
+    KafkaBatch(u16),
 }
 
 impl Tags {
-    pub(crate) fn code(self, store_timestamp: i64) -> i64 {
+    pub(crate) fn code(self, store_timestamp: i64, queue_offset: i64) -> i64 {
         match self {
             Tags::Code(code) => code,
-            Tags::Delay(delay) => store_timestamp.saturating_add(delay),
+            Tags::Delay(delay) => store_timestamp.saturating_add(delay).min(DELIVERY_MS_MAX),
+            Tags::KafkaBatch(count) => kafka_batch_code(queue_offset, count),
         }
     }
 }
@@ -77,7 +86,11 @@ impl Core {
         let offsets = if !sys_flag::enters_queue(flags) {
             0
         } else if flags & sys_flag::INNER_BATCH != 0 {
-            inner.and_then(number).unwrap_or(1).max(1)
+            let count: u16 = inner.and_then(number).unwrap_or(1).max(1);
+            if flags & KAFKA_BATCH == KAFKA_BATCH {
+                return IndexFields { tags: Tags::KafkaBatch(count), offsets: count, lights: None };
+            }
+            count
         } else {
             1
         };
@@ -95,6 +108,6 @@ impl Core {
     }
 }
 
-fn number<N: std::str::FromStr>(digits: &[u8]) -> Option<N> {
+pub(crate) fn number<N: std::str::FromStr>(digits: &[u8]) -> Option<N> {
     std::str::from_utf8(digits).ok()?.parse().ok()
 }

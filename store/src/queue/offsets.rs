@@ -3,7 +3,9 @@
 use std::io;
 use std::sync::atomic::Ordering;
 
-use crate::queue::{Queue, QueueRef, State, Tail};
+use protocol::level::Feature;
+
+use crate::queue::{BatchEnds, Queue, QueueRef, State, Tail};
 use crate::shared::Core;
 
 impl Core {
@@ -14,11 +16,10 @@ impl Core {
             self.files.release(&extent);
         }
         if state.extents.is_empty() && min > state.tail_base {
-            let units = usize::try_from(min - state.tail_base).unwrap_or(usize::MAX);
-            let units = units.min(state.tail.len());
-            state.tail.drop_front(units);
-            state.tail_base += units as i64;
-            self.tails.sub(units);
+            let first = state.find(min);
+            state.tail.drop_front(first.entries);
+            state.tail_base += first.offsets as i64;
+            self.tails.sub(first.entries);
             if state.tail.is_empty() {
                 // If the log is damaged, the next message may have a higher offset.
                 state.tail_base = state.tail_base.max(min);
@@ -42,17 +43,24 @@ impl Core {
 
     /// Sets the next offset of the queue to `offset`, leaving a gap after its last message.
     pub(crate) fn skip_to(&self, state: &mut State, offset: i64) -> io::Result<()> {
+        // A lower level has no batches, and release 0.5.0 could not read this offset in the state file.
+        if self.level.get().allows(Feature::WholeBatches) {
+            state.batch_ends.skipped = offset;
+        }
+
         if state.is_empty() {
             self.start_queue_at(state, offset);
             return Ok(());
         }
         if !state.tail.is_empty() {
-            let extent =
-                self.files.add(state.file_id, state.tail_base, state.tail.bytes(0, usize::MAX))?;
+            let count = state.tail.len();
+            let extents = self.files.add(state.file_id, state.tail_base, &state.tail, count)?;
             // Write now. Otherwise queue entries that a checkpoint left buffered on a full disk could make a later start
             // fail.
             self.files.write_out()?;
-            self.tails.sub(state.move_to_extent(extent));
+            for extent in extents {
+                self.tails.sub(state.move_to_extent(extent));
+            }
         }
         state.tail_base = offset;
         state.saved = offset;
@@ -85,6 +93,7 @@ impl Core {
         state.remote_min = i64::MAX;
         state.kept_min = i64::MAX;
         state.purged = 0;
+        state.batch_ends = BatchEnds::default();
         state.reset_at = Some(position);
         queue.next.store(0, Ordering::Relaxed);
         queue.max.store(0, Ordering::Release);

@@ -60,16 +60,18 @@ impl Store {
                 units(&bytes).next().filter(|_| has_previous).map(|unit| unit.position);
 
             bytes.clear();
-            let Some(first) = core.units(queue, from, STEP, Access::Blocking, &mut bytes)? else {
+            let Some(mut end) = core.entries(queue, from, STEP, Access::Blocking, &mut bytes)?
+            else {
                 return Ok(Vec::new());
             };
             if queue.state.lock().min != min {
                 continue;
             }
 
-            let all = (first + 1..).zip(units(&bytes)).map(|(end, unit)| {
+            let all = units(&bytes).map(|unit| {
                 let is_new =
                     !unit.is_hole() && previous.replace(unit.position) != Some(unit.position);
+                end += i64::from(unit.offsets());
                 Stretch { end, bytes: if is_new { unit.size.into() } else { 0 } }
             });
             return Ok(all.collect());

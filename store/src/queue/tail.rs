@@ -1,6 +1,6 @@
 //! The tail of a queue: its newest entries, which are not yet in a queue file.
 
-use super::{UNIT, Unit};
+use super::{UNIT, Unit, extra_offsets};
 
 /// The number of queue entries in a block, which takes 80 KiB.
 const BLOCK_UNITS: usize = 4096;
@@ -12,22 +12,49 @@ const KEPT_UNITS: usize = 200;
 /// one small block.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
-    full: Vec<Vec<[u8; UNIT]>>,
-    last: Vec<[u8; UNIT]>,
+    full: Vec<Block>,
+    last: Block,
+}
+
+#[derive(Debug, Default)]
+struct Block {
+    entries: Vec<[u8; UNIT]>,
+    /// The number of offsets that the Kafka batches among the entries have after their first.
+    extra_offsets: usize,
+}
+
+/// The place of an entry, as the number of entries and of offsets before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) entries: usize,
+    pub(crate) offsets: usize,
 }
 
 impl Tail {
+    /// The number of entries.
     pub(crate) fn len(&self) -> usize {
-        self.full.iter().map(Vec::len).sum::<usize>() + self.last.len()
+        self.full.iter().map(|block| block.entries.len()).sum::<usize>() + self.last.entries.len()
+    }
+
+    /// The number of offsets that the entries stand for.
+    pub(crate) fn offsets(&self) -> usize {
+        self.full.iter().map(Block::offsets).sum::<usize>() + self.last.offsets()
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.full.is_empty() && self.last.is_empty()
+        self.full.is_empty() && self.last.entries.is_empty()
     }
 
+    /// Appends the entry of one offset.
     pub(crate) fn push(&mut self, unit: Unit) {
         self.make_room();
-        self.last.push(unit.encode());
+        self.last.entries.push(unit.encode());
+    }
+
+    /// Appends the only entry of a Kafka batch.
+    pub(crate) fn push_kafka_batch(&mut self, unit: Unit) {
+        self.push(unit);
+        self.last.extra_offsets += unit.offsets() as usize - 1;
     }
 
     /// Appends encoded queue entries.
@@ -35,25 +62,56 @@ impl Tail {
         let mut units = bytes.as_chunks::<UNIT>().0;
         while !units.is_empty() {
             self.make_room();
-            let (now, later) = units.split_at(units.len().min(BLOCK_UNITS - self.last.len()));
-            self.last.extend_from_slice(now);
+            let room = BLOCK_UNITS - self.last.entries.len();
+            let (now, later) = units.split_at(units.len().min(room));
+            self.last.entries.extend_from_slice(now);
+            self.last.extra_offsets += extra_offsets(now.as_flattened());
             units = later;
         }
     }
 
     fn make_room(&mut self) {
-        if self.last.len() >= BLOCK_UNITS {
-            let next = Vec::with_capacity(BLOCK_UNITS);
+        if self.last.entries.len() >= BLOCK_UNITS {
+            let next = Block { entries: Vec::with_capacity(BLOCK_UNITS), extra_offsets: 0 };
             self.full.push(std::mem::replace(&mut self.last, next));
         }
     }
 
-    fn blocks(&self) -> impl DoubleEndedIterator<Item = &Vec<[u8; UNIT]>> {
+    fn blocks(&self) -> impl DoubleEndedIterator<Item = &Block> + Clone {
         self.full.iter().chain([&self.last])
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = Unit> {
-        self.blocks().flatten().map(Unit::decode)
+        self.blocks().flat_map(|block| &block.entries).map(Unit::decode)
+    }
+
+    /// The entry that has the offset after the first `offsets`, or the end if there are no more.
+    #[inline]
+    pub(crate) fn find(&self, offsets: usize) -> Place {
+        let mut before = Place::default();
+        let mut block = &self.last;
+        for full in &self.full {
+            if offsets < before.offsets + full.offsets() {
+                block = full;
+                break;
+            }
+            before.entries += full.entries.len();
+            before.offsets += full.offsets();
+        }
+
+        let inside = block.find(offsets - before.offsets);
+        Place { entries: before.entries + inside.entries, offsets: before.offsets + inside.offsets }
+    }
+
+    /// The number of offsets that the first `count` entries stand for.
+    pub(crate) fn offsets_of(&self, mut count: usize) -> usize {
+        let mut offsets = 0;
+        for block in self.blocks() {
+            let taken = count.min(block.entries.len());
+            offsets += taken + block.extra_offsets_of(taken);
+            count -= taken;
+        }
+        offsets
     }
 
     /// The encoded bytes of up to `count` queue entries after the first `skip`, one slice for each
@@ -63,12 +121,12 @@ impl Tail {
         mut skip: usize,
         mut count: usize,
     ) -> impl Iterator<Item = &[u8]> + Clone {
-        self.full.iter().chain([&self.last]).filter_map(move |block| {
-            let from = skip.min(block.len());
-            let to = from.saturating_add(count).min(block.len());
+        self.blocks().filter_map(move |Block { entries, .. }| {
+            let from = skip.min(entries.len());
+            let to = from.saturating_add(count).min(entries.len());
             skip -= from;
             count -= to - from;
-            (to > from).then(|| block[from..to].as_flattened())
+            (to > from).then(|| entries[from..to].as_flattened())
         })
     }
 
@@ -76,32 +134,89 @@ impl Tail {
     pub(crate) fn drop_front(&mut self, mut count: usize) {
         let mut whole_blocks = 0;
         for block in &self.full {
-            if block.len() > count {
+            if block.entries.len() > count {
                 break;
             }
-            count -= block.len();
+            count -= block.entries.len();
             whole_blocks += 1;
         }
         self.full.drain(..whole_blocks);
 
         let first = self.full.first_mut().unwrap_or(&mut self.last);
-        first.drain(..count.min(first.len()));
+        let count = count.min(first.entries.len());
+        first.extra_offsets -= first.extra_offsets_of(count);
+        first.entries.drain(..count);
 
-        if self.last.capacity() > KEPT_UNITS && self.last.len() < self.last.capacity() / 4 {
-            self.last.shrink_to(self.last.len() * 2);
+        let last = &mut self.last.entries;
+        if last.capacity() > KEPT_UNITS && last.len() < last.capacity() / 4 {
+            last.shrink_to(last.len() * 2);
         }
     }
 
     /// Keeps the first `count` queue entries.
     pub(crate) fn truncate(&mut self, count: usize) {
         let mut excess = self.len().saturating_sub(count);
-        while excess > self.last.len()
+        while excess > self.last.entries.len()
             && let Some(before) = self.full.pop()
         {
-            excess -= self.last.len();
+            excess -= self.last.entries.len();
             self.last = before;
         }
-        self.last.truncate(self.last.len() - excess);
+
+        let kept = self.last.entries.len() - excess;
+        self.last.extra_offsets = self.last.extra_offsets_of(kept);
+        self.last.entries.truncate(kept);
+    }
+}
+
+impl Block {
+    fn offsets(&self) -> usize {
+        self.entries.len() + self.extra_offsets
+    }
+
+    fn extra_offsets_of(&self, count: usize) -> usize {
+        if self.extra_offsets == 0 || count == self.entries.len() {
+            return self.extra_offsets;
+        }
+        extra_offsets(self.entries[..count].as_flattened())
+    }
+
+    #[inline]
+    fn find(&self, offsets: usize) -> Place {
+        if self.extra_offsets > 0 {
+            return self.search(offsets);
+        }
+        let entries = offsets.min(self.entries.len());
+        Place { entries, offsets: entries }
+    }
+
+    /// Walks from the nearer end of the block. Most readers are close to the end of their queue.
+    fn search(&self, offsets: usize) -> Place {
+        if offsets < self.offsets() / 2 {
+            return Place::find(self.entries.as_flattened(), offsets);
+        }
+
+        let mut place = Place { entries: self.entries.len(), offsets: self.offsets() };
+        while place.offsets > offsets {
+            place.entries -= 1;
+            place.offsets -= Unit::decode(&self.entries[place.entries]).offsets() as usize;
+        }
+        place
+    }
+}
+
+impl Place {
+    /// Like [`Tail::find`], for encoded entries.
+    pub(crate) fn find(entries: &[u8], offsets: usize) -> Place {
+        let mut place = Place::default();
+        for unit in super::units(entries) {
+            let next = place.offsets + unit.offsets() as usize;
+            if next > offsets {
+                break;
+            }
+            place = Place { entries: place.entries + 1, offsets: next };
+        }
+        place
     }
 }
 
@@ -163,6 +278,6 @@ mod tests {
         let mut tail = tail(10 * BLOCK_UNITS);
         tail.drop_front(10 * BLOCK_UNITS - 1);
         assert_eq!((tail.len(), tail.full.len()), (1, 0));
-        assert!(tail.last.capacity() <= KEPT_UNITS);
+        assert!(tail.last.entries.capacity() <= KEPT_UNITS);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use crate::index::keys::RunInfo;
 use crate::queue::files::Extent;
-use crate::queue::{Queue, QueueRef, State, Tail, UNIT, UNKNOWN};
+use crate::queue::{BatchEnds, Queue, QueueRef, State, Tail, UNIT, UNKNOWN, extra_offsets};
 use crate::recovery::state::{Frame, Marker, StateEntry, StateFile};
 use crate::shared::{Core, Store};
 use crate::stock::Checkpoint;
@@ -22,7 +22,7 @@ struct Change {
     /// The queue's reset counter at the checkpoint. If the queue was reset since, this update is discarded.
     generation: u32,
     saved: i64,
-    extent: Option<Extent>,
+    extents: Vec<Extent>,
     marker: Marker,
 }
 
@@ -148,7 +148,7 @@ impl Core {
         Ok(())
     }
 
-    /// Records in the checkpoint that a queue is new, was reset, or has a new minimum offset since the last checkpoint.
+    /// Records in the checkpoint that a queue is new, was reset, or has a new minimum offset or new batches.
     fn declare(&self, queue: &Queue, state: &mut State, next_id: &mut u32, frame: &mut Frame) {
         if state.file_id == UNKNOWN {
             state.file_id = *next_id;
@@ -158,14 +158,20 @@ impl Core {
             let base = state.first();
             frame.add(&StateEntry::Queue { id, queue_id: queue.queue_id, base, topic });
             state.saved_min = base;
+            state.saved_batch_ends = BatchEnds::default();
         } else if state.reset_at.is_some() {
             frame.add(&StateEntry::Reset { id: state.file_id });
             state.saved_min = 0;
+            state.saved_batch_ends = BatchEnds::default();
         }
         state.reset_at = None;
         if state.min > state.saved_min {
             frame.add(&StateEntry::Min { id: state.file_id, min: state.min });
             state.saved_min = state.min;
+        }
+        if state.batch_ends != state.saved_batch_ends {
+            frame.add(&StateEntry::BatchEnds { id: state.file_id, ends: state.batch_ends });
+            state.saved_batch_ends = state.batch_ends;
         }
     }
 
@@ -180,21 +186,22 @@ impl Core {
         let count = covered_units(&state.tail, covered);
         let id = state.file_id;
         let base = state.tail_base;
-        let end = base + count as i64;
+        let end = state.offset_after(count);
         let saved = end.max(state.saved);
         let marker = marker_in(&state.tail, count);
         let mut change =
-            Change { queue, generation: state.generation, saved, extent: None, marker };
+            Change { queue, generation: state.generation, saved, extents: Vec::new(), marker };
         if count >= extent_units_min && count > 0 {
-            let extent = self.files.add(id, base, state.tail.bytes(0, count))?;
-            frame.add(&StateEntry::Extent { id, extent });
-            change.extent = Some(extent);
+            change.extents = self.files.add(id, base, &state.tail, count)?;
+            for extent in &change.extents {
+                frame.add(&StateEntry::Extent { id, extent: *extent });
+            }
         } else if state.saved < end {
-            let skip = usize::try_from(state.saved.max(base) - base).expect("inside the tail");
-            let mut base = base + skip as i64;
-            for units in state.tail.bytes(skip, count - skip) {
+            let unsaved = state.find(state.saved);
+            let mut base = base + unsaved.offsets as i64;
+            for units in state.tail.bytes(unsaved.entries, count - unsaved.entries) {
                 frame.add(&StateEntry::Units { id, base, units });
-                base += (units.len() / UNIT) as i64;
+                base += offsets_in(units);
             }
         }
         Ok(change)
@@ -204,13 +211,11 @@ impl Core {
         let queue = self.queues.queue(change.queue);
         let mut state = queue.state.lock();
         if state.generation != change.generation {
-            if let Some(extent) = change.extent {
-                self.files.release(&extent);
-            }
+            change.extents.iter().for_each(|extent| self.files.release(extent));
             return;
         }
         state.saved = change.saved;
-        if let Some(extent) = change.extent {
+        for extent in change.extents {
             let moved = state.move_to_extent(extent);
             self.tails.sub(moved);
         }
@@ -289,9 +294,9 @@ impl Core {
             let mut from = base;
             for units in state.tail.bytes(0, count) {
                 snapshot.add(&StateEntry::Units { id, base: from, units })?;
-                from += (units.len() / UNIT) as i64;
+                from += offsets_in(units);
             }
-            state.saved = base + count as i64;
+            state.saved = from;
             file.marker = file.marker.max(marker_in(&state.tail, count));
         }
         for run in self.keys.runs.read().iter() {
@@ -327,6 +332,11 @@ impl Core {
     }
 }
 
+/// The number of offsets that these encoded entries stand for.
+fn offsets_in(units: &[u8]) -> i64 {
+    (units.len() / UNIT + extra_offsets(units)) as i64
+}
+
 /// The log position and size of the last message among the first `covered` in-memory entries of a queue.
 fn marker_in(tail: &Tail, covered: usize) -> Marker {
     let last = tail.iter().rev().skip(tail.len() - covered).find(|unit| !unit.is_hole());
@@ -355,7 +365,7 @@ mod tests {
         let covered = core.covered.load(Ordering::Acquire);
         let of_queue = |queue: &Queue| {
             let state = queue.state.lock();
-            let saved = usize::try_from((state.saved - state.tail_base).max(0)).unwrap();
+            let saved = state.find(state.saved).entries;
             state.tail.iter().skip(saved).filter(|unit| unit.position < covered).count()
         };
         core.queues.all().map(|(_, queue)| of_queue(queue)).sum()

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use protocol::record::{self, Record, at};
 use tracing::{info, warn};
 
-use crate::queue::{Queue, QueueRef, State, UNIT, UNKNOWN};
+use crate::queue::{BatchEnds, Place, Queue, QueueRef, State, UNIT, UNKNOWN};
 use crate::read::types::Access;
 use crate::recovery::state::{Marker, StateEntry, StateFile};
 use crate::shared::Core;
@@ -167,11 +167,10 @@ impl Loader<'_> {
                 if base > end {
                     return Err("the state file lacks some entries of a queue");
                 }
-                let known = usize::try_from(end - base).unwrap_or(usize::MAX).saturating_mul(UNIT);
-                if let Some(new) = units.get(known..) {
-                    core.tails.add(new.len() / UNIT);
-                    state.tail.extend(new);
-                }
+                let known = Place::find(units, usize::try_from(end - base).unwrap_or(usize::MAX));
+                let new = &units[known.entries * UNIT..];
+                core.tails.add(new.len() / UNIT);
+                state.tail.extend(new);
                 publish(queue, state);
                 Ok(())
             }),
@@ -196,6 +195,7 @@ impl Loader<'_> {
                     core.reset_queue(queue, state, 0);
                     state.reset_at = None;
                     state.saved_min = 0;
+                    state.saved_batch_ends = BatchEnds::default();
                     Ok(())
                 });
             }
@@ -203,6 +203,11 @@ impl Loader<'_> {
                 core.trim(state, min);
                 state.saved_min = state.min;
                 publish(queue, state);
+                Ok(())
+            }),
+            StateEntry::BatchEnds { id, ends } => self.change(id, |_, _, state| {
+                state.batch_ends = ends;
+                state.saved_batch_ends = ends;
                 Ok(())
             }),
             StateEntry::Key(item) => self.core.keys.buffer.lock().push(item),

@@ -14,7 +14,7 @@ use machine::atomic_file::replace_with;
 
 use crate::index::keys::{KeyItem, RunInfo};
 use crate::queue::files::Extent;
-use crate::queue::{QueueRef, UNIT};
+use crate::queue::{BatchEnds, QueueRef, UNIT};
 
 const FRAME_MAGIC: u32 = 0xFE44_057A;
 const FRAME_HEAD: usize = 12;
@@ -64,6 +64,11 @@ pub(crate) enum StateEntry<'a> {
     LostEnd {
         id: u32,
         end: i64,
+    },
+    /// The offsets from which a queue has no Kafka batch.
+    BatchEnds {
+        id: u32,
+        ends: BatchEnds,
     },
 }
 
@@ -116,13 +121,16 @@ impl Frame {
                 out.extend_from_slice(units);
             }
             StateEntry::Extent { id, extent } => {
-                out.push(3);
+                out.push(if extent.has_batches() { 11 } else { 3 });
                 out.extend_from_slice(&id.to_be_bytes());
                 out.extend_from_slice(&extent.base.to_be_bytes());
                 out.extend_from_slice(&extent.first_position.to_be_bytes());
                 out.extend_from_slice(&extent.file.to_be_bytes());
                 out.extend_from_slice(&extent.at.to_be_bytes());
                 out.extend_from_slice(&extent.count.to_be_bytes());
+                if extent.has_batches() {
+                    out.extend_from_slice(&extent.entries.to_be_bytes());
+                }
             }
             StateEntry::Reset { id } => {
                 out.push(4);
@@ -156,6 +164,12 @@ impl Frame {
             StateEntry::Fingerprint(crc) => {
                 out.push(10);
                 out.extend_from_slice(&crc.to_be_bytes());
+            }
+            StateEntry::BatchEnds { id, ends } => {
+                out.push(12);
+                out.extend_from_slice(&id.to_be_bytes());
+                out.extend_from_slice(&ends.entered.to_be_bytes());
+                out.extend_from_slice(&ends.skipped.to_be_bytes());
             }
         }
     }
@@ -197,7 +211,7 @@ fn decode_entries(mut bytes: &[u8], mut each: impl FnMut(StateEntry<'_>)) -> Opt
                 let units = take(&mut rest, (count as usize).checked_mul(UNIT)?)?;
                 StateEntry::Units { id, base, units }
             }
-            3 => StateEntry::Extent {
+            3 | 11 => StateEntry::Extent {
                 id: u32_of(&mut rest)?,
                 extent: Extent {
                     base: i64_of(&mut rest)?,
@@ -205,6 +219,7 @@ fn decode_entries(mut bytes: &[u8], mut each: impl FnMut(StateEntry<'_>)) -> Opt
                     file: u32_of(&mut rest)?,
                     at: u32_of(&mut rest)?,
                     count: u32_of(&mut rest)?,
+                    entries: if *kind == 11 { u32_of(&mut rest)? } else { 0 },
                 },
             },
             4 => StateEntry::Reset { id: u32_of(&mut rest)? },
@@ -221,6 +236,10 @@ fn decode_entries(mut bytes: &[u8], mut each: impl FnMut(StateEntry<'_>)) -> Opt
             },
             9 => StateEntry::LostEnd { id: u32_of(&mut rest)?, end: i64_of(&mut rest)? },
             10 => StateEntry::Fingerprint(u32_of(&mut rest)?),
+            12 => StateEntry::BatchEnds {
+                id: u32_of(&mut rest)?,
+                ends: BatchEnds { entered: i64_of(&mut rest)?, skipped: i64_of(&mut rest)? },
+            },
             _ => return None,
         };
         each(entry);
@@ -421,7 +440,7 @@ mod tests {
     use super::*;
 
     fn extent() -> Extent {
-        Extent { base: 7, first_position: 1 << 40, file: 3, at: 24, count: 5 }
+        Extent { base: 7, first_position: 1 << 40, file: 3, at: 24, count: 5, entries: 0 }
     }
 
     fn all_facts() -> Vec<StateEntry<'static>> {
@@ -429,6 +448,8 @@ mod tests {
             StateEntry::Queue { id: 1, queue_id: -2, base: 7, topic: "orders" },
             StateEntry::Units { id: 1, base: 12, units: &[9; 40] },
             StateEntry::Extent { id: 1, extent: extent() },
+            StateEntry::Extent { id: 1, extent: Extent { entries: 2, ..extent() } },
+            StateEntry::BatchEnds { id: 1, ends: BatchEnds { entered: 12, skipped: 7 } },
             StateEntry::Reset { id: 1 },
             StateEntry::Min { id: 1, min: 8 },
             StateEntry::Key(KeyItem { hash: 5, store_seconds: 6, position: 7 }),

@@ -79,7 +79,7 @@ impl Core {
             let topic = Topic::new(record.topic);
             let index_fields =
                 self.index_fields(&topic, record.sys_flag, record.properties, &mut Vec::new());
-            let tags_code = index_fields.tags.code(record.store_timestamp);
+            let tags_code = index_fields.tags.code(record.store_timestamp, record.queue_offset);
             let at = data.len() as u32;
             let cached =
                 CachedRecord { offset, offsets: 1, position, tags_code, at, size: size as u32 };

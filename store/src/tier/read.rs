@@ -500,7 +500,7 @@ impl Core {
                 offset: record.queue_offset,
                 offsets: index_fields.offsets.max(1),
                 position: record.physical_offset.cast_unsigned(),
-                tags_code: index_fields.tags.code(record.store_timestamp),
+                tags_code: index_fields.tags.code(record.store_timestamp, record.queue_offset),
                 at: at as u32,
                 size: size as u32,
             };
