@@ -38,6 +38,8 @@ pub struct Config {
     pub hot_bytes_max: u64,
     /// The page cache may keep this many bytes at the end of the log, for lagging consumers.
     pub cached_bytes_max: u64,
+    /// The memory for batches that have been opened for readers of single messages.
+    pub opened_bytes_max: usize,
     /// The maximum number of queues. Queues that were deleted since the last start still count.
     pub queues_max: u32,
     /// Whether a message is also added to the light queues that its properties name.
@@ -82,6 +84,7 @@ impl Config {
             unsynced_bytes_max: (256 * MIB).min(memory / 50).max(16 * MIB),
             hot_bytes_max: memory / 8,
             cached_bytes_max: memory / 2,
+            opened_bytes_max: (memory / 128).clamp(16 * MIB, 256 * MIB) as usize,
             queues_max: 4_000_000,
             light_queues: true,
             queue_tail_bytes_max: 256 * MIB as usize,

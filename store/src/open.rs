@@ -24,6 +24,7 @@ use crate::log::segment::{Segment, Segments};
 use crate::log::truncation;
 use crate::log::wakers::AppendWakers;
 use crate::queue::files::Files;
+use crate::read::cache::OpenedBatches;
 use crate::recovery::abort::Abort;
 use crate::recovery::state::StateFile;
 use crate::restored::Restored;
@@ -123,6 +124,7 @@ impl Core {
             holds: Holds::default(),
             cleaning: Mutex::default(),
             repairs: Repairs::default(),
+            opened: OpenedBatches::new(config.opened_bytes_max),
             sleep: Sleep::default(),
             append_ns: Histogram::default(),
             allocator: Allocator::new(config.commit_log.clone()),

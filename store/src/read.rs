@@ -1,22 +1,29 @@
 //! Reads messages from a queue. Cached data is returned without copying, and a read blocks on the
-//! disk only if the caller allows it.
+//! disk only if the caller allows it. Callers get the messages of a batch that is stored as one
+//! record, unless they ask for the batch.
 
+pub(crate) mod cache;
 mod damage;
 mod fetch;
+mod opening;
+mod position;
 pub(crate) mod types;
 
 use std::io;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use protocol::record::{self, Record, RecordError, at};
+use protocol::record::Record;
+use protocol::whole_batch::{self, Kind};
 use smallvec::SmallVec;
 
-use crate::log::repairs::{Tolerance, is_intact};
-use crate::log::segment::Segment;
+use crate::log::repairs::is_intact;
 use crate::queue::{Queue, QueueRef, Unit, units};
 use crate::read::fetch::{Run, add_run};
-use crate::read::types::{Access, Entry, Filter, Limits, Read, ReadError, Status};
+use crate::read::opening::{Opening, accept_stored};
+use crate::read::types::{
+    Access, Entry, Filter, Limits, Read, ReadError, Status, Tally, passes_record,
+};
 use crate::shared::{Core, Store};
 
 /// The number of queue entries that are read at a time.
@@ -36,79 +43,7 @@ impl Store {
         access: Access,
         mut filter: impl Filter,
     ) -> io::Result<Read> {
-        let mut attempts = 1;
-        loop {
-            let remote = if self.core.has_objects() {
-                self.core.read_remote(queue, offset, limits, access, &mut filter)
-            } else {
-                Ok(None)
-            };
-            let read = match remote {
-                Ok(Some(read)) => return Ok(read),
-                Ok(None) => self.core.read(queue, offset, limits, access, &mut filter),
-                // The kept file has been replaced during the read.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error),
-                Err(error) => return Err(error),
-            };
-            match read {
-                // Retention may delete a file between the queue lookup and the read. A retry sees
-                // the new minimum offset.
-                Err(_) if attempts < 3 => attempts += 1,
-                done => {
-                    self.core.confirmed.settle();
-                    return done;
-                }
-            }
-        }
-    }
-
-    /// The record that starts at this log position, or `None` if no record starts there.
-    pub fn message_at(&self, position: u64, access: Access) -> Result<Option<Bytes>, ReadError> {
-        let found = self.core.message_at(position, access)?;
-        Ok(self.core.unless_damaged(found, Tolerance::Stops)?)
-    }
-
-    /// Like [`Store::message_at`], but includes unconfirmed records and may block on the disk. This
-    /// is safe for a caller that appends a copy of the record: a failover that truncates the record
-    /// also truncates the copy.
-    pub fn appended_message_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
-        let found =
-            self.core.message_within(position, self.appended_position(), Access::Blocking)?;
-        Ok(self.core.unless_damaged(found, Tolerance::Stops)?)
-    }
-
-    /// Like [`Store::appended_message_at`], for a position where a record must start. A missing
-    /// record counts as damage. Returns `None`, and reports the loss, if no replica repairs it.
-    pub fn known_message_at(&self, position: u64) -> Result<Option<Bytes>, ReadError> {
-        let end = self.appended_position();
-        let found = self.core.message_within(position, end, Access::Blocking)?;
-        if found.is_none() && (self.min_position()..end).contains(&position) {
-            self.core.repairs.meet(position, &"a record of the log", Tolerance::Drops)?;
-        }
-        Ok(self.core.unless_damaged(found, Tolerance::Drops)?)
-    }
-
-    /// The record at an offset below [`Store::next_offset`], even if the replicas have not
-    /// confirmed it. Returns `None` if neither the log nor a kept file has a message at that
-    /// offset.
-    pub fn appended_message(
-        &self,
-        queue: QueueRef,
-        offset: i64,
-        access: Access,
-    ) -> Result<Option<Bytes>, ReadError> {
-        if self.core.has_objects() && offset < self.local_min_offset(queue) {
-            let found = self.core.kept_message(queue, offset, access)?;
-            return Ok(self.core.unless_damaged(found, Tolerance::Stops)?);
-        }
-
-        let queue = self.core.queues.queue(queue);
-        let mut bytes = Vec::new();
-        let first = self.core.units_before(queue, &queue.next, offset, 1, access, &mut bytes)?;
-        let unit = units(&bytes).next().filter(|unit| first == Some(offset) && !unit.is_hole());
-        let Some(Unit { position, .. }) = unit else { return Ok(None) };
-        let found = self.core.message_within(position, self.appended_position(), access)?;
-        Ok(self.core.unless_damaged(found, Tolerance::Stops)?)
+        self.core.read(queue, offset, limits, access, &mut filter)
     }
 
     /// The oldest offset that can be read. After a restore, a gap can lie between it and the first message.
@@ -223,11 +158,71 @@ impl Store {
 impl Core {
     fn read(
         &self,
+        queue: QueueRef,
+        offset: i64,
+        limits: Limits,
+        access: Access,
+        filter: &mut dyn Filter,
+    ) -> io::Result<Read> {
+        let mut tally = Tally::default();
+        let mut read = self.read_stored(queue, offset, limits, access, filter, &mut tally)?;
+        if !tally.has_batches || accept_stored(&mut read, &tally, filter) {
+            return Ok(read);
+        }
+
+        let opening = Opening::new(self, (queue, offset), limits, access, filter, &read);
+        opening.run(read, tally, |offset, limits, access, filter, tally| {
+            self.read_stored(queue, offset, limits, access, filter, tally)
+        })
+    }
+
+    /// Reads records as they are stored. A batch that the caller must open is not filtered.
+    fn read_stored(
+        &self,
+        queue: QueueRef,
+        offset: i64,
+        limits: Limits,
+        access: Access,
+        filter: &mut dyn Filter,
+        tally: &mut Tally,
+    ) -> io::Result<Read> {
+        let mut attempts = 1;
+        loop {
+            let remote = if self.has_objects() {
+                self.read_remote(queue, offset, limits, access, filter, tally)
+            } else {
+                Ok(None)
+            };
+            let read = match remote {
+                Ok(Some(read)) => return Ok(read),
+                Ok(None) => self.read_local(queue, offset, limits, access, filter, tally),
+                // The kept file has been replaced during the read.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Err(error),
+                Err(error) => return Err(error),
+            };
+            match read {
+                // Retention may delete a file between the queue lookup and the read. A retry sees
+                // the new minimum offset.
+                Err(_) if attempts < 3 => {
+                    attempts += 1;
+                    *tally = Tally::default();
+                }
+                done => {
+                    self.confirmed.settle();
+                    return done;
+                }
+            }
+        }
+    }
+
+    fn read_local(
+        &self,
         queue_ref: QueueRef,
         offset: i64,
         limits: Limits,
         access: Access,
         filter: &mut dyn Filter,
+        tally: &mut Tally,
     ) -> io::Result<Read> {
         let queue = self.queues.queue(queue_ref);
         let (min_offset, oldest) = {
@@ -260,22 +255,31 @@ impl Core {
         // store.
         let has_moved = || self.has_objects() && queue.state.lock().min > offset;
         let mut runs: SmallVec<[Run; 4]> = SmallVec::new();
-        match self.choose(queue, limits, access, filter, &mut read, &mut runs) {
+        let chosen = Chosen { read: &mut read, runs: &mut runs, tally };
+        match self.choose(queue_ref, limits, access, filter, chosen) {
             Ok(()) => {}
             Err(ReadError::Cold) => return Ok(cold(read, offset)),
             Err(ReadError::Io(error)) => return Err(error),
+        }
+        if tally.cached.is_some() {
+            tally.has_batches = true;
+            return Ok(read);
         }
 
         let mut fetched = self.fetch(&runs, access, &mut read.slices);
         let has_damage = match &fetched {
             Ok(()) => {
                 let mut records = read.entries.iter().zip(read.records());
-                records.any(|(entry, (_, record))| !is_intact(record, entry.position))
+                records.any(|(entry, (_, record))| {
+                    tally.has_batches |= whole_batch::kind(record).is_some();
+                    !is_intact(record, entry.position)
+                })
             }
             Err(error) => self.is_damage(error, runs.iter().map(|run| run.position)),
         };
         if has_damage {
             fetched = self.fetch_one_by_one(queue, offset, access, filter, &mut read);
+            tally.has_batches = true;
         }
         match fetched {
             Ok(()) => {}
@@ -319,46 +323,65 @@ impl Core {
     /// Scans the queue entries and selects the messages to return, until a limit is reached.
     fn choose(
         &self,
-        queue: &Queue,
+        queue_ref: QueueRef,
         limits: Limits,
         access: Access,
         filter: &mut dyn Filter,
-        read: &mut Read,
-        runs: &mut SmallVec<[Run; 4]>,
+        Chosen { read, runs, tally }: Chosen<'_>,
     ) -> Result<(), ReadError> {
+        let queue = self.queues.queue(queue_ref);
         let min_position = self.segments.min_position();
         let mut messages = 0;
-        let mut scanned = 0;
         let mut bytes = Vec::new();
         let mut last_position = None;
 
         loop {
             bytes.clear();
-            let left = limits.scan.saturating_sub(scanned);
-            // Read one extra queue entry, to see whether the limit falls inside a batch that is
-            // stored as one record.
+            let left = limits.scan.saturating_sub(tally.scanned);
+            // Read one extra queue entry, to see whether the limit falls inside one of RocketMQ's
+            // batches.
             let step = PULL_STEP.min(left).min(limits.messages).max(8) + 1;
-            let Some(first) = self.units(queue, read.next_offset, step, access, &mut bytes)? else {
+            let Some(first) = self.entries(queue, read.next_offset, step, access, &mut bytes)?
+            else {
                 return Ok(());
             };
 
-            read.next_offset = first;
+            // The first entry can be that of a batch that begins earlier.
+            read.next_offset = read.next_offset.max(first);
             let expected = units(&bytes).len().min(limits.messages.saturating_sub(messages));
             read.entries.reserve(expected);
             runs.reserve(expected);
             for unit in units(&bytes) {
-                // A batch stored as one record takes several offsets. A read never ends inside such
+                // RocketMQ's batch repeats its entry for each offset. A read never ends inside such
                 // a batch, because the next read would return the whole record again.
                 let repeated = !unit.is_hole() && last_position == Some(unit.position);
-                if !repeated && (messages >= limits.messages || scanned >= limits.scan) {
+                if !repeated && (messages >= limits.messages || tally.scanned >= limits.scan) {
                     return Ok(());
                 }
 
-                let wanted = !repeated
-                    && !unit.is_hole()
-                    && unit.position >= min_position
-                    && filter.by_tags(unit.tags_code)
-                    && (!filter.wants_records() || self.passes(&unit, access, filter)?);
+                let offset = read.next_offset;
+                let mut end = offset + 1;
+                let mut count = 1;
+                let wanted = if unit.is_kafka_batch() {
+                    end = unit.first_offset(offset) + i64::from(unit.offsets());
+                    if !filter.takes_whole(Kind::Kafka) {
+                        count = (end - offset) as usize;
+                        if read.entries.is_empty() && unit.position >= min_position {
+                            tally.cached = self.opened.get((queue_ref, unit.position));
+                        }
+                        if tally.cached.is_some() {
+                            tally.scan(offset, count, limits);
+                            return Ok(());
+                        }
+                    }
+                    unit.position >= min_position
+                } else {
+                    !repeated
+                        && !unit.is_hole()
+                        && unit.position >= min_position
+                        && filter.by_tags(unit.tags_code)
+                        && (!filter.wants_records() || self.passes(&unit, access, filter)?)
+                };
                 if wanted {
                     let size = unit.size as usize;
                     if !read.entries.is_empty() && read.bytes + size > limits.bytes {
@@ -368,7 +391,7 @@ impl Core {
                     read.bytes += size;
                     last_position = Some(unit.position);
                     read.entries.push(Entry {
-                        queue_offset: read.next_offset,
+                        queue_offset: offset,
                         position: unit.position,
                         size: unit.size,
                         tags_code: unit.tags_code,
@@ -376,10 +399,10 @@ impl Core {
                 }
 
                 if wanted || repeated {
-                    messages += 1;
+                    messages += count;
                 }
-                read.next_offset += 1;
-                scanned += 1;
+                tally.scan(offset, count, limits);
+                read.next_offset = end;
             }
         }
     }
@@ -395,7 +418,7 @@ impl Core {
         match self.fetch(&[run], access, &mut slices) {
             Ok(()) => Ok(slices
                 .iter()
-                .all(|record| filter.by_record(record) || Record::decode(record).is_err())),
+                .all(|record| passes_record(filter, record) || Record::decode(record).is_err())),
             // Treat the damaged record as matching the filter, so that the later fetch meets it.
             Err(error) if self.is_damage(&error, [unit.position]) => Ok(true),
             Err(error) => Err(error),
@@ -410,85 +433,13 @@ impl Core {
         error.kind() == io::ErrorKind::InvalidData
             && positions.into_iter().all(|position| position >= min)
     }
+}
 
-    pub(crate) fn message_at(
-        &self,
-        position: u64,
-        access: Access,
-    ) -> Result<Option<Bytes>, ReadError> {
-        self.message_within(position, self.visible_end(), access)
-    }
-
-    fn message_within(
-        &self,
-        position: u64,
-        appended: u64,
-        access: Access,
-    ) -> Result<Option<Bytes>, ReadError> {
-        let Some(segment) = self.segments.find(position).filter(|_| position < appended) else {
-            let is_old = position < self.segments.min_position();
-            return if is_old { self.object_message_at(position, access) } else { Ok(None) };
-        };
-
-        let end = appended.min(segment.end());
-        let found = if position >= self.hot_from() {
-            let from = (position - segment.base) as usize;
-            let rest = segment.mapped()?.slice(from..(end - segment.base) as usize);
-            record::peek(&rest).ok().map(|size| rest.slice(..size))
-        } else {
-            self.read_record(&segment, position, end, access)?
-        };
-
-        let found = found.filter(|bytes| {
-            let whole = Record::decode(bytes);
-            whole.is_ok_and(|(record, _)| u64::try_from(record.physical_offset) == Ok(position))
-        });
-        // An adopted message has a position in the log, but only its kept file has it with that
-        // position.
-        found.map_or_else(|| self.kept_message_at(position, access), |bytes| Ok(Some(bytes)))
-    }
-
-    pub(crate) fn read_record(
-        &self,
-        segment: &Segment,
-        position: u64,
-        end: u64,
-        access: Access,
-    ) -> Result<Option<Bytes>, ReadError> {
-        let read = |buffer: &mut [u8]| match access {
-            Access::Blocking => segment.read(position, buffer).map(|()| true),
-            Access::Cached => segment.read_cached(position, buffer),
-        };
-
-        // Most records fit into 4 KiB. Larger ones need a second read.
-        let left = usize::try_from(end - position).unwrap_or(usize::MAX);
-        let mut buffer = vec![0; left.min(4096)];
-        if !read(&mut buffer)? {
-            return Err(ReadError::Cold);
-        }
-
-        let size = match record::peek(&buffer) {
-            Ok(size) => size,
-            Err(RecordError::Truncated { need, .. }) if need <= left && buffer.len() < need => need,
-            Err(_) => return Ok(None),
-        };
-
-        // The magic number could match by chance, so check the position field before trusting the
-        // size.
-        let field = buffer.get(at::PHYSICAL_OFFSET..at::PHYSICAL_OFFSET + 8);
-        if field != Some(&position.to_be_bytes()[..]) {
-            return Ok(None);
-        }
-
-        if size > buffer.len() {
-            buffer.resize(size, 0);
-            if !read(&mut buffer)? {
-                return Err(ReadError::Cold);
-            }
-        }
-        buffer.truncate(size);
-        Ok(Some(buffer.into()))
-    }
+/// The results of [`Core::choose`].
+struct Chosen<'a> {
+    read: &'a mut Read,
+    runs: &'a mut SmallVec<[Run; 4]>,
+    tally: &'a mut Tally,
 }
 
 fn cold(read: Read, offset: i64) -> Read {

@@ -20,6 +20,7 @@ use crate::log::segment::{Segments, mapped};
 use crate::log::wakers::AppendWakers;
 use crate::queue::files::Files;
 use crate::queue::{self, Queue, QueueRef};
+use crate::read::cache::OpenedBatches;
 use crate::recovery::abort::Abort;
 use crate::recovery::state::StateFile;
 use crate::restored::Restored;
@@ -69,6 +70,7 @@ pub(crate) struct Core {
     pub(crate) cleaning: Mutex<()>,
     pub(crate) disk_monitor: DiskMonitor,
     pub(crate) repairs: Repairs,
+    pub(crate) opened: OpenedBatches,
     pub(crate) sleep: Sleep,
     pub(crate) append_ns: Histogram,
     pub(crate) abort: Abort,

@@ -61,7 +61,7 @@ impl Core {
             }
             if let Some(bytes) = self.message_at(position, Access::Blocking)?
                 && Record::decode(&bytes).is_ok_and(|(record, _)| query.is_answered_by(&record))
-                && self.is_current(&bytes, position)?
+                && self.is_current(&bytes)?
             {
                 found.extend(self.unless_damaged(Some(bytes), Tolerance::Stops)?);
             }
@@ -121,19 +121,15 @@ impl Core {
     }
 
     /// Whether the message is still in its queue, which is false if its topic was deleted later.
-    fn is_current(&self, bytes: &[u8], position: u64) -> io::Result<bool> {
+    fn is_current(&self, bytes: &[u8]) -> io::Result<bool> {
         let Ok((record, _)) = Record::decode(bytes) else { return Ok(false) };
         if !sys_flag::enters_queue(record.sys_flag) {
             return Ok(true);
         }
-        let Some(queue) = self.queues.find(record.topic, record.queue_id) else {
+        if self.queues.find(record.topic, record.queue_id).is_none() {
             return Ok(false);
-        };
-        let mut unit = Vec::new();
-        let queue = self.queues.queue(queue);
-        let first = self.units(queue, record.queue_offset, 1, Access::Blocking, &mut unit)?;
-        let positions = crate::queue::units(&unit).map(|unit| unit.position).next();
-        let is_local = first == Some(record.queue_offset) && positions == Some(position);
+        }
+        let is_local = self.is_in_local_queue(bytes, Access::Blocking)?;
         // Retention may have deleted the local log file during the query.
         Ok(is_local || self.readable_tiers().any(|tier| tier.is_kept(&record)))
     }

@@ -1,9 +1,10 @@
 //! The request and result types of a read, for both the local log and the object store.
 
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::whole_batch::{self, Kind};
+use protocol::whole_batch::{self, Kind, Opened};
 use smallvec::SmallVec;
 
 /// The limits of one read.
@@ -91,6 +92,30 @@ impl Read {
     }
 }
 
+/// What a read of stored records tells the step that opens its batches.
+#[derive(Debug, Default)]
+pub(crate) struct Tally {
+    pub(crate) has_batches: bool,
+    /// How much of [`Limits::scan`] the read has used. It exceeds the limit if that falls inside a batch.
+    pub(crate) scanned: usize,
+    /// The offset inside the last batch at which the limit of the scan is reached.
+    pub(crate) scan_end: Option<i64>,
+    /// The opened batch that has the read's `next_offset`. The read has no records then.
+    pub(crate) cached: Option<Arc<Opened>>,
+}
+
+impl Tally {
+    /// Counts the offsets of a record that begin at `offset`.
+    #[inline]
+    pub(crate) fn scan(&mut self, offset: i64, count: usize, limits: Limits) {
+        let left = limits.scan.saturating_sub(self.scanned);
+        if count > left && self.scan_end.is_none() {
+            self.scan_end = Some(offset + left as i64);
+        }
+        self.scanned += count;
+    }
+}
+
 /// Selects the messages that a read returns.
 pub trait Filter {
     fn by_tags(&mut self, tags_code: i64) -> bool;
@@ -115,6 +140,12 @@ pub trait Filter {
     fn takes_whole(&self, _kind: Kind) -> bool {
         false
     }
+}
+
+/// [`Filter::by_record`] for a stored record. A batch that will be opened passes, and its messages are filtered.
+pub(crate) fn passes_record(filter: &mut dyn Filter, record: &[u8]) -> bool {
+    whole_batch::kind(record).is_some_and(|kind| !filter.takes_whole(kind))
+        || filter.by_record(record)
 }
 
 impl<F: FnMut(i64) -> bool> Filter for F {

@@ -10,10 +10,13 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use protocol::light;
 use protocol::record::Record;
+use protocol::whole_batch::{self, Kind};
 use smallvec::SmallVec;
 
 use crate::queue::{Queue, QueueRef};
-use crate::read::types::{Access, Entry as Found, Filter, Limits, Read, Status};
+use crate::read::types::{
+    Access, Entry as Found, Filter, Limits, Read, Status, Tally, passes_record,
+};
 use crate::shared::{Core, Store};
 use crate::tier::cache::{CachedRecord, Chunk, Damage};
 use crate::tier::catalog::Span;
@@ -119,6 +122,7 @@ impl Core {
         limits: Limits,
         access: Access,
         filter: &mut dyn Filter,
+        tally: &mut Tally,
     ) -> io::Result<Option<Read>> {
         let queue = self.queues.queue(queue_ref);
         let (min, oldest, min_offset) = {
@@ -199,7 +203,7 @@ impl Core {
             .deliverable(tier, queue, &span, &chunk, from, filter)
             // The next read finds out whether the damage is still there.
             .inspect_err(|_| tier.chunks.lock().forget(queue_ref))?;
-        choose(&chunk, offsets, limits, filter, &mut read);
+        choose(&chunk, offsets, limits, filter, &mut read, tally);
         tier.note_read(queue_ref, &chunk, &mut read, self.config.clock.now_ms());
         Ok(Some(read))
     }
@@ -533,25 +537,30 @@ fn choose(
     limits: Limits,
     filter: &mut dyn Filter,
     read: &mut Read,
+    tally: &mut Tally,
 ) {
     let from = offsets.start;
     let mut messages = 0;
-    let mut scanned = 0;
     // Adjacent records are collected in one range, which becomes one slice.
     let mut open: Option<Range<usize>> = None;
     read.next_offset = from;
     for cached in chunk.from(from).iter().take_while(|cached| cached.offset < offsets.end) {
-        if messages >= limits.messages || scanned >= limits.scan {
+        if messages >= limits.messages || tally.scanned >= limits.scan {
             return finish(chunk, open, read);
         }
 
         let offset = cached.offset.max(from);
         let end = cached.end();
-        let count = usize::try_from(end - offset).unwrap_or(1);
         let record = cached.at as usize..(cached.at + cached.size) as usize;
+        let bytes = &chunk.data[record.clone()];
+        let kind = whole_batch::kind(bytes);
+        let is_kafka_batch = kind == Some(Kind::Kafka);
+        let counts_once = is_kafka_batch && filter.takes_whole(Kind::Kafka);
+        let count = if counts_once { 1 } else { usize::try_from(end - offset).unwrap_or(1) };
 
-        let wanted = filter.by_tags(cached.tags_code)
-            && (!filter.wants_records() || filter.by_record(&chunk.data[record.clone()]));
+        let wanted = is_kafka_batch
+            || (filter.by_tags(cached.tags_code)
+                && (!filter.wants_records() || passes_record(filter, bytes)));
         if wanted {
             if !read.entries.is_empty() && read.bytes + record.len() > limits.bytes {
                 return finish(chunk, open, read);
@@ -564,6 +573,7 @@ fn choose(
                 tags_code: cached.tags_code,
             });
             messages += count;
+            tally.has_batches |= kind.is_some();
             open = Some(match open.take() {
                 Some(open) if open.end == record.start => open.start..record.end,
                 other => {
@@ -573,7 +583,7 @@ fn choose(
             });
         }
 
-        scanned += count;
+        tally.scan(offset, count, limits);
         read.next_offset = end;
     }
 
