@@ -80,6 +80,11 @@ pub mod sys_flag {
         (flag & !TRANSACTION_MASK) | kind
     }
 
+    /// A RocketMQ producer can set [`KAFKA_BATCH`] in its own batch, but that has [`NEED_UNWRAP`] too.
+    pub const fn is_kafka_batch(flag: i32) -> bool {
+        flag & (INNER_BATCH | KAFKA_BATCH | NEED_UNWRAP) == INNER_BATCH | KAFKA_BATCH
+    }
+
     /// Prepared and rolled back messages lie in the log but belong to no queue.
     pub const fn enters_queue(flag: i32) -> bool {
         matches!(transaction(flag), TRANSACTION_NOT | TRANSACTION_COMMIT)

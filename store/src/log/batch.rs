@@ -9,7 +9,7 @@ use protocol::record::{self, BLANK_BYTES, Record, at, sys_flag};
 use crate::error::PushError;
 use crate::log::group::{self, Mark};
 use crate::queue::QueueRef;
-use crate::queue::index_fields::{IndexFields, KAFKA_BATCH, Tags, number};
+use crate::queue::index_fields::{IndexFields, Tags, number};
 use crate::queue::light::Light;
 use crate::shared::{Core, Store};
 
@@ -254,7 +254,7 @@ impl Batch {
         let mut size_max = core.config.message_bytes_max;
         let in_one_file = |max: usize| max.min(core.file_bytes() as usize - BLANK_BYTES);
         let mut bytes_max = self.bytes_max.map_or(core.group_bytes_max, in_one_file);
-        if message.sys_flag & KAFKA_BATCH == KAFKA_BATCH {
+        if sys_flag::is_kafka_batch(message.sys_flag) {
             check_kafka_batch(core, message)?;
             size_max = in_one_file(usize::MAX);
             if at == 0 {

@@ -8,8 +8,6 @@ use crate::queue::kafka_batch_code;
 use crate::queue::light::references::may_enter;
 use crate::shared::Core;
 
-/// The flags of a record that has a Kafka batch.
-pub(crate) const KAFKA_BATCH: i32 = sys_flag::INNER_BATCH | sys_flag::KAFKA_BATCH;
 /// The limit of a delivery time in a queue entry, so that a damaged store time cannot imitate a Kafka batch.
 const DELIVERY_MS_MAX: i64 = 1 << 62;
 
@@ -87,7 +85,7 @@ impl Core {
             0
         } else if flags & sys_flag::INNER_BATCH != 0 {
             let count: u16 = inner.and_then(number).unwrap_or(1).max(1);
-            if flags & KAFKA_BATCH == KAFKA_BATCH {
+            if sys_flag::is_kafka_batch(flags) {
                 return IndexFields { tags: Tags::KafkaBatch(count), offsets: count, lights: None };
             }
             count
