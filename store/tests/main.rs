@@ -4,6 +4,7 @@
 
 mod allocation;
 mod append_and_read;
+mod batch_entries;
 mod common;
 mod crash;
 mod damage;

@@ -274,6 +274,38 @@ mod tests {
     }
 
     #[test]
+    fn every_offset_is_found_among_batches_after_changes_at_either_end() {
+        let mut tail = tail(BLOCK_UNITS + 3);
+        for n in 0..BLOCK_UNITS + 100 {
+            tail.push(unit(n));
+            tail.push_kafka_batch(Unit::kafka_batch(0, 1, 0, 1 + (n % 5) as u16));
+        }
+
+        let check = |tail: &Tail| {
+            let mut place = Place::default();
+            for unit in tail.iter() {
+                let end = place.offsets + unit.offsets() as usize;
+                if place.entries.is_multiple_of(61) {
+                    assert_eq!([tail.find(place.offsets), tail.find(end - 1)], [place; 2]);
+                    assert_eq!(tail.offsets_of(place.entries), place.offsets);
+                }
+                place = Place { entries: place.entries + 1, offsets: end };
+            }
+            assert_eq!((tail.len(), tail.offsets()), (place.entries, place.offsets));
+            assert_eq!([tail.find(place.offsets), tail.find(usize::MAX)], [place; 2]);
+        };
+        check(&tail);
+        tail.drop_front(BLOCK_UNITS + 50);
+        check(&tail);
+        tail.truncate(BLOCK_UNITS + 9);
+        check(&tail);
+
+        let mut copy = Tail::default();
+        tail.bytes(0, usize::MAX).for_each(|piece| copy.extend(piece));
+        check(&copy);
+    }
+
+    #[test]
     fn a_queue_that_has_become_quiet_keeps_little() {
         let mut tail = tail(10 * BLOCK_UNITS);
         tail.drop_front(10 * BLOCK_UNITS - 1);

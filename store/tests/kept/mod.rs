@@ -1,6 +1,7 @@
 //! Messages that outlive their log files, on the store's own disk.
 
 mod awaited;
+mod batch_ends;
 mod damage;
 mod merging;
 mod model;
