@@ -69,6 +69,9 @@ pub const KAFKA_ID: &str = "kafka.id";
 /// The Kafka name of a topic whose stored name is shortened, or of a topic or group that was created under that name
 /// without a Kafka client.
 pub const KAFKA_NAME: &str = "kafka.name";
+/// With `messages`, each record of a Kafka producer is stored as a message. With `batches`, which is the default, its
+/// batch is stored whole.
+pub const KAFKA_STORAGE: &str = "kafka.storage";
 /// With `murmur2`, a key has the queue that Kafka's Java producer chooses, and a Kafka record or a copy stays in the
 /// queue that it names.
 pub const KEY_PARTITIONER: &str = "key.partitioner";
@@ -124,7 +127,7 @@ pub fn check_partitioner(
 }
 
 /// Attributes of topics.
-pub static TOPIC: [Attribute; 17] = [
+pub static TOPIC: [Attribute; 18] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
     // Brokers let this and `KEY_PARTITIONER` change only before the first message of a topic.
     attribute(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
@@ -146,6 +149,7 @@ pub static TOPIC: [Attribute; 17] = [
     attribute(MIRROR_READ_ONLY, Values::Text),
     attribute(KAFKA_ID, Values::Text),
     attribute(KAFKA_NAME, Values::Text),
+    attribute(KAFKA_STORAGE, Values::OneOf(&["batches", "messages"])),
     attribute(KEY_PARTITIONER, Values::OneOf(&["murmur2"])),
     attribute(COMPACTION_LAG_MS, Values::Range(0, i64::MAX)),
     attribute(COMPACTION_RETENTION_MS, Values::Range(0, i64::MAX)),

@@ -9,6 +9,7 @@ pub mod group_settings;
 pub mod placement;
 pub mod producer_state;
 pub mod records;
+pub mod stored_batch;
 
 use std::collections::{BTreeMap, BTreeSet};
 

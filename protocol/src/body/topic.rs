@@ -25,6 +25,14 @@ impl TopicConfig {
     pub fn is_compacted(&self) -> bool {
         crate::attributes::is_compacted(&self.attributes)
     }
+
+    /// Whether the batch of a Kafka producer is stored as one record, if the cluster's level allows that.
+    pub fn stores_kafka_batches(&self) -> bool {
+        let storage = self.attributes.get(crate::attributes::KAFKA_STORAGE);
+        storage.is_none_or(|form| form != "messages")
+            && !self.is_compacted()
+            && crate::internal::contents(&self.topic_name).is_none()
+    }
 }
 
 impl Default for TopicConfig {

@@ -15,7 +15,7 @@ const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 /// A batch with at most this size after decompression is not worth a change of thread.
 const SMALL_BYTES_MAX: usize = 128 << 10;
 /// Limit (Kafka): Headers of a record.
-const HEADERS_MAX: i64 = 10_000;
+pub(super) const HEADERS_MAX: i64 = 10_000;
 /// The size of the base offset, with which a batch begins.
 pub(super) const OFFSET_BYTES: usize = 8;
 /// The offset and the length precede the bytes that the length counts.
@@ -23,12 +23,12 @@ const PREFIX_BYTES: usize = 12;
 /// The checksum covers the batch from this byte on.
 const CHECKED_FROM: usize = 21;
 /// The version of the format.
-const MAGIC: u8 = 2;
+pub(super) const MAGIC: u8 = 2;
 const HEADER_BYTES: usize = 61;
 const RECORD_BYTES_MIN: usize = 7;
-const CODEC_BITS: i16 = 0x07;
-const LOG_APPEND_TIME: i16 = 0x08;
-const TRANSACTIONAL: i16 = 0x10;
+pub(super) const CODEC_BITS: i16 = 0x07;
+pub(super) const LOG_APPEND_TIME: i16 = 0x08;
+pub(super) const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
 
 #[derive(Debug, Clone)]
@@ -166,8 +166,7 @@ impl Batch {
         if self.is_compressed() {
             let codec = Codec::ALL.get((self.attributes & CODEC_BITS) as usize);
             let codec = codec.ok_or_else(|| Error::new("it has an unknown compression codec"))?;
-            let plain = codec.decompress(bytes, bytes_max);
-            bytes = plain.map_err(|error| error.downcast().unwrap_or_else(Error::new))?;
+            bytes = codec.decompress(bytes, bytes_max)?;
         }
         Ok(Records { batch: self, bytes })
     }
@@ -224,7 +223,7 @@ pub(super) struct RawRecord<'a> {
 impl<'a> RawRecord<'a> {
     /// Removes a record from the start of `bytes`.
     #[inline]
-    pub fn take(bytes: &mut &'a [u8]) -> Option<Self> {
+    pub(super) fn take(bytes: &mut &'a [u8]) -> Option<Self> {
         // One byte of unused attributes precedes the fields.
         let mut fields = take_field(bytes)??.get(1..)?;
         Some(Self {

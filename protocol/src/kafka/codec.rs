@@ -1,15 +1,15 @@
 //! The compression codecs of record batches.
 
-use std::io::{self, Read, Write as _};
+mod decoder;
+
+use std::io::{self, Write as _};
 
 use bytes::Bytes;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
-use super::error::Error;
+use self::decoder::{Decoder, XERIAL};
+use super::error::{Error, Result};
 
-/// The framing of the Java library snappy-java: a magic number and two versions. Other clients
-/// write one raw block.
-const XERIAL: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const XERIAL_BLOCK_BYTES: usize = 32 << 10;
 
 /// The values are those in the attributes of a batch.
@@ -64,62 +64,96 @@ impl Codec {
     }
 
     /// Fails if the result would have more than `limit` bytes.
-    pub fn decompress(self, bytes: Bytes, limit: usize) -> io::Result<Bytes> {
-        let out = match self {
-            Self::None => return Ok(bytes),
-            Self::Gzip => read_within(flate2::bufread::MultiGzDecoder::new(&bytes[..]), limit),
-            Self::Snappy => unsnap(&bytes, limit),
-            Self::Lz4 => read_within(FrameDecoder::new(&bytes[..]), limit),
-            Self::Zstd => read_within(zstd::stream::read::Decoder::with_buffer(&bytes[..])?, limit),
-        };
-        out.map(Bytes::from)
+    pub fn decompress(self, bytes: Bytes, limit: usize) -> Result<Bytes> {
+        if self == Self::None {
+            return Ok(bytes);
+        }
+
+        let mut decoder = Decoder::take(limit);
+        match self.decode(&mut decoder, &bytes) {
+            // The frame may be valid, but have a form that Kafka's clients do not write.
+            Err(Error::Malformed) if self == Self::Lz4 => {
+                decoder = Decoder::take(limit);
+                decoder.read(FrameDecoder::new(&bytes[..]))?;
+            }
+            result => result?,
+        }
+        Ok(decoder.into_output().into())
+    }
+
+    /// Like [`Self::decompress`], but lends the result from a reused buffer, and accepts only the
+    /// forms that Kafka's consumers read.
+    #[inline]
+    pub(super) fn with_plain<T>(
+        self,
+        bytes: &[u8],
+        limit: usize,
+        visit: impl FnOnce(&[u8]) -> Result<T>,
+    ) -> Result<T> {
+        if self == Self::None {
+            return if bytes.len() > limit { Err(Error::TooLarge(limit)) } else { visit(bytes) };
+        }
+
+        let mut decoder = Decoder::take(limit);
+        let result = self.decode(&mut decoder, bytes).and_then(|()| visit(decoder.output()));
+        decoder.put_back();
+        result
+    }
+
+    fn decode(self, decoder: &mut Decoder, bytes: &[u8]) -> Result<()> {
+        match self {
+            Self::None => decoder.read(bytes),
+            Self::Gzip => decoder.read(flate2::bufread::MultiGzDecoder::new(bytes)),
+            Self::Snappy => decoder.snappy(bytes),
+            Self::Lz4 => decoder.lz4(bytes),
+            Self::Zstd => decoder.zstd(bytes),
+        }
+    }
+
+    /// The likely size after decompression, from the headers alone.
+    pub(super) fn plain_bytes_estimate(self, bytes: &[u8]) -> usize {
+        /// Data with a higher ratio is so repetitive that it decompresses very quickly.
+        const RATIO: usize = 8;
+
+        match self {
+            Self::None => bytes.len(),
+            Self::Snappy | Self::Lz4 => bytes.len() * RATIO,
+            Self::Gzip => {
+                let stated = bytes.last_chunk().map_or(0, |size| u32::from_le_bytes(*size));
+                bytes.len().max(stated as usize)
+            }
+            Self::Zstd => zstd_bytes_max(bytes).unwrap_or(usize::MAX),
+        }
     }
 }
 
-fn too_large(limit: usize) -> io::Error {
-    io::Error::other(Error::TooLarge(limit))
-}
+/// An upper bound of the decompressed size, if `bytes` is one frame without a dictionary.
+fn zstd_bytes_max(bytes: &[u8]) -> Option<usize> {
+    const BLOCK_BYTES_MAX: usize = 128 << 10;
+    /// The size of a frame's header that states no size.
+    const HEADER_BYTES: usize = 6;
+    /// The type of a block that repeats one byte.
+    const REPETITION: u32 = 1;
 
-fn read_within(decoder: impl Read, limit: usize) -> io::Result<Vec<u8>> {
-    let mut out = Vec::new();
-    decoder.take(limit as u64 + 1).read_to_end(&mut out)?;
-    if out.len() > limit { Err(too_large(limit)) } else { Ok(out) }
-}
-
-fn unsnap(bytes: &[u8], limit: usize) -> io::Result<Vec<u8>> {
-    /// Three bytes of Snappy produce at most 64.
-    const RATIO_MAX: usize = 22;
-
-    let mut out = Vec::new();
-    let mut append = |block: &[u8]| -> io::Result<()> {
-        let start = out.len();
-        let length = snap::raw::decompress_len(block)?;
-        if length > limit - start {
-            return Err(too_large(limit));
-        }
-        if length > block.len() * RATIO_MAX {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-
-        out.resize(start + length, 0);
-        snap::raw::Decoder::new().decompress(block, &mut out[start..])?;
-        Ok(())
-    };
-
-    if bytes.starts_with(&XERIAL[..8]) {
-        let cut = || io::Error::from(io::ErrorKind::UnexpectedEof);
-        let mut rest = bytes.get(XERIAL.len()..).ok_or_else(cut)?;
-        while !rest.is_empty() {
-            let (length, tail) = rest.split_first_chunk().ok_or_else(cut)?;
-            let (block, tail) =
-                tail.split_at_checked(u32::from_be_bytes(*length) as usize).ok_or_else(cut)?;
-            append(block)?;
-            rest = tail;
-        }
-    } else {
-        append(bytes)?;
+    if zstd::zstd_safe::find_frame_compressed_size(bytes).ok()? != bytes.len() {
+        return None;
     }
-    Ok(out)
+    if let Some(size) = zstd::zstd_safe::get_frame_content_size(bytes).ok()? {
+        return usize::try_from(size).ok();
+    }
+
+    let mut rest = bytes.get(HEADER_BYTES..)?;
+    let mut size = 0;
+    loop {
+        let (&[low, middle, high], tail) = rest.split_first_chunk::<3>()?;
+        let header = u32::from_le_bytes([low, middle, high, 0]);
+        size += BLOCK_BYTES_MAX;
+        if header & 1 != 0 {
+            return Some(size);
+        }
+        let stored = if (header >> 1) & 3 == REPETITION { 1 } else { header >> 3 };
+        rest = tail.get(stored as usize..)?;
+    }
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ pub enum Error {
     Checksum(i64),
     #[error("it has more than {0} bytes after decompression")]
     TooLarge(usize),
+    #[error("the {size} {what} exceed the limit of {max}; send less at once")]
+    Exceeds { what: &'static str, size: usize, max: usize },
     #[error("{0}")]
     Other(String),
 }
@@ -21,5 +23,14 @@ pub enum Error {
 impl Error {
     pub fn new(message: impl ToString) -> Self {
         Self::Other(message.to_string())
+    }
+
+    /// Whether the data exceeds a limit, instead of being malformed.
+    pub fn is_too_large(&self) -> bool {
+        matches!(self, Self::TooLarge(_) | Self::Exceeds { .. })
+    }
+
+    pub fn check_size(what: &'static str, size: usize, max: usize) -> Result<()> {
+        if size > max { Err(Self::Exceeds { what, size, max }) } else { Ok(()) }
     }
 }

@@ -62,39 +62,98 @@ pub struct Message {
 
 /// Appends the properties to `out`. In an ordered topic, the key is also the message group.
 pub fn to_message(record: Record, is_ordered: bool, out: &mut Vec<u8>) -> Message {
-    let Record { time_ms, key, value, headers, .. } = record;
     let start = out.len();
-    let end = out.len() + PROPERTIES_BYTES_MAX;
-    if let Some(text) = key.as_deref().map(key_text) {
-        properties::append(out, name::KEYS, text.as_bytes());
-        if is_ordered {
-            properties::append(out, name::SHARDING_KEY, text.as_bytes());
-        }
-    }
-    let mut others = if headers.is_empty() { None } else { headers::split(&headers, out, end) };
-    if let Some(json) = others.take_if(|it| out.len() + it.len() < end) {
-        properties::append(out, HEADERS_PROPERTY, &json);
-    }
-    out.extend_from_slice(PROPERTY.as_bytes());
-    out.extend([NAME_END, if value.is_none() { NULL_MARK } else { b'v' }]);
-    let (mut body, sys_flag) = match value.filter(|it| !it.is_empty()) {
-        Some(value) => (value, 0),
-        None => (Bytes::from_static(EMPTY_BODY), sys_flag::COMPRESSED | sys_flag::COMPRESSION_ZLIB),
-    };
-    let long_key = key.filter(|it| it.len() > KEY_BYTES_MAX);
-    if long_key.is_some() || others.is_some() {
-        let mut whole = body.to_vec();
-        put_field(&mut whole, long_key.as_deref());
-        put_field(&mut whole, others.as_deref());
-        write!(out, " s{} e{}", body.len(), whole.len()).expect("a vector accepts all bytes");
-        body = whole.into();
-    }
-    let born_ms = if BORN_MS.contains(&time_ms) { time_ms } else { 0 };
-    if born_ms == 0 {
-        write!(out, " t{time_ms}").expect("a vector accepts all bytes");
-    }
-    out.push(VALUE_END);
+    let mut converter = Converter::default();
+    let Converted { other_body, sys_flag, born_ms } = converter.convert(&record, is_ordered, out);
+
+    let body = other_body.map(Bytes::copy_from_slice).or(record.value).unwrap_or_default();
     Message { body, properties: start..out.len(), sys_flag, born_ms }
+}
+
+/// Converts records to messages. It keeps its buffers from one record to the next.
+#[derive(Default)]
+pub(super) struct Converter {
+    /// The headers that are not properties, as JSON.
+    others: Vec<u8>,
+    /// A value with a long key or long headers behind it.
+    body: Vec<u8>,
+}
+
+pub(super) struct Converted<'a> {
+    /// The body of the message, unless that is the record's value.
+    pub other_body: Option<&'a [u8]>,
+    pub sys_flag: i32,
+    pub born_ms: i64,
+}
+
+impl Converter {
+    /// Appends the properties to `out`.
+    pub(super) fn convert<F: Deref<Target = [u8]>>(
+        &mut self,
+        record: &RecordOf<F>,
+        is_ordered: bool,
+        out: &mut Vec<u8>,
+    ) -> Converted<'_> {
+        let end = out.len() + PROPERTIES_BYTES_MAX;
+        if let Some(key) = record.key.as_deref() {
+            put_key(out, key, is_ordered);
+        }
+
+        self.others.clear();
+        headers::split(&record.headers, out, end, &mut self.others);
+        if !self.others.is_empty() && out.len() + self.others.len() < end {
+            properties::append(out, HEADERS_PROPERTY, &self.others);
+            self.others.clear();
+        }
+
+        out.extend_from_slice(PROPERTY.as_bytes());
+        out.extend([NAME_END, if record.value.is_none() { NULL_MARK } else { b'v' }]);
+        let value = record.value.as_deref().filter(|it| !it.is_empty());
+        let (mut other_body, sys_flag) = match value {
+            Some(_) => (None, 0),
+            None => (Some(EMPTY_BODY), sys_flag::COMPRESSED | sys_flag::COMPRESSION_ZLIB),
+        };
+
+        let long_key = record.key.as_deref().filter(|it| it.len() > KEY_BYTES_MAX);
+        let long_headers = Some(&self.others[..]).filter(|it| !it.is_empty());
+        if long_key.is_some() || long_headers.is_some() {
+            let value = value.unwrap_or(EMPTY_BODY);
+            self.body.clear();
+            self.body.extend_from_slice(value);
+            put_field(&mut self.body, long_key);
+            put_field(&mut self.body, long_headers);
+            write!(out, " s{} e{}", value.len(), self.body.len())
+                .expect("a vector accepts all bytes");
+            other_body = Some(&self.body[..]);
+        }
+
+        let born_ms = born_ms(record.time_ms);
+        if born_ms == 0 {
+            write!(out, " t{}", record.time_ms).expect("a vector accepts all bytes");
+        }
+        out.push(VALUE_END);
+        Converted { other_body, sys_flag, born_ms }
+    }
+}
+
+/// The born time of a message for the time of a record, or 0 if a message cannot have that time.
+pub(super) fn born_ms(time_ms: i64) -> i64 {
+    if BORN_MS.contains(&time_ms) { time_ms } else { 0 }
+}
+
+fn put_key(out: &mut Vec<u8>, key: &[u8], is_ordered: bool) {
+    properties::append(out, name::KEYS, b"");
+    out.pop();
+    let start = out.len();
+    put_key_text(out, key);
+    out.push(VALUE_END);
+
+    if is_ordered {
+        let end = out.len();
+        out.extend_from_slice(name::SHARDING_KEY.as_bytes());
+        out.push(NAME_END);
+        out.extend_from_within(start..end);
+    }
 }
 
 /// Like [`to_message`], for a writer that keeps only the properties and the body of a message. The properties then also
@@ -172,13 +231,31 @@ pub fn hashed_key(key: &[u8]) -> String {
 
 /// The value of `KEYS` for a key. Different keys get different values.
 pub fn key_text(key: &[u8]) -> Cow<'_, str> {
-    let is_plain =
-        |it: &&str| !it.starts_with(BINARY_KEY_PREFIX) && !it.starts_with(HASHED_KEY_PREFIX);
-    if key.len() > KEY_BYTES_MAX {
-        return hashed_key(key).into();
+    if is_own_text(key) {
+        return String::from_utf8_lossy(key);
     }
-    let encoded = || format!("{BINARY_KEY_PREFIX}{}", BASE64.encode(key)).into();
-    headers::printable(key).filter(is_plain).map_or_else(encoded, Cow::Borrowed)
+    let mut text = Vec::new();
+    put_key_text(&mut text, key);
+    String::from_utf8(text).expect("the encodings are ASCII").into()
+}
+
+fn put_key_text(out: &mut Vec<u8>, key: &[u8]) {
+    if is_own_text(key) {
+        out.extend_from_slice(key);
+    } else if key.len() > KEY_BYTES_MAX {
+        out.extend_from_slice(hashed_key(key).as_bytes());
+    } else {
+        out.extend_from_slice(BINARY_KEY_PREFIX.as_bytes());
+        headers::put_base64(out, key);
+    }
+}
+
+/// Whether a key is its own value of `KEYS`.
+fn is_own_text(key: &[u8]) -> bool {
+    key.len() <= KEY_BYTES_MAX
+        && headers::is_printable(key)
+        && !key.starts_with(BINARY_KEY_PREFIX.as_bytes())
+        && !key.starts_with(HASHED_KEY_PREFIX.as_bytes())
 }
 
 /// Any producer can set the marks of a message, so wrong ones are ignored.

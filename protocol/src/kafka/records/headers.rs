@@ -1,13 +1,14 @@
 //! The headers that can be properties, and the JSON form of the others.
 
 use std::borrow::Cow;
+use std::ops::Deref;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use crate::properties::{self, name};
+use crate::properties::{self, NAME_END, VALUE_END, name};
 
 /// The name and the value of a header.
 pub type Header<F = Bytes> = (F, Option<F>);
@@ -25,7 +26,7 @@ const SYSTEM_NAMES: &[&str] = &[
 ];
 const SYSTEM_PREFIXES: &[&str] = &["__", "_SYS_", "INNER_", "KAFKA", "MIRROR_", "TIMER_", "TRAN_"];
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 #[serde(untagged)]
 enum Field {
     Text(String),
@@ -42,33 +43,92 @@ pub fn is_shared(key: &str) -> bool {
     key.starts_with(|it: char| it.is_ascii_lowercase()) || key == name::TAGS || !is_system()
 }
 
-/// The bytes as text, if a property can hold them and RocketMQ's clients leave them unchanged.
-pub(super) fn printable(bytes: &[u8]) -> Option<&str> {
-    let text = std::str::from_utf8(bytes).ok()?;
-    (!text.is_empty() && text.trim() == text && !text.contains(char::is_control)).then_some(text)
+/// Whether the bytes are text that a property can hold, and that RocketMQ's clients leave unchanged.
+#[inline]
+pub(super) fn is_printable(bytes: &[u8]) -> bool {
+    // A fold has no branch for each byte, so it compiles to vector instructions.
+    if bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~')) {
+        return !matches!(bytes, [] | [b' ', ..] | [.., b' ']);
+    }
+    std::str::from_utf8(bytes).is_ok_and(|it| it.trim() == it && !it.contains(char::is_control))
 }
 
-/// Appends headers to `out` while it stays within `end`. Returns the others as JSON: `[[index, name, value], …]`.
-pub(super) fn split(headers: &[Header], out: &mut Vec<u8>, end: usize) -> Option<Vec<u8>> {
-    let mut names = Vec::from_iter(headers.iter().map(|it| &it.0));
-    let mut others = Vec::new();
-    names.sort_unstable();
-    let field = |bytes: &Bytes| match std::str::from_utf8(bytes) {
-        Ok(text) if !text.contains('\0') => Field::Text(text.to_owned()),
-        _ => Field::Binary { base64: BASE64.encode(bytes) },
+/// Appends headers to the properties in `out` while it stays within `end`. If others remain, it
+/// writes them to the empty `others`, as JSON: `[[index, name, value], …]`.
+pub(super) fn split<F: Deref<Target = [u8]>>(
+    headers: &[Header<F>],
+    out: &mut Vec<u8>,
+    end: usize,
+    others: &mut Vec<u8>,
+) {
+    /// Up to this number, comparing all pairs of names is faster than sorting them.
+    const FEW: usize = 16;
+
+    let names = || headers.iter().map(|header| &header.0[..]);
+    let mut sorted = Vec::<&[u8]>::new();
+    if headers.len() > FEW {
+        sorted.extend(names());
+        sorted.sort_unstable();
+    }
+    let is_unique = |key: &[u8]| match sorted.is_empty() {
+        true => names().filter(|it| *it == key).count() == 1,
+        false => sorted.get(sorted.partition_point(|it| *it < key) + 1).is_none_or(|it| *it != key),
     };
+
     for (index, (key, value)) in headers.iter().enumerate() {
-        let is_unique = names.get(names.partition_point(|it| *it < key) + 1) != Some(&key);
-        match (printable(key), value.as_deref().and_then(printable)) {
-            (Some(key), Some(value))
-                if is_unique && is_shared(key) && out.len() + key.len() + value.len() < end =>
+        let key = &key[..];
+        match value.as_deref() {
+            Some(value)
+                if out.len() + key.len() + value.len() < end
+                    && is_property_name(key)
+                    && is_printable(value)
+                    && is_unique(key) =>
             {
-                properties::append(out, key, value.as_bytes());
+                if out.last().is_some_and(|last| *last != VALUE_END) {
+                    out.push(VALUE_END);
+                }
+                out.extend_from_slice(key);
+                out.push(NAME_END);
+                out.extend_from_slice(value);
+                out.push(VALUE_END);
             }
-            _ => others.push((index, field(key), value.as_ref().map(field))),
+            value => put_json(others, index, key, value),
         }
     }
-    (!others.is_empty()).then(|| serde_json::to_vec(&others).expect("arrays can be written"))
+    if !others.is_empty() {
+        others.push(b']');
+    }
+}
+
+fn is_property_name(key: &[u8]) -> bool {
+    is_printable(key)
+        && (key[0].is_ascii_lowercase() || std::str::from_utf8(key).is_ok_and(is_shared))
+}
+
+fn put_json(out: &mut Vec<u8>, index: usize, key: &[u8], value: Option<&[u8]>) {
+    out.extend_from_slice(if out.is_empty() { b"[[" } else { b",[" });
+    out.extend_from_slice(itoa::Buffer::new().format(index).as_bytes());
+    for field in [Some(key), value] {
+        out.push(b',');
+        match field.map(|bytes| (bytes, std::str::from_utf8(bytes))) {
+            None => out.extend_from_slice(b"null"),
+            Some((_, Ok(text))) if !text.contains('\0') => {
+                serde_json::to_writer(&mut *out, text).expect("a vector accepts all bytes");
+            }
+            Some((bytes, _)) => {
+                out.extend_from_slice(b"{\"base64\":\"");
+                put_base64(out, bytes);
+                out.extend_from_slice(b"\"}");
+            }
+        }
+    }
+    out.push(b']');
+}
+
+pub(super) fn put_base64(out: &mut Vec<u8>, bytes: &[u8]) {
+    let start = out.len();
+    out.resize(start + bytes.len().div_ceil(3) * 4, 0);
+    BASE64.encode_slice(bytes, &mut out[start..]).expect("three bytes take four characters");
 }
 
 /// Inserts the headers in `json` between those from properties. Returns `None` if `json` is malformed.

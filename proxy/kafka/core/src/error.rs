@@ -80,6 +80,9 @@ impl From<PutError> for Refusal {
 impl From<kafka_wire::Error> for Refusal {
     fn from(error: kafka_wire::Error) -> Self {
         let code = match error {
+            kafka_wire::Error::Exceeds { .. } => {
+                return Self::new(ResponseError::MessageTooLarge, error.to_string());
+            }
             kafka_wire::Error::TooLarge(_) => ResponseError::MessageTooLarge,
             kafka_wire::Error::Checksum(_) => ResponseError::CorruptMessage,
             _ => ResponseError::InvalidRecord,
