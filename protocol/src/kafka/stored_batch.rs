@@ -45,7 +45,7 @@ pub fn is_costly(body: &[u8]) -> bool {
     const CHEAP_RECORDS_MAX: i32 = 2048;
     const CHEAP_BYTES_MAX: usize = 512 << 10;
 
-    Head::of(body).is_some_and(|head| {
+    Head::unpadded(body).is_some_and(|head| {
         head.count > CHEAP_RECORDS_MAX
             || head.codec.plain_bytes_estimate(head.records(body)) > CHEAP_BYTES_MAX
     })
