@@ -41,7 +41,7 @@ pub use log::repairs::{Damaged, Repairs, damaged_in};
 pub use log::replication::{CopyError, LogFile, LogRange, QueueEnd, WaitAppended};
 pub use queue::backlog::Backlog;
 pub use queue::deletion::{DeleteError, SYSTEM_TOPIC, deleted_topic};
-pub use queue::sizes::Stretch;
+pub use queue::sizes::{Stretch, stored_bytes};
 pub use queue::{QueueRef, UNIT, Unit};
 pub use read::types::{
     Access, All, Boundary, Entry, EvenDamaged, Filter, KafkaBatches, Limits, Read, ReadError,

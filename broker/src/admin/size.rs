@@ -84,9 +84,8 @@ fn sample(store: &Store, queue: QueueRef, wanted: i64) -> io::Result<(i64, i64)>
     for place in 0..places {
         let from = start + (max - start) / places * place;
         let (_, units) = store.units(queue, from, (wanted / places).min(max - from) as usize)?;
-        for unit in units.iter().filter(|unit| !unit.is_hole()) {
-            (entries, bytes) = (entries + 1, bytes + i64::from(unit.size));
-        }
+        entries += units.iter().filter(|unit| !unit.is_hole()).count() as i64;
+        bytes += store::stored_bytes(&units).cast_signed();
     }
     Ok((entries, bytes))
 }

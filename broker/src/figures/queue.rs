@@ -1,5 +1,7 @@
 //! The progress of a group in one queue: its lag under the tag filter, its oldest message, and whether it is stuck.
 
+use std::ops::Range;
+
 use broker_core::broker::Broker;
 use broker_core::consume::filter::Tags;
 use broker_core::deleted_unread::stored_here;
@@ -7,12 +9,14 @@ use broker_state::figures::{Budget, QueueMemory, TagSample, digest};
 use broker_state::offsets::Answers;
 use broker_state::pops::ledger::{Hold, Ledger};
 use protocol::body::{Progress, QueueFigures, RESET_MS, STUCK_ATTEMPTS, STUCK_MS};
-use store::{Backlog, QueueRef};
+use store::{Access, Backlog, Limits, QueueRef, Unit};
 
 use super::messages::pending;
 
 /// The most queue entries that a tag filter is applied to, as in RocketMQ. The lag beyond them is extrapolated.
 const SAMPLE_ENTRIES: i64 = 20_000;
+/// Where it has to read the records, a sample ends after this many stored bytes.
+const SAMPLE_BYTES: u64 = 1 << 20;
 
 /// The consumers of one subscription.
 #[derive(Debug)]
@@ -226,21 +230,58 @@ impl TagCounter<'_> {
         offset < self.broker.store.local_min_offset(queue)
     }
 
-    /// Applies the tags to the first entries of a range. It reads neither messages nor the object store.
+    /// Applies the tags to the first entries of a range. It reads only the messages of Kafka batches, whose entries have
+    /// no tags, and never the object store.
     fn sample(&self, queue: QueueRef, range: Backlog, new: i64) -> Option<TagSample> {
         let store = &self.broker.store;
         let from = range.first.max(store.local_min_offset(queue));
-        let (first, units) =
+        let (first, mut units) =
             store.units(queue, from, range.messages.min(SAMPLE_ENTRIES) as usize).ok()?;
+
+        let matches = if units.iter().any(Unit::is_kafka_batch) {
+            units.truncate(affordable(&units));
+            self.read_matches(queue, first..first + units.len() as i64)?
+        } else {
+            let is_match = |unit: &Unit| !unit.is_hole() && self.tags.wants(unit.tags_code);
+            let offsets = units.iter().zip(first..);
+            offsets.filter_map(|(unit, offset)| is_match(unit).then_some(offset)).collect()
+        };
+
         let scanned = units.len() as i64;
-        let mut sample = TagSample { scanned, first: first + scanned, ..TagSample::default() };
-        for (unit, offset) in units.iter().zip(first..) {
-            if !unit.is_hole() && self.tags.wants(unit.tags_code) {
-                sample.first = sample.first.min(offset);
-                sample.matched += 1;
-                sample.delivered += i64::from(offset < new);
-            }
-        }
-        (scanned > 0).then_some(sample)
+        (scanned > 0).then(|| TagSample {
+            scanned,
+            first: matches.first().copied().unwrap_or(first + scanned),
+            matched: matches.len() as i64,
+            delivered: matches.partition_point(|offset| *offset < new) as i64,
+            ..TagSample::default()
+        })
     }
+
+    /// The offsets in a range whose messages match the tags.
+    fn read_matches(&self, queue: QueueRef, offsets: Range<i64>) -> Option<Vec<i64>> {
+        let mut matches = Vec::new();
+        let mut next = offsets.start;
+        while next < offsets.end {
+            let left = (offsets.end - next) as usize;
+            let limits = Limits { messages: left, bytes: SAMPLE_BYTES as usize, scan: left };
+            let read = self.broker.store.read(queue, next, limits, Access::Blocking, self.tags);
+            let read = read.ok().filter(|read| read.next_offset > next)?;
+
+            let found = read.entries.iter().map(|entry| entry.queue_offset);
+            matches.extend(found.filter(|offset| offsets.contains(offset)));
+            next = read.next_offset;
+        }
+        Some(matches)
+    }
+}
+
+/// The number of the first units whose records a sample may read.
+fn affordable(units: &[Unit]) -> usize {
+    let mut bytes = 0;
+    let records = units.chunk_by(|a, b| a == b).take_while(|same| {
+        let has_room = bytes < SAMPLE_BYTES;
+        bytes += store::stored_bytes(same);
+        has_room
+    });
+    records.map(<[Unit]>::len).sum()
 }

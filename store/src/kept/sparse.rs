@@ -257,9 +257,11 @@ impl Core {
     ) -> io::Result<Option<u64>> {
         let mut file: Option<Arc<Segment>> = None;
         let mut current_file = None;
+        // A batch counts when its last message is purged.
+        let living = self.unit_from(queue, end)?.map(|(_, unit)| unit.position);
         self.each_record(queue, from, &mut |offset, unit| {
             let is_same_file = file.as_ref().is_some_and(|file| unit.position < file.end());
-            if offset >= end {
+            if offset >= end || living == Some(unit.position) {
                 current_file = file.as_ref().filter(|_| is_same_file).map(|file| file.base);
                 return ControlFlow::Break(());
             }

@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 use protocol::light;
 
 use crate::kept::select::is_held;
+use crate::queue::sizes::stored_bytes;
 use crate::queue::{Queue, units};
 use crate::read::types::Access;
 use crate::shared::{Core, Store};
@@ -120,12 +121,9 @@ impl Core {
             Access::Blocking,
             &mut bytes,
         )?;
-        let mut sample: Vec<_> = units(&bytes).filter(|unit| !unit.is_hole()).collect();
+        let sample: Vec<_> = units(&bytes).filter(|unit| !unit.is_hole()).collect();
         let messages = sample.len().max(1) as u64;
-        sample.dedup();
-
-        let sample_bytes: u64 = sample.iter().map(|unit| u64::from(unit.size)).sum();
-        Ok(sample_bytes.saturating_mul(backlog.messages.unsigned_abs()) / messages)
+        Ok(stored_bytes(&sample).saturating_mul(backlog.messages.unsigned_abs()) / messages)
     }
 
     /// Prepares the part of the error for a full disk that names the largest topics. An append cannot measure them.

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::queue::{QueueRef, units};
+use crate::queue::{QueueRef, Unit, units};
 use crate::read::types::Access;
 use crate::shared::Store;
 
@@ -16,6 +16,16 @@ pub struct Stretch {
     pub end: i64,
     /// The size of the records.
     pub bytes: u64,
+}
+
+/// The size of the messages that these consecutive [units](Store::units) stand for. A batch counts once, and a part of
+/// a Kafka batch with its share.
+pub fn stored_bytes(units: &[Unit]) -> u64 {
+    let share = |same: &[Unit]| {
+        let offsets = u64::from(same[0].offsets());
+        (u64::from(same[0].size) * offsets.min(same.len() as u64)).div_ceil(offsets)
+    };
+    units.chunk_by(|a, b| a == b).filter(|same| !same[0].is_hole()).map(share).sum()
 }
 
 impl Store {
