@@ -9,8 +9,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use protocol::light;
 use protocol::record::Record;
+use protocol::{light, whole_batch};
 use tracing::error;
 
 use crate::kept::state::{Kept, OpenFile, Writer};
@@ -217,7 +217,7 @@ impl Rebuild<'_, '_, '_> {
             for (record, bytes) in records(&bytes) {
                 let position = record.physical_offset.cast_unsigned();
                 let offset = record.queue_offset;
-                if !(next..part.offsets.end).contains(&offset)
+                if !overlaps(&record, bytes, next..part.offsets.end)
                     || !(part.position..source.end).contains(&position)
                 {
                     continue;
@@ -230,7 +230,7 @@ impl Rebuild<'_, '_, '_> {
                     next = self.builder.push(&record, bytes)?;
                     damage = in_block;
                 } else {
-                    next = offset;
+                    next = next.max(offset);
                     damage = Some(position);
                 }
             }
@@ -269,7 +269,7 @@ impl Rebuild<'_, '_, '_> {
                 is_beyond |= position >= source.end;
                 let fits = record.topic == &**topic
                     && record.queue_id == *queue_id
-                    && (next..offsets.end).contains(&record.queue_offset)
+                    && overlaps(&record, bytes, next..offsets.end)
                     && (part.position..source.end).contains(&position)
                     && record.check_body().is_ok();
                 if fits {
@@ -311,6 +311,12 @@ impl Rebuild<'_, '_, '_> {
             "offset {offset} of queue {queue_id} of `{topic}` in {file} is damaged: {error}"
         )))
     }
+}
+
+/// Whether a record has one of these offsets. A purge can end inside a batch, which then stays whole.
+fn overlaps(record: &Record<'_>, bytes: &[u8], offsets: Range<i64>) -> bool {
+    let end = record.queue_offset.saturating_add(whole_batch::count(bytes) as i64);
+    record.queue_offset.max(offsets.start) < end.min(offsets.end)
 }
 
 /// The records in some bytes, each with its encoding.

@@ -290,7 +290,7 @@ impl Core {
         }
     }
 
-    /// Visits the records of a queue in the log from an offset on, each with its first offset.
+    /// Visits the records of a queue in the log from an offset on, each with its first offset that is not lower.
     pub(super) fn each_record(
         &self,
         queue: &Queue,
@@ -300,10 +300,12 @@ impl Core {
         let mut next = from;
         let mut bytes = Vec::new();
         let mut previous = None;
-        while let Some(first) = self.units(queue, next, STEP, Access::Blocking, &mut bytes)? {
-            for (offset, unit) in (first..).zip(units(&bytes)) {
-                next = offset + 1;
-                // A batch that is stored as one record has an entry for each of its messages.
+        while let Some(first) = self.entries(queue, next, STEP, Access::Blocking, &mut bytes)? {
+            next = first;
+            for unit in units(&bytes) {
+                let offset = next.max(from);
+                next += i64::from(unit.offsets());
+                // A batch of RocketMQ has an entry for each of its messages.
                 let is_new =
                     !unit.is_hole() && previous.replace(unit.position) != Some(unit.position);
                 if is_new && visit(offset, unit).is_break() {
