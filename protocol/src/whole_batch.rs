@@ -14,6 +14,7 @@ use crate::id;
 use crate::kafka::batch;
 use crate::kafka::stored_batch::{self, Head};
 use crate::message::{BatchError, batch_entries};
+use crate::mirrors::{MOVED, Moved};
 use crate::properties::{self, name as property};
 use crate::record::{self, EncodeError, Record, RecordError, at, body_crc, sys_flag};
 
@@ -234,6 +235,7 @@ impl Writer {
         let digits = added.len() - 17..added.len() - 1;
         let overhead = record::OVERHEAD + batch.topic.len() + added.len() + USUAL_NAMES_BYTES;
 
+        let moved = Moved::of_batch(batch);
         let mut index = 0;
         stored_batch::each_message(batch.body, &head, is_ordered, |message| {
             if index == 0 {
@@ -255,8 +257,10 @@ impl Writer {
                 properties: message.properties,
                 ..*batch
             };
+            let marked = moved.and_then(|moved| with_mark(&added, &record, moved, index));
+            let added = marked.as_deref().unwrap_or(&added);
             index += 1;
-            self.push(&record, &added, message.tags_code).map_err(batch::Error::new)?;
+            self.push(&record, added, message.tags_code).map_err(batch::Error::new)?;
             if self.bytes.len() > bytes_max {
                 return Err(batch::Error::TooLarge(OPENED_BYTES_MAX));
             }
@@ -286,6 +290,20 @@ impl Writer {
         });
         Ok(())
     }
+}
+
+/// Adds the mark of a retirement for message `index` of a batch, if the message has room for it.
+#[cold]
+fn with_mark(
+    added: &[u8],
+    message: &Record<'_>,
+    (first, holder): (Moved<'_>, &str),
+    index: i64,
+) -> Option<Vec<u8>> {
+    let moved = Moved { offset: first.offset.saturating_add(index), ..first };
+    let mut marked = added.to_vec();
+    properties::append(&mut marked, MOVED, moved.value(message, holder).as_bytes());
+    (message.properties.len() + marked.len() <= record::PROPERTIES_BYTES_MAX).then_some(marked)
 }
 
 /// Whether an encoded record contains a batch of RocketMQ.

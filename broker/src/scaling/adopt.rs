@@ -11,7 +11,9 @@ use broker_state::scaling::ADOPTION;
 use protocol::body::scaling::ImportCursor;
 use protocol::frame::Command;
 use protocol::header::scaling::{AdoptRecords, AdoptionProgress};
+use protocol::level::Feature;
 use protocol::record::Record;
+use protocol::whole_batch::{self, Kind};
 use remoting::clock;
 use store::{ADOPTED, Batch, NewMessage, PRESERVED_TOPIC};
 
@@ -48,22 +50,31 @@ pub fn records(context: &Context<'_>) -> Outcome {
     while !rest.is_empty() {
         let (record, size) = Record::decode(rest).map_err(invalid)?;
         record.check_body().map_err(invalid)?;
+        let offsets = whole_batch::count(&rest[..size]) as i64;
+        let is_kafka_batch = whole_batch::kind(rest) == Some(Kind::Kafka);
         rest = &rest[size..];
-        let offset = record.queue_offset;
+        let first = record.queue_offset;
+        let offset = first.saturating_add(offsets - 1);
         let topic = &*known.name;
-        if !known.retention.is_named() || !(0..store.max_offset(queue)).contains(&offset) {
+        if !known.retention.is_named() || first < 0 || offset >= store.max_offset(queue) {
             return Err(invalid(format_args!(
                 "the topic `{topic}` needs its own retention on this broker, and its queue {queue_id} must have \
                  passed offset {offset}"
             )));
         }
-        if offset < store.purged(queue) || store.is_kept(queue, offset) {
+        if offset < store.purged(queue) || store.is_kept(queue, first..offset + 1) {
             continue;
+        }
+        // The ids of a batch's messages consist of its host and its position, so they must lead to this broker.
+        let mut store_host = record.store_host;
+        if is_kafka_batch {
+            store.level().require(Feature::WholeBatches).map_err(invalid)?;
+            store_host = broker.store_host;
         }
         // The position is unique, and shows to which life of the topic the message belongs.
         let physical_offset = position + batch.bytes() as i64;
         let mut bytes = Vec::new();
-        let own = Record { queue_id, physical_offset, topic, ..record };
+        let own = Record { queue_id, physical_offset, store_host, topic, ..record };
         own.encode_into(&mut bytes).map_err(invalid)?;
         let plain = NewMessage::plain(broker.store_host, clock::now_ms(), &bytes);
         store.push(&mut batch, kept, &NewMessage { flag: ADOPTED, ..plain }).map_err(not_pushed)?;

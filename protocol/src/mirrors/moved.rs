@@ -6,10 +6,13 @@
 //!
 //! Retries and resent messages keep all properties. The seal is a hash of the value, the new broker group, the topic,
 //! the born time and the reconsume count, so it does not fit them. Clusters store this format, so it must not change.
+//!
+//! A Kafka batch has a line feed and the name of the new broker group in place of `/SEAL`. Each of its messages gets the
+//! property in the form above when the batch is opened.
 
 use crate::flows::hash;
 use crate::properties;
-use crate::record::Record;
+use crate::record::{Record, sys_flag};
 
 pub const MOVED: &str = "MIRROR_MOVED";
 
@@ -31,6 +34,16 @@ impl<'a> Moved<'a> {
         if u64::from_str_radix(found, 16) != Ok(seal(text, record, holder)) {
             return None;
         }
+        Self::parse(text)
+    }
+
+    /// Reads the property of a Kafka batch. Also returns the group that stores it.
+    pub(crate) fn of_batch(batch: &Record<'a>) -> Option<(Self, &'a str)> {
+        let (text, holder) = properties::get_str(batch.properties, MOVED)?.split_once('\n')?;
+        Some((Self::parse(text)?, holder))
+    }
+
+    fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.rsplitn(5, '/');
         let mirrors = parts.next()?;
         let retirement = parts.next()?.parse().ok()?;
@@ -43,6 +56,9 @@ impl<'a> Moved<'a> {
     pub fn value(&self, record: &Record<'_>, holder: &str) -> String {
         let Self { broker, queue, offset, retirement, mirrors } = self;
         let text = format!("{broker}/{queue}/{offset}/{retirement}/{mirrors}");
+        if sys_flag::is_kafka_batch(record.sys_flag) {
+            return format!("{text}\n{holder}");
+        }
         format!("{text}/{:x}", seal(&text, record, holder))
     }
 }

@@ -4,10 +4,11 @@
 //! a queue.
 
 use std::io;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::atomic::Ordering;
 
 use protocol::record::{Record, at};
+use protocol::whole_batch;
 use tracing::info;
 
 use crate::kept::state::Writer;
@@ -32,10 +33,10 @@ pub(crate) fn is_adoption(record: &Record<'_>) -> bool {
 }
 
 impl Store {
-    /// Whether a kept file has the message at this offset.
-    pub fn is_kept(&self, queue: QueueRef, offset: i64) -> bool {
+    /// Whether kept files have all messages at these offsets.
+    pub fn is_kept(&self, queue: QueueRef, offsets: Range<i64>) -> bool {
         let (topic, queue_id) = self.queue_name(queue);
-        self.core.is_kept(topic, queue_id, offset)
+        self.core.is_kept(topic, queue_id, offsets)
     }
 
     /// Makes the adopted messages readable that no failover can remove. Returns the log position up to which all are.
@@ -46,8 +47,14 @@ impl Store {
 }
 
 impl Core {
-    fn is_kept(&self, topic: &str, queue_id: i32, offset: i64) -> bool {
-        self.kept.tier.find(topic, queue_id, offset).is_some_and(|span| span.first <= offset)
+    fn is_kept(&self, topic: &str, queue_id: i32, offsets: Range<i64>) -> bool {
+        let mut next = offsets.start;
+        while next < offsets.end {
+            let span = self.kept.tier.find(topic, queue_id, next);
+            let Some(span) = span.filter(|span| span.first <= next) else { return false };
+            next = span.end;
+        }
+        true
     }
 
     /// Unwraps the messages that have been stored since the last call.
@@ -141,6 +148,7 @@ impl Core {
             let state = queue.state.lock();
             (state.min..state.end()).contains(&queue_offset)
         });
-        !self.is_kept(topic, queue_id, queue_offset) && (outer.flag == ADOPTED || !is_in_log)
+        let end = queue_offset.saturating_add(whole_batch::count(outer.body) as i64);
+        !self.is_kept(topic, queue_id, queue_offset..end) && (outer.flag == ADOPTED || !is_in_log)
     }
 }

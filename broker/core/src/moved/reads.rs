@@ -11,7 +11,9 @@ use protocol::frame::Command;
 use protocol::header::offset::{
     GetEarliestMsgStoretime, GetMinOffset, QueryConsumerOffset, SearchOffset,
 };
-use protocol::header::pull::{BRINGS_SUBSCRIPTION, PullMessage, PullMessageReply};
+use protocol::header::pull::{
+    BRINGS_SUBSCRIPTION, PullMessage, PullMessageReply, WANTS_KAFKA_BATCHES,
+};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request;
 use store::Boundary;
@@ -53,7 +55,8 @@ pub(crate) async fn pull(
     end: i64,
     mut request: PullMessage,
 ) -> Result<Pulled, Refusal> {
-    (request.consumer_group, request.sys_flag) = (GROUP.to_owned(), BRINGS_SUBSCRIPTION);
+    request.consumer_group = GROUP.to_owned();
+    request.sys_flag = BRINGS_SUBSCRIPTION | (request.sys_flag & WANTS_KAFKA_BATCHES);
     let reply = peers::call(broker, group, forwarded(&request)).await?;
     let code = match ReplyCode::from_wire(reply.code) {
         Some(

@@ -122,14 +122,24 @@ impl Group {
     /// queue, and if the topic does not exist.
     pub(super) async fn read(
         &self,
-        (topic, queue_id): (&str, i32),
+        queue: (&str, i32),
         tags: &str,
+        offset: &mut i64,
+    ) -> Result<Option<Vec<u8>>, Error> {
+        self.read_with(queue, Pull { tags, ..Pull::default() }, offset).await
+    }
+
+    /// Like [`Self::read`], with other options than the tags.
+    pub(super) async fn read_with(
+        &self,
+        (topic, queue_id): (&str, i32),
+        options: Pull<'_>,
         offset: &mut i64,
     ) -> Result<Option<Vec<u8>>, Error> {
         let queue = MessageQueue::new(topic, self.name.as_str(), queue_id);
         let queue = BrokerQueue { queue, address: self.address.clone() };
         loop {
-            let options = Pull { tags, messages: PULL_MESSAGES, ..Pull::default() };
+            let options = Pull { messages: PULL_MESSAGES, ..options };
             let (pulled, reply) = match self.cluster.pull_records(&queue, *offset, options).await {
                 Err(error) if error.is(ReplyCode::TopicNotExist) => return Ok(None),
                 pulled => pulled?,

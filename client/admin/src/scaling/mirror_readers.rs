@@ -7,10 +7,10 @@ use protocol::body::ClusterInfo;
 use protocol::body::mirrors::Registration;
 use protocol::body::scaling::StoredRange;
 use protocol::mirrors::{MOVED, Moved};
-use protocol::properties;
 use protocol::record::Record;
+use protocol::{properties, whole_batch};
 
-use super::group::Group;
+use super::group::{Group, records};
 use super::report::{Dependent, DependentKind, Handling, Rows};
 use crate::error::Error;
 use crate::mirrors::{self, NO_TOPIC, needs, position};
@@ -48,11 +48,19 @@ impl Readers {
         (from, to, retirement): (&Group, &Group, i64),
         out: &mut Vec<u8>,
     ) {
-        let has_passed = |mirror: &&Registration| {
-            let known = position(mirror, (record.topic, record.queue_id));
-            record.queue_offset < known.next && record.store_timestamp <= known.stored_ms
-        };
-        let ids: Vec<&str> = self.0.iter().filter(has_passed).map(|it| it.id.as_str()).collect();
+        let last_offset = record.queue_offset + whole_batch::count(bytes) as i64 - 1;
+        let ids = self.passed(record, last_offset);
+        // A mirror has stopped inside this batch, so its messages need different marks.
+        if ids != self.passed(record, record.queue_offset)
+            && let Ok(opened) = whole_batch::open(bytes)
+            && let Ok(messages) = records(&opened.bytes)
+        {
+            for (message, bytes) in &messages {
+                self.mark((message, bytes), (from, to, retirement), out);
+            }
+            return;
+        }
+
         if ids.is_empty() && !properties::contains(record.properties, MOVED) {
             return out.extend_from_slice(bytes);
         }
@@ -70,6 +78,15 @@ impl Readers {
             out.truncate(start);
             out.extend_from_slice(bytes);
         }
+    }
+
+    /// The ids of the mirrors that have passed one of the offsets of a record.
+    fn passed(&self, record: &Record<'_>, offset: i64) -> Vec<&str> {
+        let has_passed = |mirror: &&Registration| {
+            let known = position(mirror, (record.topic, record.queue_id));
+            offset < known.next && record.store_timestamp <= known.stored_ms
+        };
+        self.0.iter().filter(has_passed).map(|mirror| mirror.id.as_str()).collect()
     }
 
     /// The mirrors that have not ended, and have not given up the group since it was settled.

@@ -19,6 +19,7 @@ use super::mirror_readers::Readers;
 use super::{archives, partitions};
 use crate::error::Error;
 use crate::hazard::Hazard;
+use crate::pull::Pull;
 use crate::static_topics::mappings::Mappings;
 
 /// How long a heir may take to serve the messages that it has confirmed, and how often it is asked.
@@ -250,9 +251,11 @@ async fn copy(
     (readers, retirement): (&Readers, i64),
 ) -> Result<(), Error> {
     let request = AdoptRecords { topic: range.topic.clone(), queue_id };
+    // The messages of a batch are larger than the batch, and could exceed the topic's limit in bytes.
+    let options = Pull { wants_kafka_batches: true, ..Pull::default() };
     let mut offset = range.start;
     while offset < range.end {
-        let bytes = from.read((&range.topic, range.queue_id), "*", &mut offset).await?;
+        let bytes = from.read_with((&range.topic, range.queue_id), options, &mut offset).await?;
         if bytes.is_none() && offset < range.end {
             let reason = format!(
                 "it cannot read queue {} of `{}` at offset {offset}",
