@@ -13,6 +13,7 @@ use protocol::header::topic::KEEP_OFFSETS;
 use protocol::name;
 use protocol::record::Record;
 use protocol::reply::Refusal;
+use protocol::whole_batch::{self, Kind};
 use store::{Batch, NewMessage, QueueRef};
 
 use super::SUPER_ONLY;
@@ -37,6 +38,8 @@ pub fn records(context: &Context<'_>) -> Outcome {
     while !rest.is_empty() {
         let (record, bytes) = Record::decode(rest).map_err(invalid)?;
         record.check_body().map_err(invalid)?;
+        let offsets = whole_batch::count(&rest[..bytes]) as i64;
+        let is_kafka_batch = whole_batch::kind(rest) == Some(Kind::Kafka);
         rest = &rest[bytes..];
         // Unlike offsets, positions do not start again when the source's topic is deleted and created again.
         // After a failover that lost the end of the source's log, newer records reuse its positions.
@@ -53,11 +56,16 @@ pub fn records(context: &Context<'_>) -> Outcome {
         if keeps_offsets || is_moving {
             batch.keep_offsets();
         }
-        let message = NewMessage { properties: &[record.properties], ..copy(broker, &record) };
+        let mut message = NewMessage { properties: &[record.properties], ..copy(broker, &record) };
+        if is_kafka_batch {
+            check_takes_batches(broker, &cursor.topic)?;
+            // The sequence numbers of its producer mean nothing in this queue.
+            message.flag = 0;
+        }
         broker.store.push(&mut batch, queue, &message).map_err(not_pushed)?;
-        cursor.position = record.physical_offset.saturating_add(1);
-        cursor.offset = record.queue_offset.saturating_add(1);
-        cursor.count += 1;
+        cursor.position = record.physical_offset.saturating_add(offsets);
+        cursor.offset = record.queue_offset.saturating_add(offsets);
+        cursor.count += if is_kafka_batch { offsets } else { 1 };
         cursor.stored_ms = cursor.stored_ms.max(record.store_timestamp);
     }
     if !batch.is_empty() {
@@ -67,6 +75,13 @@ pub fn records(context: &Context<'_>) -> Outcome {
         }
     }
     body(&cursor)
+}
+
+fn check_takes_batches(broker: &Broker, topic: &str) -> Result<(), Refusal> {
+    if broker.topic(topic)?.config.stores_kafka_batches() {
+        return Ok(());
+    }
+    Err(invalid(format_args!("the topic `{topic}` does not store Kafka batches")))
 }
 
 /// The queue for the messages of the source's queue `queue_id`.

@@ -106,7 +106,8 @@ impl ServerLevel {
 }
 
 impl Cluster {
-    pub(crate) async fn level_report(&self, address: &str) -> Result<Option<LevelReport>, Error> {
+    /// The levels of a server, or `None` if it does not report them.
+    pub async fn level_report(&self, address: &str) -> Result<Option<LevelReport>, Error> {
         self.optional_request(address, RequestCode::GetLevel, Vec::new()).await
     }
 }

@@ -28,6 +28,10 @@ impl Offsets {
         self.0.range(..=offset).next_back().is_some_and(|(_, end)| offset < *end)
     }
 
+    pub(crate) fn overlaps(&self, offsets: Range<i64>) -> bool {
+        self.0.range(..offsets.end).next_back().is_some_and(|(_, end)| offsets.start < *end)
+    }
+
     /// The number of offsets from `first` on.
     pub(crate) fn count_from(&self, first: i64) -> u64 {
         let lengths = self.0.iter().map(|(start, end)| end.saturating_sub(first.max(*start)));
@@ -78,6 +82,8 @@ mod tests {
         }
         assert_eq!([38, 50].map(|first| offsets.count_from(first)), [2, 0]);
         assert_eq!([4, 5, 39, 40].map(|at| offsets.contains(at)), [false, true, true, false]);
+        let ranges = [0..5, 0..6, 39..50, 40..50];
+        assert_eq!(ranges.map(|range| offsets.overlaps(range)), [false, true, true, false]);
     }
 
     #[test]

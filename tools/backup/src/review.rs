@@ -19,7 +19,7 @@ use crate::image::{Image, Reader};
 use crate::manifest::{ArchivedFile, Tier};
 use crate::objects::intact;
 use crate::offsets::Ages;
-use crate::state::{State, Topic, is_for_kept_file, offsets, preserved};
+use crate::state::{State, Topic, is_for_kept_file, messages, offsets, preserved};
 
 /// Numbers of messages by the name of a topic or group.
 pub type Counts = BTreeMap<String, u64>;
@@ -121,7 +121,7 @@ impl Review {
         } else if let Some(inner) = preserved(record) {
             let contents = self.topics.entry(inner.topic.to_owned()).or_default();
             let end = contents.preserved_ends.entry(inner.queue_id).or_default();
-            *end = inner.queue_offset.saturating_add(1).max(*end);
+            *end = offsets(&inner).end.max(*end);
             if is_for_kept_file(record) {
                 self.see_message(&inner);
             }
@@ -131,7 +131,7 @@ impl Review {
                 self.see_message(record);
             }
             if is_in_window {
-                self.topics.entry(record.topic.to_owned()).or_default().in_window += 1;
+                self.contents(record.topic).in_window += messages(record).cast_unsigned();
             }
             self.see_definition(record);
         }

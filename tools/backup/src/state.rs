@@ -147,7 +147,7 @@ pub(crate) fn position(record: &Record<'_>) -> u64 {
     record.physical_offset.cast_unsigned()
 }
 
-/// The number of messages in a record, which is a whole batch in a topic with `queue.type=BatchCQ`.
+/// The number of messages in a record, which can be a whole batch.
 pub(crate) fn messages(record: &Record<'_>) -> i64 {
     let is_batch = record.sys_flag & sys_flag::INNER_BATCH != 0;
     let number = is_batch.then(|| properties::get_number(record.properties, property::INNER_NUM));

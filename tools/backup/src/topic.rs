@@ -18,13 +18,13 @@ use protocol::{internal, name};
 use remoting::clock::rfc3339;
 
 use crate::error::Error;
-use crate::image::{Image, candidates};
+use crate::image::{Image, Visitor, candidates};
 use crate::observer::{Meter, Observer};
 use crate::offsets::Offsets;
 use crate::registry_records::RegistryRecords;
 use crate::repository::Repository;
 use crate::select::{Point, groups_at};
-use crate::state;
+use crate::{batches, state};
 use import::{Connection, Importer};
 pub use options::{TopicGroup, TopicOptions, TopicReport};
 use source::Source;
@@ -251,28 +251,27 @@ fn copy(
     let mut copied = BTreeMap::<i32, Offsets>::new();
     for round in 0..=segments.values().map(BTreeSet::len).max().unwrap_or(0) {
         for (source, importer) in sources.iter().zip(&mut importers) {
-            source.each_message(&mut |record| {
-                if segment_of(record) != round {
-                    return Ok(());
-                }
-                if source.state.mapping.is_some() && !source.is_compacted() {
-                    let offsets = copied.entry(record.queue_id).or_default();
-                    if offsets.contains(record.queue_offset) {
-                        return Ok(());
-                    }
-                    offsets.insert(state::offsets(record));
-                }
-
-                let messages = state::messages(record);
-                let end = record.queue_offset.saturating_add(messages);
-                for (group, offsets) in &source.state.offsets {
-                    if offsets.get(&record.queue_id).is_none_or(|it| end > *it) {
+            let mut restore = |record: &Record<'_>| {
+                let offsets = state::offsets(record);
+                for (group, committed) in &source.state.offsets {
+                    let first = committed.get(&record.queue_id).copied().unwrap_or(0);
+                    if let unread @ 1.. = offsets.end.saturating_sub(first.max(offsets.start)) {
                         *report.consumers.entry(group.clone()).or_default() +=
-                            messages.cast_unsigned();
+                            unread.cast_unsigned();
                     }
                 }
                 meter.add(record.body.len() as u64);
                 importer.add_message(record)
+            };
+
+            source.each_message(&mut |record| {
+                if segment_of(record) != round {
+                    return Ok(());
+                }
+                if source.state.mapping.is_none() || source.is_compacted() {
+                    return restore(record);
+                }
+                each_new(record, copied.entry(record.queue_id).or_default(), &mut restore)
             })?;
             importer.flush()?;
         }
@@ -289,6 +288,19 @@ fn copy(
     }
     report.consumers.retain(|group, _| !internal::is_group(group));
     Ok(())
+}
+
+/// Visits the messages of a record that are not among the `copied` ones of its queue, and adds them to these.
+fn each_new(record: &Record<'_>, copied: &mut Offsets, see: Visitor<'_>) -> Result<(), Error> {
+    let offsets = state::offsets(record);
+    if !copied.overlaps(offsets.clone()) {
+        copied.insert(offsets);
+        return see(record);
+    }
+    if !batches::can_be_opened(record) || offsets.clone().all(|it| copied.contains(it)) {
+        return Ok(());
+    }
+    batches::each_opened(record, &mut |message| each_new(message, copied, see))
 }
 
 /// The offsets at which each queue of a static topic has moved. A queue that has moved is in order only if its

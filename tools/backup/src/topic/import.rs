@@ -8,6 +8,7 @@ use admin::cluster::{Cluster, Master, body};
 use protocol::attributes::QUEUE_TYPE;
 use protocol::body::scaling::{ImportCursor, RELEASED_TIMERS_TOPIC};
 use protocol::header::scaling::ImportRecords;
+use protocol::level::Feature;
 use protocol::light;
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag};
@@ -15,8 +16,9 @@ use tokio::runtime::Runtime;
 
 use super::options::{TopicGroup, TopicOptions};
 use super::source::Source;
+use crate::batches::{each_opened, is_of_kafka};
 use crate::error::Error;
-use crate::state::messages;
+use crate::state::{messages, offsets};
 
 /// A master waits for its disk and its replicas before it answers.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,8 +49,10 @@ pub(super) struct Importer<'a> {
     time_ms: i64,
     queues: BTreeMap<i32, Queue>,
     buffered_bytes: usize,
-    /// The messages of earlier runs that the cursors do not count, because they count a batch as one.
+    /// The messages of earlier runs that the cursors do not count, because they count a batch of RocketMQ as one.
     batched: i64,
+    /// Whether the master stores Kafka's batches whole in the topic. It is asked at the first one.
+    takes_kafka_batches: Option<bool>,
 }
 
 #[derive(Debug, Default)]
@@ -80,8 +84,17 @@ impl<'a> Importer<'a> {
         let target = master.name.clone();
         let counts = TopicGroup { source: name, target, ..TopicGroup::default() };
         let time_ms = source.image.time_ms;
-        let queues = BTreeMap::new();
-        Self { counts, master, connection, options, time_ms, queues, buffered_bytes: 0, batched: 0 }
+        Self {
+            counts,
+            master,
+            connection,
+            options,
+            time_ms,
+            queues: BTreeMap::new(),
+            buffered_bytes: 0,
+            batched: 0,
+            takes_kafka_batches: None,
+        }
     }
 
     /// Asks the master for the cursors of earlier runs. Without the topic, it can have only that of delayed messages.
@@ -97,7 +110,8 @@ impl<'a> Importer<'a> {
             return Ok(());
         }
         source.each_message(&mut |record| {
-            if self.queues.get(&record.queue_id).is_some_and(|it| record.queue_offset < it.next) {
+            let queue = self.queues.get(&record.queue_id);
+            if queue.is_some_and(|it| record.queue_offset < it.next) && !is_of_kafka(record) {
                 self.batched += messages(record) - 1;
             }
             Ok(())
@@ -116,7 +130,35 @@ impl<'a> Importer<'a> {
     pub(super) fn add_message(&mut self, record: &Record<'_>) -> Result<(), Error> {
         self.counts.messages += messages(record).cast_unsigned();
         self.counts.bytes += record.body.len() as u64;
+        if is_of_kafka(record) && !self.stays_whole(record)? {
+            return each_opened(record, &mut |message| self.add(message.queue_id, message));
+        }
         self.add(record.queue_id, record)
+    }
+
+    /// Whether a Kafka batch is added as it is. An earlier run may have stored some of its messages.
+    fn stays_whole(&mut self, batch: &Record<'_>) -> Result<bool, Error> {
+        let next = self.queues.get(&batch.queue_id).map_or(0, |queue| queue.next);
+        if next > batch.queue_offset {
+            return Ok(next >= offsets(batch).end);
+        }
+        if self.options.dry_run {
+            return Ok(true);
+        }
+
+        let takes_batches = self.takes_kafka_batches.map_or_else(|| self.ask_for_form(), Ok)?;
+        self.takes_kafka_batches = Some(takes_batches);
+        Ok(takes_batches)
+    }
+
+    fn ask_for_form(&self) -> Result<bool, Error> {
+        let Connection { cluster, runtime } = self.connection;
+        let address = &self.master.address;
+        let level = runtime.block_on(cluster.level_report(address))?.and_then(|it| it.stored);
+        let topic = runtime.block_on(cluster.topic_config(address, &self.options.target))?;
+
+        Ok(level.is_some_and(|level| level.allows(Feature::WholeBatches))
+            && topic.is_some_and(|topic| topic.stores_kafka_batches()))
     }
 
     pub(super) fn add_delayed(&mut self, record: &Record<'_>) -> Result<(), Error> {
@@ -147,7 +189,7 @@ impl<'a> Importer<'a> {
         self.buffered_bytes += bytes.len();
         let queue = self.queues.entry(queue_id).or_default();
         queue.records.extend(bytes);
-        queue.waiting += 1;
+        queue.waiting += if is_of_kafka(record) { messages(record) } else { 1 };
         if self.buffered_bytes > BUFFERED_BYTES_MAX { self.flush() } else { Ok(()) }
     }
 
@@ -161,7 +203,7 @@ impl<'a> Importer<'a> {
         if queue_id == DELAYED {
             properties::set(&mut text, property::REAL_TOPIC, target.as_bytes());
         }
-        if record.sys_flag & sys_flag::INNER_BATCH != 0 {
+        if record.sys_flag & sys_flag::INNER_BATCH != 0 && !is_of_kafka(record) {
             properties::set(&mut text, property::INNER_BASE, store::INNER_BASE_BLANK.as_bytes());
         }
         if let Some(names) = properties::get_str(record.properties, property::INNER_MULTI_DISPATCH)

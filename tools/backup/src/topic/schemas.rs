@@ -19,6 +19,7 @@ use serde::Serialize;
 use super::import::Connection;
 use super::options::{TopicOptions, TopicReport};
 use super::source::Source;
+use crate::batches::{each_opened, is_of_kafka};
 use crate::error::Error;
 use crate::registry_records::{RegistryRecords, each_record};
 
@@ -39,7 +40,9 @@ pub(super) fn restore(
             ids.extend(ids_in(record).into_iter().filter(|id| source.schema(*id).is_some()));
             Ok(())
         };
-        group.each_message(&mut see)?;
+        group.each_message(&mut |record| {
+            if is_of_kafka(record) { each_opened(record, &mut see) } else { see(record) }
+        })?;
         if options.with_delayed {
             group.each_delayed(&mut see)?;
         }

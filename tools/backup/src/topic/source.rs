@@ -9,6 +9,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag};
 
 use super::earlier::Earlier;
+use crate::batches;
 use crate::error::Error;
 use crate::image::{Image, Visitor};
 use crate::manifest::{Piece, Tier};
@@ -129,11 +130,9 @@ impl<'a> Source<'a> {
                 return Ok(());
             }
             let end = ends.entry(record.queue_id).or_default();
-            if record.queue_offset < *end {
-                return Ok(());
-            }
-            *end = offsets(record).end;
-            see(record)
+            let from = self.state.first_offset(record.queue_id).max(*end);
+            *end = offsets(record).end.max(*end);
+            batches::each_from(record, from, see)
         };
         self.found.earlier.each_record(&self.image, &mut see_once)?;
         self.image.each_record(|piece| self.has_messages(piece), &mut see_once)
