@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use protocol::record::{self, BLANK_BYTES, RecordError};
+use protocol::record::{self, BLANK_BYTES, FIXED_HEAD, RecordError, at};
+use protocol::whole_batch::{self, Kind};
 use remoting::blocking::{in_place, spawn_blocking};
 use remoting::socket;
 use store::{Hold, LogFile, LogRange, Store};
@@ -73,11 +74,12 @@ pub(crate) async fn serve_slave(
     let (mut reader, mut writer) = stream.split();
     let give = async {
         let mut from = from;
+        let mut guard = BatchGuard { next: from };
         loop {
             let for_read = store.clone();
-            let at = from;
-            let read = spawn_blocking(move || for_read.log_bytes(at, PIECE_BYTES));
-            let bytes = read.await.map_err(std::io::Error::other)??;
+            let read = spawn_blocking(move || for_read.log_bytes(from, PIECE_BYTES + FIXED_HEAD));
+            let mut bytes = read.await.map_err(std::io::Error::other)??;
+            bytes.truncate(guard.sendable(&bytes, from)?);
             if bytes.is_empty() {
                 let grown = tokio::time::timeout(HEARTBEAT, store.appended_beyond(from)).await;
                 if grown.is_ok() {
@@ -106,6 +108,50 @@ pub(crate) async fn serve_slave(
     tokio::select! {
         outcome = give => outcome,
         outcome = listen => outcome,
+    }
+}
+
+/// Ends the log for a stock slave before the first Kafka batch, which it would deliver as one binary message.
+struct BatchGuard {
+    /// The first position at which a record may begin that has not been examined.
+    next: u64,
+}
+
+impl BatchGuard {
+    /// The length of the next piece. `bytes` has the log from `position` on, with the heads of all records that begin
+    /// in that piece.
+    fn sendable(&mut self, bytes: &[u8], position: u64) -> Result<usize, LeaderError> {
+        let piece = bytes.len().min(PIECE_BYTES);
+        while self.next < position + piece as u64 {
+            let start = (self.next - position) as usize;
+            let head = &bytes[start..];
+            // A slave can continue inside a record, and the end of a file has none.
+            let Some(size) = record_size(head, self.next) else {
+                self.next += 1;
+                continue;
+            };
+
+            if whole_batch::kind(head) == Some(Kind::Kafka) {
+                return if start > 0 {
+                    Ok(start)
+                } else {
+                    Err(LeaderError::KafkaBatch { position })
+                };
+            }
+            self.next += size as u64;
+        }
+        Ok(piece)
+    }
+}
+
+/// The size of the record whose head is at this position, if there is one.
+fn record_size(head: &[u8], position: u64) -> Option<usize> {
+    if head.get(at::PHYSICAL_OFFSET..at::SYS_FLAG)? != position.to_be_bytes() {
+        return None;
+    }
+    match record::peek(head) {
+        Ok(size) | Err(RecordError::Truncated { need: size, .. }) => Some(size),
+        Err(_) => None,
     }
 }
 
@@ -376,6 +422,39 @@ mod tests {
             let found = found.mismatch(&copy);
             assert_eq!(found.is_some(), reason.is_some(), "{found:?}");
             assert!(found.unwrap_or_default().starts_with(reason.unwrap_or_default()));
+        }
+    }
+
+    #[test]
+    fn a_stock_slave_gets_the_log_up_to_the_first_kafka_batch_wherever_it_continues() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = Config::new(dir.path(), Clock::new(|| 0, || 0));
+        let config = Config { segment_bytes: 128 << 10, maintenance: false, ..config };
+        let master = Store::open(config).unwrap();
+        master.raise_level(protocol::level::Level::NEWEST).unwrap();
+
+        let append = |message: NewMessage<'_>| {
+            let mut batch = Batch::new();
+            master.push(&mut batch, master.queue("t", 0).unwrap(), &message).unwrap();
+            master.append(&mut batch, 0).unwrap().start
+        };
+        let plain = NewMessage::plain(SocketAddr::from(([127, 0, 0, 1], 1)), 0, &[7; 1000]);
+        for _ in 0..200 {
+            append(plain);
+        }
+        let sys_flag = record::sys_flag::INNER_BATCH | record::sys_flag::KAFKA_BATCH;
+        let stop = append(NewMessage { sys_flag, properties: &[b"INNER_NUM\x012\x02"], ..plain });
+        append(plain);
+
+        // The last two starts put the head of the batch across the end of a piece, and at its end.
+        let before = stop - PIECE_BYTES as u64;
+        for mut from in [0, 5000, stop, before + 10, before] {
+            let mut guard = BatchGuard { next: from };
+            let bytes = |from| master.log_bytes(from, PIECE_BYTES + FIXED_HEAD).unwrap();
+            while let Ok(length @ 1..) = guard.sendable(&bytes(from), from) {
+                from += length as u64;
+            }
+            assert_eq!(from, stop);
         }
     }
 }

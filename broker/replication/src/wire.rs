@@ -24,6 +24,12 @@ pub(crate) enum LeaderError {
     Unexpected,
     #[error("the follower acknowledged position {received}, which is beyond the end of the log")]
     Beyond { received: u64 },
+    #[error(
+        "an Apache RocketMQ slave cannot read the batch of a Kafka producer at position {position}; run the slave \
+         with FerroMQ, or set kafka.storage=messages for the topics of Kafka producers and start the slave with an \
+         empty store once the master has begun a new log file"
+    )]
+    KafkaBatch { position: u64 },
     #[error("the log is closed")]
     Closed,
     #[error(transparent)]

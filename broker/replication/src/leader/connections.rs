@@ -168,6 +168,7 @@ impl Leader {
             LeaderError::Frame(_)
             | LeaderError::Unexpected
             | LeaderError::Beyond { .. }
+            | LeaderError::KafkaBatch { .. }
             | LeaderError::Opening(_),
         ) = outcome
         {
