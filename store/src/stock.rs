@@ -6,6 +6,8 @@ pub(crate) mod export;
 pub mod files;
 mod gaps;
 pub(crate) mod index;
+pub(crate) mod new_log;
+mod opened;
 pub(crate) mod queues;
 
 use std::collections::BTreeSet;

@@ -10,9 +10,11 @@ use ::store::stock::ReadLock;
 use ::store::tier::{Progress, restore as restore_store};
 use ::store::{Comparison, Store};
 use admin::text::counted;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use broker::config::Config;
+use broker::migration::export::check_batches;
 use broker::migration::layout::Layout;
+use broker::migration::log_sizes;
 use clap::{Args as ClapArgs, Subcommand};
 use cli::output::{Format, Table};
 use serde_json::json;
@@ -39,7 +41,7 @@ enum Command {
     /// Copy a RocketMQ store with a DLedger log, or with a log in several directories, to a new store. The original is not changed.
     Import(migration::Import),
     /// Write the consume queues, tables and checkpoints that a RocketMQ broker needs to open this store.
-    Export(StoreArgs),
+    Export(Export),
     /// Compare FerroMQ's queues with the consume queues that a RocketMQ broker left in the store, entry by entry.
     Verify(StoreArgs),
     /// Restore a store from tiered storage into an empty directory.
@@ -53,6 +55,16 @@ enum Command {
         #[arg(long, value_name = "FILE")]
         out: PathBuf,
     },
+}
+
+/// The flags of `ferromq server store export`.
+#[derive(Debug, ClapArgs)]
+struct Export {
+    #[command(flatten)]
+    store: StoreArgs,
+    /// Write a new store for RocketMQ in this empty folder; a store with the batches of Kafka producers needs it.
+    #[arg(long, value_name = "FOLDER")]
+    to: Option<PathBuf>,
 }
 
 /// The flags of `ferromq server store restore`.
@@ -86,9 +98,14 @@ pub(crate) fn run(args: Args) -> Result<()> {
     match command {
         Command::Inspect(source) => migration::inspect(&source, output)?,
         Command::Import(args) => changed(migration::import(&args)?)?,
-        Command::Export(offline) => {
-            let warnings = export(checked_config(&offline)?)?;
-            let done = format!("{} can be opened by a stock broker", offline.root.display());
+        Command::Export(Export { store, to }) => {
+            let config = checked_config(&store)?;
+            let warnings = match &to {
+                Some(target) => export_copy(config, target)?,
+                None => export(config)?,
+            };
+            let root = to.unwrap_or(store.root);
+            let done = format!("{} can be opened by a stock broker", root.display());
             changed([vec![done], warnings].concat().join(". Warning: "))?;
         }
         Command::Verify(offline) => {
@@ -144,7 +161,7 @@ fn export(config: Config) -> Result<Vec<String>> {
     let mut files = layout(&config).log_files()?;
     // A preallocated file is removed when the store closes.
     files.retain(|file| file.base <= store.last_file().base);
-    let size_warning = broker::migration::log_sizes::check(&files);
+    let size_warning = check_batches(&store).and_then(|()| log_sizes::check(&files));
     if size_warning.is_err() {
         store.close()?;
     }
@@ -154,6 +171,23 @@ fn export(config: Config) -> Result<Vec<String>> {
     progress.label("writing the consume queues");
     warnings.extend(broker::migration::export::export(config, &store, not_returned)?);
     Ok(warnings)
+}
+
+/// Writes a new store for a stock broker, and returns the warnings.
+fn export_copy(config: Config, target: &Path) -> Result<Vec<String>> {
+    broker::migration::import::require_empty(target)?;
+    let progress = cli::progress::Progress::start("opening the store");
+    let store = open(&config)?;
+
+    progress.label("copying the messages");
+    let copied = broker::migration::export::export_copy(config, &store, target);
+    store.close()?;
+    let warnings = copied.with_context(|| {
+        format!("{} is incomplete; delete its contents before you try again", target.display())
+    })?;
+
+    let files = Layout::new(target, |_| None).log_files()?;
+    Ok(log_sizes::check(&files)?.into_iter().chain(warnings).collect())
 }
 
 /// Compares a stock broker's consume queues with the queues that FerroMQ builds from the log.

@@ -1,12 +1,15 @@
 //! Prepares the store of a stopped broker for a stock broker.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use broker_state::config::Config;
 use broker_state::{files, topics};
+use protocol::body::TopicConfig;
 use protocol::name::OWN_PREFIX;
 use protocol::retention::Retention;
 use remoting::clock;
@@ -14,11 +17,13 @@ use remoting::pool::Pool;
 use remoting::process::Shutdown;
 use store::{Exported, StockFiles, Store};
 
-use super::compacted;
+use super::{compacted, import};
 use crate::process;
 
 /// The topics that one warning names.
 const NAMED_MAX: usize = 10;
+
+type Topics = BTreeMap<String, TopicConfig>;
 
 /// Writes the timers, tables and queues of a stock broker, and closes the store. Returns a warning for each difference
 /// that consumers will see. `not_returned` has the topics with kept messages that are not in the log.
@@ -27,8 +32,40 @@ pub fn export(
     store: &Arc<Store>,
     not_returned: BTreeSet<String>,
 ) -> Result<Vec<String>> {
-    let root = config.store_root.clone();
     let queue_files = stock_files(&config);
+    let topics = hand_back(config, store)?;
+    finish(store, queue_files, &topics, not_returned)
+}
+
+/// Fails if a stock broker cannot use the log as it is.
+pub fn check_batches(store: &Store) -> Result<()> {
+    let Some(topics) = named(store.topics_with_kafka_batches()?) else { return Ok(()) };
+    bail!(
+        "RocketMQ cannot read the batches of Kafka producers in these topics: {topics}. Add `--to FOLDER` to write a \
+         new store that has their messages"
+    )
+}
+
+/// Like [`export`], for a copy of the store in `target`, which must be empty. The copy has no Kafka batches.
+pub fn export_copy(config: Config, store: &Arc<Store>, target: &Path) -> Result<Vec<String>> {
+    let queue_files = stock_files(&config);
+    let topics = hand_back(config, store)?;
+
+    let copy = store.copy_opened(target)?;
+    let folder = File::open(target)?;
+    import::copy_tables(store.root(), target)?;
+    let warnings = finish(&copy, queue_files, &topics, BTreeSet::new())?;
+
+    // Without FerroMQ's own files, a later move from RocketMQ imports the copy like any other store.
+    drop(copy);
+    std::fs::remove_dir_all(target.join("ferromq"))?;
+    machine::file::sync_tree(target, &folder)?;
+    Ok(warnings)
+}
+
+/// Writes the timers and the tables of a stock broker, and returns the topics.
+fn hand_back(config: Config, store: &Arc<Store>) -> Result<Topics> {
+    let root = config.store_root.clone();
     let listed = files::read(&root).topics.value.topic_config_table;
     let mut added = topics::system_topics(&config);
     added.retain(|topic| !listed.contains_key(&topic.topic_name));
@@ -44,8 +81,16 @@ pub fn export(
     }
     store.flush()?;
     files::export(&broker.state, &root, clock::now_ms())?;
-    let topics = files::topics_file(&broker.state).topic_config_table;
-    drop(broker);
+    Ok(files::topics_file(&broker.state).topic_config_table)
+}
+
+/// Writes the queues, closes the store, and returns the warnings.
+fn finish(
+    store: &Store,
+    queue_files: StockFiles,
+    topics: &Topics,
+    not_returned: BTreeSet<String>,
+) -> Result<Vec<String>> {
     let has_messages =
         |name: &str| store.queues_of(name).iter().any(|it| store.max_offset(it.1) > 0);
     let compacted = topics.values().filter(|it| it.is_compacted() && has_messages(&it.topic_name));
@@ -103,13 +148,18 @@ fn warnings(
             not_returned,
         ),
     ];
-    let warning = |(text, topics): (&str, BTreeSet<String>)| {
-        let topics: Vec<String> =
-            topics.into_iter().filter(|it| !it.starts_with(OWN_PREFIX)).collect();
-        let (named, others) = topics.split_at(topics.len().min(NAMED_MAX));
-        let more =
-            if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-        (!named.is_empty()).then(|| format!("{text}. Topics: {}{more}", named.join(", ")))
+    let warning = |(text, mut topics): (&str, BTreeSet<String>)| {
+        topics.retain(|topic| !topic.starts_with(OWN_PREFIX));
+        named(topics).map(|topics| format!("{text}. Topics: {topics}"))
     };
     differences.into_iter().filter_map(warning).collect()
+}
+
+/// A list of the first topics, if there are any.
+fn named(topics: BTreeSet<String>) -> Option<String> {
+    let topics = Vec::from_iter(topics);
+    let (named, others) = topics.split_at(topics.len().min(NAMED_MAX));
+    let more =
+        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    (!named.is_empty()).then(|| format!("{}{more}", named.join(", ")))
 }

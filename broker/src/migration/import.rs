@@ -105,11 +105,19 @@ fn sources(source: &Layout) -> Result<Sources> {
     Ok(Sources { plain, member, data })
 }
 
+/// Fails unless a folder is empty or absent.
+pub fn require_empty(target: &Path) -> Result<()> {
+    let is_empty = entries(target)?.iter().all(|path| file_name(path) == "lost+found");
+    ensure!(is_empty, "{} is not empty; specify a new folder", target.display());
+    Ok(())
+}
+
 /// Marks `target` as unfinished and removes the rest of an interrupted import. Returns the locked marker.
 fn begin(target: &Path) -> Result<File> {
     let path = target.join(UNFINISHED_IMPORT);
-    let is_empty = entries(target)?.iter().all(|path| file_name(path) == "lost+found");
-    ensure!(is_empty || path.exists(), "{} is not empty; specify a new folder", target.display());
+    if !path.exists() {
+        require_empty(target)?;
+    }
     fs::create_dir_all(target).with_context(|| format!("cannot create {}", target.display()))?;
     let marker =
         File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
@@ -127,8 +135,8 @@ fn clear(target: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Copies the tables, the ends of the queues and the compaction logs, in the form in which a first start imports them.
-fn copy_state(source: &Path, target: &Path) -> Result<()> {
+/// Copies RocketMQ's files in the folder `config`.
+pub(super) fn copy_tables(source: &Path, target: &Path) -> Result<()> {
     fs::create_dir(target.join("config"))?;
     for path in entries(&source.join("config"))?.iter().filter(|path| path.is_file()) {
         let name = file_name(path);
@@ -136,6 +144,12 @@ fn copy_state(source: &Path, target: &Path) -> Result<()> {
             fs::copy(path, target.join("config").join(name))?;
         }
     }
+    Ok(())
+}
+
+/// Copies the tables, the ends of the queues and the compaction logs, in the form in which a first start imports them.
+fn copy_state(source: &Path, target: &Path) -> Result<()> {
+    copy_tables(source, target)?;
     let first_file = |folder: PathBuf, base: u64| {
         fs::create_dir_all(&folder)?;
         File::create(folder.join(format!("{base:020}")))

@@ -1,20 +1,21 @@
 //! Writes the kept messages to log files before the start of the log, because RocketMQ reads nothing else.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, BufWriter, Write};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use machine::atomic_file::write_atomically;
+use protocol::level::Feature;
 use protocol::light;
-use protocol::record::{BLANK_BYTES, Record, at, blank};
+use protocol::record::Record;
+use protocol::whole_batch::{self, Kind};
 
 use crate::kept::state::write_manifest;
-use crate::log::segment::{file_name, sync_dir};
 use crate::queue::QueueRef;
 use crate::recovery::REBUILD;
 use crate::shared::{Core, Store};
+use crate::stock::new_log::{Layout, NewLog};
 use crate::stock::queues::remove_dir;
 use crate::tier::catalog::Span;
 use crate::tier::manifest::Manifest;
@@ -27,6 +28,36 @@ const RETURNED: &str = "kept.exported";
 type Counts = BTreeMap<(Arc<str>, i32), i64>;
 
 impl Store {
+    /// The topics whose queues have a Kafka batch in the log or in a kept file, even a purged one. A stock broker would
+    /// deliver such a batch as one binary message. Reads the disk.
+    pub fn topics_with_kafka_batches(&self) -> io::Result<BTreeSet<String>> {
+        let core = &self.core;
+        let mut topics = BTreeSet::new();
+        if !self.level().allows(Feature::WholeBatches) {
+            return Ok(topics);
+        }
+
+        for (_, queue) in core.queues.all() {
+            let topic = &*core.queues.topic(queue).name;
+            core.each_record(queue, 0, &mut |_, unit| {
+                if !unit.is_kafka_batch() {
+                    return ControlFlow::Continue(());
+                }
+                topics.insert(topic.to_owned());
+                ControlFlow::Break(())
+            })?;
+        }
+
+        core.each_kept_record(&mut |bytes| {
+            if whole_batch::kind(bytes) == Some(Kind::Kafka) {
+                let (record, _) = Record::decode(bytes).map_err(io::Error::other)?;
+                topics.insert(record.topic.to_owned());
+            }
+            Ok(())
+        })?;
+        Ok(topics)
+    }
+
     /// Moves the kept messages into the log, and opens the store again. The store must have no other user.
     ///
     /// Also returns the topics whose kept messages are not in the log afterwards. A log has too few positions before its
@@ -47,9 +78,11 @@ impl Store {
             return Ok((self, counts.keys().map(|(topic, _)| topic.to_string()).collect()));
         };
 
-        let parts = core.write_parts(Layout { file_bytes, position: start })?;
+        let mut log = NewLog::new(&core.config.commit_log, Layout { file_bytes, position: start });
+        core.each_kept_record(&mut |record| log.write(record).map(drop))?;
+        log.close_file()?;
         self.close()?;
-        core.replace_kept_files(&parts)?;
+        core.replace_kept_files(log)?;
 
         let config = core.config.clone();
         drop(self);
@@ -79,53 +112,6 @@ impl Store {
     fn count(&self, topic: &str, queue_id: i32) -> i64 {
         self.find_queue(topic, queue_id).map_or(0, |queue| self.backlog(queue, [0])[0].messages)
     }
-}
-
-/// The end of a log that is being laid out.
-struct Layout {
-    file_bytes: u64,
-    position: u64,
-}
-
-impl Layout {
-    /// Returns the position of the next record. Each file has room for the mark at its end.
-    fn place(&mut self, size: usize) -> io::Result<u64> {
-        let needed = (size + BLANK_BYTES) as u64;
-        if needed > self.file_bytes {
-            return Err(io::Error::other(format!(
-                "a kept message of {size} bytes does not fit into a log file"
-            )));
-        }
-
-        if needed > self.left() {
-            self.position += self.left();
-        }
-        self.position += size as u64;
-        Ok(self.position - size as u64)
-    }
-
-    fn left(&self) -> u64 {
-        self.file_bytes - self.position % self.file_bytes
-    }
-}
-
-/// A new log file, which has another name until all are written.
-struct Part {
-    out: BufWriter<File>,
-    left: u64,
-}
-
-impl Part {
-    fn finish(mut self, file_bytes: u64) -> io::Result<()> {
-        self.out.write_all(&blank(self.left as u32))?;
-        let file = self.out.into_inner().map_err(io::IntoInnerError::into_error)?;
-        file.set_len(file_bytes)?;
-        file.sync_all()
-    }
-}
-
-fn part_of(path: &Path) -> PathBuf {
-    path.with_extension("part")
 }
 
 impl Core {
@@ -163,43 +149,10 @@ impl Core {
         Ok(())
     }
 
-    /// Writes the new log files, and returns their final paths. After a failure, none of them is left.
-    fn write_parts(&self, mut layout: Layout) -> io::Result<Vec<PathBuf>> {
-        let mut paths = Vec::new();
-        let mut part: Option<Part> = None;
-        let written = self.each_kept_record(&mut |bytes| {
-            let position = layout.place(bytes.len())?;
-            if position.is_multiple_of(layout.file_bytes) {
-                part.take().map_or(Ok(()), |part| part.finish(layout.file_bytes))?;
-                let path = self.config.commit_log.join(file_name(position));
-                let file = File::create(part_of(&path))?;
-                paths.push(path);
-                part = Some(Part { out: BufWriter::with_capacity(1 << 20, file), left: 0 });
-            }
-
-            let part = part.as_mut().ok_or_else(|| {
-                io::Error::other("the log does not begin at a multiple of its file size")
-            })?;
-            part.left = layout.left();
-            part.out.write_all(&moved(bytes, position))
-        });
-
-        let finished =
-            written.and_then(|()| part.map_or(Ok(()), |part| part.finish(layout.file_bytes)));
-        if finished.is_err() {
-            paths.iter().try_for_each(|path| std::fs::remove_file(part_of(path)))?;
-        }
-        finished.map(|()| paths)
-    }
-
     /// Adds the new files to the log of the closed store. The kept files leave last, so an interruption loses nothing.
-    fn replace_kept_files(&self, paths: &[PathBuf]) -> io::Result<()> {
+    fn replace_kept_files(&self, log: NewLog) -> io::Result<()> {
         let root = &self.config.root;
-        // The newest file comes first, so that the log never has a gap.
-        for path in paths.iter().rev() {
-            std::fs::rename(part_of(path), path)?;
-            sync_dir(&self.config.commit_log)?;
-        }
+        log.install()?;
         write_atomically(&root.join(REBUILD), b"")?;
 
         remove_dir(&root.join(RETURNED))?;
@@ -208,18 +161,4 @@ impl Core {
         let end = self.kept.writer.lock().unwrapped;
         write_manifest(&self.kept.folder, &Manifest { end, ..Manifest::default() })
     }
-}
-
-/// A record for a new position, without the mark of its atomic group, whose other records may be gone.
-fn moved(record: &[u8], position: u64) -> Vec<u8> {
-    let mut bytes = record.to_vec();
-    bytes[at::PHYSICAL_OFFSET..][..8].copy_from_slice(&position.to_be_bytes());
-
-    if let Ok((record, _)) = Record::decode(record)
-        && record.prepared_transaction_offset < 0
-    {
-        let end = at::body_length(record.sys_flag);
-        bytes[end - 8..end].fill(0);
-    }
-    bytes
 }

@@ -9,8 +9,9 @@ use std::path::Path;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 
+use crate::log::repairs::Tolerance;
 use crate::queue::{Queue, Unit};
-use crate::read::types::{Access, ReadError};
+use crate::read::types::Access;
 use crate::shared::Store;
 use crate::stock::gaps;
 use crate::stock::queues::{files, written_units};
@@ -64,11 +65,8 @@ pub(super) fn export(
 
 impl Entry {
     fn read(store: &Store, unit: Unit) -> io::Result<Entry> {
-        let bytes =
-            store.message_at(unit.position, Access::Blocking).map_err(|error| match error {
-                ReadError::Io(error) => error,
-                cold @ ReadError::Cold => io::Error::other(cold),
-            })?;
+        let stored = store.core.message_at(unit.position, Access::Blocking)?;
+        let bytes = store.core.unless_damaged(stored, Tolerance::Stops)?;
         let damaged = || io::Error::other("a queue entry does not point to a message");
         let bytes = bytes.ok_or_else(damaged)?;
         let (record, _) = Record::decode(&bytes).map_err(|_| damaged())?;
@@ -114,7 +112,7 @@ pub(super) fn stock_end(dir: &Path) -> io::Result<Option<i64>> {
 }
 
 /// The number of queue offsets that a record takes.
-fn messages(record: &Record<'_>) -> i16 {
+pub(super) fn messages(record: &Record<'_>) -> i16 {
     if record.sys_flag & sys_flag::INNER_BATCH == 0 {
         return 1;
     }
