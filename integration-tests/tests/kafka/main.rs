@@ -27,6 +27,7 @@ mod joins;
 mod keys;
 mod limits;
 mod log_dirs;
+mod mixed_queues;
 mod moving;
 mod quotas;
 mod readers;

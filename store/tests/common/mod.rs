@@ -1,5 +1,7 @@
 //! What the tests of the store share: a clock by hand, messages, and a way to wait without a runtime.
 
+pub(crate) mod mixed;
+
 use std::future::Future;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -2,6 +2,7 @@
 
 mod awaited;
 mod batch_ends;
+mod batches;
 mod damage;
 mod merging;
 mod model;

@@ -2,6 +2,7 @@
 //! that is not safe.
 #![allow(clippy::print_stdout, reason = "a test may panic and tell, in its helpers too")]
 
+mod batches;
 mod light;
 mod purge;
 mod reading;
