@@ -83,6 +83,16 @@ impl Unit {
         if self.is_kafka_batch() { offset - i64::from(index) } else { offset }
     }
 
+    /// The entry as it concerns the message at `offset`. In a Kafka batch, that message has its own position, and its
+    /// tag is not known.
+    pub fn of_message(self, offset: i64) -> Unit {
+        if !self.is_kafka_batch() {
+            return self;
+        }
+        let index = (offset - self.first_offset(offset)).cast_unsigned();
+        Unit { position: self.position + index, size: self.size, tags_code: 0 }
+    }
+
     pub fn encode(&self) -> [u8; UNIT] {
         let mut bytes = [0; UNIT];
         bytes[..8].copy_from_slice(&self.position.to_be_bytes());

@@ -15,4 +15,3 @@ pub mod readable;
 pub mod send_back;
 pub mod start;
 pub mod subscribed;
-pub(crate) mod whole_batch;

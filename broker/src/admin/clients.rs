@@ -285,7 +285,7 @@ pub fn consume_directly(context: &Context<'_>) -> impl Future<Output = Outcome> 
         }
         let code = RequestCode::ConsumeMessageDirectly;
         let reader = Reader::new(member.language, member.version);
-        let records = Reader::converted(Some(reader), vec![record], 0, &threads).await?;
+        let records = Reader::converted(Some(reader), vec![record], &threads).await?;
         ask(&member, question(code, fields, records.concat())).await
     }
 }

@@ -36,7 +36,8 @@ pub fn entries(context: &Context<'_>) -> Outcome {
     let count = usize::try_from(request.count).unwrap_or(0).min(ENTRIES_MAX);
     let (first, units) = broker.store.units(queue, index, count).map_err(unreadable)?;
     let wanted = units.iter().zip(first..).take_while(|(_, at)| at - index < count as i64);
-    let data = wanted.filter(|(unit, _)| !unit.is_hole()).map(|(unit, _)| ConsumeQueueData {
+    let wanted = wanted.map(|(unit, offset)| unit.of_message(offset));
+    let data = wanted.filter(|unit| !unit.is_hole()).map(|unit| ConsumeQueueData {
         physic_offset: unit.position.cast_signed(),
         physic_size: unit.size.cast_signed(),
         tags_code: if unit.is_kafka_batch() { 0 } else { unit.tags_code },

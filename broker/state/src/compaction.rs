@@ -117,7 +117,7 @@ impl Compaction {
         let offset = record.queue_offset;
         if offset >= store.local_min_offset(queue) {
             let (first, units) = store.units(queue, offset, 1)?;
-            let position = units.first().map(|unit| unit.position.cast_signed());
+            let position = units.first().map(|unit| unit.of_message(first).position.cast_signed());
             if first != offset || position != Some(record.physical_offset) {
                 store.count_cancelled(location.position, location.size);
                 return Ok(());

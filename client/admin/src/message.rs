@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use std::ops::ControlFlow;
 
 use anyhow::{Context as _, Result, ensure};
+use bytes::Bytes;
 use protocol::body::HeldMessage;
 use protocol::compression::decompress;
-use protocol::message::BatchEntry;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
-use protocol::{id, kafka, message};
+use protocol::{id, kafka, whole_batch};
 
 /// One message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -202,33 +202,21 @@ pub(crate) fn decode(mut bytes: &[u8]) -> Result<(Vec<Message>, bool)> {
     Ok((messages, bytes.is_empty()))
 }
 
-/// Calls `each` with every message of a broker's reply and its stored size, until `each` breaks. Bodies are decompressed
-/// and batches are split.
+/// Calls `each` with the messages of one record from a broker and their stored sizes, until `each` breaks. Bodies are
+/// decompressed. The record can be a batch if it is from RocketMQ, from a search by key, or from a log file.
 pub fn each_message(
-    mut bytes: &[u8],
+    record: &[u8],
     each: &mut dyn FnMut(&Record<'_>, usize) -> ControlFlow<()>,
 ) -> Result<()> {
+    let opened = whole_batch::kind(record).map(|_| Bytes::copy_from_slice(record));
+    let opened = opened.map(whole_batch::open_all).transpose().context("cannot read a batch")?;
+    let mut bytes = opened.as_deref().unwrap_or(record);
     while !bytes.is_empty() {
         let (record, length) = Record::decode(bytes).context("cannot read a message")?;
         bytes = &bytes[length..];
         let body = decompressed_body(&record);
-        let record = Record { body: &body, ..record };
-        let whole_batch = sys_flag::INNER_BATCH | sys_flag::NEED_UNWRAP;
-        if record.sys_flag & whole_batch != whole_batch {
-            if each(&record, length).is_break() {
-                break;
-            }
-            continue;
-        }
-        // The record holds a batch, whose messages have consecutive offsets.
-        let first = properties::get_number(record.properties, name::INNER_BASE);
-        let first: i64 = first.unwrap_or(record.queue_offset);
-        for (entry, queue_offset) in message::batch_entries(&body).zip(first..) {
-            let BatchEntry { flag, body, properties } = entry.context("cannot read a batch")?;
-            let one = Record { queue_offset, flag, body, properties, ..record.clone() };
-            if each(&one, length).is_break() {
-                return Ok(());
-            }
+        if each(&Record { body: &body, ..record }, length).is_break() {
+            break;
         }
     }
     Ok(())

@@ -16,6 +16,7 @@ use protocol::json::{self, Dialect};
 use protocol::message::{BATCH_ENTRY_OVERHEAD, BatchEntry};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use protocol::whole_batch;
 use remoting::pool::{Failed, successful};
 use remoting::sender;
 
@@ -266,8 +267,8 @@ pub(super) fn popped_lite(
     popped(answer.map(|(header, reply)| (plain(header), reply)))
 }
 
-/// Interprets the response to a pull.
-pub(super) fn pulled(reply: Command<'static>) -> Result<PullResult, Failed> {
+/// Interprets the response to a pull from `offset`. RocketMQ and release 0.5.0 send batches whole.
+pub(super) fn pulled(reply: Command<'static>, offset: i64) -> Result<PullResult, Failed> {
     let found = match ReplyCode::from_wire(reply.code) {
         Some(ReplyCode::Success) => true,
         Some(
@@ -284,10 +285,9 @@ pub(super) fn pulled(reply: Command<'static>) -> Result<PullResult, Failed> {
     let next_offset = header.next_begin_offset;
 
     if found {
-        return Ok(PullResult::Found {
-            records: Bytes::from(reply.body.into_owned()),
-            next_offset,
-        });
+        let records = whole_batch::open_from(Bytes::from(reply.body.into_owned()), offset);
+        let records = records.map_err(|error| Failed::Unreadable(error.to_string()))?;
+        return Ok(PullResult::Found { records, next_offset });
     }
     if reply.code == ReplyCode::PullOffsetMoved.to_wire() {
         return Ok(PullResult::Moved { next_offset });

@@ -225,7 +225,7 @@ impl Local {
         self.check(broker)?;
         let code = protocol::request::RequestCode::PullMessage.to_wire();
         let command = Command::request(code, request);
-        pulled(self.connection.call(command, polling + ANSWER_TIMEOUT).await?)
+        pulled(self.connection.call(command, polling + ANSWER_TIMEOUT).await?, request.queue_offset)
     }
 
     pub(super) async fn read_queues(

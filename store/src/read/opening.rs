@@ -202,10 +202,10 @@ impl<'a> Opening<'a> {
         if self.opened_bytes >= OPENED_BYTES_MAX {
             return Ok(false);
         }
-        if self.access == Access::Cached && whole_batch::is_costly(record) {
-            if self.read.entries.is_empty() {
+        let is_costly = whole_batch::is_costly(record);
+        if is_costly && self.access == Access::Cached {
+            if entry.queue_offset <= self.offset {
                 self.read.status = Status::Cold;
-                self.read.next_offset = self.offset;
             }
             return Ok(false);
         }
@@ -216,8 +216,8 @@ impl<'a> Opening<'a> {
         self.opened_bytes += batch.bytes.len();
         let is_complete = self.add_messages(&batch, offsets);
         let first = batch.messages.first().map(|message| message.queue_offset);
-        // A reader that has got the whole batch does not return to it.
-        if !is_complete || first != Some(entry.queue_offset) {
+        // A reader that has got the whole batch does not return to it, unless it only prepares a cached read.
+        if is_costly || !is_complete || first != Some(entry.queue_offset) {
             self.core.opened.put(key, &batch);
         }
         Ok(is_complete)

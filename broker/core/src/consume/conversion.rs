@@ -17,7 +17,8 @@ use protocol::properties::{self, name as property};
 use protocol::record::{self, Record, V1_TOPIC_BYTES_MAX, body_crc, sys_flag};
 use protocol::reply::Refusal;
 use protocol::request::RequestCode;
-use protocol::whole_batch;
+use protocol::whole_batch::Kind;
+use store::Filter;
 
 use crate::threads::Threads;
 
@@ -37,6 +38,8 @@ pub struct Reader {
     /// Java clients turn an empty body into `null`, on which the consumers of 4.x fail.
     empty_bodies: bool,
     lz4_and_zstd: bool,
+    /// Whether the client opens RocketMQ's batches itself. Only a pull can return several messages in
+    /// the place of one.
     whole_batches: bool,
     long_topics: bool,
 }
@@ -48,8 +51,7 @@ impl Reader {
         Self {
             empty_bodies: !is_java,
             lz4_and_zstd: is_java && release >= version::V4_9_4,
-            // Only a pull can return several messages in the place of one.
-            whole_batches: true,
+            whole_batches: false,
             long_topics: is_java && release >= version::V5_0_0,
         }
     }
@@ -86,22 +88,14 @@ impl Reader {
         records(slices).any(|record| !self.reads(record))
     }
 
-    /// The records in a form that the client reads, without the messages of a batch that are before
-    /// the offset `from`. It may decompress many megabytes, so it belongs on the blocking pool.
-    pub(crate) fn convert(&self, slices: &[Bytes], from: i64) -> Result<Bytes, Refusal> {
+    /// The records in a form that the client reads. It may decompress many megabytes, so it belongs
+    /// on the blocking pool.
+    pub(crate) fn convert(&self, slices: &[Bytes]) -> Result<Bytes, Refusal> {
         let mut out = Vec::new();
         let mut unread = slices.iter().map(Bytes::len).sum::<usize>();
         for record in records(slices) {
             unread -= record.len();
-            let splits = !self.whole_batches;
-            match splits.then(|| whole_batch::split(record, from..i64::MAX)).flatten() {
-                Some(messages) => {
-                    for (_, message) in &messages {
-                        self.write(message, unread, &mut out)?;
-                    }
-                }
-                None => self.write(record, unread, &mut out)?,
-            }
+            self.write(record, unread, &mut out)?;
 
             if out.len() > RESPONSE_BYTES_MAX {
                 return Err(failed(format_args!(
@@ -119,14 +113,13 @@ impl Reader {
     pub async fn converted(
         reader: Option<Self>,
         slices: Vec<Bytes>,
-        from: i64,
         threads: &Threads,
     ) -> Result<Vec<Bytes>, Refusal> {
         let Some(reader) = reader.filter(|reader| reader.needs_conversion(&slices)) else {
             return Ok(slices);
         };
         // The box keeps the futures of waiting pops small.
-        let convert = move || reader.convert(&slices, from);
+        let convert = move || reader.convert(&slices);
         let work = Box::pin(threads.run(PLAIN_RESPONSE_BYTES_MAX, convert, Bytes::len));
         Ok(vec![work.await?])
     }
@@ -135,7 +128,6 @@ impl Reader {
         let Ok((record, _)) = Record::decode(bytes) else { return true };
         self.reads_body(&record)
             && (self.long_topics || record.topic.len() <= V1_TOPIC_BYTES_MAX)
-            && (self.whole_batches || !whole_batch::is_whole(bytes))
     }
 
     /// Clients select the decompressor by the flags, which are the same for zlib and for the gzip
@@ -197,6 +189,27 @@ impl Reader {
     }
 }
 
+/// A filter for the pull of a client, which gets RocketMQ's batches whole if it opens them itself.
+pub(crate) struct ForReader<F>(pub(crate) Option<Reader>, pub(crate) F);
+
+impl<F: Filter> Filter for ForReader<F> {
+    fn by_tags(&mut self, tags_code: i64) -> bool {
+        self.1.by_tags(tags_code)
+    }
+
+    fn wants_records(&self) -> bool {
+        self.1.wants_records()
+    }
+
+    fn by_record(&mut self, record: &[u8]) -> bool {
+        self.1.by_record(record)
+    }
+
+    fn takes_whole(&self, kind: Kind) -> bool {
+        kind == Kind::RocketMq && self.0.is_some_and(|reader| reader.whole_batches)
+    }
+}
+
 /// The converted body of a record.
 struct Body<'a> {
     bytes: Cow<'a, [u8]>,
@@ -220,7 +233,7 @@ fn records(slices: &[Bytes]) -> impl Iterator<Item = &[u8]> {
 pub(crate) fn for_request(request: &Command<'_>, records: Bytes) -> Result<Bytes, Refusal> {
     let slices = std::slice::from_ref(&records);
     match Reader::of(request).filter(|reader| reader.needs_conversion(slices)) {
-        Some(reader) => reader.convert(slices, 0),
+        Some(reader) => reader.convert(slices),
         None => Ok(records),
     }
 }

@@ -33,7 +33,7 @@ use crate::access::waiting::Waiter;
 use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::cold::{self, meters::Turn};
-use crate::consume::conversion::Reader;
+use crate::consume::conversion::{ForReader, Reader};
 use crate::consume::filter::{MessageFilter, Tags};
 use crate::consume::long_polling::{Ticket, WAITING_MAX};
 use crate::consume::readable::{self, Readable};
@@ -286,8 +286,7 @@ impl Pull {
         let bytes = pulled.records.len();
         let next = pulled.next_offset;
         let records = vec![pulled.records.into()];
-        let from = self.request.queue_offset;
-        let records = match Reader::converted(self.reader, records, from, &self.threads).await {
+        let records = match Reader::converted(self.reader, records, &self.threads).await {
             Ok(records) => records,
             Err(refusal) => return Chunk::refusal(self.to, &refusal),
         };
@@ -361,9 +360,9 @@ impl Pull {
             _ if self.request.sys_flag & WANTS_KAFKA_BATCHES != 0 => {
                 self.readable().read(offset, limits, access, store::KafkaBatches)
             }
-            _ if self.is_ahead => self.readable().read(offset, limits, access, store::All),
-            Some(shared) => self.readable().read(offset, limits, access, shared),
-            None => self.readable().read(offset, limits, access, &self.filter),
+            _ if self.is_ahead => self.readable().read(offset, limits, access, ForReader(self.reader, store::All)),
+            Some(shared) => self.readable().read(offset, limits, access, ForReader(self.reader, shared)),
+            None => self.readable().read(offset, limits, access, ForReader(self.reader, &self.filter)),
         };
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
             let PullMessage { consumer_group, topic, .. } = &self.request;
@@ -396,7 +395,7 @@ impl Pull {
                 // The conversion may take as long as a disk read, so it runs on the same threads.
                 Access::Cached => read.status = Status::Cold,
                 Access::Blocking => {
-                    read.slices = vec![reader.convert(&read.slices, offset)?].into()
+                    read.slices = vec![reader.convert(&read.slices)?].into()
                 }
             }
         }

@@ -16,9 +16,8 @@ use protocol::perm;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::whole_batch;
 use remoting::outbox::Outbox;
-use store::{Access, Batch, NewMessage};
+use store::{Batch, NewMessage};
 
 use super::find::is_in_its_queue;
 use crate::access::permit::Permit;
@@ -52,15 +51,13 @@ fn retry_or_dead_letter(context: &Context<'_>) -> Outcome {
         Refusal::new(ReplyCode::SystemError, remark)
     };
     let position = u64::try_from(request.offset).map_err(|_| missing())?;
-    let record = broker.store.message_at(position, Access::Blocking).map_err(unreadable)?;
+    let id = request.origin_msg_id.as_deref().unwrap_or_default();
+    let record = broker.store.message_with_id(position, id).map_err(unreadable)?;
     let record = record.ok_or_else(missing)?;
     if !is_in_its_queue(broker, &record, position)? {
         return Err(missing());
     }
 
-    // The messages of a batch that is stored as one record share their position.
-    let one = request.origin_msg_id.as_deref().and_then(|id| whole_batch::find(&record, id));
-    let record = one.unwrap_or(record);
     let (message, _) = Record::decode(&record).map_err(|_| missing())?;
     if is_from_another_broker(broker, &request, &message) {
         return Err(missing());

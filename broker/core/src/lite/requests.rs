@@ -53,7 +53,7 @@ pub fn pop(context: &Context<'_>, out: &mut Outbox) {
         let mut chunk = Chunk::default();
         let served = async {
             let mut reply = pop.serve(waiter, cancelled).await?;
-            reply.slices = Reader::converted(reader, reply.slices, 0, &threads).await?;
+            reply.slices = Reader::converted(reader, reply.slices, &threads).await?;
             reply.header.invisible_time = reply.header.invisible_time.saturating_add(ahead_ms);
             Ok::<_, Refusal>(reply)
         };

@@ -17,7 +17,7 @@ use super::batch::Dead;
 use super::handle::{Handle, ORDER_REVIVE_QUEUE, queue_kind};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
-use crate::consume::{send_back, whole_batch};
+use crate::consume::send_back;
 use crate::traces;
 
 /// The pause before the broker tries again to store a dead letter.
@@ -301,8 +301,7 @@ fn store_dead(broker: &Broker, group: &str, dead: &Dead) -> Result<(), Refusal> 
     if let Some(topic) = broker.state.topics.made(broker.store.queue_name(pop_queue.queue).0) {
         readable = readable.with_replaced(&topic);
     }
-    let read = readable.read(*offset, one, Access::Blocking, store::All);
-    let read = whole_batch::split_read(read.map_err(unreadable)?, 1);
+    let read = readable.read(*offset, one, Access::Blocking, store::All).map_err(unreadable)?;
 
     // Retention may have deleted the message.
     let Some((_, bytes)) = read.records().find(|(at, _)| at == offset) else { return Ok(()) };

@@ -21,7 +21,7 @@ use super::batch::{ColdRead, Dead, Exhausted, Part, PopBatch, Taken, delivered_a
 use super::selection::{self, Due, LEFT_MAX};
 use super::take::{Pop, SCAN_MAX};
 use crate::consume::cold::{self, Allowance};
-use crate::consume::{readable, whole_batch};
+use crate::consume::readable;
 use crate::deleted_unread::met_by_pop;
 
 /// The invisible time of a message while the broker moves it to the dead-letter queue.
@@ -402,7 +402,6 @@ fn read_queue(
     let begun = tiered::begin(batch.access == Access::Blocking);
     let read =
         pop.readable(pop_queue.kind, pop_queue.queue).read(offset, limits, batch.access, filter);
-    let read = read.map(|read| whole_batch::split_read(read, limits.messages));
 
     if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
         let PopSubscription { group, topic, .. } = &*pop.subscription;

@@ -106,7 +106,7 @@ async fn respond_converted(
     threads: &Threads,
 ) -> Chunk {
     let mut chunk = Chunk::default();
-    match Reader::converted(reader, reply.slices, 0, threads).await {
+    match Reader::converted(reader, reply.slices, threads).await {
         Ok(slices) => write_frame(&mut chunk, to, reply.code, &reply.header, &slices),
         Err(refusal) => chunk.refuse(to, &refusal),
     }
@@ -355,7 +355,7 @@ pub fn peek(context: &Context<'_>, out: &mut Outbox) {
         copies.records(&slices)?;
         let code = if slices.is_empty() { ReplyCode::PullNotFound } else { ReplyCode::Success };
         if let Some(reader) = reader.filter(|reader| reader.needs_conversion(&slices)) {
-            slices = vec![reader.convert(&slices, 0)?];
+            slices = vec![reader.convert(&slices)?];
         }
 
         let header = PopMessageReply {

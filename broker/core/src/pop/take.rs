@@ -28,7 +28,7 @@ use crate::access::waiting::disabled;
 use crate::broker::Broker;
 use crate::consume::filter::MessageFilter;
 use crate::consume::readable::Readable;
-use crate::consume::{subscribed, whole_batch};
+use crate::consume::subscribed;
 use crate::group_protocol::admit_rocketmq;
 use crate::traces;
 
@@ -304,7 +304,6 @@ impl Pop {
                 let again = readable.read(read.next_offset, limits, Access::Blocking, store::All);
                 read = again.map_err(unreadable)?;
             }
-            let read = whole_batch::split_read(read, messages);
 
             let message = |entry: &store::Entry| Message {
                 retry: false,

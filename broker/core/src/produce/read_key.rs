@@ -48,7 +48,9 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         let Ok((record, size)) = Record::decode(&found) else { return Ok(reply) };
         copies.record(&record)?;
 
+        // A message from a compressed batch can be larger than its place in the log.
         let end = record.physical_offset.cast_unsigned() + size as u64;
+        let end = end.min(broker.store.appended_position());
         if let Some(committed) = until_confirmed(&broker, &record, end)? {
             until_kept(committed, true).await.map_err(|refusal| {
                 let remark = "the key's newest message is not yet flushed or replicated; try again";

@@ -2,7 +2,6 @@
 //! record then makes all readers use that topic instead of the source's queues.
 
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
 
 use protocol::archives::{self, Part};
 use protocol::attributes::RESERVE_TIME;
@@ -10,8 +9,8 @@ use protocol::body::ClusterInfo;
 use protocol::body::scaling::Dependents;
 use protocol::header::topic::{CreateTopic, DeleteTopic};
 use protocol::name::EVENT_RULES_TOPIC;
-use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
+use protocol::whole_batch;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
@@ -23,7 +22,6 @@ use super::report::{DependentKind, Handling, Rows};
 use crate::archives::retention::BrokerRetention;
 use crate::archives::{Archive, count};
 use crate::error::Error;
-use crate::message::each_message;
 use crate::scan::QueueRange;
 use crate::update::delete_route;
 
@@ -213,26 +211,15 @@ async fn copy(mover: &Mover, from: &QueueRange, topic: &str) -> Result<i64, Erro
         else {
             break;
         };
+        let bytes = whole_batch::open_all(bytes.into())
+            .map_err(|error| Error::unreadable(&from.place.address, error))?;
         let mut moved = Vec::new();
-        let mut outcome = Ok(());
-        let mut add = |record: &Record<'_>| {
-            if outcome.is_ok() && offsets.contains(&record.queue_offset) {
-                outcome = archives::encode_moved(record, &mut moved);
+        for (record, _) in records(&bytes)? {
+            if offsets.contains(&record.queue_offset) {
+                archives::encode_moved(&record, &mut moved)
+                    .map_err(|error| Error::unreadable(&from.place.address, error))?;
             }
-        };
-        let whole_batch = sys_flag::INNER_BATCH | sys_flag::NEED_UNWRAP;
-        for (record, bytes) in records(&bytes)? {
-            if record.sys_flag & whole_batch != whole_batch {
-                add(&record);
-                continue;
-            }
-            let split = each_message(bytes, &mut |one, _| {
-                add(&Record { sys_flag: 0, ..one.clone() });
-                ControlFlow::Continue(())
-            });
-            split.map_err(|error| Error::unreadable(&from.place.address, error))?;
         }
-        outcome.map_err(|error| Error::unreadable(&from.place.address, error))?;
         cursor = mover.import((topic, queue.queue_id), moved).await?;
     }
     if offset < offsets.end {

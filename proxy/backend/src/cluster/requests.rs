@@ -250,7 +250,7 @@ impl Cluster {
     ) -> Result<PullResult, Failed> {
         let command = Command::request(PullMessage::CODE.to_wire(), request);
         let reply = self.poll(broker, command, polling + ANSWER_TIMEOUT, None).await?;
-        pulled(reply.ok_or_else(too_many_polls)?)
+        pulled(reply.ok_or_else(too_many_polls)?, request.queue_offset)
     }
 
     pub(crate) async fn ask<R: Request>(

@@ -93,13 +93,7 @@ impl Cluster {
             request.subscription = Some(tags.to_owned());
         }
         let backend = self.backend()?;
-        match topics::pull(&backend, &queue.broker, request, polling).await? {
-            PullResult::Found { records, next_offset } => {
-                let records = worker::unpack(records, offset).map_err(Failed::Unreadable)?;
-                Ok(PullResult::Found { records, next_offset })
-            }
-            other => Ok(other),
-        }
+        topics::pull(&backend, &queue.broker, request, polling).await
     }
 
     /// Returns the offset and the store time of the first message from `offset` on that has one of the `tags`.

@@ -8,7 +8,6 @@ use protocol::grpc::pull_message_response::Content;
 use protocol::grpc::{Code, PullMessageRequest, PullMessageResponse};
 use protocol::header::pull::PullMessage;
 use protocol::record::Record;
-use protocol::whole_batch;
 use remoting::budget::{Purpose, Reservation, with_copy};
 use remoting::clock;
 
@@ -125,12 +124,9 @@ async fn pull(
     let mut rest = records;
     while let Ok((record, bytes)) = Record::decode(&rest) {
         let attempt = record.reconsume_times.saturating_add(1);
-        let batch = whole_batch::split(&rest[..bytes], request.offset..next);
-        for (_, one) in batch.unwrap_or_else(|| vec![(record.queue_offset, rest.slice(..bytes))]) {
-            let Ok((record, _)) = Record::decode(&one) else { continue };
-            let delivery = Delivery { topic: topic.clone(), attempt, ..Delivery::default() };
-            answers.push(content(Content::Message(from_record(&record, &one, delivery))));
-        }
+        let delivery = Delivery { topic: topic.clone(), attempt, ..Delivery::default() };
+        let message = from_record(&record, &rest.slice(..bytes), delivery);
+        answers.push(content(Content::Message(message)));
         rest = rest.slice(bytes..);
     }
     answers.push(content(Content::NextOffset(next)));

@@ -18,7 +18,7 @@ use protocol::reply::ReplyCode;
 use remoting::clock;
 use remoting::process::Shutdown;
 use tracing::{debug, warn};
-use worker::{Commit, Output, Queue, first_replaced, offsets, topics, unpack};
+use worker::{Commit, Output, Queue, first_replaced, offsets, topics};
 
 use super::brokers;
 use super::checkpoint::{self, Checkpoint};
@@ -152,7 +152,6 @@ impl Copier<'_> {
         let mut copies = Vec::new();
         match pulled {
             PullResult::Found { records, next_offset } => {
-                let records = unpack(records, next).map_err(Failed::Unreadable)?;
                 let compiled = definition(self.buses, self.reader).await?;
                 let decoder = Decoder::for_records(
                     &self.buses.configuration,

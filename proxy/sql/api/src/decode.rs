@@ -135,8 +135,7 @@ fn contents(
     match scan.table {
         TableKind::Topic => {
             // The trailer of a Kafka record follows the compressed part of its body.
-            let is_compressed = record.sys_flag & (sys_flag::COMPRESSED | sys_flag::INNER_BATCH)
-                == sys_flag::COMPRESSED;
+            let is_compressed = record.sys_flag & sys_flag::COMPRESSED != 0;
             let stored_body = if is_compressed { stored.record().body } else { record.body };
             let message = Message::new(record, stored_body, |part| shared(buffer, part));
             add(Some(Content::Message(message)));

@@ -10,7 +10,7 @@ use admin::scan::{Direction, QueueRange, Reader};
 use bytes::Bytes;
 use protocol::attributes::KAFKA_ID;
 use protocol::properties::{self, name};
-use protocol::record::{Record, sys_flag};
+use protocol::record::Record;
 use sql::{Error, TableKind};
 
 use crate::decode;
@@ -34,7 +34,7 @@ pub(crate) fn is_indexed(
         // Kafka's producers set neither the tag nor the keys of an event, and may have written long ago.
         let has_events = matches!(table, TableKind::Bus | TableKind::Archive);
         Ok(config.is_some_and(|config| {
-            config.is_compacted() || has_events && config.attributes.contains_key(KAFKA_ID)
+            config.is_compacted() || config.keeps_batches_whole() || has_events && config.attributes.contains_key(KAFKA_ID)
         }))
     });
     let newest = |queue: &&QueueRange| {
@@ -51,9 +51,8 @@ pub(crate) fn is_indexed(
     for some in sample.chunks(IN_FLIGHT_MAX) {
         for records in requests.wait_all(some.iter().map(newest))? {
             is_indexed &= records.iter().take(MESSAGES).all(|stored| {
-                stored.record().sys_flag & sys_flag::INNER_BATCH == 0
-                    && (!matches!(table, TableKind::Bus | TableKind::Archive)
-                        || are_events_indexed(stored.bytes()))
+                !matches!(table, TableKind::Bus | TableKind::Archive)
+                    || are_events_indexed(stored.bytes())
             });
         }
     }

@@ -101,10 +101,7 @@ impl Converter {
                 continue;
             }
 
-            // A pop splits every batch of RocketMQ that is not damaged.
-            let is_batch = message.stored.sys_flag & sys_flag::INNER_BATCH != 0;
-            let record = records::to_record(&message.stored, is_compacted);
-            let Some(mut record) = record.ok().filter(|_| !is_batch) else {
+            let Ok(mut record) = records::to_record(&message.stored, is_compacted) else {
                 warn!(
                     topic = topic.name,
                     offset = message.offset,

@@ -13,6 +13,7 @@ use protocol::header::pull::{PullMessage, PullMessageReply};
 use protocol::record::{Record, at};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
+use protocol::whole_batch;
 use remoting::clock;
 use worker::{Queue, topics};
 
@@ -263,7 +264,8 @@ impl Response {
         // A reset of the mirror's group also moves a pull, but must not move the mirror.
         let moved = from.max(header.min_offset);
         Ok(Self {
-            records: worker::unpack(body.into(), from).map_err(Failed::Unreadable)?,
+            records: whole_batch::open_from(body.into(), from)
+                .map_err(|error| Failed::Unreadable(error.to_string()))?,
             bytes,
             next: if code == Some(PullOffsetMoved) { moved } else { header.next_begin_offset },
             min: header.min_offset,

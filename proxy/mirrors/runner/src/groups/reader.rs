@@ -13,8 +13,9 @@ use protocol::name::{DEAD_LETTER_PREFIX, RETRY_PREFIX};
 use protocol::properties::{self, name};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
+use protocol::whole_batch;
 use remoting::pool::successful;
-use worker::{Queue, topics, unpack};
+use worker::{Queue, topics};
 
 use super::round::Round;
 use crate::context::Link;
@@ -152,7 +153,8 @@ pub(super) async fn pull(
             [ReplyCode::PullNotFound, ReplyCode::PullRetryImmediately, ReplyCode::PullOffsetMoved];
         if !empty.iter().any(|code| code.to_wire() == reply.code) {
             let records = Bytes::copy_from_slice(&successful(reply)?.body);
-            let records = unpack(records, offset).map_err(Failed::Unreadable)?;
+            let records = whole_batch::open_from(records, offset)
+                .map_err(|error| Failed::Unreadable(error.to_string()))?;
             if !records.is_empty() {
                 return Ok(Ok(records));
             }
