@@ -305,24 +305,3 @@ fn with_mark(
     properties::append(&mut marked, MOVED, moved.value(message, holder).as_bytes());
     (message.properties.len() + marked.len() <= record::PROPERTIES_BYTES_MAX).then_some(marked)
 }
-
-/// Whether an encoded record contains a batch of RocketMQ.
-pub fn is_whole(record: &[u8]) -> bool {
-    kind(record) == Some(Kind::RocketMq)
-}
-
-/// The offset and the record of each message of a batch that has one of these offsets.
-pub fn split(record: &[u8], offsets: Range<i64>) -> Option<Vec<(i64, Bytes)>> {
-    let Opened { bytes, messages } = open(record).ok()?;
-    let wanted = messages.into_iter().filter(|it| offsets.contains(&it.queue_offset));
-    Some(wanted.map(|it| (it.queue_offset, bytes.slice(it.range))).collect())
-}
-
-/// The record of the message with this id, if `record` is a batch that contains it.
-pub fn find(record: &[u8], id: &str) -> Option<Bytes> {
-    let has_id = |message: &Bytes| {
-        Record::decode(message)
-            .is_ok_and(|(it, _)| properties::get_str(it.properties, property::UNIQ_KEY) == Some(id))
-    };
-    split(record, 0..i64::MAX)?.into_iter().map(|(_, message)| message).find(has_id)
-}

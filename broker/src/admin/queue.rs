@@ -40,7 +40,7 @@ pub fn entries(context: &Context<'_>) -> Outcome {
     let data = wanted.filter(|unit| !unit.is_hole()).map(|unit| ConsumeQueueData {
         physic_offset: unit.position.cast_signed(),
         physic_size: unit.size.cast_signed(),
-        tags_code: if unit.is_kafka_batch() { 0 } else { unit.tags_code },
+        tags_code: unit.tags_code,
         ..ConsumeQueueData::default()
     });
     found.queue_data = Some(data.collect());

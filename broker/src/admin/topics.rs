@@ -170,7 +170,7 @@ fn check_served(broker: &Broker, config: &TopicConfig) -> Result<(), Refusal> {
     if is(attributes::MESSAGE_TYPE, "MIXED") && !broker.config.load().mixed_message_type {
         return Err(invalid("MIXED message type is not supported."));
     }
-    if config.is_compacted() && topics::keeps_batches_whole(config) {
+    if config.is_compacted() && config.keeps_batches_whole() {
         return Err(invalid("a compacted topic cannot have queue.type=BatchCQ"));
     }
     Ok(())

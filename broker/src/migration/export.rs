@@ -98,7 +98,7 @@ fn finish(
     let retained =
         topics.values().filter(|topic| Retention::of(&topic.attributes).is_until_purged());
     let retained = retained.map(|topic| topic.topic_name.clone()).collect();
-    let whole = |topic: &str| topics.get(topic).is_some_and(topics::keeps_batches_whole);
+    let whole = |topic: &str| topics.get(topic).is_some_and(|it| it.keeps_batches_whole());
     Ok(warnings(store.close_for_stock(queue_files, whole)?, compacted, retained, not_returned))
 }
 

@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use protocol::attributes::{
-    self, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS, QUEUE_TYPE,
-};
+use protocol::attributes::{self, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS};
 use protocol::body::{DataVersion, LogicQueueMappingItem, TopicConfig, TopicQueueMappingDetail};
 use protocol::perm::{self, READ_WRITE};
 use protocol::reply::{Refusal, ReplyCode};
@@ -248,7 +246,7 @@ impl Topic {
 
     /// A batch that comes to this topic is kept as one record, which consumers take apart.
     pub fn keeps_batches_whole(&self) -> bool {
-        keeps_batches_whole(&self.config)
+        self.config.keeps_batches_whole()
     }
 
     /// The store's queue of this number, which must be one of the topic's.
@@ -270,11 +268,6 @@ impl Topic {
         let queue = queue.map_err(failed)?;
         Ok(*slot.get_or_init(|| queue))
     }
-}
-
-/// Whether a topic's batches are one record each.
-pub fn keeps_batches_whole(config: &TopicConfig) -> bool {
-    is(config, QUEUE_TYPE, "BatchCQ")
 }
 
 fn is(config: &TopicConfig, attribute: &str, value: &str) -> bool {

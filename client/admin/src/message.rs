@@ -268,6 +268,7 @@ mod tests {
     use std::io::Write as _;
 
     use flate2::{Compression, write::ZlibEncoder};
+    use protocol::message::BatchEntry;
 
     use super::*;
 

@@ -26,6 +26,11 @@ impl TopicConfig {
         crate::attributes::is_compacted(&self.attributes)
     }
 
+    /// Whether the batch of a RocketMQ producer is stored as one record.
+    pub fn keeps_batches_whole(&self) -> bool {
+        self.attributes.get(crate::attributes::QUEUE_TYPE).is_some_and(|kind| kind == "BatchCQ")
+    }
+
     /// Whether the batch of a Kafka producer is stored as one record, if the cluster's level allows that.
     pub fn stores_kafka_batches(&self) -> bool {
         let storage = self.attributes.get(crate::attributes::KAFKA_STORAGE);

@@ -196,7 +196,8 @@ impl Core {
                 && let Some(bytes) = self.read_record(&segment, start, end, access)?
                 && self.is_in_local_queue(&bytes, access)?
             {
-                return Ok(reaches(&bytes, position - start).then_some(bytes));
+                let has_message = position - start < whole_batch::count(&bytes) as u64;
+                return Ok(has_message.then_some(bytes));
             }
         }
         Ok(None)
@@ -290,11 +291,6 @@ impl Core {
         buffer.truncate(size);
         Ok(Some(buffer.into()))
     }
-}
-
-/// Whether a record is a batch with a message whose position is `distance` after the record's.
-fn reaches(record: &[u8], distance: u64) -> bool {
-    whole_batch::kind(record).is_some() && distance < whole_batch::count(record) as u64
 }
 
 fn read_into(

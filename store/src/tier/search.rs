@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use protocol::record::Record;
+use protocol::whole_batch;
 
 use crate::index::keys::{KeyItem, KeyPage, KeyQuery};
 use crate::log::repairs::Tolerance;
@@ -139,7 +140,11 @@ impl Core {
         for entry in entries {
             let found = Self::message_in(tier, entry, position);
             if let Some(bytes) = found.inspect_err(|_| self.suspect(tier, &entry))? {
-                let is_kept = Record::decode(&bytes).is_ok_and(|(record, _)| tier.is_kept(&record));
+                // The first messages of a batch may have expired.
+                let is_kept = Record::decode(&bytes).is_ok_and(|(record, _)| {
+                    let index = (position.cast_signed() - record.physical_offset).max(0);
+                    tier.is_kept(&Record { queue_offset: record.queue_offset + index, ..record })
+                });
                 return Ok(is_kept.then_some(bytes));
             }
         }
@@ -173,6 +178,7 @@ impl Core {
         Ok(cached.map(|cached| chunk.record(cached)))
     }
 
+    /// The record of an object that has the message with this position. In a batch, that is not the record's start.
     pub(crate) fn message_in(
         tier: &Tier,
         entry: Entry,
@@ -184,15 +190,16 @@ impl Core {
         let long = |row: &[u8]| row.first_chunk().map_or(0, |row| u64::from_be_bytes(*row));
         let guess =
             (u128::from(at) * u128::from(rows.items) / u128::from(entry.file_bytes.max(1))) as u64;
-        let number = rows.first(guess, |row| long(row) >> 32 < at)?;
-        if number == rows.items {
-            return Ok(None);
-        }
+        let after = rows.first(guess, |row| long(row) >> 32 <= at)?;
+        let Some(number) = after.checked_sub(1) else { return Ok(None) };
+
         let row = long(&rows.item(number)?);
-        if row >> 32 != at {
+        let distance = at - (row >> 32);
+        if distance >= u64::from(u16::MAX) {
             return Ok(None);
         }
-        tier.record_at(&entry, &index, row & u64::from(u32::MAX)).map(Some)
+        let record = tier.record_at(&entry, &index, row & u64::from(u32::MAX))?;
+        Ok((distance < whole_batch::count(&record) as u64).then_some(record))
     }
 
     /// The offset of the first message in the object store at or after a time (`Lower`), or strictly after it (`Upper`).

@@ -126,8 +126,7 @@ impl Reader {
 
     fn reads(&self, bytes: &[u8]) -> bool {
         let Ok((record, _)) = Record::decode(bytes) else { return true };
-        self.reads_body(&record)
-            && (self.long_topics || record.topic.len() <= V1_TOPIC_BYTES_MAX)
+        self.reads_body(&record) && (self.long_topics || record.topic.len() <= V1_TOPIC_BYTES_MAX)
     }
 
     /// Clients select the decompressor by the flags, which are the same for zlib and for the gzip

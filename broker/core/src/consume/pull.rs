@@ -360,9 +360,15 @@ impl Pull {
             _ if self.request.sys_flag & WANTS_KAFKA_BATCHES != 0 => {
                 self.readable().read(offset, limits, access, store::KafkaBatches)
             }
-            _ if self.is_ahead => self.readable().read(offset, limits, access, ForReader(self.reader, store::All)),
-            Some(shared) => self.readable().read(offset, limits, access, ForReader(self.reader, shared)),
-            None => self.readable().read(offset, limits, access, ForReader(self.reader, &self.filter)),
+            _ if self.is_ahead => {
+                self.readable().read(offset, limits, access, ForReader(self.reader, store::All))
+            }
+            Some(shared) => {
+                self.readable().read(offset, limits, access, ForReader(self.reader, shared))
+            }
+            None => {
+                self.readable().read(offset, limits, access, ForReader(self.reader, &self.filter))
+            }
         };
         if let Ok(Read { is_remote: true, entries, status: Status::Found, .. }) = &read {
             let PullMessage { consumer_group, topic, .. } = &self.request;
@@ -394,9 +400,7 @@ impl Pull {
             match access {
                 // The conversion may take as long as a disk read, so it runs on the same threads.
                 Access::Cached => read.status = Status::Cold,
-                Access::Blocking => {
-                    read.slices = vec![reader.convert(&read.slices)?].into()
-                }
+                Access::Blocking => read.slices = vec![reader.convert(&read.slices)?].into(),
             }
         }
         Ok(read)

@@ -16,6 +16,7 @@ use protocol::header::pull::{
 };
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request;
+use protocol::whole_batch;
 use store::Boundary;
 
 use super::peers::{self, unavailable};
@@ -79,8 +80,15 @@ pub(crate) async fn pull(
             ),
         ));
     }
+
+    let mut records = if code == ReplyCode::Success { reply.body.to_vec() } else { Vec::new() };
+    if request.sys_flag & WANTS_KAFKA_BATCHES == 0 {
+        // The other broker sends RocketMQ's batches whole if it has release 0.5.0, or if the request is a Java client's.
+        let opened = whole_batch::open_from(records.into(), request.queue_offset);
+        records = opened.map_err(|error| unavailable(group, error))?.into();
+    }
     Ok(Pulled {
-        records: if code == ReplyCode::Success { reply.body.to_vec() } else { Vec::new() },
+        records,
         next_offset: header.next_begin_offset.min(end),
         min_offset: header.min_offset,
     })

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use events::schema::Enforce;
 use formats::split_prefix;
 use protocol::compression::decompress;
-use protocol::message::batch_entries;
 use protocol::record::{Record, sys_flag};
 
 use crate::document::Document;
@@ -45,16 +44,11 @@ pub struct Sites {
     pub created_keys: BTreeSet<String>,
 }
 
-/// The schema ids in the prefixes of a stored message, or of a stored batch.
-pub fn ids_in(record: &Record<'_>) -> Vec<u32> {
+/// The schema id in the prefix of a stored message.
+pub fn id_in(record: &Record<'_>) -> Option<u32> {
     let plain = (record.sys_flag & sys_flag::COMPRESSED != 0)
         .then(|| decompress(record.body).unwrap_or_default());
-    let body = plain.as_deref().unwrap_or(record.body);
-    let id = |it| Some(split_prefix(it)?.0);
-    match record.sys_flag & sys_flag::NEED_UNWRAP {
-        0 => Vec::from_iter(id(body)),
-        _ => batch_entries(body).flatten().filter_map(|it| id(it.body)).collect(),
-    }
+    Some(split_prefix(plain.as_deref().unwrap_or(record.body))?.0)
 }
 
 /// Explains why the readers of the target would use another schema for this id than those of the source.

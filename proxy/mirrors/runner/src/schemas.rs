@@ -11,7 +11,7 @@ use json::Exact;
 use mirror::report::ProblemKind;
 use protocol::record::{Record, sys_flag};
 use registry::name::{self, Owner};
-use registry::{Sites, Subject, Transfer, Update, ids_in, misreading};
+use registry::{Sites, Subject, Transfer, Update, id_in, misreading};
 use remoting::clock;
 use worker::{ConfigStore, PutError};
 
@@ -66,7 +66,7 @@ pub(crate) async fn admit(
     let admitted = &context.schemas.admitted;
     let mut firsts = BTreeMap::new();
     for (index, record) in records.iter().enumerate() {
-        for id in ids_in(record) {
+        if let Some(id) = id_in(record) {
             firsts.entry(id).or_insert(index);
         }
         if record.sys_flag & sys_flag::COMPRESSED != 0 {

@@ -1,6 +1,6 @@
 //! Tests on the newest messages whether the tag filters and key indexes of brokers find all rows of a topic.
 //!
-//! They do not see the messages inside a stored batch. They also miss events from producers that set the attributes
+//! They do not see the messages inside a batch of RocketMQ. They also miss events from producers that set the attributes
 //! themselves, without the tag and the keys that the event bridge sets.
 
 use std::ops::ControlFlow;
@@ -28,15 +28,21 @@ pub(crate) fn is_indexed(
     let queues: Vec<&QueueRange> =
         queues.iter().filter(|queue| !queue.offsets.is_empty()).collect();
     let Some(first) = queues.first().map(|queue| (*queue).clone()) else { return Ok(true) };
+    let has_events = matches!(table, TableKind::Bus | TableKind::Archive);
     let needs_scan = requests.start(move |cluster| async move {
         let config = cluster.topic_config(&first.place.address, &first.place.queue.topic).await;
         let config = config.map_err(|error| unavailable(&first.broker, error))?;
         // Kafka's producers set neither the tag nor the keys of an event, and may have written long ago.
-        let has_events = matches!(table, TableKind::Bus | TableKind::Archive);
         Ok(config.is_some_and(|config| {
-            config.is_compacted() || config.keeps_batches_whole() || has_events && config.attributes.contains_key(KAFKA_ID)
+            config.is_compacted()
+                || config.keeps_batches_whole()
+                || has_events && config.attributes.contains_key(KAFKA_ID)
         }))
     });
+    if !has_events {
+        return Ok(!requests.wait(&needs_scan)?);
+    }
+
     let newest = |queue: &&QueueRange| {
         let queue = (*queue).clone();
         requests.start(move |cluster| async move {
@@ -50,10 +56,7 @@ pub(crate) fn is_indexed(
     let mut is_indexed = true;
     for some in sample.chunks(IN_FLIGHT_MAX) {
         for records in requests.wait_all(some.iter().map(newest))? {
-            is_indexed &= records.iter().take(MESSAGES).all(|stored| {
-                !matches!(table, TableKind::Bus | TableKind::Archive)
-                    || are_events_indexed(stored.bytes())
-            });
+            is_indexed &= records.iter().take(MESSAGES).all(|it| are_events_indexed(it.bytes()));
         }
     }
     // The index of a compacted topic has replaced messages, and lacks those whose log files are deleted.

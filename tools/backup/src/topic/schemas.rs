@@ -12,14 +12,14 @@ use protocol::name::EVENT_RULES_TOPIC;
 use protocol::properties::{self, name::KEYS};
 use protocol::record::Record;
 use registry::name::{self, Owner};
-use registry::{Transfer, Update, ids_in, misreading};
+use registry::{Transfer, Update, id_in, misreading};
 use remoting::{clock, pool};
 use serde::Serialize;
 
 use super::import::Connection;
 use super::options::{TopicOptions, TopicReport};
 use super::source::Source;
-use crate::batches::{each_opened, is_of_kafka};
+use crate::batches::{can_be_opened, each_opened};
 use crate::error::Error;
 use crate::registry_records::{RegistryRecords, each_record};
 
@@ -37,11 +37,11 @@ pub(super) fn restore(
     let mut ids = BTreeSet::new();
     for group in sources.iter().filter(|_| source.subjects().len() > 0) {
         let mut see = |record: &Record<'_>| {
-            ids.extend(ids_in(record).into_iter().filter(|id| source.schema(*id).is_some()));
+            ids.extend(id_in(record).filter(|id| source.schema(*id).is_some()));
             Ok(())
         };
         group.each_message(&mut |record| {
-            if is_of_kafka(record) { each_opened(record, &mut see) } else { see(record) }
+            if can_be_opened(record) { each_opened(record, &mut see) } else { see(record) }
         })?;
         if options.with_delayed {
             group.each_delayed(&mut see)?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use protocol::kafka::codec::Codec;
 use protocol::kafka::records;
 use protocol::pop_queues::{Decision, SettledRange};
-use protocol::record::{Record as Stored, sys_flag};
+use protocol::record::Record as Stored;
 use tracing::warn;
 
 use super::locks::{Decided, Lock, Origin};
