@@ -28,4 +28,4 @@ pub use registry::Registry;
 pub use schema::{Definition, Reference, Schema};
 pub use serializers::{Encoder, Serializers};
 pub use subject::{Mode, Subject, Version};
-pub use transfer::{Sites, Transfer, ids_in, misreading};
+pub use transfer::{Sites, Transfer, id_in, misreading};
