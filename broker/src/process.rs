@@ -1,6 +1,7 @@
 //! Start and shutdown of a broker: open the store, listen, work; drain, flush, unregister.
 
 pub mod current;
+pub mod kafka;
 pub mod load;
 mod own_proxies;
 pub mod registration;
@@ -39,6 +40,7 @@ use tracing::{error, info, warn};
 use crate::requests::sessions;
 use crate::{migration, records, replica};
 use current::CurrentBroker;
+use kafka::KafkaListener;
 
 /// How often clients that went silent are looked for.
 const EXPIRY_PERIOD: Duration = Duration::from_secs(10);
@@ -78,16 +80,29 @@ pub struct Running {
 /// Opens the store and listens; when this returns, the broker serves. It is a master for good; what may follow another
 /// one is started by [`crate::replica::run`].
 pub fn start(config: Config, shutdown: Shutdown) -> Starting<'static, anyhow::Result<Running>> {
-    Box::pin(start_as_master(config, shutdown))
+    start_with(config, None, shutdown)
 }
 
-async fn start_as_master(config: Config, shutdown: Shutdown) -> anyhow::Result<Running> {
+/// Like [`start`], and passes the Kafka clients of the broker's port to `kafka`.
+pub fn start_with(
+    config: Config,
+    kafka: Option<Arc<dyn KafkaListener>>,
+    shutdown: Shutdown,
+) -> Starting<'static, anyhow::Result<Running>> {
+    Box::pin(start_as_master(config, kafka, shutdown))
+}
+
+async fn start_as_master(
+    config: Config,
+    kafka: Option<Arc<dyn KafkaListener>>,
+    shutdown: Shutdown,
+) -> anyhow::Result<Running> {
     let is_master = config.replicas.role != BrokerRole::Slave && !config.replicas.by_controller;
     ensure!(
         is_master,
         "a slave, or a broker with a controller, must run in its own process; use `ferromq server broker`"
     );
-    let (config, ports) = prepare(config)?;
+    let (config, ports) = prepare(config, kafka)?;
     let store = open_store(&config, &ports).await?;
     let ports = Arc::new(ports);
     let store = Box::pin(replica::recovery::run(&config, &ports, store, &shutdown)).await?;
@@ -107,6 +122,7 @@ pub(crate) struct Ports {
     pub(crate) current: Arc<CurrentBroker>,
     /// Protects the log while the broker has no role, and therefore no holds for its state, timers and transactions.
     hold: Mutex<Option<Hold>>,
+    kafka: Option<Arc<dyn KafkaListener>>,
 }
 
 impl Ports {
@@ -127,11 +143,15 @@ impl Ports {
     /// Nobody is to connect any more.
     pub(crate) fn close(&self) {
         self.port.lock().take();
+        self.kafka.iter().for_each(|kafka| kafka.stop());
     }
 }
 
 /// Checks the configuration and takes the port.
-pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
+pub(crate) fn prepare(
+    config: Config,
+    kafka: Option<Arc<dyn KafkaListener>>,
+) -> anyhow::Result<(Config, Ports)> {
     migration::check(&config)?;
     let path = config.changes_path();
     let mut config = config
@@ -147,6 +167,8 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
     warn_of_keys(&config);
     let tls = Acceptor::new(config.tls.clone(), &[])?;
     let port = HeldPort::take(SocketAddr::new(config.bind_ip, config.port))?;
+    let kafka = kafka.filter(|_| config.kafka.is_enabled);
+    let port = port.with_kafka(kafka.clone().map(|it| it as Arc<dyn remoting::kafka::Service>));
     config.port = port.address.port();
     config.values.insert("listenPort".to_owned(), config.port.to_string());
     if let Some(doubt) = doubt_of_address(&config) {
@@ -158,7 +180,14 @@ pub(crate) fn prepare(config: Config) -> anyhow::Result<(Config, Ports)> {
     let workers = Arc::new(Workers::start().context("cannot start threads")?);
     Ok((
         config,
-        Ports { tls, port: Mutex::new(Some(port)), workers, current, hold: Mutex::default() },
+        Ports {
+            tls,
+            port: Mutex::new(Some(port)),
+            workers,
+            current,
+            hold: Mutex::default(),
+            kafka,
+        },
     ))
 }
 
@@ -296,6 +325,9 @@ pub(crate) async fn serve(
     let is_single_copy = broker.leader.get().is_some_and(|leader| !leader.waits());
     if is_single_copy && broker.config.load().flush == FlushMode::Sync {
         serving.spawn(show_when_flushed(broker.clone()));
+    }
+    if let Some(kafka) = ports.kafka.clone() {
+        serving.spawn(kafka.begin_role(broker.clone()));
     }
     let workers = ports.workers.clone();
     // Boxed tasks share one compiled copy of Tokio's task machinery.

@@ -42,6 +42,7 @@ use tracing::{info, warn};
 use self::find_master::MasterFinder;
 use self::stock_master::handover::StopRequest;
 use crate::process::current::CurrentBroker;
+use crate::process::kafka::KafkaListener;
 use crate::process::{self, Ports};
 
 /// How long what used a store may take to let go of it.
@@ -55,14 +56,24 @@ const POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Runs a broker that has a role in a group until it is `told` to end and the group can do without it. `begun` is given the
 /// handle that tells the role, and by which a controller changes it, and what knows the broker of the moment.
-pub fn run(config: Config, told: Shutdown, begun: Begun<'_>) -> Starting<'_, Result<()>> {
-    Box::pin(take_roles(config, told, begun))
+pub fn run(
+    config: Config,
+    kafka: Option<Arc<dyn KafkaListener>>,
+    told: Shutdown,
+    begun: Begun<'_>,
+) -> Starting<'_, Result<()>> {
+    Box::pin(take_roles(config, kafka, told, begun))
 }
 
 pub type Begun<'a> = Box<dyn FnOnce(Replica, Arc<CurrentBroker>) + Send + 'a>;
 
-async fn take_roles(config: Config, told: Shutdown, begun: Begun<'_>) -> Result<()> {
-    let (config, ports) = process::prepare(config)?;
+async fn take_roles(
+    config: Config,
+    kafka: Option<Arc<dyn KafkaListener>>,
+    told: Shutdown,
+    begun: Begun<'_>,
+) -> Result<()> {
+    let (config, ports) = process::prepare(config, kafka)?;
     let (replica, orders) = Replica::new();
     let ports = Arc::new(ports);
     let shutdown = Shutdown::new();

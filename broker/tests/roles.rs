@@ -72,7 +72,7 @@ impl Member {
             replica.set_id(id);
             tell.send(replica).unwrap();
         });
-        let running = tokio::spawn(replica::run(config, shutdown.clone(), begun));
+        let running = tokio::spawn(replica::run(config, None, shutdown.clone(), begun));
         let replica = told.await.unwrap();
         let address = format!("127.0.0.1:{port}");
         Self { id, replica, address, shutdown, running, _folder: folder }

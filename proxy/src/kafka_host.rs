@@ -1,4 +1,4 @@
-//! Connects the server of the Kafka protocol to the proxy's schemas, quotas and counters.
+//! Connects the server of the Kafka protocol to the schemas, quotas and counters of its process.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use backend::{Failed, refused};
 use futures_util::future::BoxFuture;
 use protocol::kafka::is_tombstone;
 use protocol::reply::ReplyCode;
-use rules::Rejection;
+use rules::{Bridge, Rejection};
 
 use crate::config::Listener;
 use crate::proxy::Proxy;
@@ -26,9 +26,11 @@ pub(crate) fn server(proxy: &Arc<Proxy>, cluster: &str, admin: Admin) -> Arc<kaf
         partitions: config.kafka_partitions,
         body_bytes_max: config.gateway.body_bytes_max,
         advertised: config.listeners.iter().enumerate().filter_map(advertised).collect(),
+        is_in_broker: false,
         changes: proxy.changes.clone(),
     };
-    kafka::Server::new(config, proxy.clone(), proxy.gateway.backend.clone(), admin)
+    let host = Arc::new(Host { bridge: proxy.bridge.clone(), process: proxy.clone() });
+    kafka::Server::new(config, host, proxy.gateway.backend.clone(), admin)
 }
 
 /// The name by which proxies match their listeners.
@@ -36,7 +38,20 @@ pub(crate) fn listener_name(index: usize, listener: &Listener) -> String {
     if listener.name.is_empty() { index.to_string() } else { listener.name.clone() }
 }
 
-impl kafka::Host for Proxy {
+/// The parts of [`kafka::Host`] that differ between a proxy and a broker.
+pub(crate) trait Process: std::fmt::Debug + Send + Sync {
+    fn sender(&self, user: &str) -> Sender;
+    fn count_unsigned(&self, source: IpAddr, request: &str);
+}
+
+#[derive(Debug)]
+pub(crate) struct Host {
+    /// `None` if the process checks no schemas.
+    pub(crate) bridge: Option<Arc<Bridge>>,
+    pub(crate) process: Arc<dyn Process>,
+}
+
+impl kafka::Host for Host {
     fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>> {
         Box::pin(async move {
             let Some(mut check) = self.bridge.as_ref().and_then(|it| it.send_check(false)) else {
@@ -57,6 +72,16 @@ impl kafka::Host for Proxy {
         })
     }
 
+    fn sender(&self, user: &str) -> Sender {
+        self.process.sender(user)
+    }
+
+    fn count_unsigned(&self, source: IpAddr, request: &str) {
+        self.process.count_unsigned(source, request);
+    }
+}
+
+impl Process for Proxy {
     fn sender(&self, user: &str) -> Sender {
         Sender::new(user, &self.gateway.config.quotas)
     }

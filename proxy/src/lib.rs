@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod admin;
+pub mod broker_listener;
 mod client_metrics;
 mod cluster_servers;
 pub mod config;

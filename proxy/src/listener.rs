@@ -206,14 +206,14 @@ async fn serve_frames(
     remoting: &Arc<RemotingService>,
     shutdown: Shutdown,
 ) {
-    let recognizing = kafka::recognize(&mut opened.stream, &mut opened.head);
+    let recognizing = remoting::kafka::recognize(&mut opened.stream, &mut opened.head);
     let Some(is_kafka) = shutdown.run_until_cancelled(recognizing).await else { return };
     let Some((server, listener)) = kafka.filter(|_| is_kafka) else {
         return relay::serve(opened, remote, local, remoting, shutdown).await;
     };
     let mut peer = kafka::Peer { remote, local, listener: listener.to_string(), credentials: None };
     if let Some(user) = &opened.certified {
-        peer.credentials = access::credentials_of(&proxy.gateway, user).await;
+        peer.credentials = access::credentials_of(&proxy.gateway.backend, user).await;
     }
     let stream = Watched::new(opened.into_io(), |io| io.stream.tcp());
     kafka::serve(server, stream, peer, shutdown).await;

@@ -35,10 +35,18 @@ pub fn backend(
     broker: Arc<Broker>,
     shutdown: Shutdown,
 ) -> (Backend, mpsc::Receiver<Command<'static>>) {
+    let (local, requests) = connect(broker, shutdown);
+    (Backend::Local(local), requests)
+}
+
+/// Like [`backend()`], for a backend that also has other brokers.
+pub(crate) fn connect(
+    broker: Arc<Broker>,
+    shutdown: Shutdown,
+) -> (Local, mpsc::Receiver<Command<'static>>) {
     let threads = Threads::new(Unread::default());
     let direct = Direct { broker, threads, routes: Mutex::default() };
-    let (local, requests) = Local::new(Box::new(direct), shutdown);
-    (Backend::Local(local), requests)
+    Local::new(Box::new(direct), shutdown)
 }
 
 /// The limit for the different routes that are kept.

@@ -13,6 +13,7 @@ use broker::process::current::CurrentBroker;
 use broker::replica::Replica;
 use otlp::Exporter;
 use parking_lot::Mutex;
+use proxy::broker_listener::BrokerListener;
 use remoting::blocking::spawn_blocking;
 use remoting::clock;
 use remoting::http::{
@@ -162,6 +163,11 @@ impl Monitoring {
         self.health.ask("broker", move || readiness::check(&asked, its_role.as_ref()));
         let metrics = Metrics::new(broker, replica);
         self.registry.add(labels, move |page| metrics.write(page));
+    }
+
+    /// Adds the metrics of a broker's Kafka clients.
+    pub(crate) fn watch_kafka(&self, labels: Vec<(String, String)>, listener: Arc<BrokerListener>) {
+        self.registry.add(labels, move |page| listener.write_metrics(page));
     }
 
     /// Sets the limit on series per metric (`metricsOtelCardinalityLimit`).

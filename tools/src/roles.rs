@@ -10,7 +10,9 @@ use auth::{Credentials, Secret};
 use broker::config::Config;
 use broker::monitoring::metrics::Metrics;
 use broker::process::current::CurrentBroker;
+use broker::process::kafka::KafkaListener;
 use broker::process::registration::first_attempt;
+use proxy::broker_listener::BrokerListener;
 use remoting::process::Shutdown;
 use remoting::workers::BLOCKING_THREAD_IDLE_MAX;
 use remoting::{clock, http, process, tls};
@@ -116,7 +118,8 @@ pub(crate) async fn standalone_then(
     given.push(("namesrvAddr".to_owned(), all));
     let config = Config::new(given)?;
     let store = config.store_root.clone();
-    let Some(broker) = start_master(config, shutdown.clone()).await? else { return Ok(()) };
+    let kafka = kafka_listener(&monitoring, Metrics::labels(&config));
+    let Some(broker) = start_master(config, kafka, shutdown.clone()).await? else { return Ok(()) };
     if let Some(reloads) = reloads {
         let broker = broker.broker.clone();
         reloads.serve(move || Some(broker.clone()));
@@ -458,6 +461,7 @@ pub(crate) async fn serve_broker(
     let mut exposed: Vec<_> = of_proxy.collect();
     exposed.push(of_broker);
     exposure::admit(&exposed)?;
+    let kafka = kafka_listener(&monitoring, labels.clone());
     if is_replica(&config) {
         // The master can be another process, so this proxy reaches brokers over the network.
         let proxy = proxy.map(|it| proxy::process::start(it, shutdown.clone())).transpose()?;
@@ -479,12 +483,12 @@ pub(crate) async fn serve_broker(
                 health.started();
             });
         });
-        broker::replica::run(config, shutdown.clone(), begun).await?;
+        broker::replica::run(config, Some(kafka), shutdown.clone(), begun).await?;
         shutdown.cancel();
         finish_proxy(proxy).await;
         return Ok(());
     }
-    let Some(running) = start_master(config, shutdown.clone()).await? else { return Ok(()) };
+    let Some(running) = start_master(config, kafka, shutdown.clone()).await? else { return Ok(()) };
     if let Some(reloads) = reloads {
         let broker = running.broker.clone();
         reloads.serve(move || Some(broker.clone()));
@@ -500,6 +504,16 @@ pub(crate) async fn serve_broker(
     running.finished().await
 }
 
+/// The server for the Kafka clients of a broker's port. Its metrics have the broker's `labels`.
+fn kafka_listener(
+    monitoring: &Monitoring,
+    labels: Vec<(String, String)>,
+) -> Arc<dyn KafkaListener> {
+    let listener = BrokerListener::on_this_runtime();
+    monitoring.watch_kafka(labels, listener.clone());
+    listener
+}
+
 async fn finish_proxy(proxy: Option<proxy::process::Running>) {
     if let Some(proxy) = proxy {
         proxy.finished().await;
@@ -509,10 +523,11 @@ async fn finish_proxy(proxy: Option<proxy::process::Running>) {
 /// Starts a master with fixed roles; nothing if a signal ends its wait for its slaves.
 async fn start_master(
     config: Config,
+    kafka: Arc<dyn KafkaListener>,
     shutdown: process::Shutdown,
 ) -> Result<Option<broker::process::Running>> {
     let name = broker_name::Pending::of(&config);
-    let running = match broker::process::start(config, shutdown).await {
+    let running = match broker::process::start_with(config, Some(kafka), shutdown).await {
         Err(error) if error.is::<broker::replica::recovery::Stopped>() => return Ok(None),
         started => started?,
     };

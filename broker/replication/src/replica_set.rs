@@ -399,11 +399,16 @@ impl ReplicaSet {
 
     /// The number of replicas that can confirm a new message, the master among them.
     pub fn in_sync_count(&self, gap_max: u64) -> usize {
-        if !matches!(self.rule, Rule::InSync { .. }) {
-            return self.available(gap_max);
-        }
-        let connected = self.followers.iter().filter(|(_, follower)| follower.connected);
-        1 + connected.filter(|(id, _)| self.can_succeed(**id)).count()
+        1 + self.in_sync_followers(gap_max).count()
+    }
+
+    /// The ids of the followers that can confirm a new message.
+    pub fn in_sync_followers(&self, gap_max: u64) -> impl Iterator<Item = i64> + '_ {
+        let is_in_sync = move |id: i64, follower: &Follower| match self.rule {
+            Rule::InSync { .. } => follower.connected && self.can_succeed(id),
+            _ => self.is_near(follower, gap_max),
+        };
+        self.followers.iter().filter(move |(id, it)| is_in_sync(**id, it)).map(|(id, _)| *id)
     }
 
     /// The number of replicas without which the rule confirms no message.
@@ -500,11 +505,12 @@ impl ReplicaSet {
 
     /// The master and the connected followers that are at most `gap_max` bytes behind it.
     fn available(&self, gap_max: u64) -> usize {
-        let is_near = |follower: &&Follower| {
-            follower.connected
-                && self.own.received.saturating_sub(follower.progress.received) <= gap_max
-        };
-        1 + self.followers.values().filter(is_near).count()
+        1 + self.followers.values().filter(|follower| self.is_near(follower, gap_max)).count()
+    }
+
+    fn is_near(&self, follower: &Follower, gap_max: u64) -> bool {
+        follower.connected
+            && self.own.received.saturating_sub(follower.progress.received) <= gap_max
     }
 
     fn can_succeed(&self, id: i64) -> bool {

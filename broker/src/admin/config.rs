@@ -12,8 +12,10 @@ use broker_state::error::{defect, failed, invalid};
 use broker_state::events::Event;
 use broker_state::settings::Changes;
 use protocol::frame::Command;
+use protocol::header::Empty;
 use protocol::header::stats::{
-    CONFIRMING_REPLICAS, GetBrokerConfigReply, IN_GROUP_LOG, REPLICAS, WITH_REPLICAS,
+    AS_KAFKA_NODE, CONFIRMING_REPLICAS, GetBrokerConfigReply, IN_GROUP_LOG, IN_SYNC_REPLICAS,
+    IN_SYNC_SLAVES, KAFKA_ADDRESS, REPLICAS, WITH_REPLICAS,
 };
 use protocol::java_properties;
 use protocol::json::{self, Dialect};
@@ -34,6 +36,13 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Code 26. Settings in the body are validated as code 25 would, but not changed. RocketMQ ignores the body.
 pub fn get(context: &Context<'_>) -> Outcome {
     let config = context.broker.config.load();
+    if context.request.fields.get(AS_KAFKA_NODE).is_some() {
+        let mut reply = Command::reply(&Empty {});
+        if let Some(address) = config.kafka_address() {
+            reply.fields = reply.fields.with(KAFKA_ADDRESS, address);
+        }
+        return Ok(with_replicas(context, reply));
+    }
     if !context.request.body.is_empty() {
         let mut changes = java_properties::read(&String::from_utf8_lossy(&context.request.body));
         restore::take_setting(&mut changes)?;
@@ -50,15 +59,25 @@ pub fn get(context: &Context<'_>) -> Outcome {
     });
     let sight = sight(context);
     let text = java_properties::write(pairs.filter(|(key, _)| sight.setting(key)));
-    let mut reply = Command::reply(&GetBrokerConfigReply { version }).with_body(text);
+    let reply = Command::reply(&GetBrokerConfigReply { version }).with_body(text);
+    Ok(remoting::tls::expiry::report(with_replicas(context, reply)))
+}
+
+/// Adds the replicas of a master, if the request asks for them.
+fn with_replicas(context: &Context<'_>, mut reply: Command<'static>) -> Command<'static> {
     if context.request.fields.get(WITH_REPLICAS).is_some()
         && let Some(leader) = context.broker.leader.get()
     {
+        let gap_max = context.broker.config.load().replicas.gap_max;
+        let slaves = leader.ask(|set| Vec::from_iter(set.in_sync_followers(gap_max)));
+        let slaves = Vec::from_iter(slaves.iter().map(i64::to_string));
         reply.fields = (reply.fields)
             .with(REPLICAS, leader.replicas().to_string())
-            .with(CONFIRMING_REPLICAS, leader.confirming_replicas().to_string());
+            .with(CONFIRMING_REPLICAS, leader.confirming_replicas().to_string())
+            .with(IN_SYNC_REPLICAS, (1 + slaves.len()).to_string())
+            .with(IN_SYNC_SLAVES, slaves.join(","));
     }
-    Ok(remoting::tls::expiry::report(reply))
+    reply
 }
 
 /// Code 25: all changes, or none. They override the configuration file, also after a restart.

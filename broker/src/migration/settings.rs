@@ -10,6 +10,7 @@ use protocol::reply::Refusal;
 pub(crate) fn check(level: Level, changes: &BTreeMap<String, String>) -> Result<(), Refusal> {
     let is_new = |(key, value): &(&String, &String)| match key.as_str() {
         "readerIdleTimeoutMs" | "skipDamagedData" => true,
+        "kafkaListenerEnable" | "kafkaAdvertisedAddress" | "kafkaDefaultPartitions" => true,
         "flushDiskType" => value.trim() == "AUTO",
         _ => false,
     };

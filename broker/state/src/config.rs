@@ -3,6 +3,7 @@
 pub mod cold;
 mod durability;
 mod error;
+pub mod kafka;
 mod leader;
 mod nameservers;
 mod reader;
@@ -30,6 +31,7 @@ use protocol::java_properties;
 use cold::ColdLimits;
 pub use durability::FlushMode;
 pub use error::ConfigError;
+use kafka::KafkaListener;
 use reader::{Reader, TRUE_OR_FALSE, addresses};
 use replicas::{BrokerRole, Replicas};
 use table::{CONFIGURED, KEPT_PROMISES, PROMISES, PROTECTED, is_old, known};
@@ -92,6 +94,7 @@ pub struct Config {
     pub auto_create_group: bool,
     /// The idle time after which a group that only Kafka clients have used is deleted, if any.
     pub kafka_group_retention: Option<Duration>,
+    pub kafka: KafkaListener,
     pub default_topic_queues: i32,
     pub cluster_topic: bool,
     pub broker_topic: bool,
@@ -454,6 +457,14 @@ impl Config {
         host_and_port(&self.advertised_host, self.port)
     }
 
+    /// Where Kafka clients reach it, if it serves them. That needs nameservers, and with access control the cluster
+    /// credentials.
+    pub fn kafka_address(&self) -> Option<String> {
+        let may_call = !self.authenticates || self.members.is_some();
+        let is_served = self.kafka.is_enabled && may_call && !self.nameservers.is_empty();
+        is_served.then(|| self.kafka.advertised.clone().unwrap_or_else(|| self.address()))
+    }
+
     /// Where replicas would reach it.
     pub fn replica_address(&self) -> String {
         host_and_port(&self.replica_host, self.ha_port)
@@ -555,6 +566,7 @@ impl Config {
                 ms @ 1000.. => Some(Duration::from_millis(ms.cast_unsigned())),
                 _ => return Err(read.bad("kafkaGroupRetentionMs", "expected -1 or at least 1000")),
             },
+            kafka: KafkaListener::read(&read)?,
             default_topic_queues: read.number("defaultTopicQueueNums", 1, 65_535)? as i32,
             cluster_topic: read.flag("clusterTopicEnable")?,
             broker_topic: read.flag("brokerTopicEnable")?,

@@ -204,7 +204,7 @@ impl Stream {
 /// A stream that first returns bytes that were already read from it.
 #[derive(Debug)]
 pub struct Prefixed<S> {
-    head: Vec<u8>,
+    pub(crate) head: Vec<u8>,
     pub stream: S,
 }
 

@@ -13,6 +13,7 @@ pub mod detect;
 pub mod handoff;
 pub mod http;
 pub mod in_process;
+pub mod kafka;
 pub mod latency;
 pub mod names;
 pub mod outbox;

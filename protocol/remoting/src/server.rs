@@ -13,12 +13,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::warn;
 
 use crate::budget::Purpose;
 use crate::connection::{self, Session};
-use crate::detect::{self, Opened, Protocol, Refused, Stream};
+use crate::detect::{self, Opened, Prefixed, Protocol, Refused, Stream};
 use crate::handoff;
+use crate::kafka;
 use crate::peer::{Input, Peer};
 use crate::process::Shutdown;
 use crate::reject::reject;
@@ -55,6 +57,7 @@ pub struct HeldPort {
     socket: std::net::TcpListener,
     pub address: SocketAddr,
     handed_over: Arc<LeftOpen>,
+    kafka: Option<Arc<dyn kafka::Service>>,
 }
 
 /// The connections that wait for the next server of a [`HeldPort`]. That server may already be
@@ -116,13 +119,25 @@ impl HeldPort {
     pub fn take(address: SocketAddr) -> std::io::Result<Self> {
         let socket = listen(address)?;
         let address = socket.local_addr()?;
-        Ok(Self { socket, address, handed_over: Arc::default() })
+        Ok(Self { socket, address, handed_over: Arc::default(), kafka: None })
+    }
+
+    /// Passes the clients of Kafka's protocol to `kafka`.
+    pub fn with_kafka(self, kafka: Option<Arc<dyn kafka::Service>>) -> Self {
+        Self { kafka, ..self }
     }
 
     pub fn server(&self) -> std::io::Result<Server> {
         let listener = TcpListener::from_std(self.socket.try_clone()?)?;
         let handed_over = self.handed_over.clone();
-        Ok(Server { listener, address: self.address, tls: Acceptor::disabled(), handed_over })
+        let kafka = self.kafka.clone();
+        Ok(Server {
+            listener,
+            address: self.address,
+            tls: Acceptor::disabled(),
+            handed_over,
+            kafka,
+        })
     }
 }
 
@@ -133,6 +148,7 @@ pub struct Server {
     pub address: SocketAddr,
     tls: Arc<Acceptor>,
     handed_over: Arc<LeftOpen>,
+    kafka: Option<Arc<dyn kafka::Service>>,
 }
 
 impl Server {
@@ -171,8 +187,9 @@ impl Server {
                 accepted = self.listener.accept() => accepted,
             };
 
+            let of_kafka = self.kafka.as_ref().map_or(0, |kafka| kafka.connections());
             match stream {
-                Ok((stream, remote)) if tasks.len() >= *CONNECTIONS_MAX => {
+                Ok((stream, remote)) if tasks.len() + of_kafka >= *CONNECTIONS_MAX => {
                     reject(stream, remote, *CONNECTIONS_MAX, self.tls.clone());
                 }
                 Ok((stream, remote)) => {
@@ -183,13 +200,18 @@ impl Server {
                     let service = service.clone();
                     let tls = self.tls.clone();
                     let handed_over = self.handed_over.clone();
+                    let kafka = self.kafka.clone();
+                    let mut awaited = Some(tasks.token());
 
-                    workers.spawn(&tasks, async move {
+                    workers.spawn_untracked(async move {
                         // This registers the socket with the worker's runtime.
                         match TcpStream::from_std(stream) {
                             Ok(stream) => {
+                                let services = Services { remoting: &service, kafka };
+                                let awaited = &mut awaited;
                                 let open =
-                                    serve_one(stream, remote, &service, &tls, shutdown).await;
+                                    serve_one(stream, remote, services, &tls, awaited, shutdown)
+                                        .await;
                                 handed_over.add(open);
                             }
                             Err(error) => warn!(%remote, %error, "cannot serve a connection"),
@@ -230,13 +252,20 @@ impl Server {
     }
 }
 
+/// The handlers of the protocols that a port serves.
+struct Services<'a, S> {
+    remoting: &'a Arc<S>,
+    kafka: Option<Arc<dyn kafka::Service>>,
+}
+
 /// Admits an accepted connection, detects its protocol and serves it. Returns the connection if it
-/// stays open for the next server.
+/// stays open for the next server. The server's end waits for `awaited`.
 async fn serve_one<S: Service>(
     stream: TcpStream,
     remote: SocketAddr,
-    service: &Arc<S>,
+    services: Services<'_, S>,
     tls: &Acceptor,
+    awaited: &mut Option<TaskTrackerToken>,
     shutdown: Shutdown,
 ) -> Option<HandedOver> {
     let counted = tls.admission.admit(remote.ip());
@@ -250,7 +279,7 @@ async fn serve_one<S: Service>(
         opened = detect::open(stream, tls) => opened,
         () = shutdown.cancelled() => return None,
     };
-    let Opened { stream, head, protocol, origin, certified } = match opened {
+    let Opened { mut stream, mut head, protocol, origin, certified } = match opened {
         Ok(opened) => opened,
         Err(Refused::Ended | Refused::Silent) => return None,
         Err(error) => {
@@ -270,7 +299,20 @@ async fn serve_one<S: Service>(
     // balancer's address.
     let remote = origin.and_then(|origin| origin.addresses).map_or(remote, |(client, _)| client);
 
-    run_session(stream, head, Addresses { remote, local }, certified, service, shutdown).await
+    if let Some(service) = services.kafka {
+        let recognizing = kafka::recognize(&mut stream, &mut head);
+        if shutdown.run_until_cancelled(recognizing).await == Some(true) {
+            let stream = Prefixed { head, stream };
+            let serving = service.serve(kafka::Client { stream, remote, local, certified });
+            // A request that waits for another broker must not delay the next server.
+            awaited.take();
+            serving.await;
+            return None;
+        }
+    }
+
+    let addresses = Addresses { remote, local };
+    run_session(stream, head, addresses, certified, services.remoting, shutdown).await
 }
 
 /// Serves a connection between `remote` and `local`. `head` holds the bytes that were already read

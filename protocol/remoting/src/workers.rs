@@ -146,12 +146,17 @@ impl Workers {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.spawn_untracked(tasks.track_future(connection));
+    }
+
+    /// Like [`Self::spawn`], for a connection that reports its own end.
+    pub(crate) fn spawn_untracked(&self, connection: impl Future<Output = ()> + Send + 'static) {
         let (worker, counted) = self.choose();
         let connection = async move {
             connection.await;
             drop(counted);
         };
-        handoff::spawn_on(&worker.runtime, Box::pin(tasks.track_future(connection)));
+        handoff::spawn_on(&worker.runtime, Box::pin(connection));
     }
 
     fn choose(&self) -> (&Worker, Counted) {

@@ -22,6 +22,15 @@ pub const WITH_REPLICAS: &str = "withReplicas";
 pub const REPLICAS: &str = "replicas";
 /// The number of brokers that have each confirmed message, whatever its topic.
 pub const CONFIRMING_REPLICAS: &str = "confirmingReplicas";
+/// The broker ids of the slaves that are in sync, separated by commas. A slave of RocketMQ has a negative id. The field
+/// [`IN_SYNC_REPLICAS`] tells whether a broker knows this one, which can be empty.
+pub const IN_SYNC_SLAVES: &str = "inSyncSlaves";
+/// The number of brokers that can confirm a new message, the master among them.
+pub const IN_SYNC_REPLICAS: &str = "inSyncReplicas";
+/// With this field, GET_BROKER_CONFIG returns [`KAFKA_ADDRESS`], and no settings.
+pub const AS_KAFKA_NODE: &str = "asKafkaNode";
+/// The address at which Kafka clients reach the broker. It is absent if the broker does not serve them.
+pub const KAFKA_ADDRESS: &str = "kafkaAddress";
 /// The reply to UPDATE_BROKER_CONFIG has this field if the group's log has the change, so that every replica gets it.
 pub const IN_GROUP_LOG: &str = "inGroupLog";
 

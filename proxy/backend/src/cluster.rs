@@ -27,10 +27,11 @@ use remoting::users::Users;
 use self::connections::Connections;
 pub use self::connections::OtherCluster;
 use self::nameservers::Nameservers;
-pub(crate) use self::nameservers::ask_all;
 use crate::changes::MasterChanges;
 use crate::directory::{BrokerDirectory, Brokers};
+use crate::local::Local;
 use crate::membership::Membership;
+use crate::own_master::OwnMaster;
 use crate::partition_table::{PartitionTable, TABLE_PERIOD};
 use crate::route::Route;
 
@@ -40,6 +41,8 @@ pub struct Cluster {
     nameservers: Nameservers,
     connections: Connections,
     pub(super) membership: Membership,
+    /// Set only in the process of a broker.
+    pub(super) own_master: Option<Arc<OwnMaster>>,
 
     /// The cache of the brokers' users. Set only if clients are authenticated.
     users: Option<Arc<Users>>,
@@ -93,6 +96,7 @@ impl Cluster {
             nameservers: Nameservers::new(nameservers),
             connections: Connections::new(Pool::serving(shutdown.clone(), incoming), shutdown),
             membership: Membership::default(),
+            own_master: None,
             users: None,
             asks: Asks::Nothing,
             mode: Mode::default(),
@@ -126,6 +130,11 @@ impl Cluster {
         Self { membership: Membership::of(name), ..self }
     }
 
+    /// Calls the broker in this process directly while it is a master, and then also takes its users.
+    pub fn with_own_master(self, own_master: Arc<OwnMaster>) -> Self {
+        Self { own_master: Some(own_master), ..self }
+    }
+
     /// Uses TLS for all connections if `tls` is set.
     pub fn with_tls(self, tls: Option<Connector>) -> Self {
         Self { connections: self.connections.with_tls(tls), ..self }
@@ -154,6 +163,10 @@ impl Cluster {
             mode: access.mode,
             ..self
         })
+    }
+
+    pub(super) fn own_master(&self) -> Option<Arc<Local>> {
+        self.own_master.as_ref()?.get()
     }
 
     pub(super) fn asks(&self) -> Asks {

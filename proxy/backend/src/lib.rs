@@ -16,11 +16,13 @@ pub mod local;
 mod membership;
 pub mod message_types;
 pub mod overdue;
+pub mod own_master;
 pub mod pace;
 mod partition_table;
 pub mod partitions;
 pub mod route;
 mod sessions;
+mod views;
 pub mod waiting;
 
 use std::collections::BTreeSet;
@@ -53,6 +55,7 @@ pub use calls::{
 };
 use cluster::Cluster;
 use local::Local;
+use own_master::DirectBroker;
 use route::Route;
 
 /// Access to brokers, either over the network or in this process.
@@ -60,13 +63,50 @@ use route::Route;
 /// Every call ends within its timeout. A refusal carries the broker's own response code. A send
 /// that fails without a response may still have been stored. A request is repeated only where that
 /// is known to be safe.
+///
+/// In a broker's process, a cluster has an [`own_master::OwnMaster`]. Appends, reads of queues and long polls for that
+/// broker's group are then direct calls, as they are for a local backend.
 #[derive(Debug)]
 pub enum Backend {
     Cluster(Arc<Cluster>),
     Local(Local),
 }
 
+/// The way on which appends and reads reach a broker group's master.
+enum Path<'a> {
+    Direct(DirectBroker<'a>),
+    Network(&'a Arc<Cluster>),
+}
+
 impl Backend {
+    /// Whether the appends and reads for a broker group stay in this process.
+    pub fn is_direct(&self, broker: &str) -> bool {
+        match self {
+            Self::Cluster(cluster) => {
+                cluster.own_master.as_ref().is_some_and(|it| it.leads(broker))
+            }
+            Self::Local(_) => true,
+        }
+    }
+
+    fn path_to(&self, broker: &str) -> Path<'_> {
+        match self {
+            Self::Cluster(cluster) => match cluster.own_master().filter(|it| it.leads(broker)) {
+                Some(local) => Path::Direct(DirectBroker::OwnMaster(local)),
+                None => Path::Network(cluster),
+            },
+            Self::Local(local) => Path::Direct(DirectBroker::Only(local)),
+        }
+    }
+
+    /// The broker in this process, if it gets the appends and reads for this group.
+    pub(crate) fn local_for(&self, broker: &str) -> Option<DirectBroker<'_>> {
+        match self.path_to(broker) {
+            Path::Direct(local) => Some(local),
+            Path::Network(_) => None,
+        }
+    }
+
     /// Returns a topic's route, or `None` if the topic does not exist.
     pub async fn route(&self, topic: &str) -> Result<Option<Arc<Route>>, Failed> {
         match self {
@@ -199,7 +239,7 @@ impl Backend {
         condition: Option<Condition<'_>>,
         copies: &[CopyEntry<'_>],
     ) -> Result<Appended, AppendError> {
-        if let Self::Local(local) = self
+        if let Some(local) = self.local_for(broker)
             && let Some(outcome) = local.append_copies(broker, condition, copies).await
         {
             return outcome;
@@ -227,12 +267,12 @@ impl Backend {
         command: Command<'static>,
         timeout: Duration,
     ) -> Result<Command<'static>, Failed> {
-        match self {
-            Self::Cluster(cluster) => {
+        match self.path_to(broker) {
+            Path::Network(cluster) => {
                 let reply = cluster.poll(broker, command, timeout, None).await?;
                 reply.ok_or_else(calls::too_many_polls)
             }
-            Self::Local(local) => local.poll(broker, command, timeout).await,
+            Path::Direct(local) => local.poll(broker, command, timeout).await,
         }
     }
 
@@ -243,7 +283,7 @@ impl Backend {
         request: ReadQueues,
         timeout: Duration,
     ) -> Result<Vec<QueueResult>, Failed> {
-        if let Self::Local(local) = self {
+        if let Some(local) = self.local_for(broker) {
             return local.read_queues(broker, request, timeout).await;
         }
 
@@ -274,9 +314,9 @@ impl Backend {
         broker: &str,
         command: impl Fn() -> Result<Command<'static>, Failed>,
     ) -> Result<Command<'static>, AppendError> {
-        match self {
-            Self::Cluster(cluster) => cluster.call_master(broker, command).await,
-            Self::Local(local) => local.call_master(broker, command()?).await,
+        match self.path_to(broker) {
+            Path::Network(cluster) => cluster.call_master(broker, command).await,
+            Path::Direct(local) => local.call_master(broker, command()?).await,
         }
     }
 
@@ -459,15 +499,18 @@ impl Backend {
         name: &str,
         question: impl FnOnce(&Access) -> T,
     ) -> Result<T, Failed> {
-        match self {
-            Self::Cluster(cluster) => Ok(question(&*cluster.user(name).await?)),
-            Self::Local(local) => {
-                if let Some(catching_up) = local.broker.catching_up() {
-                    catching_up.await;
-                }
-                Ok(question(&local.broker.access()))
-            }
+        let local = match self {
+            Self::Cluster(cluster) => match cluster.own_master() {
+                Some(local) => DirectBroker::OwnMaster(local),
+                None => return Ok(question(&*cluster.user(name).await?)),
+            },
+            Self::Local(local) => DirectBroker::Only(local),
+        };
+
+        if let Some(catching_up) = local.broker.catching_up() {
+            catching_up.await;
         }
+        Ok(question(&local.broker.access()))
     }
 
     /// Returns the address of a broker group's master, or of its member with the lowest id if it

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use auth::{Access, Asks, Mode};
@@ -30,9 +30,9 @@ use super::calls::{
     ANSWER_TIMEOUT, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
 };
 use super::cancellation::Cancellation;
-use super::cluster::ask_all;
 use super::commands::{marked, popped, popped_lite, pulled, send_command, stored};
 use super::route::Route;
+use super::views::ask_all;
 use crate::handle::Handle;
 use crate::message_types::MessageTypes;
 
@@ -114,6 +114,15 @@ impl Local {
         let senders = Mutex::default();
         let checks_schemas = AtomicBool::new(false);
         (Self { name, broker, connection, senders, views, checks_schemas, shutdown }, requests)
+    }
+
+    /// See [`crate::Backend::declare_schema_checks`].
+    pub fn declare_schema_checks(&self) {
+        self.checks_schemas.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn leads(&self, broker: &str) -> bool {
+        broker == self.name
     }
 
     /// Returns the current thread's connection. No client registers on it, so the broker sends no

@@ -50,7 +50,7 @@ async fn names(context: &Context, kind: i8) -> Result<BTreeSet<String>, Refusal>
         TOPIC => {
             Ok(metadata::list(context).await?.into_iter().flat_map(|(name, _)| name).collect())
         }
-        NODE => Ok(context.nodes().iter().map(|node| node.id.to_string()).collect()),
+        NODE => Ok(context.nodes().live.iter().map(|node| node.id.to_string()).collect()),
         LOGGER | CLIENT_METRICS => Ok(BTreeSet::new()),
         _ => Err(Refusal::new(ResponseError::UnsupportedVersion, "unknown type of resource")),
     }

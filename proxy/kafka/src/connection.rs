@@ -9,15 +9,18 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_core::connection::{self, Io};
 use kafka_core::context::{Context as CoreContext, Frame};
+use kafka_core::detours::{Detours, Use};
 use kafka_core::error::Refusal;
 use kafka_core::handlers::{Handlers, Request, StagedBatch};
 use kafka_core::producers::Verdict;
+use kafka_core::roster::Roster;
 use kafka_core::topics::Target;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use kafka_wire::Reader;
 use parking_lot::Mutex;
-use remoting::acting;
 use remoting::process::Shutdown;
+use remoting::{acting, clock};
 
 use crate::context::{Context, Endpoint};
 use crate::groups::commits::Commits;
@@ -43,17 +46,22 @@ pub fn serve(
     shutdown: Shutdown,
 ) -> BoxFuture<'static, ()> {
     let Peer { remote, local, listener, credentials } = peer;
-    let node = server.nodes.own(&listener, local);
+    let node = server.proxies.own(&listener, local);
     let core = server.core.clone();
     let endpoint = Arc::new(Endpoint { listener, node });
 
     Box::pin(async move {
-        server.nodes.ready().await;
+        if server.config.is_in_broker {
+            server.survey.refresh().await;
+        } else {
+            server.proxies.ready().await;
+        }
         let handlers = Arc::new(Dispatcher {
             server,
             endpoint,
             commits: Arc::default(),
             share_sessions: Arc::default(),
+            detours: Mutex::default(),
         });
         connection::serve(core, handlers.clone(), stream, remote, credentials, shutdown).await;
         share::close_sessions(&handlers.server, &handlers.share_sessions).await;
@@ -66,6 +74,7 @@ struct Dispatcher {
     endpoint: Arc<Endpoint>,
     commits: Arc<Mutex<Commits>>,
     share_sessions: Arc<Mutex<Sessions>>,
+    detours: Mutex<Detours>,
 }
 
 impl Dispatcher {
@@ -106,6 +115,31 @@ impl Handlers for Dispatcher {
             Some(user) => Box::pin(acting::scope(&user, remote, serving)),
             None => Box::pin(serving),
         }
+    }
+
+    fn redirect(&self, target: Target<'_>, kind: Use) -> Result<(), Refusal> {
+        let Self { server, endpoint, detours, .. } = self;
+        if !server.config.is_in_broker {
+            return Ok(());
+        }
+
+        let group = target.queue.broker.as_str();
+        let master = |roster: &Roster| {
+            roster.masters().find(|(name, _)| *name == group).map(|(_, node)| node.id)
+        };
+        let leader =
+            if server.backend.is_direct(group) { None } else { server.survey.read(master) };
+
+        let partition = (target.topic.id, target.partition);
+        let Some(leader) = leader.filter(|leader| *leader != endpoint.node.id) else {
+            detours.lock().end(partition);
+            return Ok(());
+        };
+        if detours.lock().refuses(partition, leader, kind, clock::instant()) {
+            let message = format!("the master of the broker group {group} leads the partition");
+            return Err(Refusal::new(ResponseError::NotLeaderOrFollower, message));
+        }
+        Ok(())
     }
 
     fn authenticate(

@@ -6,16 +6,17 @@ use std::sync::Arc;
 
 use auth::{Action, Operation};
 use kafka_core::error::Refusal;
+use kafka_core::roster::Node;
 use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
 use parking_lot::Mutex;
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::reply::{self, ReplyCode};
-use remoting::audit;
+use remoting::{audit, clock};
 
 use crate::groups::commits::Commits;
-use crate::nodes::{self, Node};
+use crate::nodes::Nodes;
 use crate::server::Server;
 use crate::share_sessions::Sessions;
 
@@ -71,12 +72,22 @@ impl Context {
         self.topic(name, any).await
     }
 
-    pub(crate) fn nodes(&self) -> Vec<Node> {
-        self.server.nodes.live(&self.endpoint.listener, &self.endpoint.node)
+    pub(crate) fn nodes(&self) -> Nodes {
+        let Endpoint { listener, node: own } = &*self.endpoint;
+        if !self.server.config.is_in_broker {
+            return self.server.proxies.nodes(listener, own);
+        }
+
+        self.server.survey.read(|roster| {
+            let live = roster.live().cloned().collect();
+            let listed = roster.listed(clock::instant()).cloned().collect();
+            let masters = roster.masters().map(|(group, node)| (group.to_owned(), node.clone()));
+            Nodes::new(own, live, listed, masters.collect())
+        })
     }
 
     pub(crate) fn coordinator(&self, group: &str) -> Node {
-        nodes::choose(&self.nodes(), group, -1).clone()
+        self.nodes().coordinator(group).clone()
     }
 
     /// Clients join the listings of all nodes, so a node lists only its own groups.

@@ -19,6 +19,7 @@ mod metadata;
 mod nodes;
 mod old_versions;
 mod producers;
+mod proxies;
 mod receipts;
 mod sasl;
 mod scram_keys;
@@ -27,6 +28,7 @@ mod settings;
 mod share;
 mod share_sessions;
 mod share_settings;
+mod survey;
 mod topic_changes;
 mod topics;
 mod transactions;
@@ -38,18 +40,23 @@ use remoting::process::Shutdown;
 
 pub use connection::{Peer, serve};
 pub use kafka_core::METRICS;
-pub use kafka_core::connection::recognize;
 pub use kafka_core::profile::Profile;
 pub use kafka_core::server::{Config, Host};
 pub use server::Server;
 
 impl Server {
-    /// Exchanges the advertised addresses with the other proxies, and completes abandoned
-    /// transactions, until `shutdown`.
+    /// Follows the other nodes, and completes abandoned transactions, until `shutdown`.
     pub fn run(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let sweep = shutdown.run_until_cancelled(Box::pin(transactions::run(&self)));
-            tokio::join!(sweep, self.nodes.exchange(&self.backend, &self.store, shutdown.clone()));
+            let nodes = async {
+                if self.config.is_in_broker {
+                    shutdown.run_until_cancelled(self.survey.follow()).await;
+                } else {
+                    self.proxies.exchange(&self.backend, &self.store, shutdown.clone()).await;
+                }
+            };
+            tokio::join!(sweep, Box::pin(nodes));
         })
     }
 }

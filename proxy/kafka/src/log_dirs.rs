@@ -27,7 +27,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::Request as _;
 
 use crate::context::Context;
-use crate::nodes::{self, Node};
+use crate::nodes::Nodes;
 use crate::server::Server;
 
 /// The partitions by the names of their topics; `None` for all.
@@ -133,13 +133,14 @@ async fn find(
 /// The numbers of the partitions that this node leads, and that are among `named`.
 fn own_partitions(
     context: &Context,
-    nodes: &[Node],
+    nodes: &Nodes,
     topic: &Topic,
     named: Option<&BTreeSet<i32>>,
 ) -> Vec<i32> {
     let is_own = |number: &i32| {
         named.is_none_or(|named| named.contains(number))
-            && nodes::choose(nodes, &topic.name, *number).id == context.endpoint.node.id
+            && nodes.leader(&topic.partitions[*number as usize].queue, *number).id
+                == context.endpoint.node.id
     };
     (0..topic.partitions.len() as i32).filter(is_own).collect()
 }

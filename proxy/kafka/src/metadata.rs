@@ -6,6 +6,7 @@ use std::sync::Arc;
 use auth::{Action, Kind, Operation};
 use kafka_core::context::{Decode, concurrently};
 use kafka_core::error::{Refusal, message, text};
+use kafka_core::roster::{Node, Replicas};
 use kafka_core::topics::table::{Partition, State};
 use kafka_core::topics::{Topic, names};
 use kafka_protocol::error::ResponseError;
@@ -25,7 +26,7 @@ use crate::context::{
     ALTER, ALTER_CONFIGS, CREATE, Context, DESCRIBE, DESCRIBE_BROKER_CONFIGS,
     DESCRIBE_TOPIC_CONFIGS,
 };
-use crate::nodes::{self, Node};
+use crate::nodes::Nodes;
 use crate::settings::Settings;
 use crate::settings::brokers::Brokers;
 use crate::topic_changes;
@@ -78,7 +79,6 @@ impl Decode for Metadata {
 }
 
 pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataResponse {
-    let nodes = context.nodes();
     let cluster = &context.server.config.cluster;
     let mut response = MetadataResponse::default();
     let found = match request.topics {
@@ -94,6 +94,9 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         }
     };
 
+    Box::pin(context.server.survey.refresh()).await;
+    let nodes = context.nodes();
+    let mut replicas = HashMap::new();
     for (name, topic) in found {
         let id = name.as_ref().err().or_else(|| topic.as_ref().ok().map(|topic| &topic.id));
         let mut entry = MetadataResponseTopic::default().with_error_code(context.code(&topic));
@@ -102,9 +105,9 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         let name = name.ok().or_else(|| (context.version < 12).then(String::new));
         entry.name = name.map(|name| text(name).into());
         if let Ok(topic) = topic {
-            let partitions = (0..).zip(&topic.partitions);
-            entry.partitions =
-                partitions.map(|(index, found)| partition(context, &nodes, index, found)).collect();
+            for (index, found) in (0..).zip(&topic.partitions) {
+                entry.partitions.push(partition(context, &nodes, &mut replicas, index, found));
+            }
             if request.with_topic_operations {
                 entry.topic_authorized_operations =
                     operations(context, Kind::Topic, &topic.name).await;
@@ -121,11 +124,10 @@ pub(crate) async fn metadata(context: &Context, request: Metadata) -> MetadataRe
         let broker = MetadataResponseBroker::default().with_node_id(node.id.into());
         broker.with_host(text(&node.host)).with_port(node.port)
     };
-    let listed = context.server.nodes.listed(&context.endpoint.listener, &context.endpoint.node);
     response
-        .with_brokers(listed.iter().map(broker).collect())
+        .with_brokers(nodes.listed.iter().map(broker).collect())
         .with_cluster_id(Some(text(cluster)))
-        .with_controller_id(nodes[0].id.into())
+        .with_controller_id(nodes.live[0].id.into())
 }
 
 async fn named(
@@ -216,21 +218,29 @@ pub(crate) async fn list(context: &Context) -> Result<Vec<(Result<String, u128>,
     Ok(all)
 }
 
+/// `known` keeps the replicas of each broker group for the rest of the response.
 fn partition(
     context: &Context,
-    nodes: &[Node],
+    nodes: &Nodes,
+    known: &mut HashMap<String, Replicas>,
     index: i32,
     Partition { queue, state, .. }: &Partition,
 ) -> MetadataResponsePartition {
-    let node = nodes::choose(nodes, &queue.topic, index).id.into();
-    let entry = MetadataResponsePartition::default().with_partition_index(index);
-    let entry = entry.with_replica_nodes(vec![node]);
+    let server = &context.server;
+    let leader = nodes.leader(queue, index).id;
+    let of_group = || server.survey.read(|roster| roster.replicas(&queue.broker));
+    let replicas = known.entry(queue.broker.clone()).or_insert_with(of_group);
+    let Replicas { ids, in_sync } = replicas.clone().led_by(leader);
 
-    if *state == State::Offline || context.server.outages.check(&queue.broker).is_err() {
+    let entry = MetadataResponsePartition::default().with_partition_index(index);
+    let entry = entry.with_replica_nodes(ids.iter().map(|id| (*id).into()).collect());
+    if *state == State::Offline || server.outages.check(&queue.broker).is_err() {
         let code = ResponseError::LeaderNotAvailable.code();
         return entry.with_error_code(code).with_leader_id((-1).into());
     }
-    entry.with_leader_id(node).with_isr_nodes(vec![node])
+
+    let in_sync = entry.replica_nodes[..in_sync].to_vec();
+    entry.with_leader_id(leader.into()).with_isr_nodes(in_sync)
 }
 
 /// A bit for each operation that the caller may do.
@@ -280,9 +290,9 @@ pub(crate) async fn describe_cluster(
         broker.with_host(text(&node.host)).with_port(node.port)
     };
     response
-        .with_brokers(nodes.iter().map(broker).collect())
+        .with_brokers(nodes.live.iter().map(broker).collect())
         .with_cluster_id(text(cluster))
-        .with_controller_id(nodes[0].id.into())
+        .with_controller_id(nodes.live[0].id.into())
 }
 
 pub(crate) struct FindCoordinator {

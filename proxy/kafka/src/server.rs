@@ -12,11 +12,12 @@ use telemetry::Page;
 use tokio::sync::Semaphore;
 use worker::{ConfigNames, ConfigStore};
 
-use crate::nodes::Nodes;
 use crate::producers::{ProducerIds, StoredStates};
+use crate::proxies::Proxies;
 use crate::receipts::Receipts;
 use crate::scram_keys::KeyCache;
 use crate::share_settings::SettingsCache;
+use crate::survey::Survey;
 use crate::topics::Topics;
 
 const STORE: ConfigNames = ConfigNames {
@@ -35,7 +36,8 @@ pub struct Server {
     pub(crate) admin: Admin,
     pub(crate) store: Arc<ConfigStore>,
     pub(crate) topics: Topics,
-    pub(crate) nodes: Nodes,
+    pub(crate) proxies: Proxies,
+    pub(crate) survey: Arc<Survey>,
     pub(crate) producer_ids: ProducerIds,
     pub(crate) producer_states: Arc<StoredStates>,
     pub(crate) receipts: Receipts,
@@ -57,7 +59,8 @@ impl Server {
         let states = Arc::new(StoredStates::new(backend.clone(), topics.loader.clone()));
 
         Arc::new(Self {
-            nodes: Nodes::new(config.advertised.clone()),
+            proxies: Proxies::new(config.advertised.clone()),
+            survey: Survey::new(admin.cluster().clone(), config.is_in_broker),
             core: Core::new(config, host, backend, outages, topics.loader.clone(), states.clone()),
             producer_ids: ProducerIds::new(store.clone()),
             producer_states: states,

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use api::{Caller, Error, Result};
 use backend::Backend;
@@ -170,6 +171,15 @@ impl Bridge {
     /// The schemas and formats in the configuration that this proxy has read so far.
     pub fn known_formats(&self) -> Arc<Formats> {
         self.configuration.formats()
+    }
+
+    /// Keeps only the schemas for [`Self::send_check`] current, until shutdown. This replaces [`Self::run`] in a process
+    /// that runs no rules, and stores nothing.
+    pub fn follow_schemas(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        self.configuration.has_only_schemas.store(true, Ordering::Relaxed);
+        Box::pin(async move {
+            self.shutdown.run_until_cancelled(Box::pin(self.configuration.follow())).await;
+        })
     }
 
     /// Runs the background tasks until shutdown. While no rule exists, they only check periodically for a configuration.

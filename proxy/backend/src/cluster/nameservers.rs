@@ -10,11 +10,12 @@ use protocol::json;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::peer::CallError;
-use remoting::pool::{Failed, Pool, successful};
-use remoting::views::{Call, Views};
+use remoting::pool::{Failed, successful};
+use remoting::views::Views;
 
 use super::connections::Connections;
 use crate::calls::{ANSWER_TIMEOUT, refused};
+use crate::views::ask_all;
 
 /// How long to wait for one server before trying the next. It is short because clients time out
 /// after three seconds.
@@ -114,28 +115,6 @@ impl Nameservers {
         let (index, reply) = empty.ok_or(failure)?;
         self.answered.store(index, Ordering::Relaxed);
         successful(reply)
-    }
-}
-
-/// Sends a request for a route or the broker table unchanged to all nameservers, and merges their
-/// answers.
-pub(crate) async fn ask_all(
-    views: &Views,
-    pool: &Pool,
-    addresses: &[String],
-    command: Command<'static>,
-) -> Result<Command<'static>, Failed> {
-    let mut calls: Vec<Call<'_, CallError>> = Vec::new();
-    for address in addresses {
-        calls.push((address, Box::pin(pool.forward(address, command.clone(), ANSWER_TIMEOUT))));
-    }
-
-    match views.merged(command.code, calls).await {
-        Ok(reply) => successful(reply),
-        Err(mut errors) => Err(match errors.pop() {
-            Some(error) => error.into(),
-            None => refused(ReplyCode::SystemError, "no nameserver is configured"),
-        }),
     }
 }
 

@@ -88,11 +88,11 @@ pub(super) async fn admit(
 }
 
 /// What to sign with for a user who has shown a certificate, if there is such a user.
-pub async fn credentials_of(gateway: &Gateway, user: &str) -> Option<Credentials> {
-    if gateway.backend.asks() == Asks::Nothing {
+pub async fn credentials_of(backend: &backend::Backend, user: &str) -> Option<Credentials> {
+    if backend.asks() == Asks::Nothing {
         return None;
     }
-    gateway.backend.user(user, |access| access.credentials_of(user)).await.ok()?
+    backend.user(user, |access| access.credentials_of(user)).await.ok()?
 }
 
 /// Signs a call for such a user, unless it is signed.
@@ -100,7 +100,7 @@ pub(crate) async fn sign_for(gateway: &Gateway, user: &str, headers: &mut Header
     if headers.get("authorization").is_some_and(|value| !value.is_empty()) {
         return;
     }
-    let Some(credentials) = credentials_of(gateway, user).await else { return };
+    let Some(credentials) = credentials_of(&gateway.backend, user).await else { return };
     let now = signature::date_time(clock::now_ms());
     if let (Ok(authorization), Ok(now)) = (credentials.authorization(&now).parse(), now.parse()) {
         headers.insert("authorization", authorization);

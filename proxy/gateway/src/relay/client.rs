@@ -142,7 +142,7 @@ impl Client {
         super::polls::clear_born_time(code, &mut request);
         if let Some(user) = self.peer.certified_user(&request)
             && let Some(credentials) =
-                Box::pin(access::credentials_of(&self.remoting_service.gateway, user)).await
+                Box::pin(access::credentials_of(&self.remoting_service.gateway.backend, user)).await
         {
             credentials.sign(&mut request);
         }

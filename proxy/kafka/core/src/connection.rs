@@ -1,4 +1,4 @@
-//! Recognizes a Kafka client, and answers the requests of its connection in their order.
+//! Answers the requests of a Kafka client's connection in their order.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -40,7 +40,6 @@ const ANONYMOUS_BYTES_MAX: usize = 64 << 10;
 const IDLE_MAX: Duration = Duration::from_secs(600);
 /// The time limit for the rest of a request, and for writing a response.
 const TRANSFER_MAX: Duration = Duration::from_secs(120);
-const RECOGNITION_MAX: Duration = Duration::from_secs(10);
 /// The time that a request gets when the proxy stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// After a longer wait for records, the user and its permissions are checked again.
@@ -50,31 +49,6 @@ const READ_BYTES: usize = 32 << 10;
 const AHEAD_BYTES: usize = 128 << 10;
 
 pub type Io = Watched<Prefixed<Stream>>;
-
-/// Reads into `head` until it shows whether the first frame is one of Kafka or of RocketMQ's
-/// remoting protocol.
-pub async fn recognize(stream: &mut Stream, head: &mut Vec<u8>) -> bool {
-    loop {
-        if let Some(is_kafka) = is_kafka(head) {
-            return is_kafka;
-        }
-        if !matches!(timeout(RECOGNITION_MAX, stream.read_buf(head)).await, Ok(Ok(1..))) {
-            return false;
-        }
-    }
-}
-
-/// Where Kafka has a request's key and version, remoting has the format and the length of its
-/// header.
-fn is_kafka(head: &[u8]) -> Option<bool> {
-    let length = u32::from_be_bytes(*head.first_chunk()?);
-    if !(10..=REQUEST_BYTES_MAX).contains(&(length as usize)) || *head.get(4)? != 0 {
-        return Some(false);
-    }
-    let [key, high, version, next] = *head[5..].first_chunk()?;
-    let is_json = next == b'{' && u32::from_be_bytes([0, key, high, version]) < length;
-    Some(!is_json && high == 0 && (key != 0 || version < 20))
-}
 
 /// Serves a connection until it closes, or until `shutdown`.
 pub fn serve(
@@ -417,27 +391,4 @@ async fn identify(context: &Context, request: &str) -> io::Result<Option<(String
         context.server.host.count_unsigned(context.remote.ip(), request);
     }
     Ok(caller)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_first_nine_bytes_tell_kafka_from_remoting() {
-        let cases: [(&[u8], Option<bool>); 9] = [
-            (b"\0\0\0\x24\0\x12\0\x03\0", Some(true)),
-            (b"\0\0\0\x24\0\x12\0\x03{", Some(true)),
-            (b"\0\0\x40\0\0\0\0\x09\0", Some(true)),
-            (b"\0\0\0\x70\0\0\0\x6c{", Some(false)),
-            (b"\0\0\0\x70\0\0\0\x6c ", Some(false)),
-            (b"\0\x02\0\0\0\x01\0\x04{", Some(false)),
-            (b"\0\0\0\x70\x01", Some(false)),
-            (b"\x7f\0\0\0", Some(false)),
-            (b"\0\0\0\x24\0\x12\0\x03", None),
-        ];
-        for (head, expected) in cases {
-            assert_eq!(is_kafka(head), expected, "{head:?}");
-        }
-    }
 }

@@ -10,6 +10,7 @@ use kafka_wire::Reader;
 
 use crate::batches::Converted;
 use crate::context::{Context, Frame};
+use crate::detours::Use;
 use crate::error::Refusal;
 use crate::producers::{Sequence, Verdict};
 use crate::topics::Target;
@@ -31,6 +32,10 @@ pub trait Handlers: std::fmt::Debug + Send + Sync {
         body: Reader,
         correlation: i32,
     ) -> BoxFuture<'static, kafka_wire::Result<Frame>>;
+
+    /// Fails with `NotLeaderOrFollower` if the client should now be sent to the partition's leader;
+    /// see [`crate::detours`]. Nothing may have been stored for that partition.
+    fn redirect(&self, target: Target<'_>, kind: Use) -> Result<(), Refusal>;
 
     /// Answers a SASL message that has no header.
     fn authenticate(

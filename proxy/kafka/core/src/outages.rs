@@ -59,8 +59,8 @@ impl Outages {
     ) -> Result<F::Output, Failed> {
         loop {
             self.check(broker).map_err(|refusal| unavailable(&refusal.message))?;
-            // A broker in this process is the only group, and a short timer costs a system call.
-            if matches!(*self.backend, Backend::Local(_)) {
+            // A broker in this process does not fall silent, and a short timer costs a system call.
+            if self.backend.is_direct(broker) {
                 return Ok(call.await);
             }
             match timeout(OVERDUE, call.as_mut()).await {

@@ -24,6 +24,8 @@ pub struct Config {
     pub body_bytes_max: usize,
     /// The advertised `host:port` of each listener that has one, by the listener's name.
     pub advertised: BTreeMap<String, String>,
+    /// The server runs in a broker, so its nodes are the brokers.
+    pub is_in_broker: bool,
     pub changes: Arc<PendingChanges>,
 }
 

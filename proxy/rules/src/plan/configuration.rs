@@ -107,6 +107,8 @@ pub(crate) struct Configuration {
     /// Whether the last configuration read failed. Until a read succeeds, `catch_up` returns
     /// without waiting for the broker.
     is_failing: AtomicBool,
+    /// Whether the plan has only the registry and the buses, because no rules run in this process.
+    pub(crate) has_only_schemas: AtomicBool,
 }
 
 impl Configuration {
@@ -133,6 +135,7 @@ impl Configuration {
             read_until: tokio::sync::Mutex::default(),
             is_loaded: AtomicBool::new(false),
             is_failing: AtomicBool::new(false),
+            has_only_schemas: AtomicBool::new(false),
         }
     }
 
@@ -544,6 +547,10 @@ impl Configuration {
                         None => drop(records.remove(name)),
                     });
                 }
+                continue;
+            }
+
+            if kind != "bus" && self.has_only_schemas.load(Ordering::Relaxed) {
                 continue;
             }
 
