@@ -12,8 +12,8 @@ from xml.etree import ElementTree
 
 import main
 import pages
-import rows
 import readers
+import rows
 from readers import Output
 from results import FiguresError, Machine, Measurement, Program, Results
 from sections import SECTIONS
