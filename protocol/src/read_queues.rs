@@ -15,10 +15,12 @@ use crate::request::RequestCode;
 
 /// The header field with [`ReadQueues::consumer`].
 pub const CONSUMER_FIELD: &str = "quotaGroup";
+/// The header field that is present with [`ReadQueues::takes_batches`].
+pub const BATCHES_FIELD: &str = "kafkaBatches";
 /// The maximum number of queues in a request.
 pub const QUEUES_MAX: usize = 100_000;
-/// Limit (Kafka): Records that one Fetch reads from one broker group. A single record may be
-/// larger.
+/// Limit (Kafka): Records that one Fetch reads from one broker group. A single record or batch
+/// may be larger.
 pub const BYTES_MAX: u32 = 8 << 20;
 /// Limit (Kafka): Wait of a Fetch. A request for a longer wait gets this one.
 pub const WAIT_MAX_MS: u32 = 30_000;
@@ -32,6 +34,8 @@ pub struct ReadQueues {
     pub queues: Vec<QueueRead>,
     /// Set if the records go to a consumer, whose quota then applies. It is the consumer's group, or empty.
     pub consumer: Option<String>,
+    /// Whether Kafka's batches are returned as they are stored. The first one may begin before the offset.
+    pub takes_batches: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,6 +79,9 @@ impl ReadQueues {
         if let Some(group) = &self.consumer {
             command.fields = command.fields.with(CONSUMER_FIELD, group);
         }
+        if self.takes_batches {
+            command.fields = command.fields.with(BATCHES_FIELD, "true");
+        }
         command.with_body(body)
     }
 
@@ -93,7 +100,13 @@ impl ReadQueues {
                 bytes_max: u32::from_be_bytes(take(rest)?),
             });
         }
-        rest.is_empty().then_some(Self { wait_ms, bytes_max, queues, consumer: None })
+        rest.is_empty().then_some(Self {
+            wait_ms,
+            bytes_max,
+            queues,
+            consumer: None,
+            takes_batches: false,
+        })
     }
 }
 

@@ -52,6 +52,18 @@ pub(crate) struct Host {
 }
 
 impl kafka::Host for Host {
+    fn has_schema<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Result<bool, Failed>> {
+        Box::pin(async move {
+            let Some(check) = self.bridge.as_ref().and_then(|it| it.send_check(false)) else {
+                return Ok(false);
+            };
+            match check.applies_to(topic).await {
+                Err(Rejection::Unavailable(failed)) => Err(failed),
+                applies => Ok(applies.unwrap_or(true)),
+            }
+        })
+    }
+
     fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>> {
         Box::pin(async move {
             let Some(mut check) = self.bridge.as_ref().and_then(|it| it.send_check(false)) else {

@@ -82,8 +82,14 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
         Code::ReadQueues => {
             use protocol::read_queues::{QueueRead, ReadQueues};
             let read = QueueRead { topic: topic.to_owned(), queue_id: 0, offset: 0, bytes_max: 0 };
-            return ReadQueues { wait_ms: 0, bytes_max: 0, queues: vec![read], consumer: None }
-                .command();
+            return ReadQueues {
+                wait_ms: 0,
+                bytes_max: 0,
+                queues: vec![read],
+                consumer: None,
+                takes_batches: false,
+            }
+            .command();
         }
         Code::ConsumerSendMsgBack => {
             (fields(&[("group", group), ("originTopic", topic)]), String::new())

@@ -7,6 +7,7 @@
 mod head;
 mod messages;
 mod prepare;
+mod recompress;
 
 use std::ops::Range;
 
@@ -15,6 +16,7 @@ use bytes::Bytes;
 pub use self::head::{COUNT_MAX, Head, clear_producer, set_append_time};
 pub(crate) use self::messages::each_message;
 pub use self::prepare::{Options, PLAIN_BYTES_MAX, Prepared, prepare};
+pub use self::recompress::recompress;
 use super::batch::{Batch, Error};
 use super::records;
 use crate::properties::{NAME_END, VALUE_END, name};

@@ -4,7 +4,7 @@ use futures_util::future::join_all;
 use protocol::body::history::{BrokerHealth, ProxyReport};
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::level::Level;
+use protocol::level::{Level, LevelReport};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
@@ -15,6 +15,18 @@ impl Backend {
     /// feature.
     pub async fn level(&self) -> Result<Level, Failed> {
         Ok(self.health_of_masters().await?.iter().map(|it| it.level).min().unwrap_or(Level::NEWEST))
+    }
+
+    /// The level of one group's master. RocketMQ and the releases without levels have the first.
+    pub async fn level_of(&self, broker: &str) -> Result<Level, Failed> {
+        let request = Command::request(RequestCode::GetLevel.to_wire(), &Empty {});
+        match Box::pin(self.command(broker, request)).await {
+            Ok(reply) => protocol::json::read::<LevelReport>(&reply.body)
+                .map(|report| report.stored.unwrap_or(Level::FIRST))
+                .map_err(|error| Failed::Unreadable(error.to_string())),
+            Err(error) if error.has_code(ReplyCode::RequestCodeNotSupported) => Ok(Level::FIRST),
+            Err(error) => Err(error),
+        }
     }
 
     /// The reports that the masters have of the running proxies. A proxy can appear several times.

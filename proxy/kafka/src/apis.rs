@@ -45,7 +45,7 @@ macro_rules! frame {
 
 macro_rules! apis {
     (
-        core { $($core_key:ident $core_versions:expr => $module:ident,)* }
+        core { $($core_key:ident $core_versions:expr => $module:ident | $serve:expr,)* }
         $($key:ident $versions:expr => $handler:path $(| $old:ident)?,)*
     ) => {
         static APIS: &[Api] = &[
@@ -53,9 +53,7 @@ macro_rules! apis {
                 key: ApiKey::$core_key,
                 name: stringify!($core_key),
                 versions: $core_versions,
-                serve: |context, reader, correlation| {
-                    $module::serve(&context.core, reader, correlation)
-                },
+                serve: $serve,
                 check: |reader, version| $module::$core_key::decode(reader, version).is_ok(),
             },)*
             $(Api {
@@ -77,8 +75,8 @@ apis! {
     // `kafka-core` decodes these requests and encodes their responses, so that this work is
     // optimized.
     core {
-        Produce 3..=11 => produce,
-        Fetch 4..=12 => fetch,
+        Produce 3..=11 => produce | |_, _, _| unreachable!("a connection serves these together"),
+        Fetch 4..=12 => fetch | |context, body, id| fetch::serve(&context.core, body, id),
     }
     ListOffsets 0..=9 => list_offsets::list | list_offsets,
     Metadata 0..=12 => metadata::metadata,

@@ -186,8 +186,8 @@ pub(crate) async fn find(
     Ok(found.unwrap_or(Found::NONE))
 }
 
-/// Reads one queue without waiting. With a limit of 0 bytes, the result has only the first and the
-/// end offset.
+/// Reads one queue without waiting, and leaves Kafka's batches whole. With a limit of 0 bytes, the
+/// result has only the first and the end offset.
 pub(crate) async fn read(
     server: &Server,
     queue: &Queue,
@@ -196,7 +196,7 @@ pub(crate) async fn read(
 ) -> Result<Slice, Refusal> {
     let queues =
         vec![QueueRead { topic: queue.topic.clone(), queue_id: queue.id, offset, bytes_max }];
-    let request = ReadQueues { wait_ms: 0, bytes_max, queues, consumer: None };
+    let request = ReadQueues { wait_ms: 0, bytes_max, queues, consumer: None, takes_batches: true };
     let reading = reads::read(&server.backend, &server.outages, &queue.broker, &request);
     server.outages.watch(&queue.broker, std::pin::pin!(reading)).await?.swap_remove(0)
 }

@@ -8,6 +8,7 @@ use admin::topics::kafka_settings::{LAG, RETENTION};
 pub(crate) use admin::topics::kafka_settings::{POLICY, Settings, has_policy, items};
 use kafka_core::error::Refusal;
 use kafka_protocol::error::ResponseError;
+use protocol::attributes::KAFKA_STORAGE;
 
 const VALUE_BYTES_MAX: usize = 1024;
 const NEVER: &str = "9223372036854775807";
@@ -32,7 +33,7 @@ pub(crate) const KEYS: &[(&str, Values, &str)] = {
         (POLICY, List, "delete"),
         ("compression.gzip.level", From(-1), "-1"),
         ("compression.lz4.level", From(1), "9"),
-        ("compression.type", OneOf(CODECS), "uncompressed"),
+        ("compression.type", OneOf(CODECS), "producer"),
         ("compression.zstd.level", From(-131_072), "3"),
         ("delete.retention.ms", From(0), ""),
         ("errors.deadletterqueue.group.enable", Flag, "false"),
@@ -41,6 +42,7 @@ pub(crate) const KEYS: &[(&str, Values, &str)] = {
         ("flush.ms", From(0), ""),
         ("follower.replication.throttled.replicas", List, ""),
         ("index.interval.bytes", From(0), "4096"),
+        (KAFKA_STORAGE, OneOf(&["batches", "messages"]), "batches"),
         ("leader.replication.throttled.replicas", List, ""),
         ("local.retention.bytes", From(-2), "-2"),
         ("local.retention.ms", From(-2), "-2"),

@@ -13,14 +13,15 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, select_all};
 use protocol::body::scaling::Phase;
 use protocol::header::Empty;
-use protocol::header::pull::PullMessage;
+use protocol::header::pull::{PullMessage, WANTS_KAFKA_BATCHES};
 use protocol::perm;
 use protocol::read_queues::{
-    BYTES_MAX, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS,
+    BATCHES_FIELD, BYTES_MAX, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS,
 };
 use protocol::reply::{Refusal, ReplyCode};
+use protocol::whole_batch;
 use remoting::outbox::{Chunk, Outbox};
-use store::{Access, Limits, QueueRef, Status};
+use store::{Access, Limits, QueueRef, Read, Status};
 
 use super::readable::{self, Readable};
 use crate::access::permit::copy_check;
@@ -32,7 +33,7 @@ use crate::broker::Broker;
 use crate::moved::reads::{self, WholeQueue};
 use crate::threads::{READ_BYTES, Threads};
 
-/// The number of messages that are examined in one queue.
+/// The number of records that are examined in one queue. A batch that stays whole counts once.
 const SCAN_MAX: usize = 16_384;
 /// A request with more queues is read on a thread that may block, and its refusals have no remarks.
 const INLINE_QUEUES_MAX: usize = 1024;
@@ -48,6 +49,7 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
     } else {
         Some(String::new())
     };
+    request.takes_batches = context.request.fields.get(BATCHES_FIELD).is_some();
 
     let to = if request.wait_ms > 0 { context.to.polling() } else { context.to };
     let broker = context.broker.clone();
@@ -113,6 +115,8 @@ struct Round {
 struct Part {
     result: QueueResult,
     messages: usize,
+    /// The topic whose traffic counts the messages, unless another broker group has sent them.
+    topic: Option<Arc<Topic>>,
 }
 
 impl Reader {
@@ -217,7 +221,7 @@ impl Reader {
             let room = bytes_max.saturating_sub(round.bytes);
             let room = room.min(wanted.bytes_max as usize);
             let outcome = self.read_one(wanted, room, access, &mut round);
-            let Part { mut result, messages } = match outcome {
+            let Part { mut result, messages, topic } = match outcome {
                 Ok(part) => part?,
                 Err(Refusal { code, remark }) => {
                     let is_short = self.request.queues.len() <= INLINE_QUEUES_MAX;
@@ -241,6 +245,9 @@ impl Reader {
                 round.messages += messages;
                 if bytes > 0 {
                     round.given.push((index, messages, bytes));
+                }
+                if let Some(topic) = topic {
+                    topic.traffic.fetched.add(messages, bytes);
                 }
             }
             round.results.push(result);
@@ -277,7 +284,7 @@ impl Reader {
         let max_offset = broker.store.max_offset(queue);
         let result =
             QueueResult { code, min_offset, max_offset, next_offset: *offset, records: Vec::new() };
-        let mut part = Part { result, messages: 0 };
+        let mut part = Part { result, messages: 0, topic: None };
 
         let segment = segments::find(items, *offset);
         if wanted.bytes_max == 0 {
@@ -302,10 +309,18 @@ impl Reader {
         } else {
             let (from, end) = segment
                 .map_or((*offset, i64::MAX), |segment| (segment.start.max(*offset), segment.end));
-            let messages = SCAN_MAX.min(round.messages_max - round.messages);
-            let limits = Limits { messages, bytes: room.max(1), scan: SCAN_MAX };
-            let mut read = readable.read(from, limits, access, store::All).map_err(unreadable)?;
+            let allowed = round.messages_max - round.messages;
+            let limits =
+                Limits { messages: SCAN_MAX.min(allowed), bytes: room.max(1), scan: SCAN_MAX };
+            let read = if self.takes_batches(wanted) && !topic.is_compacted {
+                readable.read(from, limits, access, store::KafkaBatches)
+            } else {
+                readable.read(from, limits, access, store::All)
+            };
+            let mut read = read.map_err(unreadable)?;
             readable::cut(&mut read, end);
+            part.messages = keep_allowed(&mut read, allowed);
+
             match read.status {
                 Status::Cold => return Ok(None),
                 Status::Found | Status::NoMatch | Status::AtEnd => {}
@@ -313,10 +328,8 @@ impl Reader {
             }
             part.result.next_offset = read.next_offset.min(end);
             part.result.max_offset = read.max_offset;
-            part.messages = read.entries.len();
             part.result.records = read.slices.into_vec();
-            let bytes = part.result.records.iter().map(Bytes::len).sum();
-            topic.traffic.fetched.add(part.messages, bytes);
+            part.topic = Some(topic);
         }
 
         if let Some(copies) = &self.copies
@@ -327,6 +340,11 @@ impl Reader {
             check.as_ref().map_err(Clone::clone)?.records(&part.result.records)?;
         }
         Ok(Some(part))
+    }
+
+    /// The check of copies needs each message.
+    fn takes_batches(&self, wanted: &QueueRead) -> bool {
+        self.request.takes_batches && !CopyCheck::applies_to(&wanted.topic)
     }
 
     /// Reads from the broker group that has an earlier segment of a moved queue. It blocks.
@@ -345,7 +363,9 @@ impl Reader {
         let from = wanted.offset.max(segment.start);
         let messages = SCAN_MAX.min(round.messages_max - round.messages) as i32;
         let pull = PullMessage::everything("", &wanted.topic, wanted.queue_id, from, messages);
-        let pull = PullMessage { max_msg_bytes: Some(room as i32), ..pull };
+        let sys_flag =
+            pull.sys_flag | if self.takes_batches(wanted) { WANTS_KAFKA_BATCHES } else { 0 };
+        let pull = PullMessage { max_msg_bytes: Some(room as i32), sys_flag, ..pull };
         let pulling = reads::pull(&self.broker, segment.broker, segment.end, pull);
         let pulled =
             tokio::runtime::Handle::current().block_on(pulling).inspect_err(|refusal| {
@@ -359,6 +379,24 @@ impl Reader {
         part.result.records = vec![pulled.records.into()];
         Ok(())
     }
+}
+
+/// Removes the records behind the one with which a read has the `allowed` number of messages. Returns
+/// the number that remains.
+fn keep_allowed(read: &mut Read, allowed: usize) -> usize {
+    let mut messages = 0;
+    let excess = read.records().find(|(_, record)| {
+        let is_excess = messages >= allowed;
+        if !is_excess {
+            messages += whole_batch::count(record);
+        }
+        is_excess
+    });
+
+    if let Some((offset, _)) = excess {
+        readable::cut(read, offset);
+    }
+    messages
 }
 
 /// Finds a queue that this broker leads, and that may be read.

@@ -100,9 +100,14 @@ pub(super) async fn copy(mover: &Mover, queue: (&str, i32)) -> Result<(), Error>
             offset,
             bytes_max: READ_BYTES,
         };
-        let request =
-            ReadQueues { wait_ms: 0, bytes_max: READ_BYTES, queues: vec![read], consumer: None }
-                .command();
+        let request = ReadQueues {
+            wait_ms: 0,
+            bytes_max: READ_BYTES,
+            queues: vec![read],
+            consumer: None,
+            takes_batches: false,
+        }
+        .command();
         let reply = cluster.plain(address, RequestCode::ReadQueues, request.body.to_vec()).await?;
         let body = bytes::Bytes::from(reply.body.into_owned());
         let result = QueueResult::decode_all(&body, 1).and_then(|mut it| it.pop());

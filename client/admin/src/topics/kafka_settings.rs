@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use protocol::attributes::{
-    self, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS,
-    RETENTION_BYTES,
+    self, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, KAFKA_STORAGE, MAX_MESSAGE_BYTES,
+    MIN_INSYNC_REPLICAS, RETENTION_BYTES,
 };
 use protocol::body::TopicConfig;
 use protocol::retention::{Retention, Time};
@@ -40,6 +40,7 @@ pub fn given(recorded: &Settings, config: &TopicConfig) -> Settings {
     };
     copy(LAG, COMPACTION_LAG_MS);
     copy(MIN_INSYNC_REPLICAS, MIN_INSYNC_REPLICAS);
+    copy(KAFKA_STORAGE, KAFKA_STORAGE);
     copy(MAX_MESSAGE_BYTES, MAX_MESSAGE_BYTES);
     if !config.is_compacted() {
         copy(RETENTION_BYTES, RETENTION_BYTES);

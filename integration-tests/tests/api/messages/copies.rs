@@ -238,10 +238,16 @@ fn no_consumer_receives_the_copies_of_a_denied_topic() {
 
         let queues =
             vec![QueueRead { topic: dead.clone(), queue_id: 0, offset: 0, bytes_max: 9999 }];
-        let read = ReadQueues { wait_ms: 0, bytes_max: 9999, queues, consumer: None }
-            .command()
-            .body
-            .to_vec();
+        let read = ReadQueues {
+            wait_ms: 0,
+            bytes_max: 9999,
+            queues,
+            consumer: None,
+            takes_batches: false,
+        }
+        .command()
+        .body
+        .to_vec();
         let read = anns.ask_plain(RequestCode::ReadQueues, read).unwrap();
         assert_eq!(String::from_utf8_lossy(&read).contains(&format!("of-{topic}")), !is_denied);
 

@@ -1,4 +1,4 @@
-//! Checks the batch of a producer, and converts its records to messages.
+//! Checks the batch of a producer, and prepares it for the log or converts its records to messages.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,8 +8,10 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{KEY_PARTITIONER, MESSAGE_TYPE};
 use protocol::kafka::batch::{Batch, Records};
+use protocol::kafka::codec::Codec;
 use protocol::kafka::key_hash;
 use protocol::kafka::records::{self, Message};
+use protocol::kafka::stored_batch::{self, Head, Options, Prepared};
 use remoting::blocking::spawn_blocking;
 use remoting::budget::{Purpose, Reservation};
 use worker::Queue;
@@ -27,6 +29,8 @@ const USUAL_PROPERTIES_BYTES: usize = 48;
 const RECORD_BYTES: usize = size_of::<Message>() + size_of::<CopyEntry<'static>>();
 /// A larger batch is converted in the blocking pool.
 pub const INLINE_BYTES_MAX: usize = 256 << 10;
+/// A larger batch gets another codec in the blocking pool.
+const RECOMPRESS_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) fn only_batch(
     topic: &Topic,
@@ -61,6 +65,40 @@ pub(crate) fn only_batch(
     Ok(batch)
 }
 
+/// Validates the records of a batch that [`only_batch`] has accepted. `codec` is the one that the
+/// topic prescribes.
+pub(crate) async fn prepare(
+    whole: &Bytes,
+    codec: Option<Codec>,
+    options: Options,
+) -> Result<Prepared, Refusal> {
+    let body = &whole[size_of::<i64>()..];
+    let is_cheap = Head::of(body).is_some_and(|head| {
+        let keeps_codec = codec.is_none_or(|codec| codec == head.codec);
+        !stored_batch::is_costly(body) && (keeps_codec || body.len() <= RECOMPRESS_BYTES_MAX)
+    });
+    if is_cheap {
+        return prepare_now(whole, codec, options);
+    }
+
+    // The buffer of a decompression grows by doubling.
+    let _reservation = Purpose::ProxyWork.reserve(2 * BATCH_BYTES_MAX).await;
+    let whole = whole.clone();
+    let work = move || prepare_now(&whole, codec, options);
+    spawn_blocking(work).await.map_err(Refusal::unavailable)?
+}
+
+fn prepare_now(whole: &Bytes, codec: Option<Codec>, options: Options) -> Result<Prepared, Refusal> {
+    let prepared = stored_batch::prepare(whole, options)?;
+    let Some(codec) = codec.filter(|codec| *codec != prepared.head.codec) else {
+        return Ok(prepared);
+    };
+
+    let (body, head) = stored_batch::recompress(&prepared.body, codec)?;
+    check_size("bytes of the batch", body.len(), BATCH_BYTES_MAX)?;
+    Ok(Prepared { body, head, ..prepared })
+}
+
 #[derive(Debug, Default)]
 pub struct Converted {
     pub messages: Vec<Message>,
@@ -83,7 +121,7 @@ impl Converted {
 
 /// Converts a batch of `size` bytes, and waits for memory if the result is much larger. The caller
 /// holds the reservation until the messages are stored.
-pub(crate) async fn convert_within_budget(
+pub async fn convert_within_budget(
     batch: Batch,
     size: usize,
     topic: &Arc<Topic>,

@@ -1,52 +1,43 @@
 //! Answers the requests of a Kafka client's connection in their order.
 
-use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI16, Ordering};
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use auth::{Asks, Credentials, Principal};
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use parking_lot::Mutex;
-use remoting::budget::{Purpose, Reservation, UNCOUNTED_BYTES_MAX, Upload};
+use remoting::budget::Reservation;
 use remoting::clock;
 use remoting::detect::{Prefixed, Stream};
 use remoting::process::Shutdown;
 use remoting::socket::Watched;
 use remoting::unread::Unread;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::time::timeout;
 use tracing::{debug, warn};
 
-use crate::context::{Context, Frame, concurrently};
+use crate::context::{Context, Frame};
 use crate::handlers::{Handlers, Request};
+use crate::input::{Input, TRANSFER_MAX};
+use crate::login;
+use crate::pipeline::{self, Pipeline};
+use crate::produce::{self, Round};
 use crate::server::Core;
 use crate::session::{Login, Session, Stage};
-use crate::{login, pipeline};
 
 /// Limit (Kafka): Size of a request.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
 /// Limit (Kafka): Size of a request before authentication.
 const ANONYMOUS_BYTES_MAX: usize = 64 << 10;
-/// Limit (Kafka): Idle time of a connection.
-///
-/// Java closes its own idle connections after nine minutes.
-const IDLE_MAX: Duration = Duration::from_secs(600);
-/// The time limit for the rest of a request, and for writing a response.
-const TRANSFER_MAX: Duration = Duration::from_secs(120);
 /// The time that a request gets when the proxy stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// After a longer wait for records, the user and its permissions are checked again.
 const UNCHECKED_WAIT_MAX: Duration = Duration::from_millis(5);
-const READ_BYTES: usize = 32 << 10;
-/// The input that is read behind a large request, so that the next requests can be served with it.
-const AHEAD_BYTES: usize = 128 << 10;
 
 pub type Io = Watched<Prefixed<Stream>>;
 
@@ -64,7 +55,7 @@ pub fn serve(
     server.metrics.connections.add(1);
     server.clients.insert(remote, &session);
 
-    let input = BytesMut::new();
+    let input = Input::new();
     let reservation = Reservation::default();
     let unread = Unread::new(remote);
     let mut connection = Connection {
@@ -108,7 +99,7 @@ struct Connection {
     handlers: Arc<dyn Handlers>,
     remote: SocketAddr,
     stream: Io,
-    input: BytesMut,
+    input: Input,
     /// The memory for the current request.
     reservation: Reservation,
     unread: Unread,
@@ -134,13 +125,11 @@ impl Connection {
                 vec![Bytes::from(answer)]
             } else {
                 let request = self.handlers.read(frame?).map_err(io::Error::other)?;
-                let followers =
-                    pipeline::take_followers(&request, &mut self.input, &*self.handlers);
-                if followers.is_empty() {
-                    self.answer(request).await?
-                } else {
-                    Box::pin(self.answer_together(request, followers)).await?;
+                if request.key == ApiKey::Produce {
+                    self.produce(request).await?;
                     Frame::new()
+                } else {
+                    self.answer(request).await?
                 }
             };
 
@@ -159,14 +148,17 @@ impl Connection {
         Ok(())
     }
 
-    /// Writes a response. It counts as unread if the socket does not accept it at once.
     async fn write_frame(&mut self, parts: &[Bytes]) -> io::Result<()> {
-        let Self { stream, unread, .. } = self;
-        let bytes = parts.iter().map(Bytes::len).sum::<usize>();
-        let length = (bytes as u32).to_be_bytes();
+        let length = (parts.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes();
         let parts = std::iter::once(&length[..]).chain(parts.iter().map(Bytes::as_ref));
         let mut slices = Vec::from_iter(parts.map(IoSlice::new));
-        let mut rest = &mut slices[..];
+        self.write(&mut slices).await
+    }
+
+    /// Writes responses. They count as unread if the socket does not accept them at once.
+    async fn write(&mut self, mut rest: &mut [IoSlice<'_>]) -> io::Result<()> {
+        let Self { stream, unread, .. } = self;
+        let bytes = rest.iter().map(|slice| slice.len()).sum::<usize>();
 
         let writing = async {
             loop {
@@ -192,8 +184,7 @@ impl Connection {
     }
 
     async fn read_frame(&mut self) -> io::Result<Bytes> {
-        timeout(IDLE_MAX, self.fill(4)).await??;
-        let length = self.input.get_u32() as usize;
+        let length = self.input.length(&mut self.stream).await?;
 
         let backend = &self.server.backend;
         let is_open = backend.asks() == Asks::Nothing || backend.is_permissive();
@@ -210,56 +201,9 @@ impl Connection {
             return Err(io::Error::other(reason));
         }
 
-        if length > UNCOUNTED_BYTES_MAX.max(self.input.len()) {
-            return Box::pin(self.read_large_frame(length)).await;
-        }
-        timeout(TRANSFER_MAX, self.fill(length)).await??;
-        Ok(self.input.split_to(length).freeze())
-    }
-
-    /// Waits for memory, and reads a frame into a buffer that ends with its request.
-    async fn read_large_frame(&mut self, length: usize) -> io::Result<Bytes> {
-        let mut upload = Upload::new(Purpose::ProxyRequests.reserve(length).await);
-        // A connection that has to wait for its next request would hold that input meanwhile.
-        let ahead = if Purpose::ProxyRequests.has_room(length) { AHEAD_BYTES } else { 0 };
-        let mut frame = Vec::with_capacity(length + ahead);
-        frame.extend_from_slice(&std::mem::take(&mut self.input));
-
-        let reading = poll_fn(|cx| {
-            while frame.len() < length {
-                let read = pin!(self.stream.read_buf(&mut frame)).poll(cx)?;
-                match read {
-                    Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-                    Poll::Ready(_) => {}
-                    Poll::Pending => {
-                        let stalled = upload.poll_stalled(cx, frame.len());
-                        return stalled.map(|stalled| Err(io::Error::other(stalled)));
-                    }
-                }
-            }
-            Poll::Ready(Ok(()))
-        });
-        timeout(TRANSFER_MAX, reading).await??;
-
-        self.input = BytesMut::from(&frame[length..]);
-        frame.truncate(length);
-        self.reservation = upload.finish();
-        Ok(frame.into())
-    }
-
-    /// Reads until the input has `length` bytes.
-    async fn fill(&mut self, length: usize) -> io::Result<()> {
-        while self.input.len() < length {
-            let have = self.input.len();
-            // Making room moves the bytes so far, so it happens before most of a request is read.
-            if self.input.capacity() < length {
-                self.input.reserve((length - have).max(READ_BYTES));
-            }
-            if self.stream.read_buf(&mut self.input).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(())
+        let (frame, reservation) = self.input.frame(&mut self.stream, length, is_admitted).await?;
+        self.reservation = reservation;
+        Ok(frame)
     }
 
     fn context(&self, version: i16, client_id: String) -> Context {
@@ -277,27 +221,26 @@ impl Connection {
         }
     }
 
-    /// Serves Produce requests concurrently, and writes their responses.
-    async fn answer_together(&mut self, first: Request, followers: Vec<Request>) -> io::Result<()> {
-        let with_context = |mut request: Request| {
-            (self.context(request.version, std::mem::take(&mut request.client_id)), request)
-        };
-        let requests = Vec::from_iter(std::iter::once(first).chain(followers).map(with_context));
+    /// Serves a Produce request together with those that have arrived behind it, and writes their
+    /// responses.
+    async fn produce(&mut self, mut first: Request) -> io::Result<()> {
+        let context = self.context(first.version, std::mem::take(&mut first.client_id));
+        let context = admit(context, first.key, first.name).await?;
+        let Pipeline { requests, error } = pipeline::take(first, &mut self.input, &*self.handlers);
 
-        let responses = concurrently(requests, |(context, request)| async move {
-            let Request { key, name, correlation, body, .. } = request;
-            let started = clock::instant();
-            let context = admit(context, key, name).await?;
-            let response = context.handlers.serve(context.clone(), key, body, correlation).await;
-            conclude(&context, name, started, response)
-        });
-        for response in responses.await {
-            let response = response?;
-            if !response.is_empty() {
-                timeout(TRANSFER_MAX, self.write_frame(&response)).await??;
+        let mut rest = &requests[..];
+        while !rest.is_empty() {
+            let mut round = Round::begin(&context, &mut rest).await;
+            while !round.is_over() {
+                let mut responses = Vec::new();
+                let advanced = round.advance(&mut responses).await;
+                if !responses.is_empty() {
+                    timeout(TRANSFER_MAX, self.write(&mut [IoSlice::new(&responses)])).await??;
+                }
+                advanced?;
             }
         }
-        Ok(())
+        error.map_or(Ok(()), |error| Err(io::Error::other(format!("{}: {error}", produce::NAME))))
     }
 
     async fn answer(&mut self, request: Request) -> io::Result<Frame> {
@@ -332,7 +275,7 @@ impl Connection {
         let response = tokio::select! {
             biased;
             response = self.handlers.serve(context.clone(), key, body, correlation) => response,
-            Err(error) = self.fill(READ_BYTES), if needs_client => return Err(error),
+            Err(error) = self.input.watch(&mut self.stream), if needs_client => return Err(error),
             () = shutdown.cancelled(), if is_poll => return Err(io::ErrorKind::Interrupted.into()),
         };
 

@@ -1,7 +1,9 @@
-//! Fetch: reads the queues of many partitions, and encodes their messages as record batches.
+//! Fetch: reads the queues of many partitions. Stored batches go out as they are, and other messages
+//! are encoded as record batches.
 
 mod ahead;
 pub(crate) mod conversion;
+mod parts;
 mod response;
 mod waiting;
 
@@ -14,7 +16,6 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use kafka_wire::Reader;
-use protocol::kafka::codec::Codec;
 use protocol::read_queues::{QueueRead, ReadQueues, WAIT_MAX_MS};
 use remoting::budget::{self, Purpose, Reservation};
 use remoting::clock;
@@ -25,13 +26,13 @@ use crate::error::Refusal;
 use crate::forecast::{Part, Position};
 use crate::reads::Slice;
 use crate::topics::Topic;
-use conversion::{Encoded, Room, cut_batch, encode};
+use conversion::{Encoded, Room, cut_batch, encode, is_costly};
 use response::{Partition, Response};
 use waiting::{KAFKA_GO_VERSION, Wait, can_grow};
 
 /// Limit (Kafka): Size of a Fetch response. It always has room for one whole record.
 pub(crate) const RESPONSE_BYTES_MAX: i32 = 16 << 20;
-/// More stored bytes than these are converted in the blocking pool.
+/// More bytes of messages than these are converted in the blocking pool.
 pub const INLINE_BYTES_MAX: usize = 128 << 10;
 /// Some clients repeat a failed fetch at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
@@ -123,8 +124,14 @@ async fn fetch(context: &Arc<Context>, mut request: Fetch) -> Response {
     Response { error: 0, topics: topics.collect() }
 }
 
-/// Returns each partition of the request with its record batches.
-async fn answer(context: &Context, request: &mut Fetch) -> Vec<Part> {
+/// Each partition of a request with its record batches.
+struct Answer {
+    parts: Vec<Part>,
+    /// Whether it needed the blocking pool for a conversion.
+    was_costly: bool,
+}
+
+async fn answer(context: &Context, request: &mut Fetch) -> Answer {
     let (parts, reservation) = gather_within_budget(context, request).await;
     let bytes = slice_bytes(&parts);
     if bytes == 0 && parts.iter().any(|part| part.read.is_err()) {
@@ -134,16 +141,17 @@ async fn answer(context: &Context, request: &mut Fetch) -> Vec<Part> {
     let bytes_max = request.bytes_max as usize;
     let version = context.version;
     let is_kafka_go = version == KAFKA_GO_VERSION && !context.client_id.starts_with("sarama");
+    let was_costly = is_costly(&parts, version, INLINE_BYTES_MAX);
     let work = move || encode_all(parts, bytes_max, version, is_kafka_go);
-    let parts = if bytes < INLINE_BYTES_MAX {
-        work()
-    } else {
+    let parts = if was_costly {
         Box::pin(budget::decompress(work)).await.unwrap_or_default()
+    } else {
+        work()
     };
 
     // The response is written, or counts as unread, before this task waits again.
     drop(reservation);
-    parts
+    Answer { parts, was_costly }
 }
 
 /// Like [`gather`], with the memory for the records and their batches. A fetch that waits for
@@ -249,9 +257,13 @@ async fn read(context: &Context, request: &Fetch) -> Round {
                 ));
             }
 
-            let consumer = || Some(group.clone());
-            let new =
-                || ReadQueues { wait_ms, bytes_max, queues: Vec::new(), consumer: consumer() };
+            let new = || ReadQueues {
+                wait_ms,
+                bytes_max,
+                queues: Vec::new(),
+                consumer: Some(group.clone()),
+                takes_batches: true,
+            };
             requests.entry(queue.broker.clone()).or_insert_with(new).queues.push(QueueRead {
                 topic: queue.topic.clone(),
                 queue_id: queue.id,
@@ -309,7 +321,7 @@ pub async fn check_copies(
     checked.map_err(|denial| Refusal::new(ResponseError::TopicAuthorizationFailed, denial.remark))
 }
 
-/// Replaces the stored messages of each slice by the record batches that fit into the response.
+/// Replaces the stored records of each slice by the record batches that fit into the response.
 fn encode_all(parts: Vec<Part>, bytes_max: usize, version: i16, is_kafka_go: bool) -> Vec<Part> {
     let mut used = 0;
     let mut convert = |at: Position, (topic, slice): (Arc<Topic>, Slice)| {
@@ -318,12 +330,8 @@ fn encode_all(parts: Vec<Part>, bytes_max: usize, version: i16, is_kafka_go: boo
             return Ok((topic, Slice::empty(slice.start, slice.end, at.offset)));
         }
 
-        let codec = match Codec::named(topic.setting("compression.type")) {
-            Codec::Zstd if version < 10 => Codec::None,
-            codec => codec,
-        };
         let room = Room { bytes: room, needs_one: used == 0 };
-        let encoded = encode(&topic, at.offset, &slice, room, codec);
+        let encoded = encode(&topic, at.offset, &slice, room, version);
         let Encoded { batches: mut records, bytes, next } = encoded.inspect_err(|refusal| {
             warn!(
                 topic = topic.name,

@@ -44,7 +44,8 @@ pub(crate) struct Forecast {
 pub(crate) struct Preparation {
     /// Tells the task that its result is wanted.
     pub(crate) claim: oneshot::Sender<()>,
-    pub(crate) task: JoinHandle<Option<Vec<Part>>>,
+    /// Returns the partitions, and whether their conversion was costly.
+    pub(crate) task: JoinHandle<Option<(Vec<Part>, bool)>>,
 }
 
 impl Forecast {

@@ -27,13 +27,17 @@ impl Gaps {
         partition: i32,
         stored: Result<i64, Refusal>,
     ) -> Result<i64, Refusal> {
+        if self.0.is_empty() && stored.is_ok() {
+            return stored;
+        }
+
         let key = partition_hash(topic, partition);
         let followers = self.0.remove(&key).unwrap_or(0);
         let Err(Refusal { code, .. }) = &stored else { return stored };
 
         if *code == OutOfOrderSequenceNumber && followers > 0 {
             self.0.insert(key, followers - 1);
-            return Err(Refusal::unavailable("an earlier batch has failed; repeat it first"));
+            return Err(follows_failure());
         }
         if code.is_retriable() && self.0.len() < PARTITIONS_MAX {
             self.0.insert(key, FOLLOWERS_MAX);
@@ -42,7 +46,12 @@ impl Gaps {
     }
 }
 
-pub(crate) fn partition_hash(topic: &str, partition: i32) -> u64 {
+/// The error for a batch that must not overtake a failed one.
+pub(crate) fn follows_failure() -> Refusal {
+    Refusal::unavailable("an earlier batch has failed; repeat it first")
+}
+
+fn partition_hash(topic: &str, partition: i32) -> u64 {
     hash(&[topic.as_bytes(), &partition.to_be_bytes()])
 }
 

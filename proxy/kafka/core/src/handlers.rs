@@ -7,8 +7,8 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use kafka_wire::Reader;
+use protocol::kafka::stored_batch::Prepared;
 
-use crate::batches::Converted;
 use crate::context::{Context, Frame};
 use crate::detours::Use;
 use crate::error::Refusal;
@@ -44,13 +44,15 @@ pub trait Handlers: std::fmt::Debug + Send + Sync {
         token: Bytes,
     ) -> BoxFuture<'static, Result<String, Refusal>>;
 
-    /// Stores the batch of an open transaction outside its partition.
+    /// Stores consecutive batches of an open transaction outside their partition. Returns the
+    /// verdicts for the first of them, and at least one. An error applies to all.
     fn stage<'a>(
         &self,
         context: Arc<Context>,
         target: Target<'a>,
-        batch: StagedBatch<'a>,
-    ) -> BoxFuture<'a, Result<Verdict, AppendError>>;
+        transactional_id: &'a str,
+        batches: &'a [StagedBatch<'a>],
+    ) -> BoxFuture<'a, Result<Vec<Verdict>, AppendError>>;
 }
 
 /// The header of a request, and its undecoded body.
@@ -67,8 +69,10 @@ pub struct Request {
 /// A batch of an open transaction.
 #[derive(Debug)]
 pub struct StagedBatch<'a> {
-    pub transactional_id: &'a str,
     pub sequence: Sequence,
-    pub bytes: &'a [u8],
-    pub converted: &'a Converted,
+    /// The batch as it was sent.
+    pub bytes: &'a Bytes,
+    pub prepared: &'a Prepared,
+    /// The size of its messages in an append at cluster level 1, and otherwise 0.
+    pub converted_bytes: usize,
 }

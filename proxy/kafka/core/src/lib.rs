@@ -13,6 +13,8 @@ pub mod fetch;
 mod forecast;
 mod gaps;
 pub mod handlers;
+mod input;
+pub mod levels;
 pub mod login;
 mod metrics;
 pub mod outages;

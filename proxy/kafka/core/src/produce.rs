@@ -1,39 +1,38 @@
-//! Produce. Each batch is one atomic append.
+//! Produce: stores the batches of consecutive requests, and answers the requests in their order.
+//!
+//! A [`Round`] makes attempts until each batch has an outcome. An attempt sends a prefix of each
+//! partition's batches, so a batch never overtakes an earlier one:
+//!
+//! - A throttled batch stays pending, and a broker then refuses the later ones of its partition too.
+//! - After a failure that the client repeats, the pending batches of that partition fail as well.
 
+mod appender;
+mod pending;
 mod refusals;
 
-use std::pin::pin;
+use std::collections::HashSet;
+use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::{Duration, Instant};
 
 use auth::Action;
-use auth::quota::{Sender, Staged};
-use backend::append::AppendError;
-use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use bytes::{BufMut as _, Bytes};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_wire::Reader;
-use protocol::attributes::MIRROR_READ_ONLY;
-use protocol::kafka::batch::Batch;
-use protocol::perm;
-use protocol::reply::ReplyCode;
 use remoting::budget::Purpose;
-use remoting::{clock, sender};
+use remoting::clock;
 
-use crate::batches::{convert_within_budget, invalid, only_batch};
-use crate::context::{
-    ByTopic, Context, Decode, Encode as _, Frame, by_topic, concurrently, with_topics,
-};
+use crate::context::{ByTopic, Context, Decode, Encode as _, by_topic, concurrently};
 use crate::error::{Refusal, message, text};
-use crate::gaps::partition_hash;
-use crate::handlers::StagedBatch;
-use crate::producers::{Sequence, Verdict, confirmed};
-use crate::topics::{Target, Topic, names};
-use refusals::{offset_of, suggests_stale_route};
+use crate::gaps::follows_failure;
+use crate::topics::Topic;
+use appender::Appender;
+use pending::{Outcome, Pending, Progress};
 
+/// The name of the request in logs and metrics.
+pub(crate) const NAME: &str = "Produce";
 const THROTTLE_PAUSE: Duration = Duration::from_millis(50);
 const THROTTLE_MAX_MS: i32 = 20_000;
 /// The limit while other requests wait for memory, which a throttled request may hold.
@@ -60,191 +59,252 @@ impl Decode for Produce {
 }
 
 impl Produce {
-    pub(crate) fn partition_hashes(&self) -> impl Iterator<Item = u64> {
-        self.topics.iter().flat_map(|(topic, parts)| {
-            parts.iter().map(move |(partition, _)| partition_hash(topic, *partition))
-        })
+    /// The number of topics and partitions.
+    pub(crate) fn elements(&self) -> usize {
+        self.topics.iter().map(|(_, parts)| 1 + parts.len()).sum()
+    }
+
+    /// Whether the request may not wait any longer for quotas.
+    fn has_waited_enough(&self, waited_ms: i32) -> bool {
+        // A client without acknowledgements does not repeat a request that has failed.
+        if self.acks == 0 {
+            return waited_ms > THROTTLE_MAX_MS;
+        }
+        let is_crowded = Purpose::ProxyRequests.has_waiters() || Purpose::ProxyWork.has_waiters();
+        let max_ms = if is_crowded { CROWDED_THROTTLE_MAX_MS } else { THROTTLE_MAX_MS };
+        waited_ms > self.timeout_ms.clamp(0, max_ms)
     }
 }
 
-/// The time that a request waits for quotas.
-struct Throttle {
-    started: Instant,
-    max_ms: i32,
-    /// Whether the client repeats a request that has failed.
-    is_repeated: bool,
-    waited_ms: AtomicI32,
+/// A request with the fields of its header that the response needs.
+#[derive(Debug)]
+pub(crate) struct Received {
+    pub(crate) version: i16,
+    pub(crate) correlation: i32,
+    pub(crate) body: Produce,
 }
 
-impl Throttle {
-    async fn wait(&self) -> Result<(), Refusal> {
-        let waited_ms = self.waited_ms.load(Ordering::Relaxed);
-        let is_crowded = Purpose::ProxyRequests.has_waiters() || Purpose::ProxyWork.has_waiters();
-        let yields = self.is_repeated && is_crowded && waited_ms > CROWDED_THROTTLE_MAX_MS;
-        if yields || waited_ms > self.max_ms {
-            let message = "the broker is busy, or the quota of the user, topic or team is used up";
-            return Err(Refusal::new(ResponseError::RequestTimedOut, message));
+/// The progress of consecutive requests with the same transactional id.
+pub(crate) struct Round<'a> {
+    context: &'a Arc<Context>,
+    requests: &'a [Received],
+    started: Instant,
+    /// The outcome of each batch of the requests, in their order.
+    outcomes: Vec<Option<Outcome>>,
+    /// The batches without an outcome, in their order.
+    pending: Vec<Pending>,
+    /// The numbers of requests and of their batches that have been answered.
+    answered: usize,
+    answered_batches: usize,
+    /// The number of requests in the next attempt.
+    window: usize,
+    /// Whether the last attempt was throttled.
+    must_pause: bool,
+    /// The start of the first unanswered request's wait for quotas.
+    throttled_since: Option<Instant>,
+}
+
+/// A topic that the caller may write, with whether its records must follow a schema.
+type Destination = Result<(Arc<Topic>, bool), Refusal>;
+
+impl<'a> Round<'a> {
+    /// Takes the first requests of `all`, which must not be empty, and looks up each topic once.
+    pub(crate) async fn begin(context: &'a Arc<Context>, all: &mut &'a [Received]) -> Self {
+        let id = &all[0].body.transactional_id;
+        let count = all.iter().take_while(|other| other.body.transactional_id == *id).count();
+        let requests = all.split_off(..count).expect("the count is not above the length");
+
+        let started = clock::instant();
+        let names = topic_names(requests);
+        let destinations = concurrently(names.clone(), |name| destination(context, name)).await;
+
+        let mut outcomes = Vec::with_capacity(requests.len());
+        let mut pending = Vec::with_capacity(requests.len());
+        for (request, Received { body, .. }) in requests.iter().enumerate() {
+            for (name, parts) in &body.topics {
+                let found = &destinations[names.partition_point(|other| *other < name.as_str())];
+                for (partition, bytes) in parts {
+                    let outcome = match check_partition(body.acks, found, *partition) {
+                        Ok((topic, has_schema)) => {
+                            pending.push(Pending {
+                                request,
+                                index: outcomes.len(),
+                                topic,
+                                has_schema,
+                                partition: *partition,
+                                bytes: bytes.clone(),
+                                progress: Progress::Unsent,
+                            });
+                            None
+                        }
+                        Err(refusal) => Some(Err(refusal)),
+                    };
+                    outcomes.push(outcome);
+                }
+            }
         }
-        tokio::time::sleep(THROTTLE_PAUSE).await;
-        self.waited_ms.store(self.started.elapsed().as_millis() as i32, Ordering::Relaxed);
+
+        Self {
+            context,
+            requests,
+            started,
+            outcomes,
+            pending,
+            answered: 0,
+            answered_batches: 0,
+            window: requests.len(),
+            must_pause: false,
+            throttled_since: None,
+        }
+    }
+
+    pub(crate) fn is_over(&self) -> bool {
+        self.answered == self.requests.len()
+    }
+
+    /// Makes one attempt, and adds the responses that are due to `out`, with their lengths. After an
+    /// error, the connection must close behind these responses.
+    pub(crate) async fn advance(&mut self, out: &mut Vec<u8>) -> io::Result<()> {
+        if self.must_pause {
+            tokio::time::sleep(THROTTLE_PAUSE).await;
+        }
+
+        let requests = self.requests;
+        let first = self.answered;
+        let window_end = first + self.window;
+        let count = self.pending.partition_point(|batch| batch.request < window_end);
+        let transactional_id = requests[first].body.transactional_id.as_str();
+        let appender = Appender { context: self.context, transactional_id };
+        appender.attempt(&mut self.pending[..count]).await;
+        self.collect_outcomes();
+
+        let end = self.pending.first().map_or(requests.len(), |batch| batch.request);
+        for request in &requests[first..end] {
+            self.answer(request, out)?;
+        }
+
+        // Batches that a broker would refuse are not sent to it again and again.
+        self.window = if self.must_pause { 1 } else { 2 * (end - first).max(1) };
+        if self.must_pause {
+            self.throttled_since.get_or_insert_with(clock::instant);
+        }
+        Ok(())
+    }
+
+    /// Removes the batches that have an outcome from the pending ones.
+    fn collect_outcomes(&mut self) {
+        let first = self.answered;
+        let has_timed_out = self.throttled_since.is_some()
+            && self.requests[first].body.has_waited_enough(self.throttled_ms());
+
+        self.must_pause = false;
+        let mut failed = HashSet::new();
+        self.pending.retain_mut(|batch| {
+            let place = (batch.topic.id, batch.partition);
+            let outcome = match std::mem::replace(&mut batch.progress, Progress::Unsent) {
+                Progress::Done(outcome) => outcome,
+                Progress::Throttled if has_timed_out && batch.request == first => {
+                    Err(refusals::timed_out())
+                }
+                _ if failed.contains(&place) => Err(follows_failure()),
+                progress => {
+                    self.must_pause |= matches!(progress, Progress::Throttled);
+                    return true;
+                }
+            };
+
+            if outcome.as_ref().is_err_and(|refusal| refusal.code.is_retriable()) {
+                failed.insert(place);
+            }
+            self.outcomes[batch.index] = Some(outcome);
+            false
+        });
+    }
+
+    fn throttled_ms(&self) -> i32 {
+        self.throttled_since.map_or(0, |since| since.elapsed().as_millis() as i32)
+    }
+
+    /// Adds the response to the first unanswered request, all of whose batches have an outcome.
+    fn answer(&mut self, request: &Received, out: &mut Vec<u8>) -> io::Result<()> {
+        let context = self.context;
+        let Received { version, correlation, body } = request;
+        let mut response = ProduceResponse::default().with_throttle_time_ms(self.throttled_ms());
+        self.throttled_since = None;
+        self.answered += 1;
+
+        let mut error = 0;
+        for (name, parts) in &body.topics {
+            let mut answers = Vec::with_capacity(parts.len());
+            for &(partition, _) in parts {
+                let outcome = self.outcomes[self.answered_batches].take();
+                let outcome = outcome.expect("a batch that is not pending has an outcome");
+                self.answered_batches += 1;
+
+                let answer = answer_partition(context, name, partition, outcome);
+                if answer.error_code != 0 {
+                    error = answer.error_code;
+                }
+                answers.push(answer);
+            }
+            let topic = TopicProduceResponse::default().with_name(text(name).into());
+            response.responses.push(topic.with_partition_responses(answers));
+        }
+        context.server.metrics.observe(NAME, error, self.started.elapsed());
+
+        match (body.acks, error) {
+            (0, 0) => {}
+            (0, _) => return Err(io::Error::other(format!("{NAME} failed with code {error}"))),
+            _ => {
+                let frame = response.frame(*correlation, *version).map_err(io::Error::other)?;
+                out.put_u32(frame.iter().map(Bytes::len).sum::<usize>() as u32);
+                frame.iter().for_each(|part| out.put_slice(part));
+            }
+        }
         Ok(())
     }
 }
 
-/// Decodes the body of a request, and returns the response.
-pub fn serve(
-    context: &Arc<Context>,
-    mut body: Reader,
-    correlation: i32,
-) -> BoxFuture<'_, kafka_wire::Result<Frame>> {
-    Box::pin(async move {
-        let request = Produce::decode(&mut body, context.version)?;
-        produce(context, request).await.frame(correlation, context.version)
-    })
+/// The distinct names, sorted.
+fn topic_names(requests: &[Received]) -> Vec<&str> {
+    let topics = requests.iter().flat_map(|request| &request.body.topics);
+    let mut names = Vec::from_iter(topics.map(|(name, _)| name.as_str()));
+    names.sort_unstable();
+    names.dedup();
+    names
 }
 
-async fn produce(context: &Arc<Context>, request: Produce) -> ProduceResponse {
-    let Produce { ref transactional_id, acks, timeout_ms, topics } = request;
-    let max_ms = if acks == 0 { THROTTLE_MAX_MS } else { timeout_ms.clamp(0, THROTTLE_MAX_MS) };
-    let throttle = &Throttle {
-        started: clock::instant(),
-        max_ms,
-        is_repeated: acks != 0,
-        waited_ms: AtomicI32::new(0),
-    };
+async fn destination(context: &Context, name: &str) -> Destination {
+    let topic = context.topic(name, &[Action::Pub]).await?;
+    context.session.profile.lock().add_topic(&topic.name);
+    let has_schema = context.server.host.has_schema(&topic.name).await?;
+    Ok((topic, has_schema))
+}
 
-    let parts = with_topics(context, &topics, &[Action::Pub]).await;
-    let names = topics.iter().flat_map(|(name, parts)| std::iter::repeat_n(name, parts.len()));
-    let parts = Vec::from_iter(names.zip(parts));
-
-    let answers = concurrently(parts, |(name, (topic, (partition, bytes)))| async move {
-        let stored = match &topic {
-            _ if !(-1..=1).contains(&acks) => {
-                Err(Refusal::new(ResponseError::InvalidRequiredAcks, "acks must be 0, 1 or all"))
-            }
-            Ok(topic) => store(context, topic, *partition, transactional_id, bytes, throttle).await,
-            Err(refusal) => Err(refusal.clone()),
-        };
-
-        let stored = context.session.gaps.lock().answer(name, *partition, stored);
-        let stored = stored.map_err(Refusal::for_partition);
-        let has_time = stored.is_ok() && topic.is_ok_and(|topic| topic.has_append_time());
-        PartitionProduceResponse::default()
-            .with_index(*partition)
-            .with_error_code(context.code(&stored))
-            .with_error_message(message(&stored))
-            .with_base_offset(stored.unwrap_or(-1))
-            .with_log_append_time_ms(if has_time { clock::now_ms() } else { -1 })
-    });
-
-    let mut answers = answers.await.into_iter();
-    if acks == 0 {
-        context.omit_response();
+fn check_partition(acks: i16, destination: &Destination, partition: i32) -> Destination {
+    if !(-1..=1).contains(&acks) {
+        return Err(Refusal::new(ResponseError::InvalidRequiredAcks, "acks must be 0, 1 or all"));
     }
-
-    let topics = topics.iter().map(|(name, parts)| {
-        let topic = TopicProduceResponse::default().with_name(text(name).into());
-        topic.with_partition_responses(answers.by_ref().take(parts.len()).collect())
-    });
-    let response = ProduceResponse::default().with_responses(topics.collect());
-    response.with_throttle_time_ms(throttle.waited_ms.load(Ordering::Relaxed))
+    let (topic, has_schema) = destination.clone()?;
+    topic.queue(partition)?;
+    Ok((topic, has_schema))
 }
 
-/// Stores the batch of one partition, and returns its first offset.
-async fn store(
-    context: &Arc<Context>,
-    topic: &Arc<Topic>,
+fn answer_partition(
+    context: &Context,
+    topic: &str,
     partition: i32,
-    transactional_id: &str,
-    bytes: &Bytes,
-    throttle: &Throttle,
-) -> Result<i64, Refusal> {
-    let server = &context.server;
-    let queue = topic.queue(partition)?;
-    server.outages.check(&queue.broker)?;
-    check_writable(topic).inspect_err(|_| server.topic_cache.doubt(&topic.kafka_name))?;
+    outcome: Outcome,
+) -> PartitionProduceResponse {
+    let append_time_ms = outcome.as_ref().ok().and_then(|stored| stored.append_time_ms);
+    let offset = outcome.map(|stored| stored.offset);
+    let offset = context.session.gaps.lock().answer(topic, partition, offset);
+    let offset = offset.map_err(Refusal::for_partition);
 
-    let batch = only_batch(topic, bytes.clone(), !transactional_id.is_empty())?;
-    let Batch { producer, producer_epoch: epoch, base_sequence: first, count, .. } = batch;
-
-    let body_max = server.config.body_bytes_max;
-    let (converted, _reservation) =
-        convert_within_budget(batch, bytes.len(), topic, partition, body_max).await?;
-
-    let copies = converted.copies(context.remote, queue);
-    server.host.check_schemas(&copies).await.map_err(|failed| {
-        let is_violation = failed.has_code(ReplyCode::MessageIllegal);
-        let refusal = Refusal::from(failed);
-        if is_violation { invalid(refusal.message) } else { refusal }
-    })?;
-
-    let times_ms = converted.messages.iter().map(|message| message.born_ms);
-    if let Some(lead_ms) = topic.needed_lead_ms(times_ms, clock::now_ms()) {
-        Box::pin(server.topic_cache.raise_lead(topic, lead_ms)).await;
-    }
-
-    let staged = (producer >= 0 && !transactional_id.is_empty()).then(|| Staged {
-        topic: queue.topic.clone(),
-        messages: copies.len() as u64,
-        bytes: copies.iter().map(|copy| copy.message.body.len() as u64).sum(),
-    });
-    let sender = Arc::new(Sender { staged, ..server.host.sender(context.user()) });
-
-    let sequence = Sequence { producer, epoch, first, count };
-    let target = Target { topic, partition, queue };
-    loop {
-        let append = pin!(sender::scope(Some(sender.clone()), async {
-            if producer < 0 {
-                let appended = server.backend.append_copies(&queue.broker, None, &copies).await;
-                let appended = appended.and_then(confirmed);
-                appended.map(|appended| Verdict::Stored(appended.messages[0].queue_offset))
-            } else if !transactional_id.is_empty() {
-                let batch =
-                    StagedBatch { transactional_id, sequence, bytes, converted: &converted };
-                context.handlers.stage(context.clone(), target, batch).await
-            } else {
-                server.producers.append(target, sequence, &copies).await
-            }
-        }));
-        // An append without idempotence is never abandoned, because the client's next attempt
-        // could then store the batch a second time.
-        let outcome = if producer < 0 {
-            Ok(append.await)
-        } else {
-            server.outages.watch(&queue.broker, append).await
-        };
-
-        match outcome.unwrap_or_else(|failed| Err(AppendError::Unknown(failed))) {
-            Ok(verdict) => return offset_of(verdict),
-            Err(AppendError::Failed(failed)) if failed.has_code(ReplyCode::SystemBusy) => {
-                throttle.wait().await?;
-            }
-            Err(error) => return Err(report_failure(context, target, error)),
-        }
-    }
-}
-
-/// Tells the caches about a failed append, and returns the error for the client.
-fn report_failure(context: &Context, target: Target<'_>, error: AppendError) -> Refusal {
-    if let AppendError::Failed(failed) | AppendError::Unknown(failed) = &error {
-        context.server.outages.report(&target.queue.broker, failed);
-    }
-
-    let refusal = refusals::of_append(error);
-    if suggests_stale_route(&refusal) {
-        context.server.topic_cache.doubt(&target.topic.kafka_name);
-    }
-    refusal
-}
-
-fn check_writable(Topic { kafka_name: name, config, .. }: &Topic) -> Result<(), Refusal> {
-    let message = match config.attributes.get(MIRROR_READ_ONLY) {
-        Some(mirror) => format!("`{name}` is read-only, because the mirror `{mirror}` writes it"),
-        // A compacted topic is also read-only while it moves, so its producers try again.
-        None if !perm::may_write(config.perm) && !config.is_compacted() => {
-            format!("`{name}` is read-only; change that with `ferromq topic update`")
-        }
-        None => return names::check_writable(name),
-    };
-    Err(Refusal::new(ResponseError::PolicyViolation, message))
+    PartitionProduceResponse::default()
+        .with_index(partition)
+        .with_error_code(context.code(&offset))
+        .with_error_message(message(&offset))
+        .with_base_offset(offset.unwrap_or(-1))
+        .with_log_append_time_ms(append_time_ms.unwrap_or(-1))
 }

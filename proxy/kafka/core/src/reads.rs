@@ -24,6 +24,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this pause between two fetches, the end of a queue from an earlier read is no longer
 /// reported.
 const STALE_AFTER: Duration = Duration::from_secs(1);
+/// Records of several reads are copied into one buffer up to this size.
+const MERGED_BYTES_MAX: usize = 8 << 10;
 
 /// The result for one queue.
 #[derive(Debug, Clone)]
@@ -53,12 +55,18 @@ impl Slice {
     /// answered yet.
     pub(crate) fn extend(&mut self, more: &Self) {
         if more.end >= 0 {
-            // Without the copy, a few records would keep the whole response of each read in memory.
-            let mut last = Vec::from(self.records.pop().unwrap_or_default());
             for buffer in &more.records {
+                if buffer.len() > MERGED_BYTES_MAX {
+                    self.records.push(buffer.clone());
+                    continue;
+                }
+                // Without the copy, a few records would keep the whole response of each read in
+                // memory.
+                let last = self.records.pop_if(|last| last.len() <= MERGED_BYTES_MAX);
+                let mut last = Vec::from(last.unwrap_or_default());
                 last.extend_from_slice(buffer);
+                self.records.push(last.into());
             }
-            self.records.push(last.into());
 
             self.start = more.start;
             self.end = more.end;

@@ -11,6 +11,7 @@ use remoting::audit::PendingChanges;
 use telemetry::Page;
 
 use crate::clients::Clients;
+use crate::levels::Levels;
 use crate::metrics::Metrics;
 use crate::outages::Outages;
 use crate::producers::{Producers, StateSource};
@@ -31,6 +32,8 @@ pub struct Config {
 
 /// The checks and counters that the proxy applies to clients of all protocols.
 pub trait Host: std::fmt::Debug + Send + Sync {
+    /// Whether the records of a topic must pass [`Self::check_schemas`]. A failure is temporary.
+    fn has_schema<'a>(&'a self, topic: &'a str) -> BoxFuture<'a, Result<bool, Failed>>;
     /// Fails with `MessageIllegal` if a message violates an enforced schema. Other failures are
     /// temporary.
     fn check_schemas<'a>(&'a self, all: &'a [CopyEntry<'a>]) -> BoxFuture<'a, Result<(), Failed>>;
@@ -46,6 +49,7 @@ pub struct Core {
     pub host: Arc<dyn Host>,
     pub backend: Arc<Backend>,
     pub topic_cache: TopicCache,
+    pub levels: Levels,
     pub outages: Arc<Outages>,
     pub producers: Producers,
     pub clients: Clients,
@@ -63,6 +67,7 @@ impl Core {
     ) -> Arc<Self> {
         Arc::new(Self {
             topic_cache: TopicCache::new(topics),
+            levels: Levels::new(backend.clone()),
             producers: Producers::new(backend.clone(), states),
             clients: Clients::default(),
             metrics: Metrics::default(),

@@ -1,12 +1,18 @@
 //! Finds a record by its own timestamp. Brokers index only the store time, so this reads the
-//! records.
+//! records. The header of a stored batch has its latest time, so only one batch is decoded.
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use kafka_core::error::Refusal;
 use kafka_core::topics::Topic;
 use kafka_protocol::error::ResponseError;
+use protocol::kafka::batch;
 use protocol::kafka::records;
+use protocol::kafka::stored_batch::{self, Head};
+use protocol::record::Record;
+use protocol::whole_batch::{self, Kind};
+use remoting::budget;
 use tracing::warn;
 use worker::Queue;
 
@@ -47,9 +53,37 @@ impl Found {
     }
 }
 
+/// A message, or a stored batch with its first offset and its latest time.
+struct Candidate {
+    offset: i64,
+    time_ms: i64,
+    batch: Option<Bytes>,
+}
+
+impl Candidate {
+    /// Its first record whose time is not earlier, which must exist.
+    async fn first_since(self, time_ms: i64) -> Result<Found, Refusal> {
+        let Some(body) = self.batch else {
+            return Ok(Found { offset: self.offset, time_ms: self.time_ms });
+        };
+
+        let search = move || -> batch::Result<Found> {
+            for record in stored_batch::batch(body, self.offset)?.records()? {
+                let record = record?;
+                if record.time_ms >= time_ms {
+                    return Ok(Found { offset: record.offset, time_ms: record.time_ms });
+                }
+            }
+            Err(batch::Error::Malformed)
+        };
+        let found = Box::pin(budget::decompress(search)).await.map_err(Refusal::unavailable)?;
+        found.map_err(Refusal::unavailable)
+    }
+}
+
 /// The result of one read.
 struct Step {
-    records: Vec<Found>,
+    records: Vec<Candidate>,
     bytes: usize,
     next: i64,
 }
@@ -78,8 +112,9 @@ impl<'a> Search<'a> {
             let mut offset = self.beginning(span, time_ms).await?;
             while offset < span.end {
                 let step = self.step(span.queue, offset, STEP_BYTES).await?;
-                if let Some(found) = step.records.iter().find(|record| record.time_ms >= time_ms) {
-                    return Ok(Some(*found));
+                let found = step.records.into_iter().find(|record| record.time_ms >= time_ms);
+                if let Some(found) = found {
+                    return found.first_since(time_ms).await.map(Some);
                 }
                 offset = step.next;
             }
@@ -89,19 +124,22 @@ impl<'a> Search<'a> {
 
     /// The first record with the largest time.
     pub(super) async fn latest(mut self, spans: &[Span<'_>]) -> Result<Option<Found>, Refusal> {
-        let mut latest = None::<Found>;
+        let mut latest = None::<Candidate>;
         for &Span { queue, start: mut offset, end } in spans {
             while offset < end {
                 let step = self.step(queue, offset, STEP_BYTES).await?;
                 for record in step.records {
-                    if record.time_ms > latest.map_or(-1, |found| found.time_ms) {
+                    if record.time_ms > latest.as_ref().map_or(-1, |found| found.time_ms) {
                         latest = Some(record);
                     }
                 }
                 offset = step.next;
             }
         }
-        Ok(latest)
+
+        let Some(latest) = latest else { return Ok(None) };
+        let time_ms = latest.time_ms;
+        latest.first_since(time_ms).await.map(Some)
     }
 
     /// The offset from which the records must be read.
@@ -119,7 +157,9 @@ impl<'a> Search<'a> {
 
         // Timestamps can be any distance ahead of the store time, so go back until a record is
         // earlier.
-        let record_bytes = self.step(queue, near - 1, 1).await?.bytes;
+        let last = self.step(queue, near - 1, 1).await?;
+        let count = last.records.first().map_or(1, |first| last.next - first.offset).max(1);
+        let record_bytes = last.bytes / count as usize;
         let mut distance = LOOK_BACK_BYTES.checked_div(record_bytes).unwrap_or(1).max(1) as i64;
         while distance < near - start {
             let probe = self.step(queue, near - distance, 1).await?;
@@ -156,17 +196,44 @@ impl<'a> Search<'a> {
             return Err(Refusal::unavailable(format!("the offset {offset} cannot be read yet")));
         }
 
-        let stored = worker::unpack(slice.records.concat().into(), offset);
-        let stored = stored.map_err(Refusal::unavailable)?;
-        let has_append_time = self.topic.has_append_time();
-        let records = worker::topics::decode(&stored).map(|record| Found {
-            offset: record.queue_offset,
-            time_ms: if has_append_time {
-                record.store_timestamp
-            } else {
-                records::time_ms(&record)
-            },
-        });
-        Ok(Step { records: records.collect(), bytes: stored.len(), next: slice.next })
+        let mut records = Vec::new();
+        for buffer in &slice.records {
+            self.add_candidates(buffer, offset, &mut records)?;
+        }
+        Ok(Step { records, bytes: slice.bytes(), next: slice.next })
+    }
+
+    fn add_candidates(
+        &self,
+        buffer: &Bytes,
+        from: i64,
+        all: &mut Vec<Candidate>,
+    ) -> Result<(), Refusal> {
+        let mut rest = &buffer[..];
+        while !rest.is_empty() {
+            let (record, size) = Record::decode(rest).map_err(Refusal::unavailable)?;
+            let offset = record.queue_offset;
+            match Kind::of(record.sys_flag) {
+                Some(Kind::Kafka) => {
+                    let head = Head::of(record.body);
+                    let head = head.ok_or_else(|| Refusal::unavailable(batch::Error::Malformed))?;
+                    let batch = Some(buffer.slice_ref(record.body));
+                    all.push(Candidate { offset, time_ms: head.max_time_ms, batch });
+                }
+                // A broker of release 0.5.0 sends such a batch whole.
+                Some(Kind::RocketMq) => {
+                    let messages = whole_batch::open_from(buffer.slice_ref(&rest[..size]), from);
+                    self.add_candidates(&messages.map_err(Refusal::unavailable)?, from, all)?;
+                }
+                None if self.topic.has_append_time() => {
+                    all.push(Candidate { offset, time_ms: record.store_timestamp, batch: None });
+                }
+                None => {
+                    all.push(Candidate { offset, time_ms: records::time_ms(&record), batch: None });
+                }
+            }
+            rest = &rest[size..];
+        }
+        Ok(())
     }
 }

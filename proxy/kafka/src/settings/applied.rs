@@ -2,7 +2,7 @@
 
 use admin::topics::kafka_settings::{self, HOUR_MS, LAG, RETENTION, is_unlimited};
 use kafka_core::topics::capabilities::Group;
-use protocol::attributes::{MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, number};
+use protocol::attributes::{KAFKA_STORAGE, MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, number};
 use protocol::body::TopicConfig;
 use protocol::retention::Retention;
 
@@ -17,6 +17,7 @@ pub(crate) struct Applied {
     given: Settings,
     retention: Retention,
     is_compacted: bool,
+    stores_batches: bool,
 }
 
 impl Applied {
@@ -30,7 +31,8 @@ impl Applied {
                 || groups.iter().all(|group| group.check(key, &all).is_ok())
         });
         let retention = Retention::of(&config.attributes);
-        Self { groups, given, retention, is_compacted: config.is_compacted() }
+        let stores_batches = config.stores_kafka_batches();
+        Self { groups, given, retention, is_compacted: config.is_compacted(), stores_batches }
     }
 
     pub(crate) fn is_given(&self, key: &str) -> bool {
@@ -61,6 +63,9 @@ impl Applied {
             "flush.ms" => own.unwrap_or(flush_ms),
             "delete.retention.ms" => own.unwrap_or(log_ms),
             LAG => own.unwrap_or_else(|| log_ms.min(HOUR_MS)),
+            KAFKA_STORAGE => {
+                return if self.stores_batches { "batches" } else { "messages" }.to_owned();
+            }
             "remote.storage.enable" => {
                 return self.groups.iter().any(|group| group.is_tiered).to_string();
             }

@@ -5,8 +5,9 @@ use admin::topics::kafka_settings::{self, LAG, RETENTION, is_unlimited};
 use kafka_core::error::Refusal;
 use kafka_core::topics::capabilities::Group;
 use protocol::attributes::{
-    CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, KEY_PARTITIONER, MAX_MESSAGE_BYTES,
-    MIN_INSYNC_REPLICAS, RESERVE_TIME, RETENTION_BYTES, RETENTION_MS, RETENTION_UNLIMITED, number,
+    CLEANUP_POLICY, COMPACTION_LAG_MS, COMPACTION_RETENTION_MS, KAFKA_STORAGE, KEY_PARTITIONER,
+    MAX_MESSAGE_BYTES, MIN_INSYNC_REPLICAS, RESERVE_TIME, RETENTION_BYTES, RETENTION_MS,
+    RETENTION_UNLIMITED, number,
 };
 use protocol::body::TopicConfig;
 
@@ -87,7 +88,7 @@ impl Update {
                     all.remove(RETENTION_UNLIMITED);
                 }
                 RETENTION_BYTES if has_attributes && !is_compacted => put(&mut all, key, value),
-                MIN_INSYNC_REPLICAS if has_attributes => put(&mut all, key, value),
+                MIN_INSYNC_REPLICAS | KAFKA_STORAGE if has_attributes => put(&mut all, key, value),
                 MAX_MESSAGE_BYTES if has_attributes => {
                     let bytes = number(&self.settings, key).map(|bytes| bytes.min(i32::MAX.into()));
                     put(&mut all, key, bytes.map(|bytes| bytes.to_string()));
@@ -104,7 +105,7 @@ impl Update {
         for key in &self.keys {
             let is_recorded = match key.as_str() {
                 RETENTION => has_policy(&self.settings, "compact") || is_unlimited(&self.settings),
-                RETENTION_BYTES | MIN_INSYNC_REPLICAS => false,
+                RETENTION_BYTES | MIN_INSYNC_REPLICAS | KAFKA_STORAGE => false,
                 // Proxies can enforce it without the brokers.
                 MAX_MESSAGE_BYTES => groups.iter().any(|group| group.replicas.is_none()),
                 _ => true,

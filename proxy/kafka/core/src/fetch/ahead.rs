@@ -1,7 +1,8 @@
-//! Prepares the next response for a client that reads a backlog quickly.
+//! Prepares the next response for a client that reads a backlog of messages quickly.
 //!
 //! Java's consumer sends a fetch only when it has processed the last response. Without this
-//! read-ahead, the client and the server would work in turns.
+//! read-ahead, the client and the server would work in turns. Stored batches need no
+//! conversion, so they are not read ahead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use remoting::budget::Purpose;
 use remoting::clock;
 use tokio::sync::oneshot;
 
-use super::{Fetch, INLINE_BYTES_MAX, answer, slice_bytes};
+use super::{Answer, Fetch, answer, slice_bytes};
 use crate::context::{Context, with_topics};
 use crate::forecast::{Forecast, Part, Position, Preparation, VALID_FOR};
 
@@ -29,12 +30,12 @@ pub(super) async fn answer_ahead(context: &Arc<Context>, request: &mut Fetch) ->
         Some(forecast) => Box::pin(claim(context, request, forecast)).await,
         None => None,
     };
-    let parts = match prepared {
-        Some(parts) => parts,
+    let Answer { parts, was_costly } = match prepared {
+        Some(prepared) => prepared,
         None => answer(context, request).await,
     };
 
-    if let Some(mut next) = foresee(request, context.version, &parts) {
+    if was_costly && let Some(mut next) = foresee(request, context.version, &parts) {
         if was_foreseen {
             next.preparation = prepare(context, &next);
         }
@@ -43,10 +44,10 @@ pub(super) async fn answer_ahead(context: &Arc<Context>, request: &mut Fetch) ->
     parts
 }
 
-/// Returns `None` unless the response is large, has no error and leaves a backlog.
+/// Returns `None` unless the response has no error and leaves a backlog.
 fn foresee(request: &Fetch, version: i16, parts: &[Part]) -> Option<Forecast> {
     let mut slices = parts.iter().flat_map(|part| &part.read);
-    if slice_bytes(parts) < INLINE_BYTES_MAX || !slices.any(|(_, slice)| slice.next < slice.end) {
+    if !slices.any(|(_, slice)| slice.next < slice.end) {
         return None;
     }
 
@@ -83,19 +84,19 @@ fn prepare(context: &Arc<Context>, forecast: &Forecast) -> Option<Preparation> {
     let (claim, claimed) = oneshot::channel();
     let task = tokio::spawn(async move {
         let _reservation = reservation;
-        let parts = answer(&context, &mut request).await;
+        let Answer { parts, was_costly } = answer(&context, &mut request).await;
         tokio::time::timeout(VALID_FOR, claimed).await.ok()?.ok()?;
-        Some(parts)
+        Some((parts, was_costly))
     });
     Some(Preparation { claim, task })
 }
 
 /// The prepared response, in the order of the request. Returns `None` if there is none, or if it
 /// has an error or too few bytes.
-async fn claim(context: &Context, request: &Fetch, mut forecast: Forecast) -> Option<Vec<Part>> {
+async fn claim(context: &Context, request: &Fetch, mut forecast: Forecast) -> Option<Answer> {
     let Preparation { claim, task } = forecast.preparation.take()?;
     claim.send(()).ok()?;
-    let prepared = task.await.ok()??;
+    let (prepared, was_costly) = task.await.ok()??;
     let mut prepared = BTreeMap::from_iter(forecast.places().zip(prepared));
 
     // The permissions and the topics may have changed since.
@@ -108,5 +109,5 @@ async fn claim(context: &Context, request: &Fetch, mut forecast: Forecast) -> Op
         }
         parts.push(part);
     }
-    (slice_bytes(&parts) >= request.bytes_min as usize).then_some(parts)
+    (slice_bytes(&parts) >= request.bytes_min as usize).then_some(Answer { parts, was_costly })
 }

@@ -1,18 +1,26 @@
-//! Converts the stored messages of one partition to record batches.
+//! Turns the stored records of one partition into record batches. A Kafka batch stays as it is, and
+//! the messages between such batches are converted.
 
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use kafka_protocol::error::ResponseError;
-use protocol::kafka::batch::{Builder, RecordOf};
+use protocol::kafka::batch::{self, Builder, RecordOf};
 use protocol::kafka::codec::Codec;
 use protocol::kafka::records;
-use protocol::record::{Record as Stored, sys_flag};
+use protocol::kafka::stored_batch::{self, Head};
+use protocol::record::{self, Record as Stored};
+use protocol::whole_batch::{self, Kind};
 
+use super::parts::Parts;
 use crate::error::Refusal;
+use crate::forecast::Part;
 use crate::reads::Slice;
 use crate::topics::Topic;
+
+/// Clients that send an earlier version of Fetch cannot decode zstd.
+const ZSTD_VERSION_MIN: i16 = 10;
 
 /// The space that a response has for one partition.
 pub(super) struct Room {
@@ -23,44 +31,212 @@ pub(super) struct Room {
 
 pub(super) struct Encoded {
     pub(super) batches: Vec<Bytes>,
-    /// The size before compression, which is 0 without records.
+    /// The size, with converted messages before their compression. It is 0 without records.
     pub(super) bytes: usize,
     /// The offset behind the batches.
     pub(super) next: i64,
 }
 
-/// Encodes the messages that fit into the room.
+/// Whether encoding needs a thread that may block, because `bytes_max` or more must be converted.
+pub(super) fn is_costly(parts: &[Part], version: i16, bytes_max: usize) -> bool {
+    let mut bytes = 0;
+    for buffer in parts.iter().flat_map(|part| &part.read).flat_map(|(_, slice)| &slice.records) {
+        let mut rest = &buffer[..];
+        while let Ok(size) = record::peek(rest) {
+            if whole_batch::kind(rest) != Some(Kind::Kafka) {
+                bytes += size;
+            } else if version < ZSTD_VERSION_MIN && has_zstd(rest) {
+                return true;
+            }
+            if bytes >= bytes_max {
+                return true;
+            }
+            rest = &rest[size..];
+        }
+    }
+    false
+}
+
+fn has_zstd(record: &[u8]) -> bool {
+    let head = Stored::decode(record).ok().and_then(|(stored, _)| Head::of(stored.body));
+    head.is_some_and(|head| head.codec == Codec::Zstd)
+}
+
+/// Encodes the records that fit into the room, for a client with this version of Fetch.
 pub(super) fn encode(
     topic: &Topic,
     from: i64,
     slice: &Slice,
-    Room { bytes: room, mut needs_one }: Room,
-    codec: Codec,
+    room: Room,
+    version: i16,
 ) -> Result<Encoded, Refusal> {
-    let is_compacted = topic.config.is_compacted();
-    let mut writer = BatchWriter::new(topic, from, slice.bytes().min(room), codec);
-    let mut is_empty = true;
-    let next = take_while(slice, from, &mut |stored| {
-        let record = match records::to_record(stored, is_compacted) {
-            Ok(record) if needs_one || writer.bytes() + record.bytes() <= room => record,
-            Err(error) if is_empty => return Err(corrupt_at(stored, error)),
-            _ => return Ok(false),
-        };
+    let takes_zstd = version >= ZSTD_VERSION_MIN;
+    let codec = topic.codec().filter(|codec| takes_zstd || *codec != Codec::Zstd);
+    let mut encoder = Encoder {
+        topic,
+        is_compacted: topic.config.is_compacted(),
+        codec: codec.unwrap_or(Codec::None),
+        takes_zstd,
+        room,
+        stored_bytes: slice.bytes(),
+        parts: Parts::with_capacity(0),
+        bytes: 0,
+        end: from,
+        writer: None,
+    };
 
-        writer.push(record, stored.store_timestamp)?;
-        needs_one = false;
-        is_empty = false;
-        Ok(true)
-    })?;
-
-    if next <= from || is_empty && slice.bytes() > 0 {
+    let next = encoder.take_all(slice, from)?;
+    encoder.end_messages(next)?;
+    if encoder.bytes > 0 {
+        let next = encoder.end;
+        return Ok(Encoded { batches: encoder.parts.finish(), bytes: encoder.bytes, next });
+    }
+    if next <= from || slice.bytes() > 0 {
         return Ok(Encoded { batches: Vec::new(), bytes: 0, next: from });
     }
 
     // A batch without records takes the consumer over a gap. It must not count, or a large record
     // of a later partition would never be the first of a response.
-    let bytes = if is_empty { 0 } else { writer.bytes() };
-    Ok(Encoded { batches: writer.finish(next)?, bytes, next })
+    let batches = BatchWriter::new(topic, from, 0, Codec::None).finish(next)?;
+    Ok(Encoded { batches, bytes: 0, next })
+}
+
+struct Encoder<'a> {
+    topic: &'a Topic,
+    is_compacted: bool,
+    /// The codec for converted messages.
+    codec: Codec,
+    takes_zstd: bool,
+    room: Room,
+    /// The size of the stored records that have not been offered yet.
+    stored_bytes: usize,
+    /// The finished batches, their size, and the offset behind them.
+    parts: Parts,
+    bytes: usize,
+    end: i64,
+    /// The messages behind the finished batches.
+    writer: Option<BatchWriter>,
+}
+
+impl Encoder<'_> {
+    /// Takes records until the room is used up. Returns the offset at which the consumer continues.
+    fn take_all(&mut self, slice: &Slice, from: i64) -> Result<i64, Refusal> {
+        for buffer in &slice.records {
+            let mut rest = &buffer[..];
+            while !rest.is_empty() {
+                let (stored, size) = Stored::decode(rest).map_err(corrupt)?;
+                let refused = match Kind::of(stored.sys_flag) {
+                    None => self.take_message(&stored)?,
+                    Some(Kind::Kafka) => self.take_batch(&stored, buffer.slice_ref(stored.body))?,
+                    Some(Kind::RocketMq) => {
+                        self.take_opened(&stored, buffer.slice_ref(&rest[..size]), from)?
+                    }
+                };
+                if let Some(offset) = refused {
+                    return Ok(offset);
+                }
+
+                self.stored_bytes -= size;
+                rest = &rest[size..];
+            }
+        }
+        Ok(slice.next)
+    }
+
+    /// Each `take_` function returns the offset of the first message that it has not taken.
+    #[inline]
+    fn take_message(&mut self, stored: &Stored<'_>) -> Result<Option<i64>, Refusal> {
+        let record = match records::to_record(stored, self.is_compacted) {
+            Ok(record) if self.has_room(record.bytes()) => record,
+            Ok(_) => return Ok(Some(stored.queue_offset)),
+            Err(error) => return self.stop_at(stored, error),
+        };
+
+        let Self { topic, end, codec, .. } = *self;
+        let mut capacity = self.stored_bytes.min(self.room.bytes);
+        if self.bytes > 0 {
+            // Messages behind a stored batch may be only a few of the remaining records.
+            capacity = 0;
+        }
+        let writer =
+            self.writer.get_or_insert_with(|| BatchWriter::new(topic, end, capacity, codec));
+        writer.push(record, stored.store_timestamp)?;
+        self.room.needs_one = false;
+        Ok(None)
+    }
+
+    fn take_batch(&mut self, stored: &Stored<'_>, mut body: Bytes) -> Result<Option<i64>, Refusal> {
+        let offset = stored.queue_offset;
+        let Some(mut head) = Head::of(&body) else {
+            return self.stop_at(stored, batch::Error::Malformed);
+        };
+        if head.codec == Codec::Zstd && !self.takes_zstd {
+            match stored_batch::recompress(&body, Codec::None) {
+                Ok(plain) => (body, head) = plain,
+                Err(error) => return self.stop_at(stored, error),
+            }
+        }
+
+        let bytes = size_of::<i64>() + head.length;
+        if !self.has_room(bytes) {
+            return Ok(Some(offset));
+        }
+
+        self.end_messages(offset)?;
+        let rest = stored_batch::put_head(self.parts.tail(), offset, &body);
+        let rest = rest.expect("the header has been read before");
+        body.truncate(rest.end);
+        body.advance(rest.start);
+        self.parts.push(body);
+
+        self.bytes += bytes;
+        self.end = offset + i64::from(head.count);
+        self.room.needs_one = false;
+        Ok(None)
+    }
+
+    /// Takes the messages of a RocketMQ batch, which a broker of release 0.5.0 sends whole.
+    fn take_opened(
+        &mut self,
+        stored: &Stored<'_>,
+        record: Bytes,
+        from: i64,
+    ) -> Result<Option<i64>, Refusal> {
+        let messages = match whole_batch::open_from(record, from) {
+            Ok(messages) => messages,
+            Err(error) => return self.stop_at(stored, error),
+        };
+        for message in worker::topics::decode(&messages) {
+            if let Some(offset) = self.take_message(&message)? {
+                return Ok(Some(offset));
+            }
+        }
+        Ok(None)
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        let used = self.bytes + self.writer.as_ref().map_or(0, BatchWriter::bytes);
+        self.room.needs_one || used + bytes <= self.room.bytes
+    }
+
+    /// A record that cannot be converted ends the batches. It fails the fetch that begins with it.
+    fn stop_at(&self, stored: &Stored<'_>, reason: impl Display) -> Result<Option<i64>, Refusal> {
+        if self.bytes == 0 && self.writer.is_none() {
+            return Err(corrupt(format_args!("offset {}: {reason}", stored.queue_offset)));
+        }
+        Ok(Some(stored.queue_offset))
+    }
+
+    /// Ends the batch of converted messages before the offset `next`.
+    fn end_messages(&mut self, next: i64) -> Result<(), Refusal> {
+        let Some(writer) = self.writer.take() else { return Ok(()) };
+        self.bytes += writer.bytes();
+        self.end = next;
+        for batch in writer.finish(next)? {
+            self.parts.push(batch);
+        }
+        Ok(())
+    }
 }
 
 /// Writes records with ascending offsets, and begins another batch where one cannot hold the next.
@@ -128,43 +304,6 @@ pub(super) fn cut_batch(offset: i64) -> Result<Bytes, Refusal> {
     // The true length excludes the offset and this field.
     header[8..12].copy_from_slice(&length.to_be_bytes());
     Ok(header.into())
-}
-
-/// Offers each message to `take` until it returns false. Returns the offset at which the consumer
-/// continues.
-fn take_while(
-    slice: &Slice,
-    from: i64,
-    take: &mut dyn FnMut(&Stored<'_>) -> Result<bool, Refusal>,
-) -> Result<i64, Refusal> {
-    let mut is_first = true;
-    for buffer in &slice.records {
-        let mut rest = &buffer[..];
-        while !rest.is_empty() {
-            let (stored, size) = Stored::decode(rest).map_err(corrupt)?;
-            if stored.sys_flag & sys_flag::INNER_BATCH != 0 {
-                let batch = match worker::unpack(buffer.slice_ref(&rest[..size]), from) {
-                    Err(_) if !is_first => return Ok(stored.queue_offset),
-                    batch => batch.map_err(|error| corrupt_at(&stored, error))?,
-                };
-                for inner in worker::topics::decode(&batch) {
-                    if !take(&inner)? {
-                        return Ok(inner.queue_offset);
-                    }
-                }
-            } else if !take(&stored)? {
-                return Ok(stored.queue_offset);
-            }
-
-            rest = &rest[size..];
-            is_first = false;
-        }
-    }
-    Ok(slice.next)
-}
-
-fn corrupt_at(stored: &Stored<'_>, reason: impl Display) -> Refusal {
-    corrupt(format_args!("offset {}: {reason}", stored.queue_offset))
 }
 
 fn corrupt(reason: impl ToString) -> Refusal {

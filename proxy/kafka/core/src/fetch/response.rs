@@ -1,13 +1,11 @@
 //! Encodes the response to Fetch. The encoder of `kafka-protocol` would copy all record batches.
 
-use bytes::{BufMut as _, Bytes};
+use bytes::BufMut as _;
 use kafka_wire::put_unsigned;
 
+use super::parts::Parts;
 use crate::context::{ByTopic, Encode, Frame};
 use crate::reads::Slice;
-
-/// Batches up to this size are copied, which limits the number of parts in a frame.
-const COPY_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) struct Response {
     pub(super) error: i16,
@@ -37,21 +35,21 @@ impl Encode for Response {
         let aborted_transactions = 0;
         let preferred_replica = -1;
 
-        let mut frame = Frame::new();
-        let mut out = Vec::with_capacity(512);
+        let mut frame = Parts::with_capacity(512);
+        let mut out = frame.tail();
         out.put_i32(correlation);
-        put_tags(&mut out);
+        put_tags(out);
         out.put_i32(throttle_ms);
         if version >= 7 {
             out.put_i16(self.error);
             out.put_i32(session);
         }
 
-        put_length(&mut out, self.topics.len(), 4);
+        put_length(out, self.topics.len(), 4);
         for (name, partitions) in self.topics {
-            put_length(&mut out, name.len(), 2);
+            put_length(out, name.len(), 2);
             out.put_slice(name.as_bytes());
-            put_length(&mut out, partitions.len(), 4);
+            put_length(out, partitions.len(), 4);
             for Partition { index, error, batches } in partitions {
                 out.put_i32(index);
                 out.put_i16(error);
@@ -61,26 +59,22 @@ impl Encode for Response {
                 if version >= 5 {
                     out.put_i64(batches.start);
                 }
-                put_length(&mut out, aborted_transactions, 4);
+                put_length(out, aborted_transactions, 4);
                 if version >= 11 {
                     out.put_i32(preferred_replica);
                 }
 
-                put_length(&mut out, batches.bytes(), 4);
+                put_length(out, batches.bytes(), 4);
                 for part in batches.records {
-                    if part.len() <= COPY_BYTES_MAX {
-                        out.put_slice(&part);
-                    } else {
-                        frame.extend([Bytes::from(std::mem::take(&mut out)), part]);
-                    }
+                    frame.push(part);
                 }
-                put_tags(&mut out);
+                out = frame.tail();
+                put_tags(out);
             }
-            put_tags(&mut out);
+            put_tags(out);
         }
 
-        put_tags(&mut out);
-        frame.push(out.into());
-        Ok(frame)
+        put_tags(out);
+        Ok(frame.finish())
     }
 }

@@ -23,6 +23,12 @@ pub(super) fn offset_of(verdict: Verdict) -> Result<i64, Refusal> {
     Err(Refusal::new(code, message))
 }
 
+/// The error for a batch that has been throttled for too long.
+pub(super) fn timed_out() -> Refusal {
+    let message = "the broker is busy, or the quota of the user, topic or team is used up";
+    Refusal::new(ResponseError::RequestTimedOut, message)
+}
+
 /// The error for a batch whose append has failed.
 pub(super) fn of_append(error: AppendError) -> Refusal {
     match error {

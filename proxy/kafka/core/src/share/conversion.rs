@@ -87,7 +87,7 @@ impl Converter {
         converted: &mut Converted,
     ) -> Result<(), Refusal> {
         let is_compacted = topic.config.is_compacted();
-        let codec = Codec::named(topic.setting("compression.type"));
+        let codec = topic.codec().unwrap_or(Codec::None);
         let size =
             |Message { stored, .. }: &Message<'_>| stored.body.len() + stored.properties.len();
         let capacity = messages.iter().map(size).sum();

@@ -7,6 +7,7 @@ use backend::route::Route;
 use kafka_protocol::error::ResponseError;
 use protocol::attributes::{self, MAX_MESSAGE_BYTES};
 use protocol::body::TopicConfig;
+use protocol::kafka::codec::Codec;
 use protocol::kafka::{EarlierQueue, TopicRecord, producer_state};
 use worker::Queue;
 
@@ -161,16 +162,18 @@ impl Topic {
         limit(&self.config.attributes).or_else(|| limit(&self.settings))?.try_into().ok()
     }
 
-    /// The lead that the topic must record for records with these timestamps, unless it has enough.
-    /// It is doubled, so that a clock that drifts changes it seldom.
-    pub(crate) fn needed_lead_ms(
-        &self,
-        times_ms: impl Iterator<Item = i64>,
-        now_ms: i64,
-    ) -> Option<i64> {
-        let leads_ms = times_ms.map(|time_ms| time_ms.saturating_sub(now_ms));
-        let lead_ms = leads_ms.filter(|lead_ms| *lead_ms <= LEAD_MAX_MS).max()?;
-        (lead_ms > self.lead_ms).then(|| LEAD_MAX_MS.min(2 * lead_ms))
+    /// The lead that the topic must record for a batch with these earliest and latest timestamps,
+    /// unless it has enough. It is doubled, so that a clock that drifts changes it seldom.
+    pub(crate) fn needed_lead_ms(&self, min_ms: i64, max_ms: i64, now_ms: i64) -> Option<i64> {
+        let lead_ms = max_ms.saturating_sub(now_ms).min(LEAD_MAX_MS);
+        let is_searched = min_ms.saturating_sub(now_ms) <= LEAD_MAX_MS;
+        (is_searched && lead_ms > self.lead_ms).then(|| LEAD_MAX_MS.min(2 * lead_ms))
+    }
+
+    /// The codec that `compression.type` prescribes. Without one, batches keep their producer's.
+    pub(crate) fn codec(&self) -> Option<Codec> {
+        let name = self.setting("compression.type").filter(|name| *name != "producer")?;
+        Some(Codec::named(Some(name)))
     }
 
     pub fn has_append_time(&self) -> bool {
