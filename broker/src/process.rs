@@ -393,6 +393,7 @@ fn spawn_master_tasks(broker: &Arc<Broker>, serving: &mut JoinSet<()>) {
     serving.spawn(broker_core::access::quotas::exchange::run(broker.clone()).boxed());
     serving.spawn(crate::kafka_groups::run(broker.clone()).boxed());
     serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());
+    serving.spawn(broker_core::producers::run(broker.clone()).boxed());
     serving.spawn(broker_core::placement::run(broker.clone()).boxed());
     serving.spawn(crate::known_groups::run(broker.clone()).boxed());
     serving.spawn(crate::sessions::run(broker.clone()).boxed());

@@ -62,16 +62,7 @@ impl<'a> CopyEntry<'a> {
         out.extend_from_slice(&self.born_ms.to_be_bytes());
         out.extend_from_slice(&self.due_ms.map_or(0, |due_ms| due_ms.max(1)).to_be_bytes());
         out.extend_from_slice(&self.reconsume_times.to_be_bytes());
-        let mut address = |octets: &[u8]| {
-            out.push(octets.len() as u8);
-            out.extend_from_slice(octets);
-        };
-        match self.born_host.map(|host| host.ip()) {
-            None => address(&[]),
-            Some(IpAddr::V4(ip)) => address(&ip.octets()),
-            Some(IpAddr::V6(ip)) => address(&ip.octets()),
-        }
-        out.extend_from_slice(&self.born_host.map_or(0, |host| host.port()).to_be_bytes());
+        put_host(out, self.born_host);
     }
 
     fn decode(rest: &mut &'a [u8], previous_topic: &'a str) -> Option<Self> {
@@ -79,16 +70,36 @@ impl<'a> CopyEntry<'a> {
         let born_ms = i64::from_be_bytes(take(rest)?);
         let due_ms = Some(i64::from_be_bytes(take(rest)?)).filter(|due_ms| *due_ms != 0);
         let reconsume_times = i32::from_be_bytes(take(rest)?);
-        let ip = match take(rest)? {
-            [0] => None,
-            [4] => Some(IpAddr::from(take::<4>(rest)?)),
-            [16] => Some(IpAddr::from(take::<16>(rest)?)),
-            _ => return None,
-        };
-        let port = u16::from_be_bytes(take(rest)?);
-        let born_host = ip.map(|ip| SocketAddr::new(ip, port));
+        let born_host = take_host(rest)?;
         Some(Self { message, born_ms, born_host, reconsume_times, due_ms })
     }
+}
+
+#[inline]
+pub(crate) fn put_host(out: &mut Vec<u8>, host: Option<SocketAddr>) {
+    let mut address = |octets: &[u8]| {
+        out.push(octets.len() as u8);
+        out.extend_from_slice(octets);
+    };
+    match host.map(|host| host.ip()) {
+        None => address(&[]),
+        Some(IpAddr::V4(ip)) => address(&ip.octets()),
+        Some(IpAddr::V6(ip)) => address(&ip.octets()),
+    }
+    out.extend_from_slice(&host.map_or(0, |host| host.port()).to_be_bytes());
+}
+
+/// Returns `None` if the bytes are malformed.
+#[inline]
+pub(crate) fn take_host(rest: &mut &[u8]) -> Option<Option<SocketAddr>> {
+    let ip = match take(rest)? {
+        [0] => None,
+        [4] => Some(IpAddr::from(take::<4>(rest)?)),
+        [16] => Some(IpAddr::from(take::<16>(rest)?)),
+        _ => return None,
+    };
+    let port = u16::from_be_bytes(take(rest)?);
+    Some(ip.map(|ip| SocketAddr::new(ip, port)))
 }
 
 /// Builds the request that appends `copies` on the broker group named `broker`.

@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 pub mod append;
+pub mod append_batches;
 pub mod archives;
 pub mod attributes;
 pub mod body;

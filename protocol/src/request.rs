@@ -312,6 +312,7 @@ requests! {
     300251  DescribeRelay:                     Empty                            => DescribeRelayReply,        Proxy;
     300260  GetQuotas:                         Empty                            => Empty,                     Broker;
     300261  SetQuota:                          Empty                            => Empty,                     Broker;
+    300270  AppendBatches:                     Empty                            => Empty,                     Broker;
 }
 
 impl RequestCode {

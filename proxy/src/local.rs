@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use auth::{Access, Asks, Mode};
-use backend::append::{self, AppendError, Appended, Condition, CopyEntry};
+use backend::append::{
+    self, AppendError, Appended, BatchEntry, BatchOutcome, Condition, CopyEntry,
+};
 use backend::handle::{Handle, Retry};
 use backend::local::{Local, LocalBroker, failed};
 use backend::message_types::{self, MessageTypes};
@@ -13,6 +15,7 @@ use backend::{Backend, Failed, PoppedMessages, refused};
 use broker_core::broker::Broker;
 use broker_core::consume::read_queues;
 use broker_core::pop::{self, ack, take};
+use broker_core::produce::batches;
 use broker_core::produce::group::{self, Refused, Stored};
 use broker_core::threads::Threads;
 use broker_state::pops::ledger::{Run, Runs};
@@ -182,6 +185,14 @@ impl LocalBroker for Direct {
                 Err(refusal) => failure(refusal.into()),
             })
         })
+    }
+
+    fn append_batches<'a>(
+        &'a self,
+        entries: &'a [BatchEntry<'a>],
+    ) -> BoxFuture<'a, Option<Result<Vec<BatchOutcome>, Refusal>>> {
+        let sender = remoting::sender::current();
+        Box::pin(batches::append_inside(&self.broker, &self.threads, entries, sender))
     }
 
     fn ack(&self, group: &str, topic: &str, handles: &[Handle<'_>]) -> Vec<Result<(), Failed>> {

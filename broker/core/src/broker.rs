@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
 use protocol::id::UniqueIds;
+use protocol::kafka::producers_topic;
 use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -59,6 +60,7 @@ use crate::moved::peers::Addresses;
 use crate::per_thread::PerThread;
 use crate::placement::claims::Claims;
 use crate::produce::rounds::Rounds;
+use crate::producers::table::Producers;
 use crate::transaction::pending::Transactions;
 
 /// A new group reads all of a queue whose oldest message is younger than this.
@@ -83,6 +85,7 @@ pub struct Broker {
     pub store: Arc<Store>,
     pub state: State,
     pub transactions: Transactions,
+    pub producers: Producers,
     pub clients: Clients,
     pub grpc_consumers: GrpcConsumers,
     /// The Kafka groups, while this broker is their coordinator.
@@ -171,7 +174,9 @@ impl Broker {
         let timers = Timers::open(&store, &config, &state.timers.lock())?;
         let deletions =
             if config.follows { Deletions::default() } else { Deletions::load(&store)? };
+        let has_producers = state.topics.made(&producers_topic(&config.name)).is_some();
         let broker = Self {
+            producers: Producers::new(&store, has_producers && !config.follows),
             transactions: Transactions::new(&store),
             store,
             state,

@@ -24,6 +24,7 @@ pub mod per_thread;
 pub mod placement;
 pub mod pop;
 pub mod produce;
+pub mod producers;
 pub mod readers;
 pub mod request;
 pub mod session;

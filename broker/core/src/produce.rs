@@ -1,6 +1,7 @@
 //! The send path: turns a SEND request into a record of the log.
 
 mod batch;
+pub mod batches;
 mod checks;
 mod copy;
 mod counters;

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
+use protocol::whole_batch;
 use remoting::clock;
 use store::{Access, Batch, Limits, QueueRef};
 use telemetry::trace::{Context, Operation, Step, tracer};
@@ -36,6 +37,15 @@ pub fn sent(start_ns: Option<u64>, batch: &Batch) -> Option<Steps> {
     Some(Steps { operation: Operation::Send, group: None, records, start_ns })
 }
 
+/// Like [`sent`], for a request with several appends.
+pub(crate) fn add_sent(steps: &mut Option<Steps>, start_ns: Option<u64>, batch: &Batch) {
+    let Some(more) = sent(start_ns, batch) else { return };
+    match steps {
+        Some(steps) => steps.records.extend(more.records),
+        None => *steps = Some(more),
+    }
+}
+
 /// Records the delivery of `records` to a group.
 pub fn received(group: &str, records: &[Bytes]) {
     if let Some(start_ns) = begin() {
@@ -64,7 +74,9 @@ impl Steps {
     /// Ends the operation and records a span for each message that has a trace context.
     pub fn finish(self) {
         let (Some(tracer), end_ns) = (tracer(), clock::now_ns()) else { return };
-        for mut rest in self.records.iter().map(AsRef::as_ref) {
+        for records in self.records {
+            let records = whole_batch::open_all(records).unwrap_or_default();
+            let mut rest = &records[..];
             while let Ok((record, size)) = Record::decode(rest) {
                 rest = &rest[size.min(rest.len())..];
                 let text = |name| properties::get_str(record.properties, name);

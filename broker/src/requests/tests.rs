@@ -6,6 +6,7 @@ use broker_core::access::Guard;
 use broker_core::request::Request;
 use broker_state::users::Users;
 use protocol::append;
+use protocol::append_batches;
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -78,6 +79,20 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
         Code::AppendCopies => {
             let message = append::GroupEntry::plain(topic, 0, b"x", b"");
             return protocol::copies::request("b", None, &[message.into()], 0).unwrap();
+        }
+        Code::AppendBatches => {
+            let entry = append_batches::BatchEntry {
+                topic,
+                queue_id: 0,
+                partition: 0,
+                topic_id: 0,
+                born_host: ([127, 0, 0, 1], 1).into(),
+                largest_value: 0,
+                has_labels: false,
+                history: append_batches::History::Here,
+                body: b"x",
+            };
+            return append_batches::request("b", &[entry], 0).unwrap();
         }
         Code::ReadQueues => {
             use protocol::read_queues::{QueueRead, ReadQueues};

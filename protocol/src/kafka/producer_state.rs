@@ -4,9 +4,17 @@
 use serde::{Deserialize, Serialize};
 
 use super::PENDING_FLAG;
+use super::stored_batch::Head;
+use crate::record::Record;
 
 /// How long a broker keeps the state of an idle producer.
 pub const EXPIRY_MS: i64 = 86_400_000;
+/// The queues of the topic with the states. Appends to one queue of a compacted topic are
+/// serialized.
+pub const QUEUES: i32 = 8;
+/// The key, in that topic, of the log position from which batches may be missing in the states.
+/// A read of this key makes the broker save all states.
+pub const POSITION_KEY: &str = "position";
 /// A client has at most this many unanswered batches for a partition.
 const BATCHES_KEPT: usize = 5;
 const USUAL_JSON_BYTES: usize = 384;
@@ -19,8 +27,8 @@ pub struct State {
     pub epoch: i16,
     /// Counts the appends, so that the newest of the states on several broker groups is known.
     pub serial: u64,
-    /// The first sequence number, the count and the first offset of each batch. The last offset is
-    /// stored as -1.
+    /// The first sequence number, the count and the first offset of each batch. A state that is
+    /// stored together with its last batch has -1 for that offset.
     pub batches: Vec<(i32, i32, i64)>,
     /// The broker group that has taken over this state.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -68,6 +76,23 @@ pub struct Sequence {
     pub count: i32,
 }
 
+impl Sequence {
+    pub fn of(head: &Head) -> Self {
+        let Head { producer, epoch, base_sequence: first, count, .. } = *head;
+        Self { producer, epoch, first, count }
+    }
+
+    /// Whether this is the next batch after `previous`.
+    pub fn follows(self, previous: Self) -> bool {
+        (self.epoch, self.first) == (previous.epoch, after(previous.first, previous.count))
+    }
+}
+
+/// Sequence numbers continue with 0 after `i32::MAX`.
+fn after(first: i32, count: i32) -> i32 {
+    first.wrapping_add(count) & i32::MAX
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judgement {
     Append,
@@ -89,6 +114,17 @@ pub fn parse_key(key: &str) -> Option<(i64, &str, i32)> {
     Some((producer.parse().ok()?, topic, partition.parse().ok()?))
 }
 
+/// The flag of the record of a whole batch that was appended without its producer's state. All
+/// other batches have the flag 0. The result is positive for each valid partition.
+pub fn flag_of_partition(partition: i32) -> i32 {
+    partition.wrapping_add(1)
+}
+
+/// The reverse of [`flag_of_partition`].
+pub fn partition_of_flag(flag: i32) -> Option<i32> {
+    (flag > 0).then(|| flag - 1)
+}
+
 impl State {
     /// `is_complete` says that no newer state can have expired or been lost.
     pub fn judge(&self, topic: u64, batch: Sequence, is_complete: bool) -> Judgement {
@@ -103,8 +139,7 @@ impl State {
                 if let Some((_, _, offset)) = same {
                     return Judgement::Stored(*offset);
                 }
-                // Sequence numbers continue with 0 after `i32::MAX`.
-                first.wrapping_add(*count) & i32::MAX
+                after(*first, *count)
             }
             // Otherwise a second batch could overtake a failed first one, which would then be
             // refused.
@@ -132,6 +167,37 @@ impl State {
 
     pub fn set_last_offset(&mut self, offset: i64) {
         self.batches.last_mut().expect("a batch was pushed").2 = offset;
+    }
+
+    /// Adds the batches that were pushed to `recent`, which began as the default state.
+    pub fn extend(&mut self, topic: u64, recent: &Self) {
+        let serial = self.serial + recent.serial;
+        if recent.serial > recent.batches.len() as u64 {
+            self.batches.clear();
+        }
+        for &(first, count, offset) in &recent.batches {
+            self.push(topic, Sequence { producer: 0, epoch: recent.epoch, first, count });
+            self.set_last_offset(offset);
+        }
+        self.serial = serial;
+    }
+
+    /// Whether the offset of the last batch is in the record behind `record`, which has this state.
+    /// The batch follows its state in the log, unless trimming has rewritten the state.
+    pub fn is_followed_by_batch(&self, record: &Record<'_>) -> bool {
+        self.moved.is_none()
+            && matches!(self.batches.last(), Some((_, _, -1)))
+            && record.reconsume_times == 0
+    }
+
+    /// Takes the offset from the message `next`, if that was stored in `topic` together with
+    /// `record`; see [`Self::is_followed_by_batch`].
+    pub fn take_last_offset(&mut self, record: &Record<'_>, next: &[u8], topic: &str) {
+        if let Ok((first, _)) = Record::decode(next)
+            && (first.topic, first.store_timestamp) == (topic, record.store_timestamp)
+        {
+            self.set_last_offset(first.queue_offset);
+        }
     }
 
     /// Continues from the state on another broker group.

@@ -14,7 +14,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 pub use self::head::{COUNT_MAX, Head, clear_producer, set_append_time};
-pub(crate) use self::messages::each_message;
+pub use self::messages::{Message, each_message};
 pub use self::prepare::{Options, PLAIN_BYTES_MAX, Prepared, prepare};
 pub use self::recompress::recompress;
 use super::batch::{Batch, Error};

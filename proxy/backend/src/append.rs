@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 pub use protocol::append::{Condition, GROUP_BYTES_MAX, GROUP_MESSAGES_MAX, GroupEntry, Placement};
+pub use protocol::append_batches::{BatchEntry, BatchOutcome, History};
 pub use protocol::copies::CopyEntry;
 use protocol::frame::Command;
 use protocol::header::send::{AppendGroupReply, ReadKey};
@@ -106,6 +107,16 @@ pub(crate) fn copies_command(
         .map_err(|error| refused(ReplyCode::MessageIllegal, error.to_string()))
 }
 
+pub(crate) fn batches_command(
+    broker: &str,
+    entries: &[BatchEntry<'_>],
+) -> Result<Command<'static>, Failed> {
+    let command = protocol::append_batches::request(broker, entries, clock::now_ms());
+    command
+        .map(sender::named)
+        .map_err(|error| refused(ReplyCode::MessageIllegal, error.to_string()))
+}
+
 pub(crate) fn read_command(broker: &str, topic: &str, key: &str) -> Command<'static> {
     let header = ReadKey { broker_name: Some(broker.into()), topic: topic.into(), key: key.into() };
     Command::request(ReadKey::CODE.to_wire(), &header)
@@ -138,6 +149,18 @@ pub fn appended(reply: Command<'static>, count: usize) -> Result<Appended, Appen
     Ok(Appended { code: reply.code, key_offset: header.key_offset, messages })
 }
 
+/// Interprets the response to an append of `count` batches.
+pub(crate) fn batch_outcomes(
+    reply: Command<'static>,
+    count: usize,
+) -> Result<Vec<BatchOutcome>, AppendError> {
+    let reply = successful(reply).map_err(classify)?;
+    BatchOutcome::decode_all(&reply.body, count).ok_or_else(|| {
+        let text = format!("it does not have the places of {count} messages");
+        AppendError::Unknown(Failed::Unreadable(text))
+    })
+}
+
 /// Interprets the response to the read of a key.
 pub(crate) fn value(reply: Command<'static>) -> Result<Option<KeyValue>, AppendError> {
     let bytes = Bytes::from(successful(reply).map_err(classify)?.body.into_owned());
@@ -152,7 +175,8 @@ pub(crate) fn value(reply: Command<'static>) -> Result<Option<KeyValue>, AppendE
     Ok(Some(KeyValue { offset: record.queue_offset, body, properties }))
 }
 
-fn classify(failed: Failed) -> AppendError {
+/// Tells whether a failed append may have stored anything.
+pub fn classify(failed: Failed) -> AppendError {
     let Failed::Refused { code, remark } = &failed else { return AppendError::Unknown(failed) };
     match ReplyCode::from_wire(*code) {
         Some(ReplyCode::PreconditionFailed) => AppendError::Conflict(remark.clone()),

@@ -47,7 +47,9 @@ use remoting::peer::CallError;
 pub use remoting::pool::Failed;
 use remoting::process::Shutdown;
 
-use crate::append::{AppendError, Appended, Condition, CopyEntry, GroupEntry, KeyValue};
+use crate::append::{
+    AppendError, Appended, BatchEntry, BatchOutcome, Condition, CopyEntry, GroupEntry, KeyValue,
+};
 use crate::handle::Handle;
 pub use calls::{
     ANSWER_TIMEOUT, Entry, PopResult, PoppedMessages, PullResult, Reason, SendRequest, SendResult,
@@ -247,6 +249,23 @@ impl Backend {
 
         let command = || append::copies_command(broker, condition, copies);
         append::appended(self.call_master(broker, command).await?, copies.len())
+    }
+
+    /// Stores the batches of Kafka's producers in their order, and returns one outcome for each.
+    /// Concurrent calls have no order. It needs `Feature::WholeBatches`.
+    pub async fn append_batches(
+        &self,
+        broker: &str,
+        entries: &[BatchEntry<'_>],
+    ) -> Result<Vec<BatchOutcome>, AppendError> {
+        if let Self::Local(local) = self
+            && let Some(outcomes) = local.append_batches(broker, entries).await
+        {
+            return outcomes;
+        }
+
+        let command = || append::batches_command(broker, entries);
+        append::batch_outcomes(self.call_master(broker, command).await?, entries.len())
     }
 
     /// Sends a request to a broker's master, and returns the response whatever its code is. The

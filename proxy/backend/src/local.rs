@@ -25,7 +25,7 @@ use remoting::thread_key::ThreadKey;
 use remoting::views::Views;
 use tokio::sync::mpsc;
 
-use super::append::{self, AppendError, Appended, Condition, CopyEntry};
+use super::append::{self, AppendError, Appended, BatchEntry, BatchOutcome, Condition, CopyEntry};
 use super::calls::{
     ANSWER_TIMEOUT, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
 };
@@ -77,6 +77,11 @@ pub trait LocalBroker: Send + Sync {
         condition: Option<Condition<'a>>,
         copies: &'a [CopyEntry<'a>],
     ) -> BoxFuture<'a, Option<Result<Appended, AppendError>>>;
+    /// Like [`Self::append_copies`], for the batches of Kafka's producers.
+    fn append_batches<'a>(
+        &'a self,
+        entries: &'a [BatchEntry<'a>],
+    ) -> BoxFuture<'a, Option<Result<Vec<BatchOutcome>, Refusal>>>;
     /// Returns one result per handle.
     fn ack(&self, group: &str, topic: &str, handles: &[Handle<'_>]) -> Vec<Result<(), Failed>>;
 }
@@ -171,6 +176,21 @@ impl Local {
         // The call need not wait, so a task with many groups would otherwise never yield.
         tokio::task::coop::consume_budget().await;
         self.broker.append_copies(condition, copies).await
+    }
+
+    /// Like [`Self::append_copies`].
+    pub(super) async fn append_batches(
+        &self,
+        broker: &str,
+        entries: &[BatchEntry<'_>],
+    ) -> Option<Result<Vec<BatchOutcome>, AppendError>> {
+        let fits = protocol::append_batches::check_limits(entries).is_ok();
+        if broker != self.name || self.shutdown.is_cancelled() || !fits {
+            return None;
+        }
+        tokio::task::coop::consume_budget().await;
+        let outcomes = self.broker.append_batches(entries).await?;
+        Some(outcomes.map_err(|refusal| append::classify(failed(refusal))))
     }
 
     pub(super) async fn call_master(

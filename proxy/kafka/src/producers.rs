@@ -8,13 +8,15 @@ use backend::append::AppendError;
 use backend::{Backend, Failed};
 use futures_util::future::BoxFuture;
 use kafka_core::error::Refusal;
-use kafka_core::producers::{Loaded, Row, State, StateSource, write};
+use kafka_core::producers::{
+    COUNTER_BITS, Loaded, Row, State, StateSource, earliest_start_ms, write,
+};
 use kafka_core::topics::Topic;
 use protocol::attributes::COMPACTION_RETENTION_MS;
 use protocol::header::query::ViewMessage;
 use protocol::header::send::ReadKey;
 use protocol::header::topic::CreateTopic;
-use protocol::kafka::producer_state::EXPIRY_MS;
+use protocol::kafka::producer_state::{self, EXPIRY_MS};
 use protocol::kafka::producers_topic;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
@@ -24,14 +26,8 @@ use worker::{ConfigStore, PutError, Queue};
 
 use crate::topics::loader::Loader;
 
-/// An id has the minute of its creation above these bits, and a counter in them.
-const COUNTER_BITS: u32 = 36;
 const BLOCK_IDS: i64 = 1 << 16;
 const COUNTER_KEY: &str = "producers";
-/// The allowance for differences between the clocks of servers.
-const SKEW_MS: i64 = 600_000;
-/// Appends to one queue of a compacted topic are serialized.
-const STATE_QUEUES: i32 = 8;
 const RESERVATION_ATTEMPTS_MAX: usize = 5;
 
 #[derive(Debug)]
@@ -108,7 +104,7 @@ impl StoredStates {
 
         // The state may be on a group that has had the partition since the producer began. In
         // `groups`, `None` stands for those that have left the cluster.
-        let born_ms = (producer >> COUNTER_BITS) * 60_000 - SKEW_MS;
+        let born_ms = earliest_start_ms(producer);
         let recent = topic.former.iter().filter(|(_, at_ms)| *at_ms > born_ms);
         let mut groups = BTreeSet::from_iter(recent.map(|(group, _)| group.clone()));
         // The group that has taken the state may have been retired since.
@@ -166,17 +162,10 @@ impl StoredStates {
         let state = serde_json::from_slice::<State>(record.body);
         let mut state = state.map_err(|error| Failed::Unreadable(error.to_string()))?;
 
-        if state.moved.is_none()
-            && let Some((_, _, offset @ -1)) = state.batches.last_mut()
-            && record.reconsume_times == 0
-        {
-            // The batch follows its state in the log, unless compaction has rewritten the state.
+        if state.is_followed_by_batch(&record) {
             let next = ViewMessage { topic: None, offset: record.physical_offset + size as i64 };
-            if let Ok((_, reply)) = self.backend.ask(broker, &next, Vec::new()).await
-                && let Ok((first, _)) = Record::decode(&reply.body)
-                && (first.topic, first.store_timestamp) == (&queue.topic, record.store_timestamp)
-            {
-                *offset = first.queue_offset;
+            if let Ok((_, reply)) = self.backend.ask(broker, &next, Vec::new()).await {
+                state.take_last_offset(&record, &reply.body, &queue.topic);
             }
         }
         Ok(Row { offset: Some(record.queue_offset), state })
@@ -185,5 +174,5 @@ impl StoredStates {
 
 fn state_topic(name: &str) -> CreateTopic {
     let attributes = format!("+cleanup.policy=COMPACTION,+{COMPACTION_RETENTION_MS}={EXPIRY_MS}");
-    CreateTopic { attributes: Some(attributes), ..CreateTopic::plain(name, STATE_QUEUES) }
+    CreateTopic { attributes: Some(attributes), ..CreateTopic::plain(name, producer_state::QUEUES) }
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use auth::{Action, Kind, Named, Need};
 use broker_state::error::{illegal, invalid};
 use protocol::append;
+use protocol::append_batches;
 use protocol::body::mirrors::Registration;
 use protocol::body::{
     BatchAckMessageRequestBody, CreateTopicListRequestBody, DeleteSubscriptionGroupListRequestBody,
@@ -130,6 +131,13 @@ pub fn copies(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> C
         }
     }
     Ok(())
+}
+
+/// The handler also requires a super user.
+pub fn batches(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> Checked {
+    let all = append_batches::decode(&request.body).map_err(|it| illegal(it.to_string()))?;
+    let mut runs = all.chunk_by(|a, b| a.topic == b.topic);
+    runs.try_for_each(|run| on_topic(check, run[0].topic, any))
 }
 
 pub fn read_queues(request: &Command<'_>, any: &[Action], check: &mut Check<'_>) -> Checked {

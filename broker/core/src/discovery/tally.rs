@@ -163,6 +163,24 @@ impl Pending {
         self.start_run(slot, [topic.as_bytes(), name, producer], kind, counts);
     }
 
+    /// Adds messages that have neither a tag nor an event type.
+    pub(crate) fn add_unlabeled(
+        &mut self,
+        topic: &str,
+        Producer(kind, producer): Producer<'_>,
+        queue_id: i32,
+        messages: u64,
+        bytes: usize,
+    ) {
+        let counts = Counts { messages, bytes: bytes as u64, queue_id, ..Counts::default() };
+        self.start_run(
+            Fingerprint::of(b"").slot(),
+            [topic.as_bytes(), b"", producer],
+            kind,
+            counts,
+        );
+    }
+
     #[inline(never)]
     fn start_run(&mut self, slot: usize, parts: [&[u8]; 3], kind: ProducerKind, counts: Counts) {
         let mut ends = [self.keys.len(); 4];

@@ -1,7 +1,9 @@
 //! The checks that sends and group appends have in common.
 
+use std::sync::Arc;
+
 use broker_state::config::Config;
-use broker_state::error::{illegal, invalid};
+use broker_state::error::{illegal, invalid, topic_missing};
 use broker_state::topics::Topic;
 use protocol::attributes::MIRROR_READ_ONLY;
 use protocol::body::scaling::Phase;
@@ -23,6 +25,31 @@ pub(super) fn accepts_sends(config: &Config) -> Result<(), Refusal> {
         return Err(Refusal::new(ReplyCode::SystemError, remark));
     }
     Ok(())
+}
+
+/// The topic, if a group append may write it. `is_checked` says that a proxy has checked the messages
+/// against enforced schemas.
+pub(super) fn writable(
+    broker: &Broker,
+    config: &Config,
+    topic: &str,
+    is_of_mirror: bool,
+    is_checked: bool,
+) -> Result<Arc<Topic>, Refusal> {
+    let found = broker.state.topics.made(topic).ok_or_else(|| topic_missing(topic))?;
+    may_send_to(broker, config, &found)?;
+    if !is_of_mirror {
+        is_not_standby(&found)?;
+        if !is_checked && broker.state.topics.is_enforced(topic) {
+            return Err(enforcement::unchecked(topic));
+        }
+    }
+    // For a send, the route keeps clients away from a read-only topic.
+    if !perm::may_write(found.config.perm) {
+        let remark = format!("topic {topic} is not writable on this broker");
+        return Err(Refusal::new(ReplyCode::NoPermission, remark));
+    }
+    Ok(found)
 }
 
 /// Refuses internal and closed topics, and ordered topics on a read-only broker.

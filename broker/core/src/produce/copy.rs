@@ -131,6 +131,17 @@ pub(super) fn push(
     Ok(Added { waits_in, queue_id, kind })
 }
 
+/// Refuses a Kafka record whose key has placed it in another queue than its producer has chosen.
+pub(super) fn is_in_named_queue(topic: &Topic, named: i32, queue_id: i32) -> Result<(), Refusal> {
+    if named != queue_id {
+        return Err(illegal(format!(
+            "the key belongs to queue {queue_id} of the compacted topic {}, not to queue {named}",
+            topic.name
+        )));
+    }
+    Ok(())
+}
+
 fn check(config: &Config, topic: &Topic, copy: &CopyEntry<'_>) -> Result<(), Refusal> {
     let flags = copy.message.sys_flag;
     let remark = if !sys_flag::enters_queue(flags) {

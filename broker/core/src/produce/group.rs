@@ -19,6 +19,7 @@ use protocol::append::{self, Condition, GroupEntry, Placement};
 use protocol::copies::CopyEntry;
 use protocol::frame::Command;
 use protocol::internal;
+use protocol::kafka::PRODUCERS_PREFIX;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 use remoting::outbox::shown;
@@ -30,14 +31,22 @@ use super::read_key::queue_of_key;
 use crate::access::quotas::sends::{Account, Load};
 use crate::answer::{Context, committed};
 use crate::broker::Broker;
-use crate::commit;
 use crate::traces::{self, Steps};
+use crate::{commit, producers};
 use encode::{Encoded, Encoder, Pushed};
+pub(super) use requests::is_ready_inside;
 pub(crate) use requests::with_exact_code;
 pub use requests::{append, append_inside, load_keys};
 
+/// Limit (Sending): Size of a group append as stored. It must also fit into one log file.
+///
+/// The records are larger than the request, because each has a header and the properties that the
+/// broker adds.
+pub(super) const STORED_BYTES_MAX: usize = 32 << 20;
+/// An estimate of the bytes that a stored record needs in addition to its message in the request.
+pub(super) const RECORD_OVERHEAD: usize = 192;
 /// The address of a proxy in this process, as its connections have it.
-const INSIDE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+pub(super) const INSIDE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// Resolves when a group is flushed and replicated, or with the code of the step that is late.
 pub type Commit = BoxFuture<'static, Result<ReplyCode, Refusal>>;
@@ -143,7 +152,12 @@ impl Group<'_> {
         let begun = traces::begin();
         let appended = match &condition {
             Some(condition) => {
-                broker.state.compaction.append(&broker.store, &mut batch, condition, now_ms)?
+                let compaction = &broker.state.compaction;
+                let mut append = || compaction.append(&broker.store, &mut batch, condition, now_ms);
+                match self.condition.filter(|it| it.topic.starts_with(PRODUCERS_PREFIX)) {
+                    Some(Condition { key, .. }) => producers::with_stored(broker, key, append)??,
+                    None => append()?,
+                }
             }
             None => broker.store.append(&mut batch, now_ms),
         };
@@ -217,7 +231,7 @@ fn placements(pushed: &[Pushed<'_>], batch: &Batch) -> Vec<Placement> {
     all.collect()
 }
 
-fn until_committed(
+pub(super) fn until_committed(
     broker: &Broker,
     end: u64,
     flushes: bool,

@@ -19,6 +19,7 @@ use crate::access::permit::copy_check;
 use crate::answer::{Context, committed, later, until_kept};
 use crate::broker::Broker;
 use crate::commit::{self, Committed};
+use crate::producers;
 
 /// Code 300031. The read includes messages that the replicas have not confirmed, but the response
 /// waits until the message is committed. Otherwise a failover could give its offset to another
@@ -33,6 +34,10 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
     later(context, out, async move {
         let (copies, request) = request?;
         let queues = queues_to_search(&broker, &request, in_any_queue)?;
+        if request.topic.starts_with(PRODUCERS_PREFIX) {
+            producers::save_for_reader(&broker, &request.key).await?;
+        }
+
         let reader = broker.clone();
         let find = move |access| newest(&reader, &queues, &request.key, access);
         let found = match find(Access::Cached) {

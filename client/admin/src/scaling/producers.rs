@@ -3,6 +3,7 @@
 use futures_util::future::try_join_all;
 use protocol::body::TopicConfig;
 use protocol::body::scaling::ScalingChange;
+use protocol::kafka::producer_state::POSITION_KEY;
 use protocol::kafka::{HEIR_PREFIX, producers_topic, staged_topic};
 use serde_json::{Map, Value, json};
 
@@ -35,6 +36,9 @@ pub(super) async fn move_all(Mover { source, target, .. }: &Mover) -> Result<(),
     let from = producers_topic(&source.name);
     let to = producers_topic(&target.name);
     if let Some(config) = source.cluster.topic_config(&source.address, &from).await? {
+        // This read makes the source save the states that it has only in memory.
+        source.get(&from, POSITION_KEY).await?;
+
         let topics = vec![TopicConfig { topic_name: to.clone(), ..config.clone() }];
         target.change(ScalingChange { topics, ..ScalingChange::default() }).await?;
         for queue_id in 0..config.read_queue_nums {

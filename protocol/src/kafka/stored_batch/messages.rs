@@ -8,7 +8,8 @@ use crate::kafka::records::Converter;
 use crate::properties::{self, name};
 use crate::record::tags_code;
 
-pub(crate) struct Message<'a> {
+#[derive(Debug)]
+pub struct Message<'a> {
     pub body: &'a [u8],
     pub properties: &'a [u8],
     pub sys_flag: i32,
@@ -21,7 +22,7 @@ pub(crate) struct Message<'a> {
 
 /// Visits exactly `head.count` messages, or fails. A message has the time that the producer gave it,
 /// also if the batch has an append time.
-pub(crate) fn each_message(
+pub fn each_message(
     body: &[u8],
     head: &Head,
     is_ordered: bool,

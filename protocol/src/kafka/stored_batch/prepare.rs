@@ -38,6 +38,8 @@ pub struct Prepared {
     /// The size of the records without compression.
     pub plain_bytes: usize,
     pub largest_value: usize,
+    /// A record has a header with a tag or an event type, which the catalogue counts.
+    pub has_labels: bool,
 }
 
 /// Takes one batch whose checksum [`Batch::split`] has verified. `whole_batch::open` can open the
@@ -91,6 +93,7 @@ pub fn prepare(whole: &Bytes, options: Options) -> Result<Prepared> {
         min_time_ms: options.append_time_ms.unwrap_or(summary.min_time_ms),
         plain_bytes: summary.plain_bytes,
         largest_value: summary.largest_value,
+        has_labels: summary.has_labels,
     })
 }
 
@@ -108,6 +111,7 @@ struct Summary {
     max_time_ms: i64,
     plain_bytes: usize,
     largest_value: usize,
+    has_labels: bool,
     /// Upper bounds of the size of the largest message, and of all messages.
     message_bytes_max: usize,
     messages_bytes_max: usize,
@@ -135,6 +139,7 @@ fn walk(mut rest: &[u8], count: i32, base_time_ms: i64) -> Option<Summary> {
         max_time_ms: i64::MIN,
         plain_bytes: rest.len(),
         largest_value: 0,
+        has_labels: false,
         message_bytes_max: 0,
         messages_bytes_max: 0,
     };
@@ -155,7 +160,7 @@ fn walk(mut rest: &[u8], count: i32, base_time_ms: i64) -> Option<Summary> {
             MESSAGE_BYTES_MAX + 2 * key + value + HEADER_BYTES_MAX * headers + 6 * fields.len();
         for _ in 0..headers {
             let name = take_size(&mut fields)?;
-            fields = fields.get(name..)?;
+            summary.has_labels |= matches!(fields.split_off(..name)?, b"TAGS" | b"CE_type");
             skip_field(&mut fields)?;
         }
         if !fields.is_empty() {

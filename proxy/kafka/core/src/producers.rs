@@ -1,5 +1,7 @@
-//! The appends of idempotent producers, which are conditional on their stored state.
+//! The appends of producers. Brokers judge their sequence numbers (`batches`). Transactions, and
+//! idempotent producers at cluster level 1, use appends that are conditional on the stored state.
 
+mod batches;
 mod decision;
 
 use std::collections::HashMap;
@@ -18,9 +20,12 @@ use worker::topics::unavailable;
 
 use crate::error::Refusal;
 use crate::topics::{Target, Topic};
+pub use batches::{Produced, earliest_start_ms};
 pub use decision::Decision;
 pub use protocol::kafka::producer_state::{Judgement, Sequence, Staging, State};
 
+/// An id has the minute of its creation above these bits, and a counter in them.
+pub const COUNTER_BITS: u32 = 36;
 const CACHED_MAX: usize = 100_000;
 const ATTEMPTS_MAX: usize = 5;
 
@@ -230,6 +235,10 @@ pub async fn write(
 pub(crate) fn confirmed(appended: Appended) -> Result<Appended, AppendError> {
     match appended.code {
         0 => Ok(appended),
-        _ => Err(AppendError::Unknown(unavailable("the flush or replication was not confirmed"))),
+        _ => Err(unconfirmed()),
     }
+}
+
+fn unconfirmed() -> AppendError {
+    AppendError::Unknown(unavailable("the flush or replication was not confirmed"))
 }

@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::sync::Arc;
 
 use broker_state::config::Config;
-use broker_state::error::{illegal, invalid, not_pushed, topic_missing};
+use broker_state::error::{illegal, invalid, not_pushed};
 use broker_state::metrics::traffic::MessageType;
 use broker_state::topics::Topic;
 use protocol::append::GroupEntry;
@@ -12,10 +12,10 @@ use protocol::copies::CopyEntry;
 use protocol::header::send::Send;
 use protocol::record::sys_flag;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{kafka, name, perm, properties};
+use protocol::{enforcement, kafka, name, properties};
 use store::{Batch, NewMessage};
 
-use super::{Group, Refused};
+use super::{Group, RECORD_OVERHEAD, Refused, STORED_BYTES_MAX};
 use crate::answer::Context;
 use crate::discovery::tally::Labels;
 use crate::produce::message::{Suffix, blank_message};
@@ -23,13 +23,6 @@ use crate::produce::properties::{SendProperties, separator};
 use crate::produce::unique_keys::UniqueKeys;
 use crate::produce::{checks, copy, destination};
 
-/// Limit (Sending): Size of a group append as stored. It must also fit into one log file.
-///
-/// The records are larger than the request, because each has a header and the properties that the
-/// broker adds.
-const STORED_BYTES_MAX: usize = 32 << 20;
-/// An estimate of the bytes that a stored record needs in addition to its message in the request.
-const RECORD_OVERHEAD: usize = 192;
 /// The bits of the system flag that a client may set.
 const CLIENT_FLAGS: i32 = sys_flag::COMPRESSED | sys_flag::COMPRESSION_MASK | sys_flag::MULTI_TAGS;
 
@@ -103,21 +96,9 @@ impl<'a> Encoder<'a> {
             return Err(illegal("a group cannot have messages for a retry topic".to_owned()));
         }
 
-        let found = self.group.broker.state.topics.made(topic);
-        let found = found.ok_or_else(|| topic_missing(topic))?;
-        checks::may_send_to(self.group.broker, self.config, &found)?;
-        if !self.group.is_of_mirror {
-            checks::is_not_standby(&found)?;
-            if let Some(context) = self.group.context {
-                checks::is_checked(self.group.broker, topic, context.request)?;
-            }
-        }
-        // For a send, the route keeps clients away from a read-only topic.
-        if !perm::may_write(found.config.perm) {
-            let remark = format!("topic {topic} is not writable on this broker");
-            return Err(Refusal::new(ReplyCode::NoPermission, remark));
-        }
-        Ok(found)
+        let Group { broker, context, is_of_mirror, .. } = *self.group;
+        let is_checked = context.is_none_or(|context| enforcement::is_checked(context.request));
+        checks::writable(broker, self.config, topic, is_of_mirror, is_checked)
     }
 
     /// Applies the [`kafka::Guard`] of a producer's state. Returns the topic if the group stages a
@@ -218,13 +199,8 @@ impl<'a> Encoder<'a> {
         let copy::Added { waits_in, queue_id, kind } =
             copy::push(broker, self.config, batch, run, entry, &props, defaults)?;
 
-        let named = entry.message.queue_id;
-        if named != queue_id && !self.group.is_of_mirror && !kafka::is_of_kafka(&topic.name) {
-            return Err(illegal(format!(
-                "the key belongs to queue {queue_id} of the compacted topic {}, not to queue \
-                 {named}",
-                topic.name
-            )));
+        if !self.group.is_of_mirror && !kafka::is_of_kafka(&topic.name) {
+            copy::is_in_named_queue(topic, entry.message.queue_id, queue_id)?;
         }
         let has_key = self.has_key(&entry.message, &props, waits_in.is_some())?;
         Ok(Pushed { waits_in, queue_id, kind, has_key, labels: props.labels })

@@ -23,28 +23,36 @@ use super::{Group, Refused, Stored};
 use crate::access::permit::takes_super;
 use crate::answer::{Context, later};
 use crate::broker::Broker;
-use crate::commit;
 use crate::placement::Check;
 use crate::produce::checks;
 use crate::produce::read_key::queue_of_key;
+use crate::{commit, producers};
 
 /// Loads the keys for the condition on a thread that may block, unless they are in memory.
 pub fn load_keys(broker: &Arc<Broker>, request: &Command<'_>) -> Option<Check> {
     // The handler reports an invalid request.
     let header: AppendGroup = request.fields.read().ok()?;
-    let queue = queue_of_key(broker, &header.topic?, &header.key?).ok()?;
-    if broker.state.compaction.is_loaded(&broker.store, queue) {
+    let topic = header.topic?;
+    let queue = queue_of_key(broker, &topic, &header.key?).ok()?;
+    let needs_replay = needs_replay(broker, &topic);
+    if !needs_replay && broker.state.compaction.is_loaded(&broker.store, queue) {
         return None;
     }
 
     let broker = broker.clone();
     let load = move || {
+        if needs_replay {
+            producers::catch_up(&broker)?;
+        }
         let keys = broker.state.compaction.keys(queue);
         catch_up(&broker.store, queue, &keys, || !broker.shutdown.is_cancelled())
+            .map_err(unreadable)
     };
-    Some(Box::pin(
-        async move { spawn_blocking(load).await.map_err(|_| defect())?.map_err(unreadable) },
-    ))
+    Some(Box::pin(async move { spawn_blocking(load).await.map_err(|_| defect())? }))
+}
+
+fn needs_replay(broker: &Broker, topic: &str) -> bool {
+    !broker.producers.is_caught_up() && topic.starts_with(kafka::PRODUCERS_PREFIX)
 }
 
 /// Codes 300030 and 300032. The response waits for the disk and the replicas as that of a send
@@ -84,14 +92,12 @@ pub fn append_inside(
     copies: &[CopyEntry<'_>],
     sender: Option<&Sender>,
 ) -> Option<Result<Stored, Refused>> {
-    let leader = broker.leader.get()?;
-    let is_leading = leader.is_ready() && leader.handed_over().is_none();
-    if !is_leading || commit::may_begin(broker).is_err() || broker.store.behind().is_some() {
+    if !is_ready_inside(broker) {
         return None;
     }
     if let Some(Condition { topic, key, .. }) = condition {
         let queue = queue_of_key(broker, topic, key).ok()?;
-        if !broker.state.compaction.is_loaded(&broker.store, queue) {
+        if needs_replay(broker, topic) || !broker.state.compaction.is_loaded(&broker.store, queue) {
             return None;
         }
     }
@@ -109,10 +115,18 @@ pub fn append_inside(
     Some(group.store())
 }
 
-/// Gives a refusal of APPEND_COPIES a code which says that nothing was stored, and why. The clients
+/// Whether a session would serve an append at once.
+pub(in crate::produce) fn is_ready_inside(broker: &Broker) -> bool {
+    let Some(leader) = broker.leader.get() else { return false };
+    let is_leading = leader.is_ready() && leader.handed_over().is_none();
+    is_leading && commit::may_begin(broker).is_ok() && broker.store.behind().is_none()
+}
+
+/// Gives a refusal of APPEND_COPIES or APPEND_BATCHES a code which says that nothing was stored, and why. The clients
 /// of other requests know only RocketMQ's codes.
 pub(crate) fn with_exact_code(request: &Command<'_>, code: ReplyCode, refusal: Refusal) -> Refusal {
-    if has_copies(request) { Refusal { code, ..refusal } } else { refusal }
+    let is_exact = has_copies(request) || request.code == RequestCode::AppendBatches.to_wire();
+    if is_exact { Refusal { code, ..refusal } } else { refusal }
 }
 
 fn has_copies(request: &Command<'_>) -> bool {
