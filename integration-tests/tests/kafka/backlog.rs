@@ -1,4 +1,4 @@
-//! A proxy reads ahead for a quick consumer, which must get the same records as without that.
+//! A proxy reads ahead for a quick consumer of messages, which must get the same records as without that.
 
 use bytes::Bytes;
 use protocol::kafka::batch::Record;
@@ -18,7 +18,7 @@ fn value(life: &str, partition: i32, offset: i64) -> Bytes {
 }
 
 fn fill(client: &mut Client, life: &str) {
-    retry(|| client.create("t", PARTITIONS, &[]));
+    retry(|| client.create("t", PARTITIONS, &[("kafka.storage", "messages")]));
     for partition in 0..PARTITIONS {
         let record =
             |offset| Record { value: Some(value(life, partition, offset)), ..Record::default() };

@@ -93,6 +93,16 @@ pub(crate) fn offset_request(topic: &str, partition: i32, time_ms: i64) -> ListO
     ListOffsetsRequest::default().with_topics(topics)
 }
 
+/// A request with its length and its header.
+pub(crate) fn framed<R: Request>(version: i16, request: &R) -> Vec<u8> {
+    let header = RequestHeader::default().with_request_api_key(R::KEY);
+    let header = header.with_request_api_version(version).with_client_id(Some(text("test")));
+    let mut frame = Vec::new();
+    header.with_correlation_id(7).encode(&mut frame, R::header_version(version)).unwrap();
+    request.encode(&mut frame, version).unwrap();
+    [&(frame.len() as u32).to_be_bytes()[..], &frame].concat()
+}
+
 /// The records of a partition in a response, and the offset at which its last batch ends.
 pub(crate) fn decode(data: &fetch_response::PartitionData) -> (Vec<Record>, Option<i64>) {
     let mut bytes = data.records.clone().unwrap();
@@ -138,12 +148,7 @@ impl Client {
     }
 
     fn try_send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<()> {
-        let header = RequestHeader::default().with_request_api_key(R::KEY);
-        let header = header.with_request_api_version(version).with_client_id(Some(text("test")));
-        let mut frame = Vec::new();
-        header.with_correlation_id(7).encode(&mut frame, R::header_version(version)).unwrap();
-        request.encode(&mut frame, version).unwrap();
-        self.write_frame(&frame)
+        self.stream.write_all(&framed(version, request))
     }
 
     pub(crate) fn receive<R: Request>(&mut self, version: i16) -> R::Response {
@@ -320,7 +325,8 @@ impl Client {
             let (records, Some(next)) = answer(data.error_code, decode(data))? else {
                 return Ok(all);
             };
-            all.extend(records);
+            // The first batch can begin before the offset.
+            all.extend(records.into_iter().filter(|record| record.offset >= offset));
             offset = next;
         }
     }

@@ -71,11 +71,13 @@ fn the_queues_of_a_team_are_counted_on_all_broker_groups() {
 }
 
 #[test]
-fn a_low_rate_reaches_a_consumer_one_record_at_a_time() {
+fn a_low_rate_reaches_a_consumer_one_batch_at_a_time() {
     let site = Site::standalone(&[]);
     let mut member = site.client();
     retry(|| member.create("a.t", 1, &[]));
-    retry(|| member.produce("a.t", 0, plain(&Vec::from_iter((0..40).map(record)))));
+    for _ in 0..20 {
+        retry(|| member.produce("a.t", 0, plain(&[record(1), record(2)])));
+    }
     site.shell.ok("cluster quota create Group:slow --messages 5", "");
     commit(&mut member, "slow", 0);
 
@@ -85,14 +87,14 @@ fn a_low_rate_reaches_a_consumer_one_record_at_a_time() {
     };
     let mut fetcher = site.client();
     let started = clock::instant();
-    for offset in 0..7 {
-        let count = wait_until("a record", || Some(fetch(&mut fetcher, offset)).filter(|n| *n > 0));
-        assert_eq!(count, 1);
+    for offset in [0, 2, 4, 6] {
+        let count = wait_until("a batch", || Some(fetch(&mut fetcher, offset)).filter(|n| *n > 0));
+        assert_eq!(count, 2);
     }
     assert!(started.elapsed() >= Duration::from_millis(950), "{:?}", started.elapsed());
 
     site.shell.ok("cluster quota delete Group:slow --yes", "");
-    assert_eq!(fetch(&mut fetcher, 7), 33);
+    assert_eq!(fetch(&mut fetcher, 8), 32);
 }
 
 #[test]

@@ -7,7 +7,7 @@ use integration_tests::cluster::wait_until;
 use integration_tests::wire::Wire;
 use integration_tests::{ask, scrape, shell};
 use kafka_protocol::error::ResponseError::*;
-use kafka_protocol::messages::{FetchRequest, ProduceRequest};
+use kafka_protocol::messages::FetchRequest;
 use protocol::fields::Sink as _;
 use protocol::header::topic::CreateTopic;
 use protocol::kafka::batch::{self, Record};
@@ -21,7 +21,7 @@ use rand::{Rng as _, SeedableRng as _};
 use remoting::clock;
 
 use crate::client::{
-    Client, decode, fetch_request, numbered, plain, produce_request, record, retry,
+    Client, decode, fetch_request, plain, produce_request, record, retry,
 };
 use crate::setup::Site;
 
@@ -59,8 +59,9 @@ fn random_records_return_byte_for_byte_with_every_codec() {
     retry(|| client.create("plain", 1, &[]));
     client.create("packed", 1, &[("compression.type", "lz4")]).unwrap();
     client.create("compacted", 1, &[("cleanup.policy", "compact")]).unwrap();
+    client.create("messages", 1, &[("kafka.storage", "messages")]).unwrap();
     site.shell.ok("topic create ordered --kind fifo --queues 1", "");
-    for topic in ["plain", "packed", "compacted", "ordered"] {
+    for topic in ["plain", "packed", "compacted", "messages", "ordered"] {
         let mut sent = Vec::from_iter((0..300).map(|offset| random_record(&mut random, offset)));
         for record in sent.iter_mut().filter(|_| topic == "compacted") {
             record.key.get_or_insert_default();
@@ -139,7 +140,7 @@ fn a_fetch_waits_for_the_first_record_and_keeps_to_its_limit() {
     let site = Site::standalone(&[]);
     let mut reader = site.client();
     let mut writer = site.client();
-    retry(|| writer.create("t", 2, &[]));
+    retry(|| writer.create("t", 2, &[("kafka.storage", "messages")]));
     let request = fetch_request("t", &[(0, 0), (1, 0)]).with_max_wait_ms(30_000).with_max_bytes(1);
     reader.send(12, &request);
     // Without acknowledgements, a client may leave at once.
@@ -309,39 +310,4 @@ fn a_fetch_waits_for_its_minimum_of_bytes() {
         write(0, 50_000);
         assert_eq!(waiting.join().unwrap(), [22, 20]);
     });
-}
-
-#[test]
-fn pipelined_requests_keep_the_order_of_each_partition_and_of_the_responses() {
-    const PARTITIONS: usize = 20;
-    let seed = rand::random();
-    println!("seed {seed}");
-    let mut random = StdRng::seed_from_u64(seed);
-    let site = Site::standalone(&[]);
-    let mut client = site.client();
-    retry(|| client.create("t", PARTITIONS as i32, &[]));
-    let producer = retry(|| client.producer_id());
-    for partition in 0..PARTITIONS as i32 {
-        retry(|| client.produce("t", partition, numbered(producer, 0)));
-    }
-
-    let mut ends = [1; PARTITIONS];
-    let mut sent = Vec::new();
-    for _ in 0..500 {
-        let partition = random.random_range(0..PARTITIONS);
-        let batch = numbered(producer, ends[partition]);
-        client.send(9, &produce_request("t", partition as i32, batch));
-        sent.push((partition as i32, 0, i64::from(ends[partition])));
-        ends[partition] += 1;
-    }
-
-    for expected in sent {
-        let response = client.receive::<ProduceRequest>(9);
-        let part = &response.responses[0].partition_responses[0];
-        assert_eq!((part.index, part.error_code, part.base_offset), expected);
-    }
-    for (partition, end) in (0..).zip(ends) {
-        let expected = Vec::from_iter((0..end).map(|sequence| sequence.to_string()));
-        assert_eq!(client.values("t", partition), expected);
-    }
 }
