@@ -116,7 +116,8 @@ fn a_refused_request_keeps_its_place_among_the_responses() {
     let mut corrupt = plain(&[record(4)]).to_vec();
     corrupt[30] ^= 1;
     let other = produce_request("t", 1, plain(&[record(0)]));
-    let answers = exchange(&mut client, &[produce_request("t", 0, corrupt.into()), single(5), other]);
+    let answers =
+        exchange(&mut client, &[produce_request("t", 0, corrupt.into()), single(5), other]);
     assert_eq!((answers[0], answers[2]), (Err(CorruptMessage), Ok(0)));
     assert!(answers[1].is_err_and(|error| error.is_retriable()), "{answers:?}");
 

@@ -20,9 +20,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use remoting::clock;
 
-use crate::client::{
-    Client, decode, fetch_request, plain, produce_request, record, retry,
-};
+use crate::client::{Client, decode, fetch_request, plain, produce_request, record, retry};
 use crate::setup::Site;
 
 fn field(random: &mut StdRng) -> Option<Bytes> {

@@ -10,7 +10,9 @@ use protocol::kafka::batch::{self, Batch, Record};
 use protocol::kafka::codec::Codec;
 use remoting::clock;
 
-use crate::client::{Client, answer, decode, fetch_request, patched, produce_request, record, retry};
+use crate::client::{
+    Client, answer, decode, fetch_request, patched, produce_request, record, retry,
+};
 use crate::setup::Site;
 
 /// Each record has its offset as its time.
@@ -95,7 +97,8 @@ fn a_batch_stays_whole_unless_a_deletion_has_cut_it() {
     let mut client = site.client();
     retry(|| client.create("t", 2, &[]));
     let sent = [0, 10, 20].map(|first| placed(&encoded(first..first + 10, Codec::Lz4), first));
-    for (partition, batch) in [0, 1].into_iter().flat_map(|it| sent.clone().map(|batch| (it, batch)))
+    for (partition, batch) in
+        [0, 1].into_iter().flat_map(|it| sent.clone().map(|batch| (it, batch)))
     {
         retry(|| client.produce("t", partition, batch.clone()));
     }
@@ -148,7 +151,10 @@ fn batches_and_messages_of_one_partition_share_a_response() {
 
     let fetched = fetch(&mut client, "t", 0);
     let converted = |first: i64| placed(&encoded(first..first + 3, Codec::None), first);
-    assert_eq!(fetched[..4], [converted(0), placed(&sent[1], 3), converted(6), placed(&sent[3], 9)]);
+    assert_eq!(
+        fetched[..4],
+        [converted(0), placed(&sent[1], 3), converted(6), placed(&sent[3], 9)]
+    );
     assert_eq!(fetched.len(), 5);
     assert_eq!(client.values("t", 0)[12], "last");
     for time_ms in 0..12 {

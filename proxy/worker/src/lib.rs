@@ -18,7 +18,6 @@ mod reader;
 mod supervisor;
 pub mod topics;
 mod truncation;
-mod unpack;
 
 pub use assignment::{Assignment, Membership, Task, WorkerGroup, Workload};
 pub use checkpoints::{CheckpointTable, Commit, CommitError, Committed, Outcome, Output, Row};
@@ -29,4 +28,3 @@ pub use reader::{Batch, Progress, QueueReader, ReaderOptions};
 pub use supervisor::{SharedTask, Stop, Supervisor};
 pub use topics::Queue;
 pub use truncation::first_replaced;
-pub use unpack::unpack;
