@@ -187,6 +187,7 @@ impl Writer {
         let step_max = (record::OVERHEAD + batch.body.len() - 1) as i64;
         let step_max = if self.has_own_positions { step_max } else { 0 };
         let mut added = Vec::new();
+        let moved = Moved::of_batch(batch);
         self.bytes.reserve(body.len());
 
         for (index, entry) in (0..).zip(batch_entries(&body)) {
@@ -194,10 +195,13 @@ impl Writer {
             let queue_offset = batch.queue_offset.saturating_add(index);
 
             added.clear();
-            if !properties::contains(entry.properties, property::UNIQ_KEY) {
-                if entry.properties.last().is_some_and(|last| *last != properties::VALUE_END) {
-                    added.push(properties::VALUE_END);
-                }
+            let lacks_id = !properties::contains(entry.properties, property::UNIQ_KEY);
+            if (lacks_id || moved.is_some())
+                && entry.properties.last().is_some_and(|last| *last != properties::VALUE_END)
+            {
+                added.push(properties::VALUE_END);
+            }
+            if lacks_id {
                 write!(added, "{}\u{1}{batch_id}-{queue_offset}\u{2}", property::UNIQ_KEY)
                     .expect("a vector accepts all bytes");
             }
@@ -213,7 +217,9 @@ impl Writer {
                 ..*batch
             };
             let tags = properties::get(entry.properties, property::TAGS);
-            self.push(&message, &added, tags.map_or(0, record::tags_code))?;
+            let marked = moved.and_then(|moved| with_mark(&added, &message, moved, index));
+            let added = marked.as_deref().unwrap_or(&added);
+            self.push(&message, added, tags.map_or(0, record::tags_code))?;
         }
         Ok(())
     }

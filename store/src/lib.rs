@@ -44,8 +44,8 @@ pub use queue::deletion::{DeleteError, SYSTEM_TOPIC, deleted_topic};
 pub use queue::sizes::{Stretch, stored_bytes};
 pub use queue::{QueueRef, UNIT, Unit};
 pub use read::types::{
-    Access, All, Boundary, Entry, EvenDamaged, Filter, KafkaBatches, Limits, Read, ReadError,
-    Status,
+    Access, All, AsStored, Boundary, Entry, EvenDamaged, Filter, KafkaBatches, Limits, Read,
+    ReadError, Status,
 };
 pub use restored::Restore;
 pub use retention::hold::{Hold, TrailingHold};

@@ -12,9 +12,8 @@ use protocol::header::replication::{GetLogRange, GetLogRangeReply};
 use protocol::level::Level;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request as _;
-use protocol::whole_batch::Kind;
 use remoting::pool::{Failed, Pool, read_reply, successful};
-use store::{Access, CopyError, Fetched, Filter, Limits, LogFile, LogRange};
+use store::{Access, CopyError, Fetched, Limits, LogFile, LogRange};
 
 /// Bytes of the log in one answer; one record or group may be larger.
 const BYTES_MAX: usize = 4 << 20;
@@ -79,25 +78,12 @@ fn give_queue(context: &Context<'_>, topic: &str) -> Outcome {
         return Err(failed("this replica has not yet copied the kept files of its master"));
     }
 
-    let read = |queue| store.read(queue, offset, QUEUE_LIMITS, Access::Blocking, AsStored);
+    let read = |queue| store.read(queue, offset, QUEUE_LIMITS, Access::Blocking, store::AsStored);
     let read = store.find_queue(topic, queue_id).map(read).transpose().map_err(unreadable)?;
     let next_offset = read.as_ref().map_or(offset, |read| read.next_offset);
     let mut reply = Command::reply(&GetLogRangeReply { position: 0, file_base: 0, file_bytes: 0 });
     reply.fields = reply.fields.with(QUEUE_OFFSET, next_offset.to_string());
     Ok(reply.with_body(read.map(|read| read.slices.concat()).unwrap_or_default()))
-}
-
-/// Takes all records, and opens no batch.
-struct AsStored;
-
-impl Filter for AsStored {
-    fn by_tags(&mut self, _tags_code: i64) -> bool {
-        true
-    }
-
-    fn takes_whole(&self, _kind: Kind) -> bool {
-        true
-    }
 }
 
 fn request(position: i64) -> Command<'static> {

@@ -43,7 +43,12 @@ pub fn records(context: &Context<'_>) -> Outcome {
         rest = &rest[bytes..];
         // Unlike offsets, positions do not start again when the source's topic is deleted and created again.
         // After a failover that lost the end of the source's log, newer records reuse its positions.
-        if record.physical_offset < cursor.position && record.store_timestamp <= cursor.stored_ms {
+        let is_earlier =
+            record.physical_offset < cursor.position && record.store_timestamp <= cursor.stored_ms;
+        // The messages of a batch of RocketMQ can share a position.
+        let continues_batch =
+            record.physical_offset == cursor.position - 1 && record.queue_offset >= cursor.offset;
+        if is_earlier && !continues_batch {
             continue;
         }
         if keeps_offsets && (batch.is_empty() || record.queue_offset > cursor.offset) {

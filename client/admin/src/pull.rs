@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::fields::Header as _;
 use protocol::frame::Command;
-use protocol::header::pull::{PullMessage, PullMessageReply, SNAPSHOT_END, WANTS_KAFKA_BATCHES};
+use protocol::header::pull::{PullMessage, PullMessageReply, SNAPSHOT_END, WANTS_BATCHES};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 
@@ -51,8 +51,8 @@ pub struct Pull<'a> {
     pub wait: Duration,
     /// The end of the [snapshot](Cluster::begin_snapshot) to read, if the topic is compacted.
     pub snapshot_end: Option<i64>,
-    /// Whether [`Cluster::pull_records`] returns the batches of Kafka producers as they are stored. It then ignores the tags.
-    pub wants_kafka_batches: bool,
+    /// Whether [`Cluster::pull_records`] returns each batch as it is stored. It then ignores the tags.
+    pub wants_batches: bool,
 }
 
 impl Default for Pull<'_> {
@@ -63,7 +63,7 @@ impl Default for Pull<'_> {
             messages: MESSAGES,
             wait: Duration::ZERO,
             snapshot_end: None,
-            wants_kafka_batches: false,
+            wants_batches: false,
         }
     }
 }
@@ -110,8 +110,8 @@ impl Cluster {
             options.messages,
         );
         header.subscription = Some(options.tags.to_owned());
-        if options.wants_kafka_batches {
-            header.sys_flag |= WANTS_KAFKA_BATCHES;
+        if options.wants_batches {
+            header.sys_flag |= WANTS_BATCHES;
         }
         if !options.wait.is_zero() {
             header.sys_flag |= MAY_WAIT;

@@ -36,9 +36,9 @@ pub const BRINGS_SUBSCRIPTION: i32 = 4;
 /// The bit of `sys_flag` that asks for the replaced values of a compacted topic that Kafka's consumers get too. Only
 /// FerroMQ has it; other brokers ignore it.
 pub const WANTS_REPLACED: i32 = 1 << 20;
-/// The bit of `sys_flag` that asks for all messages, with the batches of Kafka producers as they are stored. Only FerroMQ
-/// has it; other brokers have no such batches.
-pub const WANTS_KAFKA_BATCHES: i32 = 1 << 21;
+/// The bit of `sys_flag` that asks for all messages, with each batch as it is stored. Only FerroMQ has it; other
+/// brokers never open a batch.
+pub const WANTS_BATCHES: i32 = 1 << 21;
 /// A FerroMQ extension of the requests for the end of a queue and for the statistics of a topic. If it is present, each end
 /// of a compacted topic in the answer becomes a snapshot.
 pub const BEGIN_SNAPSHOT: &str = "beginSnapshot";

@@ -7,7 +7,7 @@
 //! Retries and resent messages keep all properties. The seal is a hash of the value, the new broker group, the topic,
 //! the born time and the reconsume count, so it does not fit them. Clusters store this format, so it must not change.
 //!
-//! A Kafka batch has a line feed and the name of the new broker group in place of `/SEAL`. Each of its messages gets the
+//! A stored batch has a line feed and the name of the new broker group in place of `/SEAL`. Each of its messages gets the
 //! property in the form above when the batch is opened.
 
 use crate::flows::hash;
@@ -15,6 +15,8 @@ use crate::properties;
 use crate::record::{Record, sys_flag};
 
 pub const MOVED: &str = "MIRROR_MOVED";
+/// The flags of a batch of RocketMQ that is stored as one record.
+const BATCH: i32 = sys_flag::INNER_BATCH | sys_flag::NEED_UNWRAP;
 
 /// The place of a message before a retirement moved it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +39,7 @@ impl<'a> Moved<'a> {
         Self::parse(text)
     }
 
-    /// Reads the property of a Kafka batch. Also returns the group that stores it.
+    /// Reads the property of a stored batch. Also returns the group that stores it.
     pub(crate) fn of_batch(batch: &Record<'a>) -> Option<(Self, &'a str)> {
         let (text, holder) = properties::get_str(batch.properties, MOVED)?.split_once('\n')?;
         Some((Self::parse(text)?, holder))
@@ -56,7 +58,7 @@ impl<'a> Moved<'a> {
     pub fn value(&self, record: &Record<'_>, holder: &str) -> String {
         let Self { broker, queue, offset, retirement, mirrors } = self;
         let text = format!("{broker}/{queue}/{offset}/{retirement}/{mirrors}");
-        if sys_flag::is_kafka_batch(record.sys_flag) {
+        if sys_flag::is_kafka_batch(record.sys_flag) || record.sys_flag & BATCH == BATCH {
             return format!("{text}\n{holder}");
         }
         format!("{text}/{:x}", seal(&text, record, holder))

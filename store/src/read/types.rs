@@ -193,6 +193,20 @@ impl Filter for KafkaBatches {
     }
 }
 
+/// Like [`All`], and returns the batches of both kinds as they are stored, for a copy of the queue.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct AsStored;
+
+impl Filter for AsStored {
+    fn by_tags(&mut self, _tags_code: i64) -> bool {
+        true
+    }
+
+    fn takes_whole(&self, _kind: Kind) -> bool {
+        true
+    }
+}
+
 /// The error of a read by log position.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {

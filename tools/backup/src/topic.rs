@@ -292,12 +292,12 @@ fn copy(
 
 /// Visits the messages of a record that are not among the `copied` ones of its queue, and adds them to these.
 fn each_new(record: &Record<'_>, copied: &mut Offsets, see: Visitor<'_>) -> Result<(), Error> {
-    let offsets = state::offsets(record);
+    let mut offsets = state::offsets(record);
     if !copied.overlaps(offsets.clone()) {
         copied.insert(offsets);
         return see(record);
     }
-    if !batches::can_be_opened(record) || offsets.clone().all(|it| copied.contains(it)) {
+    if !batches::can_be_opened(record) || offsets.all(|it| copied.contains(it)) {
         return Ok(());
     }
     batches::each_opened(record, &mut |message| each_new(message, copied, see))

@@ -19,7 +19,7 @@ use bytes::Bytes;
 use protocol::body::Passage;
 use protocol::fields::Header;
 use protocol::frame::Head;
-use protocol::header::pull::{PullMessage, PullMessageReply, WANTS_KAFKA_BATCHES, WANTS_REPLACED};
+use protocol::header::pull::{PullMessage, PullMessageReply, WANTS_BATCHES, WANTS_REPLACED};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
@@ -357,8 +357,8 @@ impl Pull {
         let begun = tiered::begin(access == Access::Blocking);
         let shared = self.selection();
         let read = match &shared {
-            _ if self.request.sys_flag & WANTS_KAFKA_BATCHES != 0 => {
-                self.readable().read(offset, limits, access, store::KafkaBatches)
+            _ if self.request.sys_flag & WANTS_BATCHES != 0 => {
+                self.readable().read(offset, limits, access, store::AsStored)
             }
             _ if self.is_ahead => {
                 self.readable().read(offset, limits, access, ForReader(self.reader, store::All))

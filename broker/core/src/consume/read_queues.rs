@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, select_all};
 use protocol::body::scaling::Phase;
 use protocol::header::Empty;
-use protocol::header::pull::{PullMessage, WANTS_KAFKA_BATCHES};
+use protocol::header::pull::{PullMessage, WANTS_BATCHES};
 use protocol::perm;
 use protocol::read_queues::{
     BATCHES_FIELD, BYTES_MAX, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS,
@@ -363,8 +363,7 @@ impl Reader {
         let from = wanted.offset.max(segment.start);
         let messages = SCAN_MAX.min(round.messages_max - round.messages) as i32;
         let pull = PullMessage::everything("", &wanted.topic, wanted.queue_id, from, messages);
-        let sys_flag =
-            pull.sys_flag | if self.takes_batches(wanted) { WANTS_KAFKA_BATCHES } else { 0 };
+        let sys_flag = pull.sys_flag | if self.takes_batches(wanted) { WANTS_BATCHES } else { 0 };
         let pull = PullMessage { max_msg_bytes: Some(room as i32), sys_flag, ..pull };
         let pulling = reads::pull(&self.broker, segment.broker, segment.end, pull);
         let pulled =

@@ -11,9 +11,7 @@ use protocol::frame::Command;
 use protocol::header::offset::{
     GetEarliestMsgStoretime, GetMinOffset, QueryConsumerOffset, SearchOffset,
 };
-use protocol::header::pull::{
-    BRINGS_SUBSCRIPTION, PullMessage, PullMessageReply, WANTS_KAFKA_BATCHES,
-};
+use protocol::header::pull::{BRINGS_SUBSCRIPTION, PullMessage, PullMessageReply, WANTS_BATCHES};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::Request;
 use protocol::whole_batch;
@@ -57,7 +55,7 @@ pub(crate) async fn pull(
     mut request: PullMessage,
 ) -> Result<Pulled, Refusal> {
     request.consumer_group = GROUP.to_owned();
-    request.sys_flag = BRINGS_SUBSCRIPTION | (request.sys_flag & WANTS_KAFKA_BATCHES);
+    request.sys_flag = BRINGS_SUBSCRIPTION | (request.sys_flag & WANTS_BATCHES);
     let reply = peers::call(broker, group, forwarded(&request)).await?;
     let code = match ReplyCode::from_wire(reply.code) {
         Some(
@@ -82,7 +80,7 @@ pub(crate) async fn pull(
     }
 
     let mut records = if code == ReplyCode::Success { reply.body.to_vec() } else { Vec::new() };
-    if request.sys_flag & WANTS_KAFKA_BATCHES == 0 {
+    if request.sys_flag & WANTS_BATCHES == 0 {
         // The other broker sends RocketMQ's batches whole if it has release 0.5.0, or if the request is a Java client's.
         let opened = whole_batch::open_from(records.into(), request.queue_offset);
         records = opened.map_err(|error| unavailable(group, error))?.into();

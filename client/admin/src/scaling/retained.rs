@@ -252,7 +252,7 @@ async fn copy(
 ) -> Result<(), Error> {
     let request = AdoptRecords { topic: range.topic.clone(), queue_id };
     // The messages of a batch are larger than the batch, and could exceed the topic's limit in bytes.
-    let options = Pull { wants_kafka_batches: true, ..Pull::default() };
+    let options = Pull { wants_batches: true, ..Pull::default() };
     let mut offset = range.start;
     while offset < range.end {
         let bytes = from.read_with((&range.topic, range.queue_id), options, &mut offset).await?;
