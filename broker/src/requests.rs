@@ -16,7 +16,7 @@ use broker_core::consume::{
 use broker_core::discovery::requests as discovery;
 use broker_core::moved::{handover, outbox, sync};
 use broker_core::pop::{many, requests as pop};
-use broker_core::produce::{batches, group as append, read_key, reply};
+use broker_core::produce::{batches, group as append, read_key, reply, staging};
 use broker_core::request::{Request, Run};
 use broker_core::session::Sessions;
 use broker_core::{lite, transaction};
@@ -121,6 +121,8 @@ pub const TABLE: &[Request] = &[
         .after(append::load_keys)
         .names(Body(resources::copies)),
     topic(PUB, Code::AppendBatches, Own(batches::append)).writes().names(Body(resources::batches)),
+    cluster(UPDATE, Code::ChangeStaging, Own(staging::change)).writes().routine(),
+    cluster(UPDATE, Code::ReadStaged, Own(staging::read)).master_only().routine(),
     topic(SUB_OR_GET, Code::ReadKey, Own(read_key::read)).master_only(),
     topic(PUB, Code::RecallMessage, BlockingCommitted(timers::recall)).writes(),
     topic(PUB, Code::EndTransaction, BlockingCommitted(transaction::end)).writes().names(Later),

@@ -10,6 +10,7 @@ pub mod placement;
 pub mod producer_state;
 pub mod records;
 pub mod stored_batch;
+pub mod staging;
 
 use std::collections::{BTreeMap, BTreeSet};
 

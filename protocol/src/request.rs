@@ -313,6 +313,8 @@ requests! {
     300260  GetQuotas:                         Empty                            => Empty,                     Broker;
     300261  SetQuota:                          Empty                            => Empty,                     Broker;
     300270  AppendBatches:                     Empty                            => Empty,                     Broker;
+    300271  ChangeStaging:                     Empty                            => Empty,                     Broker;
+    300272  ReadStaged:                        Empty                            => Empty,                     Broker;
 }
 
 impl RequestCode {

@@ -14,4 +14,5 @@ pub mod reply;
 mod response;
 pub mod rounds;
 pub mod send;
+pub mod staging;
 mod unique_keys;

@@ -14,6 +14,7 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use keys::{Expected, Keys, Location};
 use parking_lot::Mutex;
+use protocol::kafka::{STAGED_PREFIX, staging};
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag, tags_code};
 use protocol::reply::{Refusal, ReplyCode};
@@ -123,7 +124,10 @@ impl Compaction {
                 return Ok(());
             }
         }
-        self.keys(queue).lock().keep(offset, key_of(&record), record.is_tombstone(), location);
+        let keys = self.keys(queue);
+        let mut keys = keys.lock();
+        keys.keep(offset, key_of(&record), record.is_tombstone(), location);
+        delete_pieces(&mut keys, offset, &record);
         Ok(())
     }
 
@@ -252,11 +256,7 @@ impl Compaction {
         let keys = self.keys(*queue);
         let mut keys = keys.lock();
         loop {
-            let next = follow_appended(store, *queue, &mut keys, Access::Cached);
-            let Some(next) = next.map_err(unreadable)? else {
-                let remark = "the broker is still loading the keys of the topic; try again";
-                return Err(Refusal::new(ReplyCode::SystemBusy, remark));
-            };
+            let next = follow_for_append(store, *queue, &mut keys)?;
             if !keys.meets(key, *expected) {
                 let is = keys.newest(key);
                 let is = is.map_or_else(|| "none".to_owned(), |(offset, _)| offset.to_string());
@@ -274,6 +274,25 @@ impl Compaction {
                 return Ok(appended);
             }
         }
+    }
+
+    /// Runs `append`, which appends the batch, if `check` accepts the keys of a queue. No other call of this function
+    /// comes between the two. `append` may have a condition on another queue.
+    pub fn append_checked(
+        &self,
+        store: &Store,
+        (batch, queue): (&mut Batch, QueueRef),
+        check: &dyn Fn(&Keys) -> Result<(), Refusal>,
+        append: &dyn Fn(&mut Batch) -> Result<Appended, Refusal>,
+    ) -> Result<Appended, Refusal> {
+        let keys = self.keys(queue);
+        let mut keys = keys.lock();
+        follow_for_append(store, queue, &mut keys)?;
+        check(&keys)?;
+
+        let appended = append(batch)?;
+        learn(store, queue, &mut keys, batch);
+        Ok(appended)
     }
 
     /// Whether a condition on this queue can be checked without much reading, and without the disk.
@@ -352,6 +371,26 @@ pub fn key_of<'r>(record: &Record<'r>) -> &'r [u8] {
     properties::get(record.properties, property::KEYS).unwrap_or_default()
 }
 
+/// Reports a confirmed record to the keys of its queue.
+#[inline]
+fn see(keys: &mut Keys, offset: i64, record: &Record<'_>) {
+    let is_tombstone = record.is_tombstone();
+    keys.saw(offset, key_of(record), is_tombstone);
+    if is_tombstone {
+        delete_pieces(keys, offset, record);
+    }
+}
+
+/// Applies a record if it is the one tombstone for all pieces of a Kafka transaction.
+fn delete_pieces(keys: &mut Keys, offset: i64, record: &Record<'_>) {
+    if record.topic.starts_with(STAGED_PREFIX)
+        && record.is_tombstone()
+        && let Some(mut pieces) = staging::deleted_keys(key_of(record))
+    {
+        keys.delete_covered(offset, key_of(record), &mut pieces);
+    }
+}
+
 /// Takes the keys from a batch that was just appended, so that the next condition need not read the
 /// log. It stops at a record that only a read can judge.
 fn learn(store: &Store, queue: QueueRef, keys: &mut Keys, batch: &Batch) {
@@ -363,7 +402,7 @@ fn learn(store: &Store, queue: QueueRef, keys: &mut Keys, batch: &Batch) {
             return;
         }
         if offset == keys.next() && offset < visible {
-            keys.saw(offset, key_of(&record), record.is_tombstone());
+            see(keys, offset, &record);
         } else {
             keys.saw_unconfirmed(Some((key_of(&record), record.is_tombstone())));
         }
@@ -381,6 +420,14 @@ fn follow(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> io
         }
     }
     Ok(true)
+}
+
+/// Like [`follow_appended`], but refuses the append instead of waiting for the disk.
+fn follow_for_append(store: &Store, queue: QueueRef, keys: &mut Keys) -> Result<i64, Refusal> {
+    follow_appended(store, queue, keys, Access::Cached).map_err(unreadable)?.ok_or_else(|| {
+        let remark = "the broker is still loading the keys of the topic; try again";
+        Refusal::new(ReplyCode::SystemBusy, remark)
+    })
 }
 
 /// Like [`follow`], but also reads the messages that the replicas have not confirmed. Returns the offset up to which
@@ -444,7 +491,7 @@ fn read_on(store: &Store, queue: QueueRef, keys: &mut Keys, access: Access) -> i
         Status::Found | Status::NoMatch | Status::BelowMin => {
             for (offset, bytes) in read.records() {
                 if let Ok((record, _)) = Record::decode(bytes) {
-                    keys.saw(offset, key_of(&record), record.is_tombstone());
+                    see(keys, offset, &record);
                 }
             }
             keys.skip_to(read.next_offset);

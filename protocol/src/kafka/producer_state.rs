@@ -35,13 +35,28 @@ pub struct State {
     pub moved: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transaction: Option<Staging>,
-    /// This broker group may have staged pieces below this index.
+    /// The prepared batches that this broker group has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub staged: Option<Staged>,
+    /// This broker group may have pieces of unprepared batches below this index.
     #[serde(skip_serializing_if = "is_zero")]
     pub pieces: u32,
 }
 
 fn is_zero(number: &u32) -> bool {
     *number == 0
+}
+
+/// The [pieces](super::staging) of a transaction on one broker group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Staged {
+    /// The number of the transaction.
+    pub number: u64,
+    /// The index behind the last piece.
+    pub end: u32,
+    /// How many of the last pieces the stored state does not count.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub unsaved: u32,
 }
 
 /// The batches of the producer's last transaction. They are stored as numbered pieces, usually one
@@ -55,7 +70,11 @@ pub struct Staging {
     pub count: u32,
     /// The number of pieces that were copied or skipped.
     pub copied: u32,
-    /// The size of the largest batch, before or after its conversion.
+    /// The batches are staged as their partition will store them. A transaction that began at level
+    /// 1 has them as they were sent.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_prepared: bool,
+    /// The size of the largest unprepared batch, before or after its conversion.
     pub largest: usize,
     /// The forecast for the offset of the next record.
     pub next_offset: i64,
@@ -65,6 +84,21 @@ pub struct Staging {
     /// The decision with which the partition has closed the transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commits: Option<bool>,
+}
+
+impl Staging {
+    /// The broker group that has a piece, and the index at which its consecutive pieces end.
+    pub fn source(&self, index: u32) -> Option<(&str, u32)> {
+        let at = self.sources.iter().rposition(|(_, first)| *first <= index)?;
+        let end = self.sources.get(at + 1).map_or(self.count, |(_, first)| *first);
+        Some((&self.sources[at].0, end))
+    }
+
+    /// Skips the remaining batches, because the next one is missing.
+    pub fn lose_rest(&mut self) {
+        self.is_lost = true;
+        self.copied = self.count;
+    }
 }
 
 /// The numbers in the header of a batch.
@@ -200,9 +234,40 @@ impl State {
         }
     }
 
+    /// Adds a batch to the open transaction, and returns the forecast for its offset.
+    pub fn stage(&mut self, topic: u64, batch: Sequence, pieces: u32) -> i64 {
+        let staging = self.transaction.as_mut().expect("the caller has begun a transaction");
+        let offset = staging.next_offset;
+        staging.count += pieces;
+        staging.next_offset += i64::from(batch.count);
+
+        self.push(topic, batch);
+        self.set_last_offset(offset);
+        offset
+    }
+
+    /// The pieces behind which this broker group can have batches that the state does not count.
+    pub fn open_pieces(&self) -> Option<Staged> {
+        let staging = self.transaction.as_ref().filter(|staging| !staging.is_closed)?;
+        self.staged.filter(|staged| (staged.number, staged.end) == (staging.number, staging.count))
+    }
+
+    /// Counts the piece that follows [`Self::open_pieces`]. It has no records if it is unreadable.
+    pub fn count_unsaved(&mut self, records: i32) {
+        let first = self.batches.last().map_or(0, |(first, count, _)| first.wrapping_add(*count));
+        let first = first & i32::MAX;
+        self.stage(self.topic, Sequence { producer: -1, epoch: self.epoch, first, count: records }, 1);
+
+        if let (Some(staging), Some(staged)) = (&mut self.transaction, &mut self.staged) {
+            staging.is_lost |= records == 0;
+            staged.end += 1;
+            staged.unsaved += 1;
+        }
+    }
+
     /// Continues from the state on another broker group.
     pub fn take_over(&mut self, other: Self) {
-        *self = Self { pieces: self.pieces, ..other };
+        *self = Self { pieces: self.pieces, staged: self.staged, ..other };
     }
 
     /// The number of the last transaction, or 0.
@@ -217,6 +282,7 @@ impl State {
     /// Whether the last transaction still needs an append here.
     pub fn is_pending(&self) -> bool {
         self.pieces > 0
+            || self.staged.is_some()
             || self
                 .transaction
                 .as_ref()
@@ -264,6 +330,40 @@ mod tests {
             let batch = Sequence { producer: 0, epoch, first, count: 2 };
             assert_eq!(state.judge(topic, batch, is_complete), verdict, "{state:?} {batch:?}");
         }
+    }
+
+    #[test]
+    fn a_stored_state_and_the_pieces_behind_it_give_the_state_of_their_writer() {
+        let batch = |first, count| Sequence { producer: 0, epoch: 3, first, count };
+        let transaction = Some(Staging { number: 5, next_offset: 70, ..Staging::default() });
+        let mut written = State { transaction, ..State::default() };
+        assert_eq!(written.stage(1, batch(i32::MAX - 2, 2), 3), 70);
+        written.staged = Some(Staged { number: 5, end: 3, unsaved: 0 });
+
+        let mut read = written.clone();
+        for (first, count) in [(i32::MAX, 4), (3, 1)] {
+            written.stage(1, batch(first, count), 1);
+            assert_eq!(read.open_pieces(), read.staged);
+            read.count_unsaved(count);
+        }
+        written.staged = Some(Staged { number: 5, end: 5, unsaved: 2 });
+        assert_eq!(read, written);
+        assert_eq!(read.judge(1, batch(3, 1), true), Judgement::Stored(76));
+
+        read.count_unsaved(0);
+        let staging = read.transaction.as_mut().unwrap();
+        assert!(staging.is_lost);
+        staging.is_closed = true;
+        assert_eq!(read.open_pieces(), None);
+    }
+
+    #[test]
+    fn each_piece_has_the_group_on_which_it_was_staged() {
+        let sources = [("a", 0), ("b", 2), ("a", 3)].map(|(group, first)| (group.into(), first));
+        let staging = Staging { sources: sources.into(), count: 5, ..Staging::default() };
+        let found = [0, 1, 2, 3, 4].map(|index| staging.source(index).unwrap());
+        assert_eq!(found, [("a", 2), ("a", 2), ("b", 3), ("a", 5), ("a", 5)]);
+        assert_eq!(Staging::default().source(0), None);
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub use protocol::append_batches::{BatchEntry, BatchOutcome, History};
 pub use protocol::copies::CopyEntry;
 use protocol::frame::Command;
 use protocol::header::send::{AppendGroupReply, ReadKey};
+use protocol::kafka::staging::{self, Changed};
 use protocol::record::{PROPERTIES_BYTES_MAX, Record};
 use protocol::reply::ReplyCode;
 use protocol::request::Request as _;
@@ -158,6 +159,19 @@ pub(crate) fn batch_outcomes(
     BatchOutcome::decode_all(&reply.body, count).ok_or_else(|| {
         let text = format!("it does not have the places of {count} messages");
         AppendError::Unknown(Failed::Unreadable(text))
+    })
+}
+
+/// Interprets the response to a change of staged batches.
+pub(crate) fn changed(reply: Command<'static>) -> Result<Changed, AppendError> {
+    use ReplyCode::{FlushDiskTimeout, FlushSlaveTimeout, SlaveNotAvailable};
+
+    let code = ReplyCode::from_wire(reply.code);
+    let is_late = matches!(code, Some(FlushDiskTimeout | FlushSlaveTimeout | SlaveNotAvailable));
+    let reply = successful(reply).map_err(if is_late { AppendError::Unknown } else { classify })?;
+    let changed = staging::decode(&reply.body).map(|(changed, _)| changed);
+    changed.ok_or_else(|| {
+        AppendError::Unknown(Failed::Unreadable("its staged batches are malformed".to_owned()))
     })
 }
 

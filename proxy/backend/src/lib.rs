@@ -34,6 +34,7 @@ use std::time::{Duration, Instant};
 use auth::{Access, Asks, Mode};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
+use protocol::kafka::staging;
 use protocol::grpc::MessageType;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::{
@@ -266,6 +267,18 @@ impl Backend {
 
         let command = || append::batches_command(broker, entries);
         append::batch_outcomes(self.call_master(broker, command).await?, entries.len())
+    }
+
+    /// Changes the state of a Kafka producer together with its staged batches. It needs
+    /// `Feature::WholeBatches`.
+    pub async fn change_staging(
+        &self,
+        broker: &str,
+        change: &staging::Change,
+        batches: &[staging::Batch<'_>],
+    ) -> Result<staging::Changed, AppendError> {
+        let command = || Ok(remoting::sender::named(change.command(batches)));
+        append::changed(self.call_master(broker, command).await?)
     }
 
     /// Sends a request to a broker's master, and returns the response whatever its code is. The

@@ -155,10 +155,11 @@ impl Handlers for Dispatcher {
         &self,
         context: Arc<CoreContext>,
         target: Target<'a>,
-        batch: StagedBatch<'a>,
-    ) -> BoxFuture<'a, Result<Verdict, AppendError>> {
+        transactional_id: &'a str,
+        batches: &'a [StagedBatch<'a>],
+    ) -> BoxFuture<'a, Result<Vec<Verdict>, AppendError>> {
         let context = self.extend(context);
-        Box::pin(async move { transactions::stage(&context, target, batch).await })
+        Box::pin(async move { transactions::stage(&context, target, transactional_id, batches).await })
     }
 }
 

@@ -29,6 +29,7 @@ mod share;
 mod share_sessions;
 mod share_settings;
 mod survey;
+mod staged;
 mod topic_changes;
 mod topics;
 mod transactions;

@@ -9,7 +9,7 @@ use backend::{Backend, Failed};
 use futures_util::future::BoxFuture;
 use kafka_core::error::Refusal;
 use kafka_core::producers::{
-    COUNTER_BITS, Loaded, Row, State, StateSource, earliest_start_ms, write,
+    COUNTER_BITS, Loaded, Row, State, StateSlot, StateSource, earliest_start_ms,
 };
 use kafka_core::topics::Topic;
 use protocol::attributes::COMPACTION_RETENTION_MS;
@@ -24,6 +24,7 @@ use remoting::clock;
 use worker::topics::{create_on, unavailable};
 use worker::{ConfigStore, PutError, Queue};
 
+use crate::staged::{Writer, count_unsaved};
 use crate::topics::loader::Loader;
 
 const BLOCK_IDS: i64 = 1 << 16;
@@ -134,7 +135,9 @@ impl StoredStates {
                 // The mark invalidates all cached copies, in case the partition returns to that
                 // group.
                 other.state.moved = Some(queue.broker.clone());
-                write(&self.backend, &group, key, None, &other, &[]).await.map_err(failed)?;
+                let slot = &StateSlot { group: group.clone(), key: key.to_owned() };
+                let writer = Writer { backend: &self.backend, slot, guard: None };
+                Box::pin(writer.save(&mut other)).await.map_err(failed)?;
             }
             if other.state.serial > row.state.serial {
                 row.state.take_over(other.state);
@@ -168,7 +171,10 @@ impl StoredStates {
                 state.take_last_offset(&record, &reply.body, &queue.topic);
             }
         }
-        Ok(Row { offset: Some(record.queue_offset), state })
+
+        let mut row = Row { offset: Some(record.queue_offset), state };
+        Box::pin(count_unsaved(&self.backend, broker, key, &mut row)).await?;
+        Ok(row)
     }
 }
 

@@ -7,10 +7,11 @@
 //! 1. `requests` passes a producer's partitions, offsets and decision to the coordinator.
 //! 2. `staging` stores each batch as pieces in a compacted topic of the partition's broker group.
 //!    The proxy keeps a receipt with their count, which `receipts` repeats to the coordinator.
+//!    `protocol::kafka::staging` describes the pieces, and `migration` those of level 1.
 //! 3. `completion` leases a decided transaction. Before a commit, `verification` compares each
 //!    partition with the receipts.
-//! 4. `closing` copies the batches into each queue, or discards them. `completion` then commits
-//!    the offsets, and reports to the coordinator.
+//! 4. `closing` has each broker copy the batches into its queue, or discard them. `completion` then
+//!    commits the offsets, and reports to the coordinator.
 //!
 //! # States
 //!
@@ -59,6 +60,7 @@ mod client;
 mod closing;
 mod completion;
 mod listings;
+mod migration;
 mod orphans;
 mod receipts;
 mod requests;

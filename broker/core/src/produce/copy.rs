@@ -10,12 +10,12 @@ use broker_state::metrics::traffic::MessageType;
 use broker_state::topics::Topic;
 use protocol::attributes::KEY_PARTITIONER;
 use protocol::copies::CopyEntry;
-use protocol::kafka::STAGED_PREFIX;
+use protocol::kafka::{self, Guard, STAGED_PREFIX};
 use protocol::mirrors::is_of_mirrors;
 use protocol::name;
 use protocol::properties::{self, name as property};
 use protocol::record::sys_flag;
-use protocol::reply::Refusal;
+use protocol::reply::{Refusal, ReplyCode};
 use store::{Batch, NewMessage, QueueRef};
 
 use super::properties::{SendProperties, separator};
@@ -66,6 +66,23 @@ pub(super) fn may_copy_to(broker: &Broker, topic: &str) -> Result<(), Refusal> {
         return Err(illegal(format!("the system topic {topic} cannot receive copies")));
     }
     checks::is_open_for(broker, topic)
+}
+
+/// The topic of a Kafka transaction's guard. Fails unless this broker has the partition.
+pub(super) fn guarded(broker: &Broker, guard: &Guard) -> Result<Arc<Topic>, Refusal> {
+    let name = &guard.topic;
+    let topic = broker.topic(name)?;
+    if kafka::short_id(&topic.config.attributes) != Some(guard.id)
+        || broker.state.scaling.is_closed(name)
+        || topic.is_compacted && topic.config.perm == 0
+    {
+        let remark = format!("topic {name} is moving, or was created again");
+        return Err(Refusal::new(ReplyCode::NotLeaderForQueue, remark));
+    }
+
+    checks::is_open_for(broker, name)?;
+    topic.check_leads(checks::queue_id(&topic, guard.queue, 0)?)?;
+    Ok(topic)
 }
 
 pub(super) fn push(

@@ -56,7 +56,9 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
         // A message from a compressed batch can be larger than its place in the log.
         let end = record.physical_offset.cast_unsigned() + size as u64;
         let end = end.min(broker.store.appended_position());
-        if let Some(committed) = until_confirmed(&broker, &record, end)? {
+        let state_key = std::str::from_utf8(key_of(&record)).ok();
+        let state_key = state_key.filter(|_| record.topic.starts_with(PRODUCERS_PREFIX));
+        if let Some(committed) = until_confirmed(&broker, state_key, end)? {
             until_kept(committed, true).await.map_err(|refusal| {
                 let remark = "the key's newest message is not yet flushed or replicated; try again";
                 Refusal::new(refusal.code, remark)
@@ -66,19 +68,17 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
     });
 }
 
-/// The remaining wait until a record that ends at `end` is as safe as a confirmed send.
-fn until_confirmed(
+/// The remaining wait until a record that ends at `end` is as safe as a confirmed send. `state_key`
+/// names the producer's state to which the record belongs, if there is one.
+pub(super) fn until_confirmed(
     broker: &Broker,
-    record: &Record<'_>,
+    state_key: Option<&str>,
     end: u64,
 ) -> Result<Option<Committed>, Refusal> {
     let committed = committed(broker, end, false);
-    if !record.topic.starts_with(PRODUCERS_PREFIX) {
-        return Ok(committed);
-    }
+    let Some(key) = state_key else { return Ok(committed) };
 
     // A repeated batch is confirmed from this state, whose key is `PRODUCER/TOPIC/PARTITION`.
-    let key = std::str::from_utf8(key_of(record)).unwrap_or_default();
     let topic = key.split('/').nth(1).and_then(|name| broker.state.topics.made(name));
     let Some(topic) = topic.filter(|topic| topic.copies() > 1) else { return Ok(committed) };
     commit::has_copies(broker, &topic)

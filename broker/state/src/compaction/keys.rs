@@ -89,6 +89,27 @@ impl Keys {
         }
     }
 
+    /// The tombstone of `key` at this offset, which was just reported, also deletes the `covered` keys. It is kept for as
+    /// long as the log has a copy of one of their values.
+    pub fn delete_covered(&mut self, offset: i64, key: &[u8], covered: &mut dyn Iterator<Item = String>) {
+        let count = self.last.len();
+        let mut value_at = None;
+        for name in covered {
+            let found = self.last.get(name.as_bytes()).copied();
+            let Some(last) = found.filter(|last| last.offset < offset) else { continue };
+            self.last.remove(name.as_bytes());
+
+            let copy = self.kept.remove(&last.offset);
+            let replaced = Replaced { by: offset, is_tombstone: last.tombstone, copy };
+            self.snapshots.record(last.offset, replaced, count);
+            value_at = value_at.max(last.value_at);
+        }
+
+        if let Some(tombstone) = self.last.get_mut(key) {
+            tombstone.value_at = tombstone.value_at.max(value_at);
+        }
+    }
+
     /// The first offset that was reported neither as confirmed nor as unconfirmed.
     pub fn unconfirmed_next(&self) -> i64 {
         self.next.max(self.unconfirmed_next)
@@ -268,6 +289,22 @@ mod tests {
         let of_snapshot = Vec::from_iter(keys.copies(0, 3, Some(3)));
         assert_eq!(of_snapshot, [(0, Some(at(100))), (1, Some(at(101))), (2, None)]);
         assert_eq!(keys.open_snapshot(4, 0), Err(SnapshotLost));
+    }
+
+    #[test]
+    fn a_tombstone_for_several_keys_is_kept_as_long_as_a_copy_of_their_values() {
+        let mut keys = Keys::default();
+        for (offset, key) in (0..).zip([b"a", b"b", b"c"]) {
+            keys.saw(offset, key, false);
+        }
+        keys.keep(0, b"a", false, Location { position: 100, size: 1 });
+        keys.saw(3, b"all", true);
+        keys.delete_covered(3, b"all", &mut ["a", "b", "absent"].into_iter().map(String::from));
+
+        assert_eq!(Vec::from_iter(keys.values()), [(b"c".as_slice(), 2)]);
+        assert_eq!(keys.kept(0).count(), 0);
+        assert!(!keys.is_wanted(b"b", 1, 0) && keys.meets(b"a", Expected::Nothing));
+        assert!(keys.is_wanted(b"all", 3, 100) && !keys.is_wanted(b"all", 3, 101));
     }
 
     #[test]

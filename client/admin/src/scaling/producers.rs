@@ -64,8 +64,9 @@ async fn copy(target: &Group, topic: &str, key: &str, state: &[u8]) -> Result<()
     if serial(&state) > known.as_ref().and_then(|it| serial(&read(&it.1))) {
         // With this mark, a proxy also looks for a newer state on the other groups that had the partition.
         state.insert("moved".to_owned(), json!(target.name));
-        // This count describes the staged batches of the source.
+        // These fields describe the staged batches of the source.
         state.remove("pieces");
+        state.remove("staged");
         let text = Value::Object(state).to_string();
         target.put(topic, known.map(|it| it.0), &[(key, text.as_bytes())]).await?;
     }

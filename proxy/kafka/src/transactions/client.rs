@@ -1,8 +1,9 @@
-//! Sends requests about transactions to the coordinator, and translates its errors.
+//! Sends requests about transactions to the coordinator, and translates the errors of brokers.
 
 use std::net::IpAddr;
 
 use auth::{Access, Action, Asks, Decision, Kind, Named, Permissions, Principal};
+use backend::Failed;
 use coordinator::transactions::{
     BYTES_MAX, Call, Error, IDS_MAX, Orphan, Reply, Request, TIMEOUT_MAX_MS, USER_IDS_MAX, User,
 };
@@ -35,6 +36,21 @@ pub(super) async fn report_dropped(server: &Server, orphan: Option<Orphan>) {
     {
         error!(?orphan, "dropping the batches of a Kafka transaction whose outcome was lost");
     }
+}
+
+/// The answer of a broker group that had staged batches, or `None` if it has left the cluster.
+pub(super) async fn if_group_exists<T>(
+    server: &Server,
+    group: &str,
+    answer: Result<T, Failed>,
+) -> Result<Option<T>, Refusal> {
+    let failed = match answer {
+        Ok(answer) => return Ok(Some(answer)),
+        Err(failed) => failed,
+    };
+    server.outages.report(group, &failed);
+    let exists = Box::pin(server.topics.loader.groups()).await?.contains_key(group);
+    if exists { Err(failed.into()) } else { Ok(None) }
 }
 
 /// A request in the name of a client.

@@ -1,37 +1,28 @@
 //! Ends a decided transaction in one partition. Each append also advances a cursor in the
 //! producer's state, so any proxy can continue, and none can repeat a batch.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use backend::Failed;
-use backend::append::{AppendError, CopyEntry, GroupEntry};
-use bytes::Bytes;
+use backend::append::AppendError;
 use coordinator::transactions::Orphan;
-use kafka_core::batches::{BATCH_BYTES_MAX, Converted, INLINE_BYTES_MAX, convert};
-use kafka_core::context::concurrently;
 use kafka_core::error::Refusal;
 use kafka_core::producers::{self, Decision, Row, Staging, State, StateSlot, StateSource as _};
 use kafka_core::topics::Topic;
 use kafka_protocol::ResponseError;
-use protocol::header::send::ReadKey;
-use protocol::kafka::batch::Batch;
-use protocol::kafka::{Guard, staged_topic};
-use protocol::properties::{self, name};
-use protocol::record::Record;
+use protocol::kafka::staging::{Action, Read};
 use protocol::reply::ReplyCode;
-use remoting::blocking::spawn_blocking;
 use worker::Queue;
 
-use super::client::report_dropped;
-use super::staging::{append, guard, piece_key};
+use super::client::{if_group_exists, report_dropped};
+use super::migration;
+use super::staging::guard;
 use crate::server::Server;
+use crate::staged::{Response, Writer};
 
-/// One append has as many batches as fit into these limits, and at least one.
-const STEP_BYTES_MAX: usize = 1 << 20;
-const STEP_BATCHES_MAX: usize = 64;
-const STEP_TOMBSTONES_MAX: u32 = 256;
+/// One append copies at most this many batches.
+const STEP_BATCHES_MAX: u32 = 512;
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A partition of a decided transaction.
@@ -43,13 +34,6 @@ pub(super) struct Closing<'a> {
     pub(super) partition: i32,
     /// Batches were also staged for a deleted topic with this name.
     pub(super) was_recreated: bool,
-}
-
-/// A batch or a piece of one.
-pub(super) struct Piece {
-    bytes: Bytes,
-    /// The address of its producer.
-    host: SocketAddr,
 }
 
 impl<'a> Closing<'a> {
@@ -122,51 +106,91 @@ impl<'a> Closing<'a> {
                 Some(row) => row,
                 None => Box::pin(self.load(topic, queue, &slot.key)).await?,
             };
-            let Some(mut staging) = row.state.transaction.clone().filter(|_| is_own(&row)) else {
+            if !is_own(&row) || row.state.transaction.is_none() {
                 return Ok(row.state);
-            };
+            }
             if !row.state.is_pending() {
                 let state = row.state.clone();
                 server.producers.keep(slot, row);
                 return Ok(state);
             }
 
-            let permit = server.commit_steps.acquire().await;
-            let mut batches = Vec::new();
-            if self.decision.commits && row.state.topic == guard.id {
-                let read = self.read(&slot.key, &mut staging, batches_max).await?;
-                let is_small = read.len() * staging.largest <= INLINE_BYTES_MAX;
-                let topic = topic.clone();
-                let partition = self.partition;
-                let work = move || decode(read, &topic, partition);
-                batches = if is_small {
-                    work()?
-                } else {
-                    spawn_blocking(work).await.map_err(Refusal::unavailable)??
-                };
-            } else {
+            let copies = self.decision.commits && row.state.topic == guard.id;
+            let staging = row.state.transaction.get_or_insert_default();
+            if !copies {
                 staging.copied = staging.count;
             }
-
             staging.commits.get_or_insert(self.decision.commits);
-            row.state.transaction = Some(Staging { is_closed: true, ..staging });
+            staging.is_closed = true;
+            let batches = batches_max.min(staging.count.saturating_sub(staging.copied));
+            let is_prepared = staging.is_prepared;
             row.state.serial += 1;
             row.state.moved = None;
 
-            let copies =
-                Vec::from_iter(batches.iter().flat_map(|(batch, host)| batch.copies(*host, queue)));
-            match self.write(&slot, Some(&guard), &mut row, copies).await {
+            let writer = Writer { backend: &server.backend, slot: &slot, guard: Some(&guard) };
+            let permit = server.commit_steps.acquire().await;
+            let written = if batches == 0 {
+                Box::pin(delete(writer, &mut row)).await
+            } else if is_prepared {
+                Box::pin(self.copy(writer, topic, &mut row, batches)).await?
+            } else {
+                Box::pin(self.convert(writer, (topic, queue), &mut row, batches)).await?
+            };
+            drop(permit);
+
+            match written {
                 Ok(()) => cached = Some(row),
                 Err(AppendError::Conflict(_)) => {}
                 Err(AppendError::Failed(failed)) if failed.has_code(ReplyCode::SystemBusy) => {
-                    drop((permit, batches));
                     tokio::time::sleep(BUSY_PAUSE).await;
                 }
                 // Small log files may not have room for several batches.
-                Err(_) if batches.len() > 1 => batches_max = 1,
+                Err(_) if batches > 1 => batches_max = 1,
                 Err(error) => return Err(error.into()),
             }
         }
+    }
+
+    /// Has the broker copy the next batches. They pass through the proxy only if the partition has
+    /// moved since they were staged. The outer error is that of this read.
+    async fn copy(
+        &self,
+        writer: Writer<'_>,
+        topic: &Topic,
+        row: &mut Row,
+        batches_max: u32,
+    ) -> Result<Result<(), AppendError>, Refusal> {
+        let action = Action::Commit { batches_max, has_append_time: topic.has_append_time() };
+        let staging = row.state.transaction.get_or_insert_default();
+        let source = staging.source(staging.copied);
+        if source.is_some_and(|(group, _)| group == writer.slot.group) {
+            return Ok(writer.change(row, action, &[]).await);
+        }
+
+        let response = self.read(&writer.slot.key, staging, staging.copied, true).await?;
+        let mut batches = response.as_ref().map_or(Ok(Vec::new()), Response::batches)?;
+        batches.truncate(batches_max as usize);
+        if batches.is_empty() {
+            staging.lose_rest();
+        }
+        Ok(writer.change(row, action, &batches).await)
+    }
+
+    /// Like [`Self::copy`], for a transaction that began at level 1.
+    async fn convert(
+        &self,
+        writer: Writer<'_>,
+        (topic, queue): (&Arc<Topic>, &Queue),
+        row: &mut Row,
+        batches_max: u32,
+    ) -> Result<Result<(), AppendError>, Refusal> {
+        let staging = row.state.transaction.get_or_insert_default();
+        let place = (topic, self.partition);
+        let read = migration::read_step(self.server, place, &writer.slot.key, staging, batches_max);
+        let batches = read.await?;
+
+        let records = batches.iter().flat_map(|(batch, host)| batch.copies(*host, queue)).collect();
+        Ok(migration::write(writer, row, records).await)
     }
 
     /// Reads a state that has this transaction or a later one.
@@ -205,110 +229,46 @@ impl<'a> Closing<'a> {
         Ok(())
     }
 
-    /// Reads the next batches, and advances the cursor. If one is missing, the cursor skips all the
-    /// rest.
+    /// Reads prepared batches from the broker group that has the piece `first`, if it still exists.
     async fn read(
         &self,
         key: &str,
-        staging: &mut Staging,
-        max: usize,
-    ) -> Result<Vec<Piece>, Refusal> {
-        let step = (STEP_BYTES_MAX / staging.largest.max(1)).clamp(1, max) as u32;
-        let mut batches = Vec::new();
-        let mut rest = Bytes::new();
-
-        while batches.is_empty() && staging.copied < staging.count {
-            let end = staging.count.min(staging.copied + step);
-            let shared = &*staging;
-            let pieces =
-                concurrently(staging.copied..end, |index| self.piece(key, shared, index)).await;
-            for piece in pieces {
-                let Some(Piece { bytes, host }) = piece? else {
-                    staging.is_lost = true;
-                    staging.copied = staging.count;
-                    return Ok(batches);
-                };
-                rest = if rest.is_empty() { bytes } else { [rest, bytes].concat().into() };
-                if Batch::whole_length(&rest).is_some() {
-                    batches.push(Piece { bytes: std::mem::take(&mut rest), host });
-                }
-            }
-            staging.copied = end;
-        }
-        Ok(batches)
+        staging: &Staging,
+        first: u32,
+        takes_bodies: bool,
+    ) -> Result<Option<Response>, Refusal> {
+        let Some((group, end)) = staging.source(first) else { return Ok(None) };
+        let read =
+            Read { key: key.to_owned(), number: staging.number, pieces: first..end, takes_bodies };
+        let response = Response::read(&self.server.backend, group, &read).await;
+        if_group_exists(self.server, group, response).await
     }
 
-    pub(super) async fn piece(
+    pub(super) async fn has_piece(
         &self,
         key: &str,
         staging: &Staging,
         index: u32,
-    ) -> Result<Option<Piece>, Refusal> {
-        let Some((group, _)) = staging.sources.iter().rfind(|(_, first)| *first <= index) else {
-            return Ok(None);
-        };
-
-        let request = ReadKey {
-            broker_name: Some(group.clone()),
-            topic: staged_topic(group),
-            key: piece_key(key, index),
-        };
-        let reply = match self.server.backend.ask(group, &request, Vec::new()).await {
-            Ok((_, reply)) => reply,
-            Err(failed) if failed.has_code(ReplyCode::TopicNotExist) => return Ok(None),
-            Err(failed) => {
-                self.server.outages.report(group, &failed);
-                let exists =
-                    Box::pin(self.server.topics.loader.groups()).await?.contains_key(group);
-                return if exists { Err(failed.into()) } else { Ok(None) };
-            }
-        };
-
-        let found = Bytes::from(reply.body.into_owned());
-        let Ok((record, _)) = Record::decode(&found) else { return Ok(None) };
-        let number = properties::get_str(record.properties, name::TAGS)
-            .and_then(|tag| tag.parse::<u64>().ok());
-        // A piece with another number belongs to another transaction.
-        let is_own = number == Some(self.decision.number);
-        Ok(is_own.then(|| Piece { bytes: found.slice_ref(record.body), host: record.born_host }))
+    ) -> Result<bool, Refusal> {
+        if !staging.is_prepared {
+            return Ok(migration::piece(self.server, key, staging, index).await?.is_some());
+        }
+        let Some(response) = self.read(key, staging, index, false).await? else { return Ok(false) };
+        Ok(!response.batches()?.is_empty())
     }
 
     /// Deletes the batches on a broker group that no longer has the partition.
     pub(super) async fn discard(&self, group: &str) -> Result<(), AppendError> {
+        let slot = &self.slot(group);
+        let writer = Writer { backend: &self.server.backend, slot, guard: None };
         let mut row = self.row_on(group).await?;
         while row.state.is_pending() && row.state.number() <= self.decision.number {
             let staging = row.state.transaction.get_or_insert_default();
             staging.is_lost |= staging.copied < staging.count;
             staging.copied = staging.count;
             staging.is_closed = true;
-            self.write(&self.slot(group), None, &mut row, Vec::new()).await?;
+            delete(writer, &mut row).await?;
         }
-        Ok(())
-    }
-
-    /// Stores records with the state. Once all batches are copied, it also deletes some of them.
-    async fn write(
-        &self,
-        slot: &StateSlot,
-        guard: Option<&Guard>,
-        row: &mut Row,
-        records: Vec<CopyEntry<'_>>,
-    ) -> Result<(), AppendError> {
-        let topic = staged_topic(&slot.group);
-        let end = row.state.pieces;
-        let has_room = |staging: &Staging| records.is_empty() || staging.largest <= STEP_BYTES_MAX;
-        let can_delete = |staging: &Staging| staging.copied == staging.count && has_room(staging);
-        if row.state.transaction.as_ref().is_some_and(can_delete) {
-            row.state.pieces = end.saturating_sub(STEP_TOMBSTONES_MAX);
-        }
-
-        let keys = |index| properties::encode([(name::KEYS, &*piece_key(&slot.key, index))]);
-        let keys = Vec::from_iter((row.state.pieces..end).map(keys));
-        let mut all: Vec<CopyEntry<'_>> = records;
-        all.extend(
-            keys.iter().map(|keys| CopyEntry::from(GroupEntry::plain(&topic, -1, &[], keys))),
-        );
-        row.offset = append(self.server, slot, guard, row, &all).await?;
         Ok(())
     }
 
@@ -322,16 +282,11 @@ impl<'a> Closing<'a> {
     }
 }
 
-fn decode(
-    batches: Vec<Piece>,
-    topic: &Topic,
-    partition: i32,
-) -> Result<Vec<(Converted, SocketAddr)>, Refusal> {
-    let mut all = Vec::new();
-    for Piece { mut bytes, host } in batches {
-        let batch = Batch::split(&mut bytes)?.ok_or(kafka_wire::Error::Malformed)?;
-        let records = batch.records_within(BATCH_BYTES_MAX)?;
-        all.push((convert(records, topic, partition, usize::MAX)?, host));
+/// Stores a state that has no batch left to copy, and deletes pieces.
+async fn delete(writer: Writer<'_>, row: &mut Row) -> Result<(), AppendError> {
+    if row.state.staged.is_some() {
+        writer.save(row).await
+    } else {
+        migration::write(writer, row, Vec::new()).await
     }
-    Ok(all)
 }

@@ -15,9 +15,9 @@ use super::client::ask;
 use super::closing::Closing;
 use super::completion::find;
 use super::listings::scan;
-use super::staging::append;
 use crate::groups::client::command;
 use crate::server::Server;
+use crate::staged::Writer;
 
 const PERIOD: Duration = Duration::from_secs(10);
 
@@ -92,7 +92,8 @@ async fn settle(mut closing: Closing<'_>, group: &str) -> Result<(), Refusal> {
 
         // This fails if a batch has arrived since the question.
         row.state.transaction.get_or_insert_default().is_closed = true;
-        append(server, &closing.slot(group), None, &row, &[]).await?;
+        let slot = &closing.slot(group);
+        Box::pin(Writer { backend: &server.backend, slot, guard: None }.save(&mut row)).await?;
 
         if let Some(name) = server.topics.kafka_name(stored_topic).filter(|_| commits) {
             server.topic_cache.doubt(&name);

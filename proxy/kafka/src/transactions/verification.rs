@@ -54,7 +54,7 @@ impl Closing<'_> {
             for at in 1..staging.sources.len() {
                 let key = self.slot(group).key;
                 let last = staging.sources[at].1 - 1;
-                lacks |= self.piece(&key, staging, last).await?.is_none();
+                lacks |= !Box::pin(self.has_piece(&key, staging, last)).await?;
             }
         }
         Ok(if lacks { Condition::Lacking } else { Condition::Whole })

@@ -11,7 +11,7 @@ use protocol::append::GroupEntry;
 use protocol::copies::CopyEntry;
 use protocol::header::send::Send;
 use protocol::record::sys_flag;
-use protocol::reply::{Refusal, ReplyCode};
+use protocol::reply::Refusal;
 use protocol::{enforcement, kafka, name, properties};
 use store::{Batch, NewMessage};
 
@@ -112,24 +112,13 @@ impl<'a> Encoder<'a> {
             return Ok(None);
         };
 
-        let kafka::Guard { topic: name, queue, id, bytes } =
-            serde_json::from_slice(guard).map_err(invalid)?;
-        let topic = self.group.broker.topic(&name)?;
-        if kafka::short_id(&topic.config.attributes) != Some(id)
-            || self.group.broker.state.scaling.is_closed(&name)
-            || topic.is_compacted && topic.config.perm == 0
-        {
-            let remark = format!("topic {name} is moving, or was created again");
-            return Err(Refusal::new(ReplyCode::NotLeaderForQueue, remark));
-        }
+        let guard: kafka::Guard = serde_json::from_slice(guard).map_err(invalid)?;
+        let topic = copy::guarded(self.group.broker, &guard)?;
+        let Some(bytes) = guard.bytes else { return Ok(None) };
 
-        if let Some(bytes) = bytes {
-            self.topic(&name, true)?;
-            checks::size(self.config, &name, bytes)?;
-        }
-        checks::is_open_for(self.group.broker, &name)?;
-        topic.check_leads(checks::queue_id(&topic, queue, 0)?)?;
-        Ok(bytes.is_some().then_some(topic))
+        self.topic(&guard.topic, true)?;
+        checks::size(self.config, &guard.topic, bytes)?;
+        Ok(Some(topic))
     }
 
     fn push<'m>(

@@ -122,10 +122,12 @@ pub(in crate::produce) fn is_ready_inside(broker: &Broker) -> bool {
     is_leading && commit::may_begin(broker).is_ok() && broker.store.behind().is_none()
 }
 
-/// Gives a refusal of APPEND_COPIES or APPEND_BATCHES a code which says that nothing was stored, and why. The clients
+/// Gives the refusal of copies or of Kafka's batches a code which says that nothing was stored, and why. The clients
 /// of other requests know only RocketMQ's codes.
 pub(crate) fn with_exact_code(request: &Command<'_>, code: ReplyCode, refusal: Refusal) -> Refusal {
-    let is_exact = has_copies(request) || request.code == RequestCode::AppendBatches.to_wire();
+    use RequestCode::{AppendBatches, AppendCopies, ChangeStaging};
+
+    let is_exact = [AppendCopies, AppendBatches, ChangeStaging].map(RequestCode::to_wire).contains(&request.code);
     if is_exact { Refusal { code, ..refusal } } else { refusal }
 }
 
