@@ -9,8 +9,8 @@ pub mod group_settings;
 pub mod placement;
 pub mod producer_state;
 pub mod records;
-pub mod stored_batch;
 pub mod staging;
+pub mod stored_batch;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -256,7 +256,11 @@ impl State {
     pub fn count_unsaved(&mut self, records: i32) {
         let first = self.batches.last().map_or(0, |(first, count, _)| first.wrapping_add(*count));
         let first = first & i32::MAX;
-        self.stage(self.topic, Sequence { producer: -1, epoch: self.epoch, first, count: records }, 1);
+        self.stage(
+            self.topic,
+            Sequence { producer: -1, epoch: self.epoch, first, count: records },
+            1,
+        );
 
         if let (Some(staging), Some(staged)) = (&mut self.transaction, &mut self.staged) {
             staging.is_lost |= records == 0;

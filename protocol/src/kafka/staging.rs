@@ -125,7 +125,8 @@ type Description = (SocketAddr, i32, bool, usize);
 
 /// Encodes the body of a request or a response.
 pub fn encode(value: &impl Serialize, batches: &[Batch<'_>]) -> Vec<u8> {
-    let describe = |batch: &Batch<'_>| (batch.born_host, batch.records, batch.has_labels, batch.body.len());
+    let describe =
+        |batch: &Batch<'_>| (batch.born_host, batch.records, batch.has_labels, batch.body.len());
     let described: Vec<Description> = batches.iter().map(describe).collect();
     let json = serde_json::to_vec(&(value, described)).expect("these types have no maps");
 
@@ -177,7 +178,12 @@ mod tests {
     fn a_request_has_its_documented_bytes_and_is_refused_with_any_other_length() {
         let read = Read { key: "7/t/0".into(), number: 5, pieces: 1..3, takes_bodies: true };
         let born_host = "1.2.3.4:5".parse().unwrap();
-        let batches = [b"abc".as_slice(), b""].map(|body| Batch { born_host, records: 2, has_labels: false, body });
+        let batches = [b"abc".as_slice(), b""].map(|body| Batch {
+            born_host,
+            records: 2,
+            has_labels: false,
+            body,
+        });
         let json = concat!(
             r#"[{"key":"7/t/0","number":5,"pieces":{"start":1,"end":3},"takesBodies":true},"#,
             r#"[["1.2.3.4:5",2,false,3],["1.2.3.4:5",2,false,0]]]"#

@@ -34,13 +34,13 @@ use std::time::{Duration, Instant};
 use auth::{Access, Asks, Mode};
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
 use protocol::frame::Command;
-use protocol::kafka::staging;
 use protocol::grpc::MessageType;
 use protocol::header::lite::PopLiteMessage;
 use protocol::header::pop::{
     AckMessage, ChangeInvisibleTime, ChangeInvisibleTimeReply, KEEP_HANDLE_FIELD, PopMessage,
 };
 use protocol::header::pull::PullMessage;
+use protocol::kafka::staging;
 use protocol::language::version;
 use protocol::read_queues::{QueueResult, ReadQueues};
 use protocol::request::Request;

@@ -159,7 +159,9 @@ impl Handlers for Dispatcher {
         batches: &'a [StagedBatch<'a>],
     ) -> BoxFuture<'a, Result<Vec<Verdict>, AppendError>> {
         let context = self.extend(context);
-        Box::pin(async move { transactions::stage(&context, target, transactional_id, batches).await })
+        Box::pin(
+            async move { transactions::stage(&context, target, transactional_id, batches).await },
+        )
     }
 }
 

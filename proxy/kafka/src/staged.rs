@@ -62,7 +62,8 @@ impl Writer<'_> {
     ) -> Result<(), AppendError> {
         let StateSlot { group, key } = self.slot;
         let read = &*row;
-        let write = || Box::pin(producers::write(self.backend, group, key, self.guard, read, copies));
+        let write =
+            || Box::pin(producers::write(self.backend, group, key, self.guard, read, copies));
         let mut outcome = write().await;
         if self.has_created_topic(outcome.as_ref().err()).await? {
             outcome = write().await;

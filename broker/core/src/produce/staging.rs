@@ -110,7 +110,8 @@ fn queues(broker: &Broker, key: &str) -> impl Iterator<Item = store::QueueRef> {
 
 /// Whether the conditions of a change can be checked without the disk.
 fn has_keys(broker: &Broker, key: &str) -> bool {
-    broker.producers.is_caught_up() && queues(broker, key).all(|queue| broker.state.compaction.is_loaded(&broker.store, queue))
+    broker.producers.is_caught_up()
+        && queues(broker, key).all(|queue| broker.state.compaction.is_loaded(&broker.store, queue))
 }
 
 /// It blocks.
@@ -134,7 +135,9 @@ async fn when_committed(reply: Command<'static>, commit: Option<Commit>) -> Outc
     let Some(commit) = commit else { return Ok(reply) };
     match commit.await? {
         ReplyCode::Success => Ok(reply),
-        code => Err(Refusal::new(code, "the group was stored, but not flushed or replicated in time")),
+        code => {
+            Err(Refusal::new(code, "the group was stored, but not flushed or replicated in time"))
+        }
     }
 }
 

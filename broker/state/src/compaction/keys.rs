@@ -91,7 +91,12 @@ impl Keys {
 
     /// The tombstone of `key` at this offset, which was just reported, also deletes the `covered` keys. It is kept for as
     /// long as the log has a copy of one of their values.
-    pub fn delete_covered(&mut self, offset: i64, key: &[u8], covered: &mut dyn Iterator<Item = String>) {
+    pub fn delete_covered(
+        &mut self,
+        offset: i64,
+        key: &[u8],
+        covered: &mut dyn Iterator<Item = String>,
+    ) {
         let count = self.last.len();
         let mut value_at = None;
         for name in covered {

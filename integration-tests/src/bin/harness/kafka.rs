@@ -19,9 +19,10 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
-use protocol::kafka::batch::Record;
+use protocol::kafka::batch::{self, Record};
+use protocol::kafka::codec::Codec;
 
-use self::client::{Client, answer, decode, fetch_request, patched, plain, produce_request, text};
+use self::client::{Client, answer, decode, fetch_request, patched, produce_request, text};
 
 /// Longer than any fault or operation.
 const TRANSACTION_TIMEOUT_MS: i32 = 600_000;
@@ -102,7 +103,8 @@ impl Proxies {
             let data = &response.responses[0].partitions[0];
             answer(data.error_code, ()).with_context(|| format!("Fetch at {offset}"))?;
             let (records, Some(next)) = decode(data) else { return Ok((all, offset)) };
-            all.extend(records);
+            // A fetch can begin inside a batch.
+            all.extend(records.into_iter().filter(|record| record.offset >= offset));
             offset = next;
         }
     }
@@ -136,38 +138,45 @@ impl Proxies {
     }
 }
 
-/// An idempotent producer of one topic.
+/// An idempotent producer of one topic. Its batches take the codecs in turn.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Producer {
-    topic: &'static str,
+    topic: String,
     transactional_id: Option<TransactionalId>,
     identity: Option<(ProducerId, i16)>,
     /// The next sequence number of each partition.
     sequences: BTreeMap<i32, i32>,
+    /// The number of confirmed batches.
+    pub(crate) batches: usize,
     /// The partition, the bytes and the offset of the last batch, unless its transaction has ended.
     last: Option<(i32, Bytes, i64)>,
 }
 
 impl Producer {
-    pub(crate) fn new(topic: &'static str, transactional_id: Option<&str>) -> Self {
-        Self { topic, transactional_id: transactional_id.map(text), ..Self::default() }
+    pub(crate) fn new(topic: &str, transactional_id: Option<&str>) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            transactional_id: transactional_id.map(text),
+            ..Self::default()
+        }
     }
 
-    /// Returns the offset of the record, unless the response has none or only a forecast.
+    /// Sends one batch. Returns its offset, unless the response has none or only a forecast.
     pub(crate) fn send(
         &mut self,
         proxies: &mut Proxies,
         partition: i32,
-        record: Record,
+        records: &[Record],
     ) -> Result<Option<i64>> {
         let (id, epoch) = self.identity(proxies)?;
         let sequence = self.sequences.get(&partition).copied().unwrap_or(0);
         let numbers =
             [&id.0.to_be_bytes()[..], &epoch.to_be_bytes(), &sequence.to_be_bytes()].concat();
-        let mut batch = patched(&plain(&[record]), 43, &numbers);
+        let codec = Codec::ALL[(self.batches + 1) % Codec::ALL.len()];
+        let mut batch = patched(&batch::encode(records, codec)?, 43, &numbers);
         if let Some(name) = &self.transactional_id {
             let topic = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default();
-            let topic = topic.with_name(text(self.topic)).with_partitions(vec![partition]);
+            let topic = topic.with_name(text(&self.topic)).with_partitions(vec![partition]);
             let request = AddPartitionsToTxnRequest::default()
                 .with_v3_and_below_transactional_id(name.clone())
                 .with_v3_and_below_producer_id(id)
@@ -177,10 +186,11 @@ impl Producer {
             answer(results[0].results_by_partition[0].partition_error_code, ())
                 .context("AddPartitionsToTxn")?;
             // This attribute marks a batch as transactional.
-            batch = patched(&batch, 22, &[0x10]);
+            batch = patched(&batch, 22, &[batch[22] | 0x10]);
         }
         let offset = self.produce(proxies, partition, batch.clone())?;
-        self.sequences.insert(partition, sequence + 1);
+        self.sequences.insert(partition, sequence + records.len() as i32);
+        self.batches += 1;
         self.last = Some((partition, batch, offset.unwrap_or(-1)));
         Ok(offset)
     }
@@ -219,7 +229,7 @@ impl Producer {
     }
 
     fn produce(&self, proxies: &mut Proxies, partition: i32, batch: Bytes) -> Result<Option<i64>> {
-        let request = produce_request(self.topic, partition, batch);
+        let request = produce_request(&self.topic, partition, batch);
         let response =
             proxies.ask(9, &request.with_transactional_id(self.transactional_id.clone()))?;
         let part = &response.responses[0].partition_responses[0];

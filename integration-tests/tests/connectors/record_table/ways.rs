@@ -39,6 +39,12 @@ pub(super) struct Topic {
     pub(super) stored: String,
 }
 
+impl Topic {
+    pub(super) fn is_of_bus(&self) -> bool {
+        self.name.starts_with("bus.")
+    }
+}
+
 pub(super) struct Server {
     pub(super) shell: Shell,
     pub(super) broker: SocketAddr,

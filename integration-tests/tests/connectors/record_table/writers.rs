@@ -8,12 +8,13 @@ use ferromq_client::{Message, Options, Producer};
 use integration_tests::ask;
 use integration_tests::wire::Wire;
 use protocol::header::send::Send;
-use protocol::kafka::batch::Record;
+use protocol::kafka::batch::{self, Batch, Record};
+use protocol::kafka::codec::Codec;
 use protocol::properties;
 use protocol::request::RequestCode;
 use serde_json::{Value, json};
 
-use super::client::{Client, plain, retry};
+use super::client::{Client, fetch_request, retry};
 use super::readers::{http, wait_for_records};
 use super::ways::{Server, Topic};
 use super::{assert_has_records, shortened};
@@ -32,7 +33,8 @@ pub(super) struct Writer {
 
 pub(super) fn of_protocols() -> Vec<Writer> {
     vec![
-        Writer { name: "kafka", write: Box::new(kafka) },
+        Writer { name: "kafka", write: Box::new(kafka_messages) },
+        Writer { name: "batches", write: Box::new(kafka_batches) },
         Writer { name: "remoting", write: Box::new(remoting) },
         Writer { name: "grpc", write: Box::new(grpc) },
         Writer { name: "http", write: Box::new(http_api) },
@@ -104,11 +106,35 @@ fn stored(server: &Server, topic: &Topic, mut sent: Vec<Record>) -> Vec<Record> 
     found
 }
 
-fn kafka(server: &Server, topic: &Topic) -> Vec<Record> {
+/// The broker stores each record as a message.
+fn kafka_messages(server: &Server, topic: &Topic) -> Vec<Record> {
+    if !topic.is_of_bus() {
+        let line = format!("topic update {} --attribute kafka.storage=messages", topic.name);
+        server.shell.ok(&line, "");
+    }
+    kafka(server, topic, false)
+}
+
+/// The broker stores each batch whole, unless the topic is a bus.
+fn kafka_batches(server: &Server, topic: &Topic) -> Vec<Record> {
+    kafka(server, topic, !topic.is_of_bus())
+}
+
+/// Sends one batch with each codec.
+fn kafka(server: &Server, topic: &Topic, is_whole: bool) -> Vec<Record> {
     let mut client = Client::connect(server.shell.proxy);
     let sent = awkward_records();
-    retry(|| client.produce(&topic.name, 0, plain(&sent)));
-    stored(server, topic, sent)
+    let batches = sent.chunks(sent.len().div_ceil(Codec::ALL.len()));
+    for (records, codec) in batches.zip(Codec::ALL.into_iter().rev()) {
+        retry(|| client.produce(&topic.name, 0, batch::encode(records, codec).unwrap()));
+    }
+    let found = stored(server, topic, sent);
+
+    let response = client.ask(12, &fetch_request(&topic.name, &[(0, 0)]));
+    let mut fetched = response.responses[0].partitions[0].records.clone().unwrap();
+    let first = Batch::split(&mut fetched).unwrap().unwrap();
+    assert_eq!(first.is_compressed(), is_whole, "{}", topic.name);
+    found
 }
 
 fn text(bytes: &Bytes) -> &str {

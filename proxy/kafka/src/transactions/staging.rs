@@ -95,7 +95,8 @@ impl Partition<'_> {
                 Some(verdict) => return Err(NotStaged::Verdict(verdict)),
             }
 
-            let begins = (state.topic, state.epoch) != (id, sequence.epoch) || !state.is_in_transaction();
+            let begins =
+                (state.topic, state.epoch) != (id, sequence.epoch) || !state.is_in_transaction();
             let mut orphan = None;
             if begins {
                 orphan = Box::pin(self.begin(state, &batches[0])).await?;
@@ -107,11 +108,16 @@ impl Partition<'_> {
             };
 
             let count = row.state.transaction.as_ref().map_or(0, |staging| staging.count);
-            server.receipts.update(self.transactional_id, producer, row.state.number(), |receipt| {
-                let counts = receipt.topics.entry(topic.kafka_name.clone()).or_default();
-                let known = counts.entry(partition).or_default().entry(id).or_default();
-                *known = count.max(*known);
-            });
+            server.receipts.update(
+                self.transactional_id,
+                producer,
+                row.state.number(),
+                |receipt| {
+                    let counts = receipt.topics.entry(topic.kafka_name.clone()).or_default();
+                    let known = counts.entry(partition).or_default().entry(id).or_default();
+                    *known = count.max(*known);
+                },
+            );
             server.producers.keep(attempts.slot, row);
             // Only the append has shown that the state was current.
             report_dropped(server, orphan).await;
@@ -146,7 +152,8 @@ impl Partition<'_> {
 
         let next_offset = end.map_err(AppendError::from)?;
         let is_prepared = batch.converted_bytes == 0 || state.staged.is_some();
-        state.transaction = Some(Staging { number, next_offset, is_prepared, ..Staging::default() });
+        state.transaction =
+            Some(Staging { number, next_offset, is_prepared, ..Staging::default() });
         Ok(orphan)
     }
 

@@ -127,7 +127,9 @@ pub(in crate::produce) fn is_ready_inside(broker: &Broker) -> bool {
 pub(crate) fn with_exact_code(request: &Command<'_>, code: ReplyCode, refusal: Refusal) -> Refusal {
     use RequestCode::{AppendBatches, AppendCopies, ChangeStaging};
 
-    let is_exact = [AppendCopies, AppendBatches, ChangeStaging].map(RequestCode::to_wire).contains(&request.code);
+    let is_exact = [AppendCopies, AppendBatches, ChangeStaging]
+        .map(RequestCode::to_wire)
+        .contains(&request.code);
     if is_exact { Refusal { code, ..refusal } } else { refusal }
 }
 

@@ -85,7 +85,8 @@ pub(super) fn apply(
         Some(guard) => check_guard(broker, &config, guard, action, client.is_checked)?,
         None => None,
     };
-    let replicas = partition.as_ref().map_or(Ok(1), |partition| replicas(broker, &partition.topic))?;
+    let replicas =
+        partition.as_ref().map_or(Ok(1), |partition| replicas(broker, &partition.topic))?;
 
     let state_queue = queue_of_key(broker, &producers_topic(&config.name), &key)?;
     let pieces = Pieces::of(broker, &key)?;
@@ -110,11 +111,12 @@ pub(super) fn apply(
     let Group { state, mut batch, .. } = group;
     batch.make_group(0);
 
-    let loads = Vec::from_iter(partition.iter().filter(|_| !copied.is_empty()).map(|partition| Load {
-        topic: &partition.topic.name,
-        messages: copied.iter().map(|copy| copy.batch.records as u64).sum(),
-        bytes: copied.iter().map(|copy| copy.batch.body.len() as u64).sum(),
-    }));
+    let loads =
+        Vec::from_iter(partition.iter().filter(|_| !copied.is_empty()).map(|partition| Load {
+            topic: &partition.topic.name,
+            messages: copied.iter().map(|copy| copy.batch.records as u64).sum(),
+            bytes: copied.iter().map(|copy| copy.batch.body.len() as u64).sum(),
+        }));
     if let Some(account) = &client.account {
         account.check(broker, &loads).map_err(Refusal::from)?;
     }
@@ -123,7 +125,8 @@ pub(super) fn apply(
     let now_ms = clock::now_ms();
     let begun = traces::begin().filter(|_| !copied.is_empty());
     let expectation = expected.map_or(Expected::Nothing, Expected::Offset);
-    let condition = Condition { queue: state_queue, key: key.clone().into(), expected: expectation };
+    let condition =
+        Condition { queue: state_queue, key: key.clone().into(), expected: expectation };
     let write = || append(broker, &mut batch, &condition, (pieces, known), now_ms);
     let appended = producers::with_stored(broker, &key, write)??;
 
@@ -171,7 +174,8 @@ impl Group<'_> {
         pieces.push(&mut self.batch, number, first, batches)?;
 
         let are_small = batches.iter().all(|batch| batch.body.len() <= UNSAVED_BATCH_BYTES_MAX);
-        let continued = self.state.staged.filter(|staged| continues && are_small && staged.end == first);
+        let continued =
+            self.state.staged.filter(|staged| continues && are_small && staged.end == first);
         let unsaved = continued.map(|staged| staged.unsaved.saturating_add(count));
         let unsaved = unsaved.filter(|unsaved| *unsaved <= UNSAVED_PIECES_MAX).unwrap_or(0);
         self.state.staged = Some(Staged { number, end: staging.count, unsaved });
@@ -191,7 +195,8 @@ impl Group<'_> {
         let mut found = Vec::from_iter(sent.iter().map(Found::copy_of));
         if found.is_empty() && staging.copied < staging.count {
             if let (Some(pieces), Some((_, end))) = (self.pieces, staging.source(staging.copied)) {
-                let divisor = if topic.config.stores_kafka_batches() { 1 } else { USUAL_COMPRESSION };
+                let divisor =
+                    if topic.config.stores_kafka_batches() { 1 } else { USUAL_COMPRESSION };
                 let limits = (STEP_BYTES_MAX / divisor, batches_max as usize);
                 found = pieces.read_step(staging.number, staging.copied..end, limits)?;
             }
@@ -243,7 +248,9 @@ impl Group<'_> {
         let transaction = self.state.transaction.as_ref();
         let has_ended =
             transaction.is_none_or(|staging| staging.is_closed && staging.copied >= staging.count);
-        if let (Some(staged), Some(pieces)) = (self.state.staged.take_if(|_| has_ended), self.pieces) {
+        if let (Some(staged), Some(pieces)) =
+            (self.state.staged.take_if(|_| has_ended), self.pieces)
+        {
             pieces.push_deletion(&mut self.batch, staged)?;
         }
         if let Some(staged) = &mut self.state.staged {
@@ -302,7 +309,9 @@ fn append(
         compaction.append(&broker.store, batch, condition, now_ms)?.map_err(|error| {
             broker.stats.flow.put_failed(&error, batch.len());
             match error {
-                AppendError::DiskFull { .. } => Refusal { code: ReplyCode::DiskFull, ..refused(error) },
+                AppendError::DiskFull { .. } => {
+                    Refusal { code: ReplyCode::DiskFull, ..refused(error) }
+                }
                 error => refused(error),
             }
         })

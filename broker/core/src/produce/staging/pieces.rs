@@ -131,7 +131,8 @@ impl<'a> Pieces<'a> {
     pub(super) fn read(&self, number: u64, index: u32) -> Result<Option<Found>, Refusal> {
         let key = piece_key(self.key, number, index);
         let compaction = &self.broker.state.compaction;
-        let newest = compaction.newest(&self.broker.store, self.queue, key.as_bytes(), Access::Blocking);
+        let newest =
+            compaction.newest(&self.broker.store, self.queue, key.as_bytes(), Access::Blocking);
         let Some(bytes) = newest.map_err(unreadable)? else { return Ok(None) };
 
         let (record, _) = Record::decode(&bytes).map_err(unreadable)?;

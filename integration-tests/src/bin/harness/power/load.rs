@@ -11,9 +11,13 @@ use integration_tests::demo::master_address;
 use integration_tests::groups::{self, Counter};
 use integration_tests::wire::{Wire, success};
 use protocol::header::send::SendMessageReply;
+use protocol::kafka::batch::Record;
 use remoting::clock;
 
+use crate::kafka::{Producer, Proxies, is_temporary};
+
 const SENDS_IN_FLIGHT: usize = 4;
+const KAFKA_BATCH_RECORDS: usize = 5;
 const BODY_BYTES: usize = 300;
 const BATCH_PAUSE: Duration = Duration::from_millis(5);
 const GROUP_PAUSE: Duration = Duration::from_millis(20);
@@ -30,6 +34,7 @@ pub(crate) type Acknowledged = BTreeMap<u64, i64>;
 pub(crate) struct Load {
     last_sent: AtomicU64,
     last_acknowledged: AtomicU64,
+    last_acknowledged_record: AtomicU64,
     stopped: AtomicBool,
 }
 
@@ -56,6 +61,42 @@ impl Load {
         acknowledged
     }
 
+    /// Sends compressed batches of an idempotent Kafka producer to the queue of [`Load::run`], until
+    /// [`Load::stop`]. It repeats a batch after a temporary error, through the next broker.
+    pub(crate) fn run_kafka(&self, brokers: Vec<SocketAddr>, topic: &str) -> Acknowledged {
+        let mut acknowledged = Acknowledged::new();
+        let mut brokers = Proxies::new(brokers, None, SEND_TIMEOUT);
+        let mut producer = Producer::new(topic, None);
+        let mut numbers = Vec::new();
+        while !self.stopped.load(Ordering::SeqCst) {
+            if numbers.is_empty() {
+                numbers.extend((0..KAFKA_BATCH_RECORDS).map(|_| self.next_number()));
+            }
+            let records = Vec::from_iter(numbers.iter().map(|number| Record {
+                value: Some(format!("{number:<BODY_BYTES$}").into()),
+                ..Record::default()
+            }));
+
+            match producer.send(&mut brokers, 0, &records) {
+                Ok(offset) => {
+                    self.last_acknowledged_record.fetch_max(numbers[0], Ordering::SeqCst);
+                    let offsets = offset.into_iter().flat_map(|first| first..);
+                    acknowledged.extend(numbers.drain(..).zip(offsets));
+                    std::thread::sleep(GROUP_PAUSE);
+                    continue;
+                }
+                Err(error) if is_temporary(&error) => brokers.disconnect(),
+                // The cut has taken confirmed batches. The round decides whether it may.
+                Err(_) => {
+                    producer = Producer::new(topic, None);
+                    numbers.clear();
+                }
+            }
+            std::thread::sleep(FAILURE_PAUSE);
+        }
+        acknowledged
+    }
+
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::SeqCst);
     }
@@ -67,6 +108,11 @@ impl Load {
     /// Whether a message with a higher number than this was acknowledged.
     pub(crate) fn succeeded_after(&self, number: u64) -> bool {
         self.last_acknowledged.load(Ordering::SeqCst) > number
+    }
+
+    /// The same for the records of the Kafka producer.
+    pub(crate) fn kafka_succeeded_after(&self, number: u64) -> bool {
+        self.last_acknowledged_record.load(Ordering::SeqCst) > number
     }
 
     fn next_number(&self) -> u64 {

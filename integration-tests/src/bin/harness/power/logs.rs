@@ -5,11 +5,11 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
-use integration_tests::wire::Wire;
+use integration_tests::wire::{Wire, bodies};
 use protocol::body::EpochEntryCache;
-use protocol::json;
 use protocol::record::{Record, RecordError};
 use protocol::request::RequestCode;
+use protocol::{json, whole_batch};
 
 use crate::power::group::Node;
 use crate::power::load::number_of;
@@ -22,7 +22,11 @@ pub(crate) fn messages(broker: &Node, topic: &str, from: usize) -> Result<BTreeS
     while let Some(rest) = log.get(position..) {
         match Record::decode(rest) {
             Ok((record, size)) if record.check_body().is_ok() => {
-                numbers.extend(number_of(record.body).filter(|_| record.topic == topic));
+                if record.topic == topic {
+                    let messages = whole_batch::open_all(rest[..size].to_vec().into())?;
+                    numbers
+                        .extend(bodies(&messages).iter().filter_map(|it| number_of(it.as_bytes())));
+                }
                 position += size;
             }
             Err(RecordError::Blank { size: size @ 1.. }) => position += size as usize,

@@ -5,10 +5,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use integration_tests::ask;
 use integration_tests::cluster::{a_moment, until, until_ok};
 use integration_tests::groups;
 use integration_tests::image::freeze;
 use integration_tests::wire::Wire;
+use protocol::header::topic::CreateTopic;
 use remoting::clock;
 
 use crate::power::group::Group;
@@ -18,6 +20,8 @@ use crate::power::plan::{Others, Round};
 
 /// How long the next machine waits for a returning broker to open its port.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(3);
+/// One of this many rounds stores Kafka's batches as single messages.
+const ROUNDS_PER_MESSAGES_FORM: usize = 5;
 
 /// The figures of a round that passed.
 #[derive(Debug)]
@@ -52,18 +56,28 @@ impl Cut {
 pub(crate) fn run(group: &mut Group, round: &Round) -> Result<Figures> {
     let topic = format!("round-{}", round.number);
     until_ok("the creation of a topic", || {
-        groups::create_topics(&mut Wire::connect(group.brokers[group.master()?].address)?, &topic)
+        let mut wire = Wire::connect(group.brokers[group.master()?].address)?;
+        groups::create_topics(&mut wire, &topic)?;
+        if round.number.is_multiple_of(ROUNDS_PER_MESSAGES_FORM) {
+            let attributes = Some("+kafka.storage=messages".to_owned());
+            wire.ask(&CreateTopic { attributes, ..ask::topic(&topic, 4) })?;
+        }
+        Ok(())
     })?;
     settle(group)?;
     let load = Load::default();
     let nameserver = group.nameserver;
+    let brokers = Vec::from_iter(group.brokers.iter().map(|broker| broker.address));
     let (outcome, acknowledged, appended) = std::thread::scope(|scope| {
         let producer = scope.spawn(|| load.run(nameserver, &topic));
         let appender = scope.spawn(|| load.run_groups(nameserver, &topic));
+        let kafka = scope.spawn(|| load.run_kafka(brokers, &topic));
         let outcome = cut_and_return(group, round, &topic, &load);
         load.stop();
         let appended = appender.join().expect("the producer of groups panicked");
-        (outcome, producer.join().expect("the producer panicked"), appended)
+        let mut acknowledged = producer.join().expect("the producer panicked");
+        acknowledged.extend(kafka.join().expect("the Kafka producer panicked"));
+        (outcome, acknowledged, appended)
     });
     let (cut, writable_after) = outcome?;
     settle(group)?;
@@ -81,6 +95,7 @@ fn cut_and_return(
     load: &Load,
 ) -> Result<(Cut, Duration)> {
     until("the first successful send", || load.succeeded_after(0).then_some(()))?;
+    until("the first successful Kafka batch", || load.kafka_succeeded_after(0).then_some(()))?;
     sleep(round.load_time);
     // The plan calls the master 0.
     let master = group.master()?;
@@ -105,6 +120,9 @@ fn cut_and_return(
         load.succeeded_after(last_sent).then_some(())
     })?;
     let writable_after = all_started.elapsed();
+    until("a successful Kafka batch after all machines returned", || {
+        load.kafka_succeeded_after(last_sent).then_some(())
+    })?;
     group.master()?;
     Ok((cut, writable_after))
 }
@@ -176,7 +194,8 @@ fn settle(group: &mut Group) -> Result<()> {
     Ok(())
 }
 
-/// Checks that a consumer finds each acknowledged message at its offset. Returns how many no disk had after the cut.
+/// Checks that a consumer finds each acknowledged message at its offset, and none twice. Returns how many no disk had
+/// after the cut.
 fn check_messages(
     group: &Group,
     round: &Round,
@@ -192,6 +211,9 @@ fn check_messages(
         (bodies.len() as i64 > last_offset).then_some(bodies)
     })?;
     let queue: Vec<_> = queue.iter().map(|body| number_of(body.as_bytes())).collect();
+    let mut seen = BTreeSet::new();
+    let repeated = queue.iter().flatten().find(|number| !seen.insert(**number));
+    ensure!(repeated.is_none(), "the message {repeated:?} is stored twice");
     let missing = acknowledged.iter().filter(|(number, offset)| {
         queue.get(**offset as usize).copied().flatten() != Some(**number)
     });

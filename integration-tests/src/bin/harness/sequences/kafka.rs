@@ -16,19 +16,29 @@ use crate::sequences::model::{self, KEYS, KafkaState, Topic};
 use crate::soak::ledger::{Stamp, Violation};
 
 const OPEN_MS: i64 = 3000;
+const BATCH_RECORDS_MAX: usize = 3;
 
-/// Repeats the last batch, and sends the next record. A failed send is repeated before any other.
+/// Repeats the last batch, and sends the next one. A failed send is repeated before any other.
 pub(crate) fn send(proxies: &mut Proxies, topic: &mut Topic) -> Result<()> {
     flush(proxies, topic, 0)?;
-    let number = topic.count() + 1;
+    let first = topic.count() + 1;
     let now_ms = clock::now_ms();
     let sending = topic.kind.sending;
     let count = proxies.partitions(topic.kind.name)?;
-    let partition = if sending == Sending::Ordered { count - 1 } else { number as i32 % count };
+    let batches = topic.kafka.producer.batches;
+    let (partition, records) = match sending {
+        Sending::Ordered => (count - 1, 1 + batches % BATCH_RECORDS_MAX),
+        // A key must always have the same partition.
+        Sending::Keyed => (first as i32 % count, 1),
+        _ => (batches as i32 % count, 1 + batches % BATCH_RECORDS_MAX),
+    };
+
     let rolled_back = sending == Sending::Transactional && topic.kafka.transactions % 3 == 2;
-    let stamp = Stamp { number, due_ms: now_ms, rolled_back };
-    topic.send(stamp);
-    topic.kafka.pending = Some((stamp, partition));
+    let stamps =
+        (first..).take(records).map(|number| Stamp { number, due_ms: now_ms, rolled_back });
+    let stamps = Vec::from_iter(stamps);
+    stamps.iter().for_each(|stamp| topic.send(*stamp));
+    topic.kafka.pending = Some((stamps, partition));
     flush(proxies, topic, 0)
 }
 
@@ -49,12 +59,14 @@ pub(crate) fn flush(proxies: &mut Proxies, topic: &mut Topic, time_ms: i64) -> R
 fn complete_send(proxies: &mut Proxies, topic: &mut Topic) -> Result<()> {
     let state = &mut topic.kafka;
     let has_lost_queues = topic.before_removal > 0;
-    let Some((stamp, partition)) = state.pending else { return Ok(()) };
+    let Some((stamps, partition)) = state.pending.clone() else { return Ok(()) };
     let is_removed = |error: &anyhow::Error| has_lost_queues && has_code(error, PolicyViolation);
     state.producer.repeat(proxies).or_else(|it| if is_removed(&it) { Ok(()) } else { Err(it) })?;
-    let key = Some((stamp.number % KEYS).to_string().into());
-    let record = Record { key, time_ms: stamp.due_ms, ..record(json!({"number": stamp.number})) };
-    let offset = match state.producer.send(proxies, partition, record) {
+    let records = Vec::from_iter(stamps.iter().map(|stamp| {
+        let key = Some((stamp.number % KEYS).to_string().into());
+        Record { key, time_ms: stamp.due_ms, ..record(json!({"number": stamp.number})) }
+    }));
+    let offset = match state.producer.send(proxies, partition, &records) {
         Err(error) if is_removed(&error) => {
             state.pending = None;
             return Ok(());
@@ -63,17 +75,19 @@ fn complete_send(proxies: &mut Proxies, topic: &mut Topic) -> Result<()> {
     };
     state.pending = None;
     if let Some(offset) = offset {
-        let mut earlier = state.places.range(..stamp.number).map(|it| it.1);
+        let mut earlier = state.places.range(..stamps[0].number).map(|it| it.1);
         ensure!(
             earlier.all(|it| it.0 != partition || it.1 < offset),
             "partition {partition} went back to offset {offset}"
         );
-        check_place(&mut state.places, stamp.number, (partition, offset))?;
+        for (stamp, offset) in stamps.iter().zip(offset..) {
+            check_place(&mut state.places, stamp.number, (partition, offset))?;
+        }
     }
     if topic.kind.sending == Sending::Transactional {
-        state.open.push(stamp);
+        state.open.extend(stamps);
     } else {
-        topic.acknowledge(stamp);
+        stamps.into_iter().for_each(|stamp| topic.acknowledge(stamp));
     }
     Ok(())
 }

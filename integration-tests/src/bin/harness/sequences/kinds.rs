@@ -42,6 +42,8 @@ impl Kind {
 pub(crate) enum Sending {
     /// To all queues in turn, with these properties.
     Spread(&'static [(&'static str, &'static str)]),
+    /// Kafka's batches and RocketMQ's messages alternate in all queues.
+    Mixed,
     /// With one order key, whose queue is the last one.
     Ordered,
     /// With a few keys, whose values replace each other.
@@ -131,6 +133,8 @@ pub(crate) static KINDS: &[Kind] = &[
     kind("kafka-consumer", "--static", PLAIN, &[("leasing", PULL)]),
     kind("kafka-share-static", "--static", PLAIN, &[("welding", Reader::Pop)]),
     kind("kafka-share-ordinary", "--queues 2", PLAIN, &[("printing", Reader::Pop)]),
+    kind("kafka-mixed", "--queues 2", Sending::Mixed, &[("tallying", PULL), ("baking", Reader::Pop), ("weighing", FAILING_PULL), ("echoing", COPY)]),
+    kind("kafka-monthly", "--queues 2 --attribute retention.ms=2592000000", Sending::Mixed, &[("kafka-monthly", Reader::Stored)]),
 ];
 
 /// The kinds of state that belong to the deployment instead of a topic.

@@ -41,8 +41,8 @@ pub(crate) struct Place {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KafkaState {
     pub(crate) producer: Producer,
-    /// The record that is not confirmed yet, with its partition.
-    pub(crate) pending: Option<(Stamp, i32)>,
+    /// The batch that is not confirmed yet, with its partition.
+    pub(crate) pending: Option<(Vec<Stamp>, i32)>,
     /// The records of the open transaction.
     pub(crate) open: Vec<Stamp>,
     pub(crate) is_ending: bool,

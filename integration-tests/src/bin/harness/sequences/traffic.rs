@@ -39,9 +39,11 @@ const PREPARED: i32 = 4;
 const COMMIT: i32 = 8;
 const ROLLBACK: i32 = 12;
 
-/// Sends the next message of a topic.
+/// Sends the next message or batch of a topic, or one of each.
 pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -> Result<()> {
-    if topic.kind.is_kafka() {
+    if topic.kind.sending == Sending::Mixed {
+        kafka::send(proxies, topic)?;
+    } else if topic.kind.is_kafka() {
         return kafka::send(proxies, topic);
     }
     let &Kind { name, sending, .. } = topic.kind;
@@ -61,6 +63,7 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
     let due = stamp.due_ms.to_string();
     let own: &[(&str, &str)] = match sending {
         Sending::Spread(properties) => properties,
+        Sending::Mixed => &[],
         Sending::Ordered => &[("__SHARDINGKEY", "key")],
         Sending::Keyed => &[("KEYS", key.as_str())],
         Sending::Delayed => &[("TIMER_DELIVER_MS", due.as_str())],

@@ -83,7 +83,7 @@ impl Upgrade {
         for (name, _) in OUTCOMES {
             let mut producer = Producer::new(PENDING, Some(name));
             for partition in 0..2 {
-                retry(|| producer.send(&mut proxies, partition, record(name)))?;
+                retry(|| producer.send(&mut proxies, partition, &[record(name)]))?;
             }
             pending.push(producer);
         }

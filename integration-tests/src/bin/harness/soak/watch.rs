@@ -11,8 +11,8 @@ use remoting::clock;
 use crate::soak::bulk::{self, Bulk, LOG_SECONDS, RECORD_BYTES};
 use crate::soak::faults::{self, Fault};
 use crate::soak::full_disk;
-use crate::soak::paths::Run;
-use crate::soak::site::Site;
+use crate::soak::paths::{Path, Run};
+use crate::soak::site::{MAIN, Site, command, current_program};
 use crate::soak::usage::Usage;
 
 pub(crate) const TICK: Duration = Duration::from_millis(250);
@@ -84,6 +84,7 @@ impl<'a, 'b> Watch<'a, 'b> {
             if number % FAULTS_PER_FULL_DISK == 1 {
                 self.fill_disk(number / FAULTS_PER_FULL_DISK % 2 == 1).context("the full disk")?;
             }
+            self.change_storage(number)?;
             self.inject(number, &fault).with_context(|| format!("fault {number}"))?;
             if self.started.elapsed() >= self.next_report {
                 self.next_report += REPORT_INTERVAL;
@@ -91,6 +92,21 @@ impl<'a, 'b> Watch<'a, 'b> {
             }
         }
         self.recover()
+    }
+
+    /// During every third fault, the topics of Kafka's producers store messages instead of batches.
+    fn change_storage(&mut self, fault: u32) -> Result<()> {
+        let form = match fault % 3 {
+            0 => "batches",
+            2 => "messages",
+            _ => return Ok(()),
+        };
+        self.until("a healthy cluster", RECOVERY_MAX, |site| site.health())?;
+        for topic in Path::OF_KAFKA.map(Path::topic) {
+            let line = format!("topic update {topic} --attribute kafka.storage={form} --yes");
+            command(&current_program(), &MAIN, &line, "")?;
+        }
+        Ok(())
     }
 
     fn fill_disk(&mut self, deletes: bool) -> Result<()> {

@@ -36,6 +36,7 @@ pub(crate) static OPERATIONS: &[Operation] = &[
     operation("kill-master", |world| world.sites[world.active].has_replica, groups::kill_master),
     operation("outage", has_two_groups, groups::outage),
     operation("change-queues", |world| world.topics.iter().any(topics::is_ordinary), topics::change_queues),
+    operation("change-storage", |world| world.topics.iter().any(topics::has_batches), topics::change_storage),
     operation("move-queue", |world| has_two_groups(world) && world.topics.iter().any(topics::is_static), topics::move_queue),
     operation("purge", |world| world.topics.iter().any(topics::is_ordinary), topics::purge),
     operation("recreate", |world| world.topics.iter().any(topics::is_ordinary), topics::recreate),

@@ -21,6 +21,10 @@ pub(super) fn is_ordinary(topic: &Topic) -> bool {
     !is_static(topic)
 }
 
+pub(super) fn has_batches(topic: &Topic) -> bool {
+    topic.kind.is_kafka() && topic.kind.sending != Sending::Keyed
+}
+
 pub(super) fn has_group(topic: &Topic) -> bool {
     topic.paths.iter().any(Path::is_group)
 }
@@ -62,6 +66,18 @@ pub(super) fn change_queues(world: &mut World) -> Result<()> {
         plan.says(name, "hide") && covers(&plan, path) || is_archive && plan.names(path.name)
     });
     world.produce(4);
+    Ok(())
+}
+
+/// Stores some of Kafka's batches as single messages, and then leaves the topic with either form.
+pub(super) fn change_storage(world: &mut World) -> Result<()> {
+    let (_, name) = choose(world, has_batches)?;
+    let last = if world.random.random() { "batches" } else { "messages" };
+    for form in ["messages", last] {
+        let line = format!("topic update {name} --attribute kafka.storage={form} --yes");
+        world.run(Clients::Running, &line)?;
+        world.produce(2);
+    }
     Ok(())
 }
 
