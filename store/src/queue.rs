@@ -80,7 +80,8 @@ impl Unit {
     /// The first offset of the entry, given any of its offsets.
     pub fn first_offset(&self, offset: i64) -> i64 {
         let index = (offset as u32).wrapping_sub(self.tags_code as u32);
-        if self.is_kafka_batch() { offset - i64::from(index) } else { offset }
+        // Even a damaged entry contains the offset, so a reader never moves backwards.
+        offset - i64::from(index.min(self.offsets() - 1))
     }
 
     /// The entry as it concerns the message at `offset`. In a Kafka batch, that message has its own position, and its

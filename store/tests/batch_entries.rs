@@ -165,6 +165,29 @@ fn a_batch_is_visible_only_when_it_is_confirmed_even_in_a_queue_file() {
 }
 
 #[test]
+fn a_damaged_number_of_offsets_fails_the_read_and_skips_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_raised(large_files(dir.path()));
+    checkpoint(&store);
+    let queue = store.queue("t", 0).unwrap();
+    let mut batch = Batch::new();
+    (0..300).for_each(|_| push_batch(&store, &mut batch, queue, 2));
+    store.append(&mut batch, NOW).unwrap();
+    checkpoint(&store);
+
+    let path = dir.path().join("ferromq/queues/0000000001.units");
+    let mut bytes = std::fs::read(&path).unwrap();
+    let tags_code = 24 + 100 * UNIT + 12;
+    assert_eq!(bytes[tags_code..][..8], [0x4b, 0x42, 0, 2, 0, 0, 0, 200]);
+    bytes[tags_code + 3] = 10;
+    std::fs::write(&path, bytes).unwrap();
+
+    let error = store.units(queue, 200, 1).unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::InvalidData);
+    assert_eq!(store.units(queue, 256, 1).unwrap().1[0].first_offset(256), 256);
+}
+
+#[test]
 fn a_batch_needs_the_level_a_valid_count_and_room_in_a_log_file() {
     let dir = tempfile::tempdir().unwrap();
     let store = common::open(dir.path());

@@ -24,8 +24,8 @@ const BATCHES_MAGIC: u32 = 0xFE44_0CB2;
 const BLOCK_HEAD: usize = 24;
 /// The limit of such a block, so that its number of offsets fits into 32 bits and its table into 4 KiB.
 const BATCHES_ENTRIES_MAX: usize = 1 << 16;
-/// A table follows the entries of such a block. It has a row for this many entries: their first offset, counted from
-/// that of the block (u32).
+/// A table follows the entries of such a block. It has a row for this many entries: the offset after them, counted from
+/// the first of the block (u32).
 const ROW_ENTRIES: usize = 64;
 const ROW_BYTES: usize = 4;
 
@@ -343,27 +343,8 @@ impl QueueFile {
         Ok(is_read)
     }
 
-    /// The first entry of the table's last row that begins at or before the offset `skip`.
-    fn find_row(&self, extent: &Extent, skip: u32, may_wait: bool) -> io::Result<Option<Place>> {
-        if skip == 0 || extent.entries as usize <= ROW_ENTRIES {
-            return Ok(Some(Place::default()));
-        }
-
-        let mut table = [0; BATCHES_ENTRIES_MAX / ROW_ENTRIES * ROW_BYTES];
-        let table = table.get_mut(..extent.table_bytes()).ok_or(io::ErrorKind::InvalidData)?;
-        let at = u64::from(extent.at) + u64::from(extent.entries) * UNIT as u64;
-        if !self.read(at, may_wait, table)? {
-            return Ok(None);
-        }
-
-        let rows = table.as_chunks::<ROW_BYTES>().0;
-        let after = rows.partition_point(|row| u32::from_be_bytes(*row) <= skip);
-        let row = after.checked_sub(1).ok_or(io::ErrorKind::InvalidData)?;
-        let offsets = u32::from_be_bytes(rows[row]) as usize;
-        Ok(Some(Place { entries: row * ROW_ENTRIES, offsets }))
-    }
-
-    /// Like [`Files::read`], for an extent with batches.
+    /// Like [`Files::read`], for an extent with batches. It reads whole rows of entries, and compares them with the
+    /// table, because a damaged number of offsets would make readers skip messages.
     fn search(
         &self,
         extent: &Extent,
@@ -372,21 +353,40 @@ impl QueueFile {
         may_wait: bool,
         out: &mut Vec<u8>,
     ) -> io::Result<Option<u32>> {
-        let Some(row) = self.find_row(extent, skip, may_wait)? else { return Ok(None) };
-        let from = out.len();
-        let wanted = (ROW_ENTRIES - 1 + count).min(extent.entries as usize - row.entries);
-        if !self.read_entries(extent, row.entries, wanted, may_wait, out)? {
+        let damaged = || {
+            let text = format!("the queue file {} is damaged", self.path.display());
+            io::Error::new(io::ErrorKind::InvalidData, text)
+        };
+        let entries = extent.entries as usize;
+        let mut table = [0; BATCHES_ENTRIES_MAX / ROW_ENTRIES * ROW_BYTES];
+        let table = table.get_mut(..extent.table_bytes()).ok_or_else(damaged)?;
+        if !self.read(u64::from(extent.at) + (entries * UNIT) as u64, may_wait, table)? {
             return Ok(None);
         }
 
-        let place = Place::find(&out[from..], skip as usize - row.offsets);
-        if place.entries >= wanted.min(ROW_ENTRIES) {
-            let text = "a queue file does not match its table of offsets";
-            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        let rows = table.as_chunks::<ROW_BYTES>().0;
+        let offsets_before =
+            |row: usize| rows[..row].last().map_or(0, |it| u32::from_be_bytes(*it));
+        let row = rows.partition_point(|end| u32::from_be_bytes(*end) <= skip);
+        let end_row = (row + (ROW_ENTRIES - 1 + count).div_ceil(ROW_ENTRIES)).min(rows.len());
+        let first = offsets_before(row);
+        if !(first..offsets_before(end_row)).contains(&skip) {
+            return Err(damaged());
         }
+
+        let from = out.len();
+        let wanted = (end_row * ROW_ENTRIES).min(entries) - row * ROW_ENTRIES;
+        if !self.read_entries(extent, row * ROW_ENTRIES, wanted, may_wait, out)? {
+            return Ok(None);
+        }
+        if wanted + extra_offsets(&out[from..]) != (offsets_before(end_row) - first) as usize {
+            return Err(damaged());
+        }
+
+        let place = Place::find(&out[from..], (skip - first) as usize);
         out.drain(from..from + place.entries * UNIT);
         out.truncate(from + count * UNIT);
-        Ok(Some((row.offsets + place.offsets) as u32))
+        Ok(Some(first + place.offsets as u32))
     }
 }
 
@@ -394,11 +394,10 @@ impl QueueFile {
 fn table<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut table = Vec::new();
     let mut offsets = 0_u32;
-    for (index, unit) in pieces.flat_map(units).enumerate() {
-        if index.is_multiple_of(ROW_ENTRIES) {
-            table.extend_from_slice(&offsets.to_be_bytes());
-        }
-        offsets += unit.offsets();
+    let mut entries = pieces.flat_map(units).peekable();
+    while entries.peek().is_some() {
+        offsets += entries.by_ref().take(ROW_ENTRIES).map(|unit| unit.offsets()).sum::<u32>();
+        table.extend_from_slice(&offsets.to_be_bytes());
     }
     table
 }
