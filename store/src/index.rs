@@ -2,3 +2,4 @@
 
 pub(crate) mod keys;
 mod query;
+mod scan;

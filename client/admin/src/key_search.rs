@@ -1,5 +1,7 @@
 //! Finds the messages of a key that can be stored in several forms, such as text, an integer or Avro.
 
+use std::ops::ControlFlow;
+
 use futures_util::future::join_all;
 use protocol::kafka::has_key;
 use protocol::properties::{self, name};
@@ -9,7 +11,7 @@ use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::locate::{Located, PATIENCE};
 use crate::message::Message;
-use crate::query::MessageQuery;
+use crate::query::{MessageQuery, Searched};
 use crate::record::is_record;
 
 /// Whether a message has one of these values of `KEYS`.
@@ -31,9 +33,11 @@ impl Admin {
         let queries =
             forms.iter().map(|form| MessageQuery { max: 1, ..MessageQuery::new(topic, form) });
         let queries = Vec::from_iter(queries);
+        // A form counts as present unless a short scan rules it out.
+        let give_up = |_: Searched| ControlFlow::Break(());
         let mut probes = Vec::new();
         for query in &queries {
-            probes.push(cluster.find(query));
+            probes.push(cluster.find_reporting(query, &give_up));
         }
         let answers = join_all(probes).await;
 
@@ -61,15 +65,23 @@ impl Admin {
     }
 
     /// Finds at most `max` messages for each form of a key. It is an error if there are none.
-    pub(crate) async fn find_by_key(
+    ///
+    /// `progress` is called while a broker scans Kafka's batches, which have no key index.
+    pub async fn find_by_key(
         &self,
         topic: &str,
         forms: &[String],
         max: i32,
+        progress: &(dyn Fn(Searched) + Sync),
     ) -> Result<Vec<Message>, Error> {
+        let report = |searched: Searched| {
+            progress(searched);
+            ControlFlow::Continue(())
+        };
         let mut found = Vec::new();
         for form in forms {
-            match self.cluster.find(&MessageQuery { max, ..MessageQuery::new(topic, form) }).await {
+            let query = MessageQuery { max, ..MessageQuery::new(topic, form) };
+            match self.cluster.find_reporting(&query, &report).await {
                 Ok(messages) => found.extend(messages),
                 Err(error) if error.is(ReplyCode::NoMessage) => {}
                 Err(error) => return Err(error),

@@ -1,6 +1,8 @@
 //! Cluster-wide queries, which combine the responses of the cluster's servers.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::time::Duration;
 
 use protocol::body::{
     BrokerData, ClusterInfo, ConsumeStats, ConsumerConnection, ConsumerRunningInfo, GroupList,
@@ -13,7 +15,7 @@ use protocol::header::client::{GetConsumerConnectionList, GetConsumerRunningInfo
 use protocol::header::group::GetSubscriptionGroupConfig;
 use protocol::header::offset::{FLUSH, GetMaxOffset, SearchOffset, UpdateConsumerOffset};
 use protocol::header::pull::BEGIN_SNAPSHOT;
-use protocol::header::query::{QueryMessage, ViewMessage};
+use protocol::header::query::{QueryMessage, SCAN_MS, Unsearched, ViewMessage};
 use protocol::header::stats::{GetConsumeStats, ViewBrokerStatsData};
 use protocol::header::topic::{GetTopicConfig, GetTopicStatsInfo, QueryTopicConsumeByWho};
 use protocol::reply::ReplyCode;
@@ -348,9 +350,19 @@ impl Cluster {
             .map(drop)
     }
 
-    /// Searches all brokers of a topic for messages with a key, a tag or a unique id.
+    /// Searches all brokers of a topic for messages with a key, a tag or a unique id. Brokers scan Kafka's batches for a
+    /// key or a tag, which takes long in a large topic.
     pub async fn find(&self, query: &MessageQuery<'_>) -> Result<Vec<Message>, Error> {
-        let MessageQuery { topic, key, unique, max, begin, end, cluster, kind, last } = *query;
+        self.find_reporting(query, &|_| ControlFlow::Continue(())).await
+    }
+
+    /// Like [`Self::find`], and reports the progress of a scan. If `report` breaks, the result may be empty.
+    pub(crate) async fn find_reporting(
+        &self,
+        query: &MessageQuery<'_>,
+        report: &Report<'_>,
+    ) -> Result<Vec<Message>, Error> {
+        let MessageQuery { topic, key, unique, cluster, kind, .. } = *query;
         let route = self.route(topic).await.map_err(|error| {
             if !error.is(ReplyCode::TopicNotExist) {
                 return error;
@@ -360,45 +372,83 @@ impl Cluster {
                 format!("The topic[{topic}] not matched route info"),
             )
         })?;
+
         let mut found = Vec::new();
+        let mut is_complete = true;
         for broker in
             route.broker_datas.iter().filter(|it| cluster.is_none_or(|name| name == it.cluster))
         {
             let Some(address) = address_of(broker) else { continue };
-            let request = QueryMessage {
-                topic: topic.to_owned(),
-                key: key.to_owned(),
-                max_num: max,
-                begin_timestamp: begin,
-                end_timestamp: end,
-                index_type: kind.map(str::to_owned),
-                last_key: last.map(str::to_owned),
-            };
-            let mut fields = Fields::of(&request);
-            if unique {
-                fields = fields.with(UNIQUE, "true");
-            }
-            match self.with_fields(address, RequestCode::QueryMessage, fields, Vec::new()).await {
-                Ok(reply) => found.extend(
-                    decode_all(&reply.body).map_err(|error| Error::unreadable(address, error))?,
-                ),
-                Err(error) if error.is(ReplyCode::QueryNotFound) => {}
-                Err(error) => return Err(error),
-            }
+            is_complete &= self.find_at(address, query, report, &mut found).await?.is_continue();
         }
+
         found.retain(|it| match unique {
             true => it.unique_id() == Some(key),
             false if kind == Some("T") => it.topic == topic && it.tags() == Some(key),
             // The broker's index compares only hashes, so its results may include other keys.
             false => it.topic == topic && it.has_key(key),
         });
-        if found.is_empty() {
+        if found.is_empty() && is_complete {
             return Err(Error::refusal(
                 ReplyCode::NoMessage,
                 "query message by key finished, but no message.",
             ));
         }
         Ok(found)
+    }
+
+    /// Adds the matches on one broker to `found`, and continues its scan until that is complete or `report` breaks.
+    async fn find_at(
+        &self,
+        address: &str,
+        query: &MessageQuery<'_>,
+        report: &Report<'_>,
+        found: &mut Vec<Message>,
+    ) -> Result<ControlFlow<()>, Error> {
+        /// The first answer comes soon, so that progress is reported early.
+        const FIRST_SCAN: Duration = Duration::from_millis(100);
+        const LATER_SCAN: Duration = Duration::from_millis(500);
+
+        let mut request = QueryMessage {
+            topic: query.topic.to_owned(),
+            key: query.key.to_owned(),
+            max_num: query.max,
+            begin_timestamp: query.begin,
+            end_timestamp: query.end,
+            index_type: query.kind.map(str::to_owned),
+            last_key: query.last.map(str::to_owned),
+        };
+        let mut total = None;
+        loop {
+            let time = if total.is_none() { FIRST_SCAN } else { LATER_SCAN };
+            let mut fields = Fields::of(&request).with(SCAN_MS, time.as_millis().to_string());
+            if query.unique {
+                fields = fields.with(UNIQUE, "true");
+            }
+            let reply = self.with_fields(address, RequestCode::QueryMessage, fields, Vec::new());
+            let reply = match reply.await {
+                Err(error) if error.is(ReplyCode::QueryNotFound) => break,
+                reply => reply?,
+            };
+            let mut page = decode_all(&reply.body).map_err(|it| Error::unreadable(address, it))?;
+            let Some(left) = Unsearched::of(&reply.fields) else {
+                found.append(&mut page);
+                break;
+            };
+
+            // The next query finds the other messages again.
+            page.retain(|it| it.store_timestamp > left.until_ms);
+            request.max_num -= page.len() as i32;
+            request.end_timestamp = left.until_ms;
+            found.append(&mut page);
+
+            let total = *total.get_or_insert(left.messages);
+            if report(Searched { messages: total.saturating_sub(left.messages), total }).is_break()
+            {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
     }
 
     /// Finds a message by its offset id, or by its unique id if it was stored in the last three days.
@@ -425,6 +475,15 @@ impl Cluster {
 fn no_message(id: &str) -> Error {
     Error::refusal(ReplyCode::NoMessage, format!("no message with the id {id} was found"))
 }
+
+/// The progress of the scan on one broker, from its first report on.
+#[derive(Debug, Clone, Copy)]
+pub struct Searched {
+    pub messages: u64,
+    pub total: u64,
+}
+
+pub(crate) type Report<'a> = dyn Fn(Searched) -> ControlFlow<()> + Sync + 'a;
 
 /// The criteria of a message search.
 #[derive(Debug, Clone, Copy)]

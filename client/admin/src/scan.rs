@@ -51,6 +51,8 @@ pub struct Scan {
     pub offset: Option<i64>,
     /// A key or a unique id that all wanted messages have. The search then reads the brokers' indexes if it can.
     pub key: Option<String>,
+    /// Whether `key` is a unique id, which brokers also find in Kafka's batches without a scan.
+    pub is_id: bool,
     /// The [`Found::next`] of the previous page.
     pub after: Option<Cursor>,
     /// The [`Found::newest`] of an earlier search: only later messages are read. A queue that it lacks is read from the
@@ -116,6 +118,7 @@ impl Admin {
                 scope: scan.scope.clone(),
                 direction: scan.direction,
                 key: key.clone(),
+                is_id: scan.is_id,
                 limit: scan.limit.max(1),
                 select: select.clone(),
             };

@@ -18,8 +18,7 @@ use crate::query::broker_at;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Selector<'a> {
     Key(&'a str),
-    /// Like `Key` and `Value`, for all forms in which one key can be stored.
-    AnyKey(&'a [String]),
+    /// Like `Value`, for all forms in which one key can be stored.
     AnyValue(&'a [String]),
     /// The newest message of a key in a compacted topic.
     Value(&'a str),
@@ -77,8 +76,9 @@ impl Admin {
     ) -> Result<Vec<Message>, Error> {
         let cluster = &self.cluster;
         Ok(match selector {
-            Selector::Key(key) => Box::pin(self.find_by_key(topic, &[key.to_owned()], max)).await?,
-            Selector::AnyKey(forms) => Box::pin(self.find_by_key(topic, forms, max)).await?,
+            Selector::Key(key) => {
+                Box::pin(self.find_by_key(topic, &[key.to_owned()], max, &|_| {})).await?
+            }
             Selector::AnyValue(forms) => vec![self.locate_any_value(topic, forms).await?.message],
             Selector::Value(key) => vec![self.locate_value(topic, key).await?.message],
             Selector::Id(id) => vec![self.locate_message(topic, id).await?.message],

@@ -8,6 +8,7 @@ mod head;
 mod messages;
 mod prepare;
 mod recompress;
+mod search;
 
 use std::ops::Range;
 
@@ -17,6 +18,7 @@ pub use self::head::{COUNT_MAX, Head, clear_producer, set_append_time};
 pub use self::messages::{Message, each_message};
 pub use self::prepare::{Options, PLAIN_BYTES_MAX, Prepared, prepare};
 pub use self::recompress::recompress;
+pub use self::search::{may_have_key, may_have_tag};
 use super::batch::{Batch, Error};
 use super::records;
 use crate::properties::{NAME_END, VALUE_END, name};

@@ -415,7 +415,7 @@ impl KeyQuery<'_> {
     }
 
     /// Whether the record matches the topic, time range and key. This check is needed because hashes collide.
-    pub(crate) fn is_answered_by(&self, record: &Record<'_>) -> bool {
+    pub fn is_answered_by(&self, record: &Record<'_>) -> bool {
         let in_time = (self.begin_ms..=self.end_ms).contains(&record.store_timestamp);
         if record.topic != self.topic || !in_time {
             return false;

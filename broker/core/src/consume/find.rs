@@ -1,10 +1,17 @@
 //! Finding single messages: by position in the log, by key, by unique key.
 
+mod batches;
+
+use std::time::Duration;
+
 use broker_state::error::{invalid, unreadable};
+use bytes::Bytes;
 use protocol::fields::Sink;
 use protocol::frame::Command;
 use protocol::header::Empty;
-use protocol::header::query::{BEFORE_POSITION, QueryMessage, QueryMessageReply, ViewMessage};
+use protocol::header::query::{
+    BEFORE_POSITION, QueryMessage, QueryMessageReply, SCAN_MS, Unsearched, ViewMessage,
+};
 use protocol::name;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
@@ -104,6 +111,16 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
         before.transpose().map_err(|_| invalid("beforePosition must be a log position"))?;
     let found = broker.store.query_before(&query, before.unwrap_or(u64::MAX));
     let (mut found, mut next) = found.map_err(unreadable)?;
+    add_by_id(broker, &query, before, &mut found)?;
+
+    let allowed = context.request.fields.get(SCAN_MS).map(str::parse::<u64>);
+    let allowed = allowed.transpose().map_err(|_| invalid("scanMs must be a number"))?;
+    let unsearched = if before.is_some() {
+        let messages = broker.store.unindexed_messages(&query).map_err(unreadable)?;
+        (messages > 0).then_some(Unsearched { until_ms: query.end_ms, messages })
+    } else {
+        batches::scan(&broker.store, &query, allowed.map(Duration::from_millis), &mut found)?
+    };
     found
         .retain(|bytes| !Record::decode(bytes).is_ok_and(|(record, _)| is_hidden(broker, &record)));
     copy_check(context, &request.topic)?.records(&found)?;
@@ -112,7 +129,12 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
         index_last_update_timestamp: clock::now_ms(),
         index_last_update_phyoffset: broker.store.appended_position().cast_signed(),
     });
-    if found.is_empty() && before.is_none() {
+    if let Some(left) = unsearched {
+        if found.is_empty() && before.is_none() && allowed.is_none() {
+            return Err(batches::incomplete(&request.topic, left));
+        }
+        left.put(&mut reply.fields);
+    } else if found.is_empty() && before.is_none() {
         let remark = "can not find message, maybe time range not correct";
         let mut refusal = Command::refusal(Refusal::new(ReplyCode::QueryNotFound, remark));
         for (name, value) in reply.fields.iter() {
@@ -140,4 +162,24 @@ pub fn by_key(context: &Context<'_>) -> Outcome {
     }
     reply.body = Vec::from(conversion::for_request(context.request, body.into())?).into();
     Ok(reply)
+}
+
+/// Adds the message of a batch whose id is the key of the query. `found` is ordered by descending position.
+fn add_by_id(
+    broker: &Broker,
+    query: &KeyQuery<'_>,
+    before: Option<u64>,
+    found: &mut Vec<Bytes>,
+) -> Result<(), Refusal> {
+    let Some((position, message)) = batches::by_id(&broker.store, query)? else { return Ok(()) };
+    if before.is_none_or(|before| position < before)
+        && !found.contains(&message)
+        && is_in_its_queue(broker, &message, position)?
+    {
+        let is_newer = |bytes: &Bytes| {
+            Record::decode(bytes).is_ok_and(|(it, _)| it.physical_offset.cast_unsigned() > position)
+        };
+        found.insert(found.partition_point(is_newer), message);
+    }
+    Ok(())
 }

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use protocol::header::query::{QueryMessage, ViewMessage};
+use protocol::fields::Fields;
+use protocol::header::query::{QueryMessage, SCAN_MS, Unsearched, ViewMessage};
 use protocol::id;
+use protocol::request::RequestCode;
 
 use super::details::MessageMatch;
 use crate::cluster::{Cluster, Master};
@@ -18,6 +20,8 @@ use crate::message::{Message, decode_some};
 
 /// A broker's key index is per topic, so each topic takes one request. No request is started after this time.
 const TIME_MAX: Duration = Duration::from_millis(1000);
+/// The time for which a broker scans Kafka's batches in one topic.
+const SCAN_TIME_MS: &str = "50";
 const CONCURRENT_TOPICS: usize = 8;
 /// Limit (Figures): Messages that a search for names, keys and ids finds in each topic on each
 /// broker.
@@ -32,6 +36,8 @@ pub struct MessageMatches {
     pub messages: Vec<MessageMatch>,
     /// The number of topics, at the end of the given list, that were not searched in time.
     pub topics_not_searched: usize,
+    /// The other topics whose Kafka batches were searched only in part.
+    pub topics_partly_searched: BTreeSet<String>,
     pub missing: Vec<MissingBroker>,
 }
 
@@ -48,16 +54,20 @@ impl Admin {
     ) -> Result<MessageMatches, Error> {
         let is_skipped = |name: &str| skipped.iter().any(|it| it.broker == name);
         let ask = |cluster, master: Master| match is_skipped(&master.name) {
-            true => std::future::ready(Ok((Vec::new(), 0))).boxed(),
+            true => std::future::ready(Ok(MessageMatches::default())).boxed(),
             false => search(cluster, master, text, topics, limit).boxed(),
         };
         let Answers { found, mut missing } = self.ask_masters(ask).await?;
         missing.retain(|it| !is_skipped(&it.broker));
         missing.extend_from_slice(skipped);
         let mut all = MessageMatches { missing, ..MessageMatches::default() };
-        for (_, (messages, not_searched)) in found {
-            all.messages.extend(messages);
-            all.topics_not_searched = all.topics_not_searched.max(not_searched);
+        for (_, one) in found {
+            all.messages.extend(one.messages);
+            all.topics_not_searched = all.topics_not_searched.max(one.topics_not_searched);
+            all.topics_partly_searched.extend(one.topics_partly_searched);
+        }
+        for topic in topics.iter().rev().take(all.topics_not_searched) {
+            all.topics_partly_searched.remove(*topic);
         }
         all.messages.sort_by_key(|it| Reverse(it.stored_ms));
         all.messages.truncate(limit);
@@ -65,14 +75,14 @@ impl Admin {
     }
 }
 
-/// Searches one broker. Also returns the number of topics that were not searched in time.
+/// Searches one broker.
 async fn search(
     cluster: Cluster,
     master: Master,
     text: &str,
     topics: &[&str],
     limit: usize,
-) -> Result<(Vec<MessageMatch>, usize), Error> {
+) -> Result<MessageMatches, Error> {
     let cluster = &cluster;
     let master = &master;
     let started = remoting::clock::instant();
@@ -83,23 +93,28 @@ async fn search(
         found
             .retain(|it| it.offset_id().eq_ignore_ascii_case(text) && topics.contains(&&*it.topic));
         if !found.is_empty() {
-            return Ok((found.iter().map(|it| describe(master, it)).collect(), 0));
+            let messages = found.iter().map(|it| describe(master, it)).collect();
+            return Ok(MessageMatches { messages, ..MessageMatches::default() });
         }
     }
     let mut rest = topics.iter();
     let mut running = FuturesUnordered::new();
-    let mut found = Vec::new();
-    while found.len() < limit {
+    let mut found = MessageMatches::default();
+    while found.messages.len() < limit {
         while running.len() < CONCURRENT_TOPICS
             && started.elapsed() < TIME_MAX
             && let Some(topic) = rest.next()
         {
             running.push(by_key(cluster, master, topic, text));
         }
-        let Some(matches) = running.next().await else { return Ok((found, rest.len())) };
-        found.extend(matches?);
+        let Some(matches) = running.next().await else {
+            return Ok(MessageMatches { topics_not_searched: rest.len(), ..found });
+        };
+        let matches = matches?;
+        found.messages.extend(matches.messages);
+        found.topics_partly_searched.extend(matches.topics_partly_searched);
     }
-    Ok((found, 0))
+    Ok(found)
 }
 
 async fn by_key(
@@ -107,7 +122,7 @@ async fn by_key(
     master: &Master,
     topic: &str,
     text: &str,
-) -> Result<Vec<MessageMatch>, Error> {
+) -> Result<MessageMatches, Error> {
     let request = QueryMessage {
         topic: topic.to_owned(),
         key: text.to_owned(),
@@ -117,14 +132,23 @@ async fn by_key(
         index_type: None,
         last_key: None,
     };
-    let mut found = messages(cluster.ask(&master.address, &request).await.map(|it| it.1.body))?;
+    let fields = Fields::of(&request).with(SCAN_MS, SCAN_TIME_MS);
+    let reply = cluster.with_fields(&master.address, RequestCode::QueryMessage, fields, Vec::new());
+    let reply = reply.await;
+    let is_partial = reply.as_ref().is_ok_and(|it| Unsearched::of(&it.fields).is_some());
+
+    let mut found = messages(reply.map(|it| it.body))?;
     // The index compares only hashes, and lists a message twice if its id is also its key.
     let mut positions = BTreeSet::new();
     found.retain(|it| {
         let is_match = it.topic == topic && (it.has_key(text) || it.unique_id() == Some(text));
         is_match && positions.insert((it.physical_offset, it.queue_offset))
     });
-    Ok(found.iter().map(|it| describe(master, it)).collect())
+    Ok(MessageMatches {
+        messages: found.iter().map(|it| describe(master, it)).collect(),
+        topics_partly_searched: is_partial.then(|| topic.to_owned()).into_iter().collect(),
+        ..MessageMatches::default()
+    })
 }
 
 /// Decodes an answer. A broker refuses the request if it has no such message.

@@ -50,6 +50,7 @@ pub(super) struct Shared<T> {
     pub(super) direction: Direction,
     /// Lanes read the index of this key instead of their queues.
     pub(super) key: Option<String>,
+    pub(super) is_id: bool,
     pub(super) limit: usize,
     pub(super) select: Arc<Select<T>>,
 }
@@ -65,7 +66,7 @@ pub(super) struct Lane<T> {
     pub(super) frontier: Rank,
     /// The matches that have not been returned, in their order.
     pub(super) matches: VecDeque<Match<T>>,
-    /// The broker cannot continue a query by key, and it may have more messages.
+    /// The broker may have more messages with the key than its index can return.
     pub(super) is_incomplete: bool,
     pub(super) bytes: usize,
 }
@@ -113,9 +114,11 @@ impl<T: Send + 'static> Lane<T> {
         let mut reader = self.reader.clone();
         let end = self.reader.unread.end;
         let (records, places, pulled_bytes) = if let Some(key) = &shared.key {
-            let page =
-                shared.cluster.key_page(&self.queue, key, shared.scope.stored_ms(), end).await?;
-            self.is_incomplete = page.next.is_none() && page.records.len() >= STOCK_FOUND_MAX;
+            let times = shared.scope.stored_ms();
+            let page = shared.cluster.key_page(&self.queue, key, shared.is_id, times, end).await?;
+            // Batches that arrive after the first page are newer than the search.
+            self.is_incomplete = page.has_unindexed && end == i64::MAX
+                || page.next.is_none() && page.records.len() >= STOCK_FOUND_MAX;
             reader.unread.end = page.next.unwrap_or(0).min(end - 1);
             (page.records, 0..end, 0)
         } else {

@@ -79,12 +79,21 @@ pub(crate) async fn event(
     let is_wanted = |stored: &Stored| source.is_none_or(|source| source == stored.event.source);
     let topic = buses.configuration.bus(bus)?.topic().to_owned();
     let mut all = Vec::new();
+    let mut failure = None;
     // An event that a schedule generated is not on the bus; it is stored only in the retry topic.
     for place in [Place::Index(&topic), Place::Index(RETRY_TOPIC), Place::Newest(&topic)] {
-        all = Box::pin(find(buses, bus, place, id)).await?;
+        // The scan of Kafka's batches fails in a large bus, but a later place may have the event.
+        match Box::pin(find(buses, bus, place, id)).await {
+            Ok(found) => all = found,
+            Err(error) => failure = failure.or(Some(error)),
+        }
         if all.iter().any(is_wanted) {
+            failure = None;
             break;
         }
+    }
+    if let Some(error) = failure {
+        return Err(error);
     }
 
     let sources = Vec::from_iter(all.iter().map(|stored| stored.event.source.clone()));

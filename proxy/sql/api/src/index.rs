@@ -75,6 +75,7 @@ pub(crate) fn find(
     let total_bytes = Arc::new(AtomicUsize::new(0));
     let mut searches = Vec::new();
     let is_id = matches!(scan.lookup, Some((Lookup::Id, _))) && scan.table != TableKind::Deliveries;
+    let lookup = IdLookup { is_id, is_unique: is_id && scan.table == TableKind::Topic };
     for of_broker in queues.chunk_by(|a, b| a.broker == b.broker) {
         for key in keys {
             let queue = of_broker[0].clone();
@@ -82,7 +83,7 @@ pub(crate) fn find(
             let key = key.clone();
             let times = scan.stored_ms.clone();
             let pending = requests.start(move |cluster| async move {
-                let found = search(&cluster, &queue.place, &key, times, is_id, &total_bytes).await;
+                let found = search(&cluster, &queue.place, &key, times, lookup, &total_bytes).await;
                 found.map_err(|error| unavailable(&queue.broker, error))
             });
             searches.push((of_broker, pending));
@@ -113,13 +114,20 @@ pub(crate) fn find(
     Ok(Some(Found { records, _memory: Reservation::new(total_bytes.load(Ordering::Relaxed))? }))
 }
 
+#[derive(Clone, Copy)]
+struct IdLookup {
+    is_id: bool,
+    /// The id is that of a message. The id of an event can also be a key.
+    is_unique: bool,
+}
+
 /// Reads all pages for one key on one broker.
 async fn search(
     cluster: &Cluster,
     place: &BrokerQueue,
     key: &str,
     stored_ms: RangeInclusive<i64>,
-    is_id: bool,
+    IdLookup { is_id, is_unique }: IdLookup,
     total_bytes: &AtomicUsize,
 ) -> Result<Option<Vec<StoredRecord>>, admin::Error> {
     let mut records = Vec::new();
@@ -128,7 +136,10 @@ async fn search(
         if total_bytes.load(Ordering::Relaxed) > FOUND_BYTES_MAX {
             return Ok(None);
         }
-        let page = cluster.key_page(place, key, stored_ms.clone(), before).await?;
+        let page = cluster.key_page(place, key, is_unique, stored_ms.clone(), before).await?;
+        if page.has_unindexed {
+            return Ok(None);
+        }
         // A stock broker has no pages, and its index may be switched off.
         let Some(next) = page.next.filter(|next| *next < before) else { return Ok(None) };
         total_bytes

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use admin::message::Message;
-use admin::query::broker_at;
+use admin::query::{Searched, broker_at};
 use admin::scan::Scope;
 use admin::search::{MessageView, Selector};
 use admin::text_search::Phrase;
@@ -18,6 +18,7 @@ use super::common::{Common, Output};
 use super::text_search::{self, Matches};
 use crate::failure::Failure;
 use crate::output::{Format, Table};
+use crate::progress::Progress;
 use crate::terminal::notice;
 use crate::viewer::{self, Shown, Viewer};
 
@@ -130,7 +131,11 @@ async fn select(
         return admin.select_messages(topic, selector, limit).await;
     };
     let find = async |forms: &[String]| match selector {
-        Selector::Key(_) => admin.select_messages(topic, Selector::AnyKey(forms), limit).await,
+        Selector::Key(_) => {
+            let progress = Progress::start("searching messages");
+            let report = |it: Searched| progress.set(it.messages, Some(it.total));
+            Box::pin(admin.find_by_key(topic, forms, limit, &report)).await
+        }
         _ => admin.select_messages(topic, Selector::AnyValue(forms), limit).await,
     };
 

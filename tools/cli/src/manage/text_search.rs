@@ -43,6 +43,7 @@ pub(super) async fn search(
         direction: Direction::Backward,
         offset: None,
         key: None,
+        is_id: false,
         after: None,
         since: None,
         limit,

@@ -97,7 +97,8 @@ async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<S
         let skipped = topics.iter().rev().take(found.topics_not_searched);
         let has_messages =
             |name: &&&str| figures.topic(name).is_some_and(|it| it.messages != Some(0));
-        results.topics_not_searched = skipped.filter(has_messages).count();
+        results.topics_not_searched =
+            skipped.filter(has_messages).count() + found.topics_partly_searched.len();
     }
     Ok(Json(results))
 }

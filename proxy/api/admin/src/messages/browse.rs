@@ -58,11 +58,13 @@ pub(crate) async fn search(
         Some(forms) => Box::pin(admin.scan_key(&scope.topic, forms)).await,
         None => None,
     };
+    let mut is_id = false;
     if let Some((id, is_explicit)) = filter.id() {
         match admin.locate_message(&scope.topic, id).await {
             // Several copies can have this id, and the index finds all of them.
             Ok(it) if it.message.topic == scope.topic && it.message.unique_id() == Some(id) => {
                 key = Some(id.to_owned());
+                is_id = true;
             }
             Ok(located) => return Ok(Json(page_of_one(Some(&located), &filter, &view))),
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
@@ -73,7 +75,7 @@ pub(crate) async fn search(
             Err(_) => {}
         }
     }
-    let scan = new_scan(scope, &call.query, key, after, limit);
+    let scan = Scan { is_id, ..new_scan(scope, &call.query, key, after, limit) };
     let used = view.clone();
     let select = move |broker: &str, record: &Record<'_>| used.select(&filter, broker, record);
     let Json(page) = scan_page(&state, scan, Arc::new(select)).await?;
@@ -95,6 +97,7 @@ pub(crate) fn new_scan(
         },
         offset: query.offset,
         key,
+        is_id: false,
         after,
         since: None,
         limit,

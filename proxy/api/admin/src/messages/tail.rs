@@ -81,6 +81,7 @@ pub(crate) async fn tail(state: Arc<State>, call: Call<MessageQuery>) -> Result<
         direction: Direction::Backward,
         offset: None,
         key: None,
+        is_id: false,
         after: None,
         since: None,
         limit: MESSAGES_PER_SECOND_MAX,
