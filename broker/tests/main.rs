@@ -6,6 +6,7 @@ mod cold_reads;
 mod consumer;
 mod every_request;
 mod full_disk;
+mod kafka_batches;
 mod lite;
 mod pop;
 mod roles;

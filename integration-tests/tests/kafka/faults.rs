@@ -74,12 +74,7 @@ fn a_failover_loses_and_repeats_nothing() {
     masters.iter().for_each(|it| kill_process(it.pid, Signal::KILL).unwrap());
     let mut client = Client::connect(demo.proxy);
     for sequence in 0..10 {
-        // If the offset of a stored batch cannot be read, the answer is this error, which clients take as a success.
-        let offset = retry(|| match client.produce("t", 0, numbered(id, sequence)) {
-            Err(DuplicateSequenceNumber) if sequence < 5 => Ok(i64::from(sequence)),
-            answer => answer,
-        });
-        assert_eq!(offset, i64::from(sequence));
+        confirm(&mut client, "t", id, sequence);
     }
     assert_eq!(client.values("t", 0), numbers(10));
 }

@@ -30,6 +30,7 @@ mod log_dirs;
 mod mixed_queues;
 mod moving;
 mod pipelining;
+mod producer_states;
 mod quotas;
 mod readers;
 mod records;

@@ -55,11 +55,12 @@ fn numbers(end: i32) -> Vec<String> {
     (0..end).map(|it| it.to_string()).collect()
 }
 
-/// Stores a batch in partition 0, whose offsets are the sequence numbers. The offset of a repeated batch may be unknown.
+/// Stores a batch in partition 0, whose offsets are the sequence numbers. In the compacted topic, the offset of a
+/// repeated batch may be unknown.
 #[track_caller]
 fn send(client: &mut Client, topic: &str, id: i64, sequence: i32) {
     let offset = retry(|| match client.produce(topic, 0, numbered(id, sequence)) {
-        Err(E::DuplicateSequenceNumber) => Ok(sequence.into()),
+        Err(E::DuplicateSequenceNumber) if topic == "table" => Ok(sequence.into()),
         answer => answer,
     });
     assert_eq!(offset, i64::from(sequence), "{topic}");
