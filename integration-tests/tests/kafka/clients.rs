@@ -15,6 +15,7 @@ use kafka_protocol::messages::{CreateTopicsRequest, OffsetFetchRequest};
 use protocol::kafka::batch::Record;
 
 use crate::access::secured;
+use crate::brokers;
 use crate::client::{Client, answer, plain, record, retry, text};
 use crate::setup::Site;
 
@@ -83,7 +84,11 @@ fn kcat_signs_in_with_every_mechanism_with_and_without_tls() {
             kcat(&site, &format!("-P -t demo -X security.protocol={protocol} {login}"), "x\n");
         }
     }
-    assert_eq!(site.shell.read("demo").len(), 6);
+    let broker = site.process.line(|line| line.trim().strip_prefix("broker ")?.trim().parse::<SocketAddr>().ok()).unwrap();
+    let login = "-X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=root -X sasl.password=secret";
+    let tls = "-X security.protocol=sasl_ssl -X enable.ssl.certificate.verification=false";
+    run(program("kcat"), &format!("-b {broker} -P -t demo {tls} {login}"), "x\n");
+    assert_eq!(site.shell.read("demo").len(), 7);
 }
 
 /// Two broker groups, with an ordinary topic of four queues on both.
@@ -203,6 +208,45 @@ fn each_library_produces_consumes_commits_aborts_and_administers() {
     for name in LIBRARIES {
         let site = spread(name);
         check_library(site.shell.proxy, site.data.path(), name);
+    }
+}
+
+#[test]
+#[ignore = "needs Kafka's clients"]
+fn each_library_works_with_brokers_alone_and_with_replicas_that_are_no_nodes() {
+    for name in LIBRARIES {
+        let site = brokers::masters(&[&[], &[]]);
+        let mut slaves = [0, 1].map(|group| brokers::slave(&site, group, 1));
+        site.shell.ok(&format!("topic create {name} --queues 2"), "");
+        wait_until("the slaves", || {
+            site.client().setting(4, "1", "default.replication.factor") == Ok("2".into())
+        });
+        slaves[1].0.kill();
+        // A server that starts now has never seen that slave.
+        check_library(slaves[0].1, site.data.path(), name);
+    }
+}
+
+#[test]
+#[ignore = "needs Java and Kafka's libraries"]
+fn the_topic_tool_reports_a_partition_only_while_it_lacks_replicas() {
+    let site = brokers::masters(&[&[]]);
+    let mut slaves = [1, 2].map(|id| brokers::slave(&site, 0, id));
+    let (_proxy, proxy) = cluster::proxy(site.shell.nameserver, &[]).unwrap();
+    let minimum = [("min.insync.replicas", "2")];
+    wait_until("the slaves", || site.client().create_replicated("t", 1, 3, &minimum) == Ok(3));
+
+    let reports = |server: SocketAddr| {
+        ["--under-replicated-partitions", "--under-min-isr-partitions"].map(|flag| {
+            let line = format!("org.apache.kafka.tools.TopicCommand --describe {flag} --bootstrap-server {server}");
+            run(java(site.data.path(), "connectors/target/kafka"), &line, "").contains("Topic: t")
+        })
+    };
+    for (stopped, expected) in [[false, false], [true, false], [true, true]].into_iter().enumerate() {
+        slaves[..stopped].iter_mut().for_each(|(slave, _)| slave.kill());
+        for server in [site.shell.proxy, proxy] {
+            wait_until("the report", || reports(server) == expected);
+        }
     }
 }
 

@@ -1,9 +1,10 @@
-//! The Kafka protocol of the proxy, against real processes.
+//! The Kafka protocol of proxies and brokers, against real processes.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod access;
 mod acls;
 mod backlog;
+mod brokers;
 mod changes;
 mod client;
 mod clients;
