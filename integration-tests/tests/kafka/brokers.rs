@@ -80,8 +80,12 @@ pub(crate) fn masters(settings: &[&[(&str, &str)]]) -> Site {
 pub(crate) fn slave(site: &Site, group: usize, id: u32) -> (Process, SocketAddr) {
     let name = format!("broker-{group}");
     let id = id.to_string();
-    let settings =
-        [("brokerName", name.as_str()), ("brokerRole", "SLAVE"), ("brokerId", &id), ("httpPort", "0")];
+    let settings = [
+        ("brokerName", name.as_str()),
+        ("brokerRole", "SLAVE"),
+        ("brokerId", &id),
+        ("httpPort", "0"),
+    ];
     let data = site.data.path().join(format!("{name}-{id}"));
     cluster::broker(&data, &site.shell.nameserver.to_string(), &settings).unwrap()
 }
@@ -121,7 +125,7 @@ fn a_cluster_without_a_proxy_serves_producers_groups_transactions_and_administra
 
     retry(|| client.grow("a.t", 3));
     assert_eq!(client.list(), ["a.t"]);
-    assert!(!site.shell.ok("cluster proxy list -o json", "").contains("version"));
+    assert!(!site.shell.ok("cluster proxies -o json", "").contains("version"));
 }
 
 #[test]
@@ -188,7 +192,9 @@ fn metadata_counts_the_replicas_and_those_in_sync_at_brokers_and_proxies() {
 
     let mut wait_for = |copies| {
         for client in &mut clients {
-            wait_until("the replicas", || Layout::read(client, "t").is_ok_and(|it| it.copies() == copies));
+            wait_until("the replicas", || {
+                Layout::read(client, "t").is_ok_and(|it| it.copies() == copies)
+            });
         }
     };
     wait_for((3, 3));
@@ -201,7 +207,8 @@ fn metadata_counts_the_replicas_and_those_in_sync_at_brokers_and_proxies() {
     wait_for((3, 2));
     assert_eq!(client.produce("t", 0, plain(&[record(2)])), Err(NotEnoughReplicas));
     let layout = Layout::read(&mut client, "t").unwrap();
-    let in_sync = Vec::from_iter(layout.partitions[0].isr_nodes.iter().map(|id| layout.nodes[&id.0]));
+    let in_sync =
+        Vec::from_iter(layout.partitions[0].isr_nodes.iter().map(|id| layout.nodes[&id.0]));
     assert_eq!(in_sync, [master(&site, 0), slaves[1].1]);
 
     slaves[0] = slave(&site, 0, 1);
@@ -226,7 +233,8 @@ fn a_connection_outlasts_a_switch_and_a_failover_loses_and_repeats_nothing() {
 
     switch_master(&demo.controllers).unwrap();
     let second = demo.master_but(&first.name).unwrap();
-    let new = wait_until("the route", || master_address(demo.nameserver).ok().filter(|it| *it != old));
+    let new =
+        wait_until("the route", || master_address(demo.nameserver).ok().filter(|it| *it != old));
     wait_for_leaders(&mut client, "t", &[new]);
     confirm(&mut client, 1);
     wait_until("the refusal", || client.read("t", 0, 0) == Err(NotLeaderOrFollower));
@@ -244,12 +252,15 @@ fn masters_and_slaves_demand_a_user_and_apply_its_permissions_and_quota() {
     let members = access::members().text();
     let secured = [("auth.enabled", "true"), ("innerClientAuthenticationCredentials", &members)];
     let first = ("initAuthenticationUser", r#"{"username":"root","password":"secret"}"#);
-    let mut site = masters(&[&[&secured[..], &[first, ("quotas", "User:ann messages=20")]].concat()]);
+    let mut site =
+        masters(&[&[&secured[..], &[first, ("quotas", "User:ann messages=20")]].concat()]);
     site.shell = site.shell.signed_in("root", "secret");
-    let role = [("brokerName", "broker-0"), ("brokerRole", "SLAVE"), ("brokerId", "1"), ("httpPort", "0")];
+    let role =
+        [("brokerName", "broker-0"), ("brokerRole", "SLAVE"), ("brokerId", "1"), ("httpPort", "0")];
     let nameserver = site.shell.nameserver.to_string();
     let settings = [&secured[..], &role].concat();
-    let (_slave, slave) = cluster::broker(&site.data.path().join("slave"), &nameserver, &settings).unwrap();
+    let (_slave, slave) =
+        cluster::broker(&site.data.path().join("slave"), &nameserver, &settings).unwrap();
 
     site.shell.ok("user create ann", "secret");
     site.shell.ok("user allow ann Topic:open --actions Pub", "");

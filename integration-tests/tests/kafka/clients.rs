@@ -84,7 +84,10 @@ fn kcat_signs_in_with_every_mechanism_with_and_without_tls() {
             kcat(&site, &format!("-P -t demo -X security.protocol={protocol} {login}"), "x\n");
         }
     }
-    let broker = site.process.line(|line| line.trim().strip_prefix("broker ")?.trim().parse::<SocketAddr>().ok()).unwrap();
+    let broker = site
+        .process
+        .line(|line| line.trim().strip_prefix("broker ")?.trim().parse::<SocketAddr>().ok())
+        .unwrap();
     let login = "-X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=root -X sasl.password=secret";
     let tls = "-X security.protocol=sasl_ssl -X enable.ssl.certificate.verification=false";
     run(program("kcat"), &format!("-b {broker} -P -t demo {tls} {login}"), "x\n");
@@ -238,11 +241,14 @@ fn the_topic_tool_reports_a_partition_only_while_it_lacks_replicas() {
 
     let reports = |server: SocketAddr| {
         ["--under-replicated-partitions", "--under-min-isr-partitions"].map(|flag| {
-            let line = format!("org.apache.kafka.tools.TopicCommand --describe {flag} --bootstrap-server {server}");
+            let line = format!(
+                "org.apache.kafka.tools.TopicCommand --describe {flag} --bootstrap-server {server}"
+            );
             run(java(site.data.path(), "connectors/target/kafka"), &line, "").contains("Topic: t")
         })
     };
-    for (stopped, expected) in [[false, false], [true, false], [true, true]].into_iter().enumerate() {
+    for (stopped, expected) in [[false, false], [true, false], [true, true]].into_iter().enumerate()
+    {
         slaves[..stopped].iter_mut().for_each(|(slave, _)| slave.kill());
         for server in [site.shell.proxy, proxy] {
             wait_until("the report", || reports(server) == expected);

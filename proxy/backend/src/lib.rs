@@ -259,7 +259,7 @@ impl Backend {
         broker: &str,
         entries: &[BatchEntry<'_>],
     ) -> Result<Vec<BatchOutcome>, AppendError> {
-        if let Self::Local(local) = self
+        if let Some(local) = self.local_for(broker)
             && let Some(outcomes) = local.append_batches(broker, entries).await
         {
             return outcomes;

@@ -14,7 +14,7 @@ use kafka_core::error::Refusal;
 use kafka_core::handlers::{Handlers, Request, StagedBatch};
 use kafka_core::producers::Verdict;
 use kafka_core::roster::Roster;
-use kafka_core::topics::Target;
+use kafka_core::topics::{Target, Topic};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use kafka_wire::Reader;
@@ -117,20 +117,21 @@ impl Handlers for Dispatcher {
         }
     }
 
-    fn redirect(&self, target: Target<'_>, kind: Use) -> Result<(), Refusal> {
+    fn redirect(&self, topic: &Topic, partition: i32, kind: Use) -> Result<(), Refusal> {
         let Self { server, endpoint, detours, .. } = self;
         if !server.config.is_in_broker {
             return Ok(());
         }
 
-        let group = target.queue.broker.as_str();
+        let Ok(queue) = topic.queue(partition) else { return Ok(()) };
+        let group = queue.broker.as_str();
         let master = |roster: &Roster| {
             roster.masters().find(|(name, _)| *name == group).map(|(_, node)| node.id)
         };
         let leader =
             if server.backend.is_direct(group) { None } else { server.survey.read(master) };
 
-        let partition = (target.topic.id, target.partition);
+        let partition = (topic.id, partition);
         let Some(leader) = leader.filter(|leader| *leader != endpoint.node.id) else {
             detours.lock().end(partition);
             return Ok(());

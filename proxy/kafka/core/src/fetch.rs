@@ -22,6 +22,7 @@ use remoting::clock;
 use tracing::warn;
 
 use crate::context::{ByTopic, Context, Decode, Encode as _, Frame, by_topic, with_topics};
+use crate::detours::Use;
 use crate::error::Refusal;
 use crate::forecast::{Part, Position};
 use crate::reads::Slice;
@@ -113,7 +114,11 @@ async fn fetch(context: &Arc<Context>, mut request: Fetch) -> Response {
 
     let parts = ahead::answer_ahead(context, &mut request).await;
     let mut answers = parts.into_iter().map(|Part { at, read }| {
-        let slice = read.map(|(_, slice)| slice).map_err(Refusal::for_partition);
+        // This follows the read, because a response that was read ahead drops its errors.
+        let slice = read.and_then(|(topic, slice)| {
+            context.handlers.redirect(&topic, at.partition, Use::Fetch).map(|()| slice)
+        });
+        let slice = slice.map_err(Refusal::for_partition);
         let error = context.code(&slice);
         let batches = slice.unwrap_or_else(|_| Slice::empty(-1, -1, -1));
         Partition { index: at.partition, error, batches }

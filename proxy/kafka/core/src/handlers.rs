@@ -13,7 +13,7 @@ use crate::context::{Context, Frame};
 use crate::detours::Use;
 use crate::error::Refusal;
 use crate::producers::{Sequence, Verdict};
-use crate::topics::Target;
+use crate::topics::{Target, Topic};
 
 /// The table of requests, SASL and transactions, for one connection.
 pub trait Handlers: std::fmt::Debug + Send + Sync {
@@ -34,8 +34,8 @@ pub trait Handlers: std::fmt::Debug + Send + Sync {
     ) -> BoxFuture<'static, kafka_wire::Result<Frame>>;
 
     /// Fails with `NotLeaderOrFollower` if the client should now be sent to the partition's leader;
-    /// see [`crate::detours`]. Nothing may have been stored for that partition.
-    fn redirect(&self, target: Target<'_>, kind: Use) -> Result<(), Refusal>;
+    /// see [`crate::detours`].
+    fn redirect(&self, topic: &Topic, partition: i32, kind: Use) -> Result<(), Refusal>;
 
     /// Answers a SASL message that has no header.
     fn authenticate(

@@ -25,6 +25,7 @@ use remoting::budget::Purpose;
 use remoting::clock;
 
 use crate::context::{ByTopic, Context, Decode, Encode as _, by_topic, concurrently};
+use crate::detours::Use;
 use crate::error::{Refusal, message, text};
 use crate::gaps::follows_failure;
 use crate::topics::Topic;
@@ -124,7 +125,7 @@ impl<'a> Round<'a> {
             for (name, parts) in &body.topics {
                 let found = &destinations[names.partition_point(|other| *other < name.as_str())];
                 for (partition, bytes) in parts {
-                    let outcome = match check_partition(body.acks, found, *partition) {
+                    let outcome = match check_partition(context, body.acks, found, *partition) {
                         Ok((topic, has_schema)) => {
                             pending.push(Pending {
                                 request,
@@ -281,12 +282,21 @@ async fn destination(context: &Context, name: &str) -> Destination {
     Ok((topic, has_schema))
 }
 
-fn check_partition(acks: i16, destination: &Destination, partition: i32) -> Destination {
+fn check_partition(
+    context: &Context,
+    acks: i16,
+    destination: &Destination,
+    partition: i32,
+) -> Destination {
     if !(-1..=1).contains(&acks) {
         return Err(Refusal::new(ResponseError::InvalidRequiredAcks, "acks must be 0, 1 or all"));
     }
     let (topic, has_schema) = destination.clone()?;
     topic.queue(partition)?;
+    // A client without acknowledgements would lose the batch.
+    if acks != 0 {
+        context.handlers.redirect(&topic, partition, Use::Produce)?;
+    }
     Ok((topic, has_schema))
 }
 
