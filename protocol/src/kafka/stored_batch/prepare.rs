@@ -18,6 +18,8 @@ use crate::varint;
 pub const PLAIN_BYTES_MAX: usize = 16 << 20;
 /// A message counts with this size, its body and its properties.
 const MESSAGE_OVERHEAD: usize = 64;
+/// The encoded length of a field that is null.
+const NULL: u8 = 1;
 
 #[derive(Debug, Clone, Copy)]
 pub struct Options {
@@ -40,6 +42,7 @@ pub struct Prepared {
     pub largest_value: usize,
     /// A record has a header with a tag or an event type, which the catalogue counts.
     pub has_labels: bool,
+    pub has_null_key: bool,
 }
 
 /// Takes one batch whose checksum [`Batch::split`] has verified. `whole_batch::open` can open the
@@ -94,6 +97,7 @@ pub fn prepare(whole: &Bytes, options: Options) -> Result<Prepared> {
         plain_bytes: summary.plain_bytes,
         largest_value: summary.largest_value,
         has_labels: summary.has_labels,
+        has_null_key: summary.has_null_key,
     })
 }
 
@@ -112,6 +116,7 @@ struct Summary {
     plain_bytes: usize,
     largest_value: usize,
     has_labels: bool,
+    has_null_key: bool,
     /// Upper bounds of the size of the largest message, and of all messages.
     message_bytes_max: usize,
     messages_bytes_max: usize,
@@ -140,6 +145,7 @@ fn walk(mut rest: &[u8], count: i32, base_time_ms: i64) -> Option<Summary> {
         plain_bytes: rest.len(),
         largest_value: 0,
         has_labels: false,
+        has_null_key: false,
         message_bytes_max: 0,
         messages_bytes_max: 0,
     };
@@ -149,6 +155,7 @@ fn walk(mut rest: &[u8], count: i32, base_time_ms: i64) -> Option<Summary> {
         let mut fields = rest.split_off(..length)?.get(1..)?;
         let time_ms = base_time_ms.checked_add(varint::get_signed(&mut fields)?)?;
         let offset_delta = take_size(&mut fields)?;
+        summary.has_null_key |= fields.first() == Some(&NULL);
         let key = skip_field(&mut fields)?;
         let value = skip_field(&mut fields)?;
         let headers = take_size(&mut fields)?;
@@ -193,8 +200,6 @@ fn take_size(bytes: &mut &[u8]) -> Option<usize> {
 /// Removes a field that may be null, and returns its size.
 #[inline(always)]
 fn skip_field(bytes: &mut &[u8]) -> Option<usize> {
-    const NULL: u8 = 1;
-
     if let Some((&NULL, rest)) = bytes.split_first() {
         *bytes = rest;
         return Some(0);

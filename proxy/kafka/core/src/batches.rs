@@ -184,6 +184,12 @@ pub fn convert(
     Ok(Converted { bytes, ..all })
 }
 
+/// Whether only [`convert`] can tell if the topic accepts the keys of a batch.
+pub(crate) fn may_refuse_keys(Topic { config, .. }: &Topic, batch: &Prepared) -> bool {
+    config.is_compacted()
+        && (batch.has_null_key || !config.attributes.contains_key(KEY_PARTITIONER))
+}
+
 fn check_key(topic: &Topic, partition: i32, key: Option<&[u8]>) -> Result<(), Refusal> {
     let key = key.ok_or_else(|| invalid("a record of a compacted topic needs a key"))?;
     let attributes = &topic.config.attributes;

@@ -131,10 +131,13 @@ impl Input {
         length: usize,
     ) -> io::Result<()> {
         while self.buffer.len() < length {
-            // Moving a few bytes costs less than a read that ends at the end of the buffer.
-            let is_cramped = self.buffer.capacity() < length;
-            if (is_cramped || self.buffer.len() <= SMALL_BYTES) && !self.rewind() && is_cramped {
-                self.reallocate();
+            if self.buffer.capacity() < length {
+                if !self.rewind() {
+                    self.reallocate();
+                }
+            } else if self.buffer.len() <= SMALL_BYTES {
+                // Moving a few bytes costs less than a read that ends at the end of the buffer.
+                self.rewind();
             }
             if stream.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());

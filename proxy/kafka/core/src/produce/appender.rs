@@ -17,7 +17,9 @@ use remoting::{clock, sender};
 
 use super::pending::{Pending, Progress, Stored};
 use super::refusals::{self, offset_of, suggests_stale_route};
-use crate::batches::{BATCH_BYTES_MAX, convert_within_budget, invalid, only_batch, prepare};
+use crate::batches::{
+    BATCH_BYTES_MAX, convert_within_budget, invalid, may_refuse_keys, only_batch, prepare,
+};
 use crate::context::{Context, concurrently};
 use crate::error::Refusal;
 use crate::handlers::StagedBatch;
@@ -211,7 +213,7 @@ impl Appender<'_> {
         let sequence = sequence_of(&batch);
 
         let prepared = self.prepare(pending).await?;
-        if *has_schema || topic.config.is_compacted() {
+        if *has_schema || may_refuse_keys(topic, &prepared) {
             let converting = convert_within_budget(batch, bytes.len(), topic, *partition, body_max);
             let (converted, _reservation) = Box::pin(converting).await?;
             if *has_schema {
