@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::pop::{AckMessage, ChangeInvisibleTime, Notification, PopMessage};
+use protocol::header::send::ConsumerSendMsgBack;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::{light, properties};
@@ -155,6 +156,20 @@ impl Stage {
         (reply.code, Got { handle, ..got.clone() })
     }
 
+    /// Returns a message that was pulled. With a negative delay level, it becomes a dead letter.
+    pub(crate) async fn send_back(&self, message: &Record<'_>, delay_level: i32) -> i32 {
+        let back = ConsumerSendMsgBack {
+            offset: message.physical_offset,
+            group: GROUP.to_owned(),
+            delay_level,
+            origin_msg_id: properties::get_str(message.properties, "UNIQ_KEY").map(str::to_owned),
+            origin_topic: Some(message.topic.to_owned()),
+            unit_mode: false,
+            max_reconsume_times: None,
+        };
+        self.call(Command::request(36, &back)).await.code
+    }
+
     pub(crate) async fn committed(&self, queue_id: i32) -> i64 {
         let fields = Fields::default()
             .with("consumerGroup", GROUP)
@@ -189,6 +204,15 @@ fn copy_all(from: &std::path::Path, to: &std::path::Path) {
             }
         }
     }
+}
+
+/// The records in the body of a response.
+pub(crate) fn records(mut body: &[u8]) -> impl Iterator<Item = Record<'_>> {
+    std::iter::from_fn(move || {
+        let (record, size) = (!body.is_empty()).then(|| Record::decode(body).unwrap())?;
+        body = &body[size..];
+        Some(record)
+    })
 }
 
 /// Parses a response to a pop of [`TOPIC`].

@@ -8,6 +8,7 @@ mod every_request;
 mod full_disk;
 mod kafka_batches;
 mod lite;
+mod opened_batches;
 mod pop;
 mod roles;
 mod stage;

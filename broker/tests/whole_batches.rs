@@ -6,7 +6,9 @@ use protocol::header::pull::PullMessage;
 use protocol::message::{BatchEntry, batch_entries};
 use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
+use protocol::whole_batch;
 
+use crate::consumer::{GROUP, records};
 use crate::stage::{Stage, request};
 
 const KEY: &str = "UNIQ_KEY\u{1}0A0B0C\u{2}";
@@ -46,7 +48,12 @@ impl Stage {
     }
 
     async fn pull(&self, topic: &str, from: i64, messages: i32) -> (Command<'static>, i64) {
-        let pull = PullMessage::everything("g", topic, 0, from, messages);
+        // With these fields, the request is that of a Java client.
+        let pull = PullMessage {
+            expression_type: Some("TAG".to_owned()),
+            max_msg_bytes: Some(i32::MAX),
+            ..PullMessage::everything("g", topic, 0, from, messages)
+        };
         let reply = self.call(Command::request(11, &pull)).await;
         let next = field(&reply, "nextBeginOffset").parse().unwrap();
         (reply, next)
@@ -89,6 +96,36 @@ async fn a_batch_is_one_record_that_takes_an_offset_for_each_message() {
     assert!(properties.contains("INNER_NUM\u{1}3\u{2}"), "{properties:?}");
     assert!(properties.contains("INNER_BASE\u{1}0000000000000000003\u{2}"), "{properties:?}");
     assert!(!properties.contains("INNER_NUM\u{1}9"), "{properties:?}");
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn a_reader_that_opens_no_batches_gets_the_messages_from_its_offset_on() {
+    let stage = Stage::with_topics().await;
+    for _ in 0..2 {
+        assert_eq!(stage.send_batch("whole", KEY, 0).await.code, 0);
+    }
+
+    let pull = PullMessage::everything("g", "whole", 0, 1, 3);
+    let pulled = stage.call(Command::request(11, &pull)).await;
+    let found = Vec::from_iter(records(&pulled.body).map(|it| (it.queue_offset, it.body)));
+    assert_eq!(found, [(1, &b"b"[..]), (2, b"c"), (3, b"a")]);
+    assert_eq!(field(&pulled, "nextBeginOffset"), "4");
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn a_client_that_has_opened_a_batch_sends_back_one_message_by_its_id() {
+    let stage = Stage::with_topics().await;
+    assert_eq!(stage.send_batch("whole", KEY, 0).await.code, 0);
+    let (whole, _) = stage.pull("whole", 0, 1).await;
+    let opened = whole_batch::open_all(whole.body.to_vec().into()).unwrap();
+    let second = records(&opened).nth(1).unwrap();
+    assert_eq!(second.physical_offset, records(&whole.body).next().unwrap().physical_offset);
+
+    assert_eq!(stage.send_back(&second, -1).await, 0);
+    let (dead, _) = stage.pull(&format!("%DLQ%{GROUP}"), 0, 9).await;
+    assert_eq!(Vec::from_iter(records(&dead.body).map(|it| it.body)), [b"b"]);
     stage.end().await;
 }
 

@@ -186,6 +186,19 @@ fn prepared_and_rolled_back_messages_enter_no_queue() {
     }
 }
 
+/// The filter of a reader that opens batches itself.
+struct AnyWhole;
+
+impl store::Filter for AnyWhole {
+    fn by_tags(&mut self, _: i64) -> bool {
+        true
+    }
+
+    fn takes_whole(&self, _: protocol::whole_batch::Kind) -> bool {
+        true
+    }
+}
+
 #[test]
 fn an_inner_batch_takes_as_many_offsets_as_it_has_messages() {
     let dir = tempfile::tempdir().unwrap();
@@ -203,14 +216,15 @@ fn an_inner_batch_takes_as_many_offsets_as_it_has_messages() {
             store.append(&mut batch, NOW).unwrap();
         }
         assert_eq!(store.max_offset(queue), 4);
-        assert_eq!(bodies(&store, "t", 0, 0), ["three", "one"]);
-        assert_eq!(bodies(&store, "t", 0, 1), ["three", "one"]);
-        assert_eq!(bodies(&store, "t", 0, 3), ["one"]);
+        for (from, offsets) in [(0, &[0, 3][..]), (1, &[0, 3]), (3, &[3])] {
+            let read = store.read(queue, from, PLENTY, Access::Blocking, AnyWhole).unwrap();
+            assert_eq!(Vec::from_iter(read.records().map(|(offset, _)| offset)), offsets);
+        }
     }
 }
 
 #[test]
-fn a_read_ends_behind_an_inner_batch_and_never_inside() {
+fn a_read_of_whole_batches_ends_behind_a_batch_and_never_inside() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let queue = store.queue("t", 0).unwrap();
@@ -236,7 +250,7 @@ fn a_read_ends_behind_an_inner_batch_and_never_inside() {
         (300, Limits { messages: 10, ..PLENTY }, 3, 310),
         (308, PLENTY, 2, 310),
     ] {
-        let read = store.read(queue, from, limits, Access::Cached, All).unwrap();
+        let read = store.read(queue, from, limits, Access::Cached, AnyWhole).unwrap();
         assert_eq!((read.entries.len(), read.next_offset), (records, next), "{from} {limits:?}");
     }
 }

@@ -13,5 +13,6 @@ mod keeping;
 mod kept;
 mod lagging;
 mod light;
+mod opened_batches;
 mod replica;
 mod tiering;

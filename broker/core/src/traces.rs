@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use protocol::properties::{self, name as property};
 use protocol::record::Record;
-use protocol::whole_batch;
+use protocol::whole_batch::{self, Kind};
 use remoting::clock;
 use store::{Access, Batch, Limits, QueueRef};
 use telemetry::trace::{Context, Operation, Step, tracer};
@@ -73,10 +73,21 @@ pub fn acknowledged(
 impl Steps {
     /// Ends the operation and records a span for each message that has a trace context.
     pub fn finish(self) {
-        let (Some(tracer), end_ns) = (tracer(), clock::now_ns()) else { return };
-        for records in self.records {
-            let records = whole_batch::open_all(records).unwrap_or_default();
-            let mut rest = &records[..];
+        let end_ns = clock::now_ns();
+        let is_costly = self.records.iter().any(|record| whole_batch::is_costly(record));
+        match tokio::runtime::Handle::try_current() {
+            Ok(runtime) if is_costly => drop(runtime.spawn_blocking(move || self.record(end_ns))),
+            _ => self.record(end_ns),
+        }
+    }
+
+    fn record(&self, end_ns: u64) {
+        let Some(tracer) = tracer() else { return };
+        for stored in &self.records {
+            // The records of a send do not come from a read, which would have opened a Kafka batch.
+            let is_batch = whole_batch::kind(stored) == Some(Kind::Kafka);
+            let opened = is_batch.then(|| whole_batch::open_all(stored.clone()).ok()).flatten();
+            let mut rest = &opened.as_ref().unwrap_or(stored)[..];
             while let Ok((record, size)) = Record::decode(rest) {
                 rest = &rest[size.min(rest.len())..];
                 let text = |name| properties::get_str(record.properties, name);
