@@ -18,7 +18,7 @@ use protocol::whole_batch::{self, Kind};
 use smallvec::SmallVec;
 
 use crate::log::repairs::is_intact;
-use crate::queue::{Queue, QueueRef, Unit, units};
+use crate::queue::{QueueRef, Unit, units};
 use crate::read::fetch::{Run, add_run};
 use crate::read::opening::{Opening, accept_stored};
 use crate::read::types::{

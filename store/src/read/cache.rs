@@ -39,13 +39,12 @@ impl OpenedBatches {
     /// Adds a batch. One that exceeds the limit alone stays until the next is added, because its reader would otherwise
     /// open it again for each message.
     pub(super) fn put(&self, key: Key, batch: &Arc<Opened>) {
-        // Declared before the guard, so that the memory is freed after the lock is released.
-        let mut evicted = Vec::new();
         let mut entries = self.entries.write();
         if entries.batches.contains_key(&key) {
             return;
         }
 
+        let mut evicted = Vec::new();
         entries.bytes += bytes_of(batch);
         while entries.bytes > self.bytes_max
             && let Some(oldest) = entries.order.pop_front()
@@ -56,6 +55,10 @@ impl OpenedBatches {
         }
         entries.batches.insert(key, batch.clone());
         entries.order.push_back(key);
+
+        // Readers do not wait while the memory is freed.
+        drop(entries);
+        drop(evicted);
     }
 }
 
