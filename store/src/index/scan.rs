@@ -83,7 +83,7 @@ impl Store {
             }
 
             let lane = &mut lanes[index];
-            self.step(lane, query, &mut matches)?;
+            self.step(lane, query, &mut matches, is_over)?;
             if !lane.unread.is_empty() {
                 order.push((lane.until_ms, index));
             }
@@ -118,25 +118,37 @@ impl Store {
     }
 
     /// Searches the last `span` unread offsets of a lane, or only lowers a span that is too long.
-    fn step(&self, lane: &mut Lane, query: &KeyQuery<'_>, all: &mut Vec<Match>) -> io::Result<()> {
+    fn step(
+        &self,
+        lane: &mut Lane,
+        query: &KeyQuery<'_>,
+        all: &mut Vec<Match>,
+        is_over: &dyn Fn() -> bool,
+    ) -> io::Result<()> {
         let end = lane.unread.end;
         let start = end.saturating_sub(lane.span).max(lane.unread.start);
         let Some(reads) = self.read_span(lane.queue, start..end)? else {
             lane.span = ((end - start) / SHRINKING).max(1);
             return Ok(());
         };
+        let records = Vec::from_iter(reads.iter().flat_map(Read::records).filter(|it| it.0 < end));
 
-        lane.unread.end = start;
         let mut bytes = 0;
-        for (offset, stored) in reads.iter().flat_map(Read::records).filter(|it| it.0 < end) {
+        for (offset, stored) in records.into_iter().rev() {
             let (record, _) = Record::decode(stored).map_err(io::Error::other)?;
-            // The first batch can begin before the span.
-            lane.unread.end = lane.unread.end.min(offset).max(lane.unread.start);
-            lane.until_ms = lane.until_ms.min(record.store_timestamp);
-            bytes += stored.len();
             self.examine(stored, &record, query, all)?;
+            bytes += stored.len();
+            // The first batch can begin before the span.
+            lane.unread.end = offset.max(lane.unread.start);
+            lane.until_ms = lane.until_ms.min(record.store_timestamp);
+
+            // Few stored bytes can take long to decompress.
+            if lane.until_ms < query.end_ms && is_over() {
+                return Ok(());
+            }
         }
 
+        lane.unread.end = lane.unread.end.min(start);
         let covered = end - lane.unread.end;
         lane.span = if bytes < STEP_BYTES / 2 { covered.saturating_mul(2) } else { covered };
         Ok(())
