@@ -1,5 +1,6 @@
 //! The fuzz targets. Each is a plain function, so that any driver can feed it. No input may cause a panic.
 
+mod batches;
 mod connectors;
 mod rocketmq;
 mod schemas;
@@ -12,7 +13,10 @@ pub(crate) const SEPARATOR: &[u8] = b"<part>";
 
 /// Every target under its name, which is also that of its libFuzzer binary.
 pub(crate) fn all() -> impl Iterator<Item = (&'static str, Target)> {
-    [rocketmq::TARGETS, connectors::TARGETS, schemas::TARGETS].into_iter().flatten().copied()
+    [rocketmq::TARGETS, connectors::TARGETS, schemas::TARGETS, batches::TARGETS]
+        .into_iter()
+        .flatten()
+        .copied()
 }
 
 /// The bytes before and after the first separator. Without one, the second part is empty.

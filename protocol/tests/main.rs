@@ -5,6 +5,7 @@
 mod common;
 mod golden;
 mod grpc;
+mod stored_batches;
 
 // A module that the unit tests share finds the reader here.
 use protocol::json;

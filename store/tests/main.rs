@@ -5,6 +5,7 @@
 mod allocation;
 mod append_and_read;
 mod batch_entries;
+mod batch_search;
 mod common;
 mod crash;
 mod damage;

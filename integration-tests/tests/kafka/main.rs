@@ -38,6 +38,7 @@ mod records;
 mod replaced;
 mod restores;
 mod retirement;
+mod searches;
 mod settings;
 mod setup;
 mod share;

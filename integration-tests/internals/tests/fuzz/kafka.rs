@@ -116,6 +116,11 @@ pub(crate) fn batches() -> Vec<Vec<u8>> {
     ]
 }
 
+/// The batches that a producer may send, which excludes the marker of a transaction.
+pub(crate) fn produced_batches() -> Vec<Vec<u8>> {
+    batches().into_iter().filter(|batch| batch[22] & 0x20 == 0).collect()
+}
+
 /// Fewer than 64 bytes behind their length, which is zigzag-encoded.
 fn field(bytes: &[u8]) -> Vec<u8> {
     assert!(bytes.len() < 64);

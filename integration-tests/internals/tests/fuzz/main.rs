@@ -53,6 +53,8 @@ fn plan(name: &str) -> Plan {
         "kafka_response" => (kafka::responses(), 2, 64, 64 * KIB),
         // The limit after decompression is 64 MiB. A buffer that grows exists twice for a moment.
         "kafka_batch" => (kafka::batches(), 8, 64, 256 * MIB),
+        // A body that was never validated may decompress to 16 MiB, and open to 64 MiB.
+        "stored_batch" => (kafka::produced_batches(), 4, 64, 256 * MIB),
         // A double of nine bytes can have more than 300 digits.
         "amqp" => (queues::amqp(), 3, 256, 64 * KIB),
         "nats" => (queues::nats(), 3, 128, 64 * KIB),
