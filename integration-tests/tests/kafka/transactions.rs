@@ -4,17 +4,20 @@ mod changes;
 mod faults;
 mod losses;
 pub(crate) mod producer;
+mod storage;
+
+use std::net::SocketAddr;
 
 use integration_tests::cluster::wait_until;
 use integration_tests::demo::master_address_of;
 use integration_tests::shell::{Shell, printed};
 use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError::*;
-use protocol::frame::Command;
-use protocol::header::send::ReadKey;
+use protocol::header::pull::PullMessage;
 use protocol::kafka::batch::{self, Record};
 use protocol::kafka::codec::Codec;
-use protocol::request::Request as _;
+use protocol::properties;
+use protocol::record::Record as Stored;
 
 use crate::access::{secured, signed_in};
 use crate::client::{Answer, numbered, plain, record, retry};
@@ -28,23 +31,37 @@ fn begin(site: &Site) -> Producer {
     Producer::start(site.client(), "p")
 }
 
-/// The number of a producer's first ten batches for partition 0 of `t` that are still staged in a cluster.
+/// The number of a producer's pieces for partition 0 of `t` that are still staged in a cluster.
 fn staged(site: &Site, producer: &Producer) -> usize {
-    let on = |group: String| {
-        let mut wire =
-            Wire::connect(master_address_of(site.shell.nameserver, &group).unwrap()).unwrap();
-        let exists = |index: &i32| {
-            let topic = format!("KAFKA_STAGED_{group}");
-            let key = format!("{}/t/0/{index}", producer.id.0);
-            let request = Command::request(
-                ReadKey::CODE.to_wire(),
-                &ReadKey { broker_name: None, topic, key },
-            );
-            !wire.call(request).unwrap().body.is_empty()
-        };
-        (0..10).filter(exists).count()
-    };
-    (0..site.brokers.len()).map(|it| on(format!("broker-{it}"))).sum()
+    let on = |number| staged_on(site.shell.nameserver, &format!("broker-{number}"), producer);
+    (0..site.brokers.len()).map(on).sum()
+}
+
+fn staged_on(nameserver: SocketAddr, group: &str, producer: &Producer) -> usize {
+    let mut wire = Wire::connect(master_address_of(nameserver, group).unwrap()).unwrap();
+    let topic = format!("KAFKA_STAGED_{group}");
+    let prefix = format!("{}/t/0/", producer.id.0);
+    let mut count = 0;
+    for queue_id in 0..8 {
+        let mut offset = 0;
+        loop {
+            let pull = PullMessage::everything("readers", &topic, queue_id, offset, 1000);
+            let reply = wire.call(integration_tests::ask::request(&pull)).unwrap();
+            let mut records = &reply.body[..];
+            while let Ok((record, size)) = Stored::decode(records) {
+                let key = properties::get_str(record.properties, "KEYS").unwrap();
+                count += usize::from(key.starts_with(&prefix) && !record.is_tombstone());
+                records = &records[size..];
+            }
+
+            let next = reply.fields.get("nextBeginOffset").map(|next| next.parse().unwrap());
+            match next.filter(|next| *next > offset) {
+                Some(next) => offset = next,
+                None => break,
+            }
+        }
+    }
+    count
 }
 
 #[test]

@@ -106,18 +106,18 @@ fn stored(server: &Server, topic: &Topic, mut sent: Vec<Record>) -> Vec<Record> 
     found
 }
 
-/// The broker stores each record as a message.
+/// The broker stores each record as a message, unless the topic is that of a bus.
 fn kafka_messages(server: &Server, topic: &Topic) -> Vec<Record> {
     if !topic.is_of_bus() {
         let line = format!("topic update {} --attribute kafka.storage=messages", topic.name);
         server.shell.ok(&line, "");
     }
-    kafka(server, topic, false)
+    kafka(server, topic, topic.is_of_bus())
 }
 
-/// The broker stores each batch whole, unless the topic is a bus.
+/// The broker stores each batch whole.
 fn kafka_batches(server: &Server, topic: &Topic) -> Vec<Record> {
-    kafka(server, topic, !topic.is_of_bus())
+    kafka(server, topic, true)
 }
 
 /// Sends one batch with each codec.
