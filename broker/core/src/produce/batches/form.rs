@@ -103,7 +103,7 @@ impl<'a> Form<'a> {
     }
 
     /// The size of the opened records.
-    pub(super) fn opened_bytes(&self) -> usize {
+    pub fn opened_bytes(&self) -> usize {
         self.bytes.len()
     }
 

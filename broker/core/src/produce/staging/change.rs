@@ -226,14 +226,17 @@ impl Group<'_> {
         self.batch.reserve(found.len(), found.iter().map(|batch| batch.body.len() + 256).sum());
 
         let mut copied = Vec::with_capacity(found.len());
+        // A whole batch is opened too if the catalogue needs its records.
+        let mut opened_bytes = 0;
         for batch in found {
             let before = self.batch.bytes();
-            if before >= STEP_BYTES_MAX {
+            if before.max(opened_bytes) >= STEP_BYTES_MAX {
                 break;
             }
-            let Found { born_host, has_labels, .. } = *batch;
-            let source = Source { body: &batch.body, born_host, has_labels };
+            let has_labels = batch.has_labels && self.config.discovery;
+            let source = Source { body: &batch.body, born_host: batch.born_host, has_labels };
             let form = Form::of(topic, source, Access::Blocking)?.ok_or_else(defect)?;
+            opened_bytes += form.opened_bytes();
             // Without a flag, the batch does not count for the state of a producer.
             form.push(self.broker, self.config, &mut self.batch, topic, *queue_id, 0)?;
 
