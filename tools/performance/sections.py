@@ -63,7 +63,7 @@ def batches(name: str, minutes: float, test: str, servers: str | None = None) ->
         words.append(f'"$KAFKA_TESTS" --ignored --nocapture --exact figures::batches::{test}')
         return " ".join(words)
 
-    whole = command(6000, warm_ups=2, rounds=3)
+    whole = f"{warm(9)} env {command(6000, warm_ups=4, rounds=3)}"
     quick = command(100, warm_ups=0, rounds=1)
     needs = (Need.KAFKA_TESTS,)
     return Section(name, minutes, whole, quick, readers.samples_file, needs, since=(0, 6))
