@@ -22,14 +22,14 @@ impl Stage {
         let stage = Self::new().await;
         stage.broker.store.raise_level(Level::NEWEST).unwrap();
         stage.topic(1).await;
-        stage.produce(0..10).await;
+        stage.append_batch(0..10).await;
         stage.send(0, "10", "even").await;
-        stage.produce(11..21).await;
+        stage.append_batch(11..21).await;
         stage
     }
 
     /// Appends a batch whose values are their offsets as text.
-    async fn produce(&self, offsets: Range<i64>) {
+    async fn append_batch(&self, offsets: Range<i64>) {
         let first = offsets.start;
         let record = |offset: i64| batch::Record {
             time_ms: 1,
@@ -134,7 +134,7 @@ async fn only_the_unacknowledged_messages_of_a_batch_are_popped_again() {
 #[tokio::test]
 async fn an_ordered_pop_passes_a_large_batch_in_order() {
     let stage = Stage::with_kafka_batches().await;
-    stage.produce(21..2200).await;
+    stage.append_batch(21..2200).await;
     // After a restart, the batch is not yet open.
     let stage = Stage::on(stage.end().await).await;
 
