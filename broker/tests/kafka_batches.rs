@@ -81,7 +81,7 @@ impl Stage {
         stage
     }
 
-    async fn killed(self) -> Self {
+    async fn restarted_after_kill(self) -> Self {
         Self::for_batches(self.end().await)
     }
 
@@ -99,7 +99,7 @@ impl Stage {
         assert_eq!(reply.code, 0, "{:?}", reply.remark);
     }
 
-    async fn produce(&self, batches: &[Sent]) -> Vec<BatchOutcome> {
+    async fn append_batches(&self, batches: &[Sent]) -> Vec<BatchOutcome> {
         let bodies = Vec::from_iter(batches.iter().map(Sent::body));
         let entries = Vec::from_iter(batches.iter().zip(&bodies).map(|(sent, body)| BatchEntry {
             topic: TOPIC,
@@ -201,12 +201,12 @@ async fn a_broker_judges_like_one_that_never_stops_whatever_is_saved_or_replayed
     let mut random = StdRng::seed_from_u64(seed);
     let mut model = Model::default();
     let mut stage = Stage::with_kafka_topic().await;
-    assert_eq!(stage.produce(&[sent(0)]).await, [model.apply(&sent(0))]);
+    assert_eq!(stage.append_batches(&[sent(0)]).await, [model.apply(&sent(0))]);
 
     for step in 0..200 {
         let case = format!("SEED={seed}, step {step}");
         match random.random_range(0..20) {
-            0 | 1 => stage = stage.killed().await,
+            0 | 1 => stage = stage.restarted_after_kill().await,
             2 => assert_eq!(stage.read_state(POSITION_KEY).await, None, "{case}"),
             3 => {
                 let form = ["batches", "batches", "messages"][random.random_range(0..3)];
@@ -232,7 +232,7 @@ async fn a_broker_judges_like_one_that_never_stops_whatever_is_saved_or_replayed
                     expected.push(model.apply(&sent));
                     batches.push(sent);
                 }
-                assert_eq!(stage.produce(&batches).await, expected, "{case}: {batches:?}");
+                assert_eq!(stage.append_batches(&batches).await, expected, "{case}: {batches:?}");
             }
         }
         assert_eq!([0, 1].map(|queue_id| stage.end_offset(queue_id)), model.ends, "{case}");
@@ -244,12 +244,12 @@ async fn a_state_is_not_written_for_each_batch_but_before_its_log_file_is_releas
     let mut stage = Stage::with_kafka_topic().await;
     for number in 0..300 {
         let batch = Sent { value_bytes: 2000, ..sent(2 * number) };
-        assert_eq!(stage.produce(&[batch]).await, [stored(2 * i64::from(number))]);
+        assert_eq!(stage.append_batches(&[batch]).await, [stored(2 * i64::from(number))]);
         producers::step(&stage.broker).unwrap();
     }
     assert!(stage.bytes_of_states() < 300, "only the position is written");
 
-    stage = stage.killed().await;
+    stage = stage.restarted_after_kill().await;
     stage.broker.store.ask_holders(u64::MAX);
     producers::step(&stage.broker).unwrap();
     assert!((400..1000).contains(&stage.bytes_of_states()), "{}", stage.bytes_of_states());
@@ -266,19 +266,19 @@ async fn a_conditional_append_sees_the_batches_that_only_memory_has_and_the_reve
     let key = sent(0).key();
     let conflict = ReplyCode::PreconditionFailed.to_wire();
 
-    stage.produce(&[sent(0)]).await;
+    stage.append_batches(&[sent(0)]).await;
     assert_eq!(stage.write_state(&key, None, &State::default()).await, conflict);
 
     let (offset, state) = stage.read_state(&key).await.unwrap();
-    stage.produce(&[sent(2)]).await;
-    stage = stage.killed().await;
+    stage.append_batches(&[sent(2)]).await;
+    stage = stage.restarted_after_kill().await;
     assert_eq!(stage.write_state(&key, Some(offset), &state).await, conflict);
 
     let (offset, state) = stage.read_state(&key).await.unwrap();
-    assert_eq!(stage.produce(&[sent(2)]).await, [stored(2)]);
+    assert_eq!(stage.append_batches(&[sent(2)]).await, [stored(2)]);
     let open = State { transaction: Some(Staging::default()), ..state };
     assert_eq!(stage.write_state(&key, Some(offset), &open).await, 0);
-    assert_eq!(stage.produce(&[sent(4)]).await, [BatchOutcome::InTransaction]);
+    assert_eq!(stage.append_batches(&[sent(4)]).await, [BatchOutcome::InTransaction]);
 }
 
 #[tokio::test]
@@ -287,16 +287,16 @@ async fn the_state_of_a_moved_partition_is_supplied_once_and_then_stays() {
     let with = |history: &History, firsts: &[i32]| {
         Vec::from_iter(firsts.iter().map(|first| Sent { history: history.clone(), ..sent(*first) }))
     };
-    let asking = stage.produce(&with(&History::Moved, &[10, 12])).await;
+    let asking = stage.append_batches(&with(&History::Moved, &[10, 12])).await;
     assert_eq!(asking, [BatchOutcome::StateElsewhere, BatchOutcome::StateElsewhere]);
 
     let state = State { topic: TOPIC_ID, serial: 9, batches: vec![(8, 2, 70)], ..State::default() };
     let found = History::Found { state: Box::new(state), is_complete: true };
-    let outcomes = stage.produce(&with(&found, &[8, 14, 10, 12])).await;
+    let outcomes = stage.append_batches(&with(&found, &[8, 14, 10, 12])).await;
     assert_eq!(outcomes, [stored(70), BatchOutcome::OutOfOrder, stored(0), stored(2)]);
 
-    stage = stage.killed().await;
-    let outcomes = stage.produce(&with(&History::Moved, &[8, 10, 12, 14])).await;
+    stage = stage.restarted_after_kill().await;
+    let outcomes = stage.append_batches(&with(&History::Moved, &[8, 10, 12, 14])).await;
     assert_eq!(outcomes, [70, 0, 2, 4].map(stored));
 
     // Another group takes the state over.
@@ -304,7 +304,7 @@ async fn the_state_of_a_moved_partition_is_supplied_once_and_then_stays() {
     let (offset, state) = stage.read_state(&key).await.unwrap();
     let taken = State { moved: Some("b-b".to_owned()), ..state };
     assert_eq!(stage.write_state(&key, Some(offset), &taken).await, 0);
-    assert_eq!(stage.produce(&[sent(16)]).await, [BatchOutcome::StateElsewhere]);
+    assert_eq!(stage.append_batches(&[sent(16)]).await, [BatchOutcome::StateElsewhere]);
 }
 
 #[tokio::test]
@@ -312,7 +312,7 @@ async fn only_a_producer_whose_state_may_have_expired_can_begin_with_any_number(
     let stage = Stage::with_kafka_topic().await;
     let old = |first| Sent { history: History::Expired, ..sent(first) };
 
-    let outcomes = stage.produce(&[sent(10), old(10), old(20)]).await;
+    let outcomes = stage.append_batches(&[sent(10), old(10), old(20)]).await;
     assert_eq!(outcomes, [BatchOutcome::OutOfOrder, stored(0), BatchOutcome::OutOfOrder]);
 }
 
@@ -332,7 +332,7 @@ async fn a_refused_batch_changes_no_state_and_does_not_stop_other_partitions() {
         let mut batches = batches.clone();
         batches.iter_mut().for_each(|batch| batch.sequence.producer = offset);
 
-        let outcomes = stage.produce(&batches).await;
+        let outcomes = stage.append_batches(&batches).await;
         let codes = Vec::from_iter(outcomes[..3].iter().map(code_of));
         assert_eq!(
             codes,
@@ -342,7 +342,7 @@ async fn a_refused_batch_changes_no_state_and_does_not_stop_other_partitions() {
     }
 
     stage.set_attributes("+min.insync.replicas=2").await;
-    assert_eq!(code_of(&stage.produce(&[sent(0)]).await[0]), ReplyCode::NotEnoughReplicas);
+    assert_eq!(code_of(&stage.append_batches(&[sent(0)]).await[0]), ReplyCode::NotEnoughReplicas);
     assert_eq!(stage.end_offset(0), 8);
 }
 
@@ -351,6 +351,6 @@ async fn the_counters_of_a_topic_count_records() {
     let stage = Stage::with_kafka_topic().await;
     let before = stage.broker.stats.flow.sent.sum();
 
-    stage.produce(&[sent(0), sent(2), sent(2)]).await;
+    stage.append_batches(&[sent(0), sent(2), sent(2)]).await;
     assert_eq!(stage.broker.stats.flow.sent.sum() - before, 4);
 }
