@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Records a golden store with every kind of state: release.py PROGRAM ARCHIVE.
+"""Records a golden store with every kind of state: release.py PROGRAM ARCHIVE [kafka].
+
+With the last word, it records only the state of Kafka's protocol.
 
 It needs the package confluent-kafka and libfaketime. The server runs 60 days in the past, so that
 the test finds on its first day the ages that it will find in later years.
@@ -7,6 +9,7 @@ tests/kafka/earlier_release.rs has the expected values.
 """
 
 import http.server
+import itertools
 import json
 import os
 import re
@@ -21,6 +24,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 PROGRAM = Path(sys.argv[1]).resolve()
 ARCHIVE = Path(sys.argv[2]).resolve()
+ONLY_KAFKA = sys.argv[3:] == ["kafka"]
 FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"))
 PAST = {"LD_PRELOAD": str(FAKETIME), "FAKETIME": "-60d", "FAKETIME_DONT_FAKE_MONOTONIC": "1"}
 ADMIN = ("admin", "secret-of-admin")
@@ -219,9 +223,8 @@ def mirror(server):
     define("east.invalid:9876")
 
 
-def kafka(server):
-    """Returns the producer of the open transaction, which must outlive the server."""
-    client = {
+def kafka_client(server):
+    return {
         "bootstrap.servers": server.proxy,
         "security.protocol": "SASL_PLAINTEXT",
         "sasl.mechanism": "PLAIN",
@@ -229,6 +232,11 @@ def kafka(server):
         "sasl.password": ADMIN[1],
         "log_level": 0,
     }
+
+
+def kafka(server):
+    """Returns the producer of the open transaction, which must outlive the server."""
+    client = kafka_client(server)
     server.run("topic create t --queues 1")
     for codec in ("none", "gzip", "lz4", "zstd"):
         producer = Producer(client | {"compression.type": codec, "linger.ms": 500})
@@ -258,6 +266,31 @@ def kafka(server):
     return producer
 
 
+def batches(server):
+    """Batches of three records and single messages: in a kept file, a queue file and the log."""
+    client = {"compression.type": "zstd", "enable.idempotence": True, "linger.ms": 500}
+    producer = Producer(kafka_client(server) | client)
+    numbers = itertools.count()
+
+    def send(count):
+        for _ in range(count):
+            for _ in range(3):
+                producer.produce("mixed", str(next(numbers)), partition=0)
+            assert producer.flush(60) == 0
+        server.run(f"pub mixed {next(numbers)}")
+
+    server.run("topic create mixed --queues 1 --retention unlimited")
+    producer.list_topics("mixed")
+    send(2)
+    kept_files(server)
+    # A checkpoint writes a queue file once it finds 256 entries.
+    send(300)
+    queues = server.data / "store/ferromq/queues"
+    magic = bytes.fromhex("fe440cb2")
+    until("a queue file", lambda: any(magic in it.read_bytes() for it in queues.iterdir()))
+    send(2)
+
+
 def delayed(server):
     server.run("topic create reminders --queues 1")
     server.run("pub reminders -k due --delay 1d due")
@@ -272,10 +305,13 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         data = Path(folder)
         with Server(data, fileReservedTime=1000000) as server:
-            for scene in (kept_files, users, subjects, flows, mirror, delayed):
-                scene(server)
+            batches(server)
+            if not ONLY_KAFKA:
+                for scene in (users, subjects, flows, mirror, delayed):
+                    scene(server)
             producer = kafka(server)
-            events(server, receiver.server_port)
+            if not ONLY_KAFKA:
+                events(server, receiver.server_port)
         del producer
         (data / "server.log").unlink()
         names = sorted(it.name for it in data.iterdir())

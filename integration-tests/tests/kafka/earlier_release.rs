@@ -1,5 +1,5 @@
-//! Every kind of state as release 0.5.0 left it after a kill. `recorder/release.py` has recorded
-//! the store.
+//! Every kind of state as release 0.5.0 left it after a kill, and Kafka's state in format 20.
+//! `recorder/release.py` has recorded the stores.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpListener;
@@ -16,9 +16,9 @@ use crate::client::{answer, retry, text};
 use crate::setup::Site;
 use crate::transactions::producer::Producer;
 
-fn open() -> Site {
+fn open(format: u32) -> Site {
     let data = tempfile::tempdir().unwrap();
-    let archive = workspace().join("integration-tests/golden/format-15.tar.gz");
+    let archive = workspace().join(format!("integration-tests/golden/format-{format}.tar.gz"));
     let tar = Command::new("tar").arg("-xzf").arg(archive).current_dir(data.path()).status();
     assert!(tar.unwrap().success());
 
@@ -45,7 +45,7 @@ fn ask(shell: Shell, line: &str) -> String {
 
 #[test]
 fn kept_and_delayed_messages_are_whole_and_users_keep_their_permissions() {
-    let site = open();
+    let site = open(15);
     let shell = site.shell;
     let ann = Shell { user: Some(("ann", "secret-of-ann")), ..shell };
     let bob = Shell { user: Some(("bob", "secret-of-bob")), ..shell };
@@ -63,7 +63,7 @@ fn kept_and_delayed_messages_are_whole_and_users_keep_their_permissions() {
 
 #[test]
 fn flows_and_a_mirror_continue_and_schemas_keep_their_ids() {
-    let site = open();
+    let site = open(15);
     let shell = site.shell;
 
     // The flows have read the sales 1 and 2, with totals of 0.1 and 0.2.
@@ -125,7 +125,7 @@ fn receive(listener: &TcpListener) -> (String, String) {
 
 #[test]
 fn a_rule_delivers_its_retry_and_its_dead_letter_with_the_secret_of_its_connection() {
-    let site = open();
+    let site = open(15);
     let shell = site.shell;
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -151,7 +151,25 @@ fn a_rule_delivers_its_retry_and_its_dead_letter_with_the_secret_of_its_connecti
 
 #[test]
 fn kafka_keeps_its_records_its_offsets_and_its_transactions() {
-    let site = open();
+    check_kafka(&open(15));
+}
+
+#[test]
+fn whole_batches_are_read_from_a_kept_file_a_queue_file_and_the_log() {
+    let site = open(20);
+    let queues = std::fs::read(site.data.path().join("store/ferromq/queues/0000000001.units"));
+    assert!(queues.is_ok(), "the recorded queue file was not accepted");
+
+    let expected = Vec::from_iter((0..915).map(|number| number.to_string()));
+    assert_eq!(site.shell.read("mixed"), expected);
+    let mut client = site.client();
+    client.log_in("admin", "secret-of-admin").unwrap();
+    assert_eq!(client.values("mixed", 0), expected);
+
+    check_kafka(&site);
+}
+
+fn check_kafka(site: &Site) {
     let connect = || {
         let mut client = site.client();
         client.log_in("admin", "secret-of-admin").unwrap();
