@@ -228,6 +228,21 @@ fn the_largest_batch_is_stored_whatever_the_limit_of_a_message() {
 }
 
 #[test]
+fn a_record_that_wraps_a_batch_is_limited_only_by_a_log_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_raised(Config { message_bytes_max: 1000, ..common::config(dir.path()) });
+    let queue = store.queue("t", 0).unwrap();
+    let push = |batch: &mut Batch, bytes| store.push(batch, queue, &message(&vec![1; bytes], &[]));
+
+    let mut batch = Batch::with_limit(usize::MAX);
+    assert!(matches!(push(&mut batch, 2000), Err(PushError::MessageTooLarge { .. })));
+    batch.allow_large_records();
+    assert!(matches!(push(&mut batch, 70_000), Err(PushError::GroupTooLarge { .. })));
+    push(&mut batch, 2000).unwrap();
+    assert_eq!(batch.len(), 1);
+}
+
+#[test]
 fn the_flag_of_kafka_means_nothing_in_the_sends_of_rocketmq() {
     let dir = tempfile::tempdir().unwrap();
     let store = common::open(dir.path());

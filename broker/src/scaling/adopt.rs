@@ -70,6 +70,7 @@ pub fn records(context: &Context<'_>) -> Outcome {
         if is_kafka_batch {
             store.level().require(Feature::WholeBatches).map_err(invalid)?;
             store_host = broker.store_host;
+            batch.allow_large_records();
         }
         // The position is unique, and shows to which life of the topic the message belongs.
         let physical_offset = position + batch.bytes() as i64;

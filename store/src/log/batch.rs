@@ -70,6 +70,8 @@ pub struct Batch {
     pub(crate) has_groups: bool,
     /// The size limit of this batch, if it differs from the store's.
     bytes_max: Option<usize>,
+    /// See [`Self::allow_large_records`].
+    allows_large_records: bool,
     pub(crate) joined: u64,
     /// See [`Store::begin`]. It outlasts [`Self::clear`], because a writer can append in the middle
     /// of a request.
@@ -115,6 +117,12 @@ impl Batch {
     /// A batch that may grow to `bytes_max` bytes, or to the size of a log file if that is smaller.
     pub fn with_limit(bytes_max: usize) -> Batch {
         Batch { bytes_max: Some(bytes_max), ..Batch::default() }
+    }
+
+    /// Limits a record only by the size of the batch. This is for a record that wraps a Kafka batch, which can exceed
+    /// the limit of a message.
+    pub fn allow_large_records(&mut self) {
+        self.allows_large_records = true;
     }
 
     /// Makes room for this many further messages with this total encoded size.
@@ -264,12 +272,12 @@ impl Batch {
 
         // Reject a message that is obviously too large before copying it.
         let estimate = record::OVERHEAD + message.body.len() + topic.name.len();
-        let size = if estimate > size_max {
+        let size = if estimate > size_max && !self.allows_large_records {
             estimate
         } else {
             record.encode_with_properties(message.properties, &mut self.bytes)?
         };
-        if size > size_max {
+        if size > size_max && !self.allows_large_records {
             self.bytes.truncate(at);
             return Err(PushError::MessageTooLarge { bytes: size, max: size_max });
         }

@@ -228,7 +228,9 @@ fn check_offset(store: &Store, queue: QueueRef, live: &[Sent], sent: Sent, offse
     let whole = store.read(queue, offset, one, Access::Blocking, KafkaBatches).unwrap();
     let entry = whole.entries[0];
     assert_eq!((entry.queue_offset, entry.position), (sent.first, sent.unit.position));
-    assert_eq!(whole.next_offset, sent.end());
+    // A read may pass the gap after its last record.
+    let next = live.iter().find(|it| it.first > offset).map_or(sent.end(), |it| it.first);
+    assert!((sent.end()..=next).contains(&whole.next_offset), "{}", whole.next_offset);
 
     store.set_purged(queue, offset);
     assert_eq!(store.first_offset(queue), offset);
