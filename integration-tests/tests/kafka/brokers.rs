@@ -236,8 +236,8 @@ fn a_connection_outlasts_a_switch_and_a_failover_loses_and_repeats_nothing() {
     let new =
         wait_until("the route", || master_address(demo.nameserver).ok().filter(|it| *it != old));
     wait_for_leaders(&mut client, "t", &[new]);
-    confirm(&mut client, 1);
     wait_until("the refusal", || client.read("t", 0, 0) == Err(NotLeaderOrFollower));
+    confirm(&mut client, 1);
     confirm(&mut Client::connect(new), 2);
 
     kill_process(second.pid, Signal::KILL).unwrap();

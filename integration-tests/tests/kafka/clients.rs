@@ -221,11 +221,11 @@ fn each_library_works_with_brokers_alone_and_with_replicas_that_are_no_nodes() {
         let site = brokers::masters(&[&[], &[]]);
         let mut slaves = [0, 1].map(|group| brokers::slave(&site, group, 1));
         site.shell.ok(&format!("topic create {name} --queues 2"), "");
-        wait_until("the slaves", || {
-            site.client().setting(4, "1", "default.replication.factor") == Ok("2".into())
-        });
+        for master in &site.brokers {
+            master.line(|line| line.find("follower connected")).unwrap();
+        }
+        // No Kafka server has started yet, so none lists this slave as a node.
         slaves[1].0.kill();
-        // A server that starts now has never seen that slave.
         check_library(slaves[0].1, site.data.path(), name);
     }
 }
