@@ -160,13 +160,13 @@ fn replaced_state_is_purged_and_a_restart_finds_exactly_the_current_values() {
     // This batch is preserved, and the purge then removes its tombstone.
     busy.send("t", 0, "preserved");
     delete_log(&site, "broker-0");
-    let address = master_address_of(site.shell.nameserver, "broker-0").unwrap();
-    let mut wire = Wire::connect(address).unwrap();
     for round in 0..800 {
         busy.send("t", 0, round);
         busy.end(true).unwrap();
     }
     idle[0].send("t", 1, "open");
+    let address = master_address_of(site.shell.nameserver, "broker-0").unwrap();
+    let mut wire = Wire::connect(address).unwrap();
     // An idle value is written again only when more than 1,024 messages follow it, so that many may remain.
     for (topic, queues, remaining_max) in [
         ("KAFKA_COORDINATOR", 1, 1500),
