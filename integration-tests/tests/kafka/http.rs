@@ -289,7 +289,8 @@ fn clients_are_listed_while_they_are_connected_and_their_first_commit_is_traffic
 
     let traffic = "history?topic=a.t&period=5m&metrics=messagesOut,bytesOut";
     let history = api.wait_for(traffic, "/series/0/total", 20.0);
-    assert!(history["series"][1]["total"].as_f64() > Some(20.0 * 50.0), "{history}");
+    let batch_bytes = plain(&Vec::from_iter((0..20).map(record))).len() as f64;
+    assert!(history["series"][1]["total"].as_f64() >= Some(batch_bytes), "{history}");
 
     drop(client);
     api.wait_for("clients", "/total", 0);
