@@ -59,7 +59,8 @@ impl Stage {
         self.pull_with(TOPIC, first, 1, "*").await;
     }
 
-    /// Pulls as a Java client, and waits for the first message.
+    /// Pulls as a Java client, and waits for the first message. It has a group of its own, because a pop would skip
+    /// the messages that its group has pulled.
     async fn pull_with(
         &self,
         topic: &str,
@@ -70,7 +71,7 @@ impl Stage {
         const MAY_WAIT: i32 = 2;
 
         let kind = if filter.contains('>') { "SQL92" } else { "TAG" };
-        let plain = PullMessage::everything(GROUP, topic, 0, from, count);
+        let plain = PullMessage::everything("pullers", topic, 0, from, count);
         let pull = PullMessage {
             sys_flag: plain.sys_flag | MAY_WAIT,
             suspend_timeout_millis: 30_000,
