@@ -4,11 +4,12 @@ use std::fmt::Write as _;
 
 use protocol::kafka::batch;
 use protocol::kafka::codec::Codec;
+use protocol::kafka::records::key_text;
 use protocol::kafka::stored_batch::{self, Options};
 use protocol::level::Level;
 use protocol::record::Record;
 use protocol::whole_batch;
-use store::{Access, All, Batch, Boundary, KafkaBatches, NewMessage, Store};
+use store::{Access, All, Batch, Boundary, KafkaBatches, KeyKind, KeyQuery, NewMessage, Store};
 
 use super::{NOW, PLENTY, bodies, message, send_at};
 
@@ -103,6 +104,24 @@ impl Mixed {
             let found = store.offset_by_time(queue, time_ms, Boundary::Lower).unwrap();
             assert_eq!(found, earliest as i64);
         }
+
+        // A search for the key of the oldest record scans the whole queue.
+        let Some(oldest) = (first..self.bodies.len()).find(|it| it % ROUND < RECORDS) else {
+            return;
+        };
+        let key = &key_text(&self.bodies[oldest].as_bytes()[..8]);
+        let query = KeyQuery {
+            topic: TOPIC,
+            key,
+            kind: KeyKind::Any,
+            begin_ms: 0,
+            end_ms: i64::MAX,
+            max: 2,
+        };
+        let mut found = store.query(&query).unwrap();
+        assert_eq!(store.scan_batches(&query, &mut found, &|| false).unwrap(), None);
+        let offsets = found.iter().map(|bytes| Record::decode(bytes).unwrap().0.queue_offset);
+        assert_eq!(Vec::from_iter(offsets), [oldest as i64]);
     }
 
     /// Like [`Self::assert_readable`], and checks that all complete batches are stored whole.
