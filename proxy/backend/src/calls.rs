@@ -3,11 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::grpc::MessageType;
 use protocol::header::pop::PopMessageReply;
 use remoting::pool::Failed;
 
 /// The timeout of a request that is not a long poll.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The types of messages that a topic accepts.
+pub type MessageTypes = &'static [MessageType];
 
 /// Messages that are sent to one queue in a single request.
 #[derive(Debug)]

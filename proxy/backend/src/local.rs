@@ -27,14 +27,14 @@ use tokio::sync::mpsc;
 
 use super::append::{self, AppendError, Appended, BatchEntry, BatchOutcome, Condition, CopyEntry};
 use super::calls::{
-    ANSWER_TIMEOUT, PopResult, PoppedMessages, PullResult, SendRequest, SendResult, refused,
+    ANSWER_TIMEOUT, MessageTypes, PopResult, PoppedMessages, PullResult, SendRequest, SendResult,
+    refused,
 };
 use super::cancellation::Cancellation;
 use super::commands::{marked, popped, popped_lite, pulled, send_command, stored};
 use super::route::Route;
 use super::views::ask_all;
 use crate::handle::Handle;
-use crate::message_types::MessageTypes;
 
 /// The parts of a broker that a proxy in the same process uses directly.
 ///

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use protocol::body::TopicConfig;
-use protocol::grpc::MessageType::{self, Delay, Fifo, Lite, Normal, Priority, Transaction};
+use protocol::grpc::MessageType::{Delay, Fifo, Lite, Normal, Priority, Transaction};
 
 use crate::Backend;
-
-pub type MessageTypes = &'static [MessageType];
+pub use crate::calls::MessageTypes;
 
 /// The types that a topic of the type `MIXED` accepts.
 pub const MIXED: MessageTypes = &[Normal, Fifo, Delay, Transaction];
