@@ -3,12 +3,12 @@
 use std::ops::Range;
 use std::path::Path;
 
-use integration_tests::ask;
 use integration_tests::cluster::{self, wait_until};
 use integration_tests::demo::master_address_of;
 use integration_tests::shell::{broker_groups, printed};
 use integration_tests::stock::Release;
 use integration_tests::wire::Wire;
+use integration_tests::{ask, scrape};
 use protocol::kafka::batch;
 use protocol::kafka::codec::Codec;
 use protocol::properties::{self, name as property};
@@ -147,7 +147,8 @@ fn the_lag_of_a_group_with_a_tag_counts_the_matching_records_of_batches() {
     request.subscription = Some("rare".to_owned());
     wait_until("the lag", || {
         wire.call(ask::request(&request)).unwrap();
-        site.shell.json("group lag readers")[0]["lag"] == 7
+        let group = scrape::get(site.shell.proxy, "/v1/groups/readers").unwrap();
+        group.contains(r#""lag":7,"lagEstimated":false,"offsetLag":75,"#)
     });
 }
 
@@ -197,7 +198,7 @@ fn a_retirement_moves_batches_whole_so_that_they_still_fit_their_limit() {
 
 #[test]
 #[ignore = "needs half a minute"]
-fn a_mirror_does_not_copy_the_batches_of_a_retired_group_again() {
+fn a_mirror_keeps_all_records_of_batches_and_copies_none_again_after_a_retirement() {
     let mut site = Site::cluster(1, 1);
     let standby = Site::standalone(&[]);
     let mut client = site.client();

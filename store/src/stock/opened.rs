@@ -21,8 +21,8 @@ use crate::queue::QueueRef;
 use crate::queue::deletion::{SYSTEM_TOPIC, deleted_topic};
 use crate::read::types::{Access, Filter, Limits};
 use crate::shared::Store;
-use crate::stock::batches;
 use crate::stock::new_log::{Layout, NewLog};
+use crate::stock::{batches, gaps};
 
 /// RocketMQ's default size of a log file.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -195,9 +195,19 @@ impl Cursor<'_> {
     /// Fails unless the queue that was built from the new log has all written messages.
     fn check(&self, copy: &Store) -> io::Result<()> {
         let Self { topic, queue_id, messages, .. } = *self;
-        let queue = copy.find_queue(topic, queue_id);
-        let found = queue.map_or(0, |queue| copy.backlog(queue, [0])[0].messages);
-        if self.supplies_all() && found != messages {
+        if !self.supplies_all() {
+            return Ok(());
+        }
+
+        // A backlog would also count the holes that fill a small gap.
+        let mut found = 0;
+        if let Some(queue) = copy.find_queue(topic, queue_id) {
+            gaps::each_message(&copy.core, copy.core.queues.queue(queue), 0, |_, _| {
+                found += 1;
+                Ok(())
+            })?;
+        }
+        if found != messages {
             return Err(io::Error::other(format!(
                 "the copy of queue {queue_id} of `{topic}` has {found} messages instead of {messages}"
             )));

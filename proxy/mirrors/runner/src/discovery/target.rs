@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use backend::Failed;
 use mirror::map::{self, Layout, Place, QueueMap};
-use protocol::attributes::{self, Changes, KAFKA_ID, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS, RETENTION_BYTES};
+use protocol::attributes::{
+    self, Changes, KAFKA_ID, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS, RETENTION_BYTES,
+};
 use protocol::body::TopicConfig;
 use protocol::frame::Command;
 use protocol::header::offset::GetMinOffset;
