@@ -62,9 +62,9 @@ enum Command {
 struct Export {
     #[command(flatten)]
     store: StoreArgs,
-    /// Write a new store for RocketMQ in this empty folder; a store with the batches of Kafka producers needs it.
-    #[arg(long, value_name = "FOLDER")]
-    to: Option<PathBuf>,
+    /// Write a new store for RocketMQ in this empty directory; a store with the batches of Kafka producers needs it.
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
 }
 
 /// The flags of `ferromq server store restore`.
@@ -98,13 +98,13 @@ pub(crate) fn run(args: Args) -> Result<()> {
     match command {
         Command::Inspect(source) => migration::inspect(&source, output)?,
         Command::Import(args) => changed(migration::import(&args)?)?,
-        Command::Export(Export { store, to }) => {
+        Command::Export(Export { store, out }) => {
             let config = checked_config(&store)?;
-            let warnings = match &to {
+            let warnings = match &out {
                 Some(target) => export_copy(config, target)?,
                 None => export(config)?,
             };
-            let root = to.unwrap_or(store.root);
+            let root = out.unwrap_or(store.root);
             let done = format!("{} can be opened by a stock broker", root.display());
             changed([vec![done], warnings].concat().join(". Warning: "))?;
         }

@@ -41,7 +41,7 @@ pub fn export(
 pub fn check_batches(store: &Store) -> Result<()> {
     let Some(topics) = named(store.topics_with_kafka_batches()?) else { return Ok(()) };
     bail!(
-        "RocketMQ cannot read the batches of Kafka producers in these topics: {topics}. Add `--to FOLDER` to write a \
+        "RocketMQ cannot read the batches of Kafka producers in these topics: {topics}. Add `--out DIR` to write a \
          new store that has their messages"
     )
 }

@@ -284,12 +284,12 @@ fn export(site: &mut Site, target: &Path) -> Vec<String> {
         (output.status.success(), printed(&output))
     };
     let (succeeded, said) = export(&[]);
-    assert!(!succeeded && said.contains("topics: t. Add `--to FOLDER`"), "{said}");
+    assert!(!succeeded && said.contains("topics: t. Add `--out DIR`"), "{said}");
 
-    let to = ["--to".as_ref(), target];
-    let (succeeded, said) = export(&to);
+    let out = ["--out".as_ref(), target];
+    let (succeeded, said) = export(&out);
     assert!(succeeded && said.contains("mappedFileSizeCommitLog=67108864"), "{said}");
-    let (succeeded, said) = export(&to);
+    let (succeeded, said) = export(&out);
     assert!(!succeeded && said.contains("is not empty"), "{said}");
     ids
 }
