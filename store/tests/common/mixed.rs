@@ -104,8 +104,10 @@ impl Mixed {
             let found = store.offset_by_time(queue, time_ms, Boundary::Lower).unwrap();
             assert_eq!(found, earliest as i64);
         }
+    }
 
-        // A search for the key of the oldest record scans the whole queue.
+    /// A search for the key of the oldest record scans the whole queue.
+    fn assert_searchable(&self, store: &Store, first: usize) {
         let Some(oldest) = (first..self.bodies.len()).find(|it| it % ROUND < RECORDS) else {
             return;
         };
@@ -124,10 +126,11 @@ impl Mixed {
         assert_eq!(Vec::from_iter(offsets), [oldest as i64]);
     }
 
-    /// Like [`Self::assert_readable`], and checks that all complete batches are stored whole.
+    /// Like [`Self::assert_readable`], and checks that all complete batches are stored whole and can be searched.
     #[track_caller]
     pub(crate) fn assert_whole(&self, store: &Store, first: usize) {
         self.assert_readable(store, first);
+        self.assert_searchable(store, first);
 
         let queue = store.queue(TOPIC, 0).unwrap();
         let mut next = first.next_multiple_of(ROUND) as i64;
