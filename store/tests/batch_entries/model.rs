@@ -229,7 +229,7 @@ fn check_offset(store: &Store, queue: QueueRef, live: &[Sent], sent: Sent, offse
     let entry = whole.entries[0];
     assert_eq!((entry.queue_offset, entry.position), (sent.first, sent.unit.position));
     // A read may pass the gap after its last record.
-    let next = live.iter().find(|it| it.first > offset).map_or(sent.end(), |it| it.first);
+    let next = live.iter().find(|it| it.first > offset).map_or_else(|| sent.end(), |it| it.first);
     assert!((sent.end()..=next).contains(&whole.next_offset), "{}", whole.next_offset);
 
     store.set_purged(queue, offset);
