@@ -399,7 +399,7 @@ fn the_limits_count_what_a_batch_becomes() {
                 error.is_too_large() && refusal.is_some_and(|it| error.to_string().contains(it))
             };
             assert!(
-                error.as_ref().map_or(refusal.is_none(), is_expected),
+                error.as_ref().map_or_else(|| refusal.is_none(), is_expected),
                 "{refusal:?}: {error:?}"
             );
         }
