@@ -20,7 +20,6 @@ public final class Compare {
     private Compare() {
     }
 
-    @SuppressWarnings("removal")
     public static void main(String[] args) {
         int status = 1;
         try {
@@ -29,7 +28,6 @@ public final class Compare {
             failure.printStackTrace(OUT);
         } finally {
             // The threads of RocketMQ's clients would keep the process running.
-            NoExit.allowed = true;
             System.exit(status);
         }
     }
@@ -44,8 +42,6 @@ public final class Compare {
         boolean show = given.contains("--show");
         int only = given.indexOf("--only");
         List<String> wanted = only < 0 ? List.of() : List.of(args[only + 1].split(","));
-        // A command that does not like its options ends the process.
-        System.setSecurityManager(new NoExit());
         Path folder = Path.of(args[0]);
         Accepted accepted = new Accepted(folder.resolve("accepted.tsv"));
         Run reference = new Run("stock tool, stock cluster", new Cluster("stock", args[1], folder), null);
@@ -126,26 +122,6 @@ public final class Compare {
         }
         OUT.println(head + "\n" + rule);
         table.forEach((command, row) -> OUT.println("| `" + command + "` | " + String.join(" | ", row) + " |"));
-    }
-
-    @SuppressWarnings("removal")
-    private static final class NoExit extends SecurityManager {
-        private static volatile boolean allowed;
-
-        @Override
-        public void checkExit(int status) {
-            if (!allowed) {
-                throw new SecurityException("exit " + status);
-            }
-        }
-
-        @Override
-        public void checkPermission(java.security.Permission permission) {
-        }
-
-        @Override
-        public void checkPermission(java.security.Permission permission, Object context) {
-        }
     }
 
     private static String slow(long nanos) {

@@ -1,12 +1,9 @@
 import java.io.ByteArrayOutputStream;
-import java.io.File;
 import java.io.InputStream;
 import java.io.OutputStream;
 import java.io.PrintStream;
 import java.lang.reflect.Field;
 import java.lang.reflect.Method;
-import java.net.URL;
-import java.net.URLClassLoader;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
@@ -45,11 +42,7 @@ final class Run {
             commands = null;
             return;
         }
-        List<URL> jars = new ArrayList<>();
-        for (String path : System.getProperty("java.class.path").split(File.pathSeparator)) {
-            jars.add(new File(path).toURI().toURL());
-        }
-        ClassLoader loader = new URLClassLoader(jars.toArray(new URL[0]), ClassLoader.getPlatformClassLoader());
+        ClassLoader loader = new ToolLoader();
         Class<?> startup = loader.loadClass("org.apache.rocketmq.tools.command.MQAdminStartup");
         main = startup.getMethod("main0", String[].class, loader.loadClass("org.apache.rocketmq.remoting.RPCHook"));
         commands = startup.getDeclaredField("SUB_COMMANDS");
