@@ -1,4 +1,3 @@
-/** Sends tagged messages until a push consumer and a simple consumer have each got one, and prints the number of rounds. */
 import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -10,6 +9,7 @@ import org.apache.rocketmq.client.apis.consumer.PushConsumer;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.producer.Producer;
 
+/** Sends tagged messages until a push consumer and a simple consumer have each got one, and prints the number of rounds. */
 public final class Exchange {
     private static final ClientServiceProvider CLIENT = ClientServiceProvider.loadService();
 

@@ -1,4 +1,3 @@
-/** Produces and consumes for some seconds, consumes until nothing comes any more, and says what happened: for tests that kill servers meanwhile. */
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.List;
@@ -15,6 +14,7 @@ import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageView;
 import org.apache.rocketmq.client.apis.producer.Producer;
 
+/** Produces and consumes for some seconds, consumes until nothing comes any more, and says what happened: for tests that kill servers meanwhile. */
 public final class Load {
     private static final ClientServiceProvider CLIENT = ClientServiceProvider.loadService();
     /** What was received is acknowledged at once, or it is not acknowledged at all. */

@@ -1,4 +1,3 @@
-/** Push consumers: balance, retries, dead letters, order. */
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -8,6 +7,7 @@ import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageView;
 import org.apache.rocketmq.client.apis.producer.Producer;
 
+/** Push consumers: balance, retries, dead letters, order. */
 final class PushCases {
     private PushCases() {}
 

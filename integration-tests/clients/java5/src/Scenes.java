@@ -1,4 +1,3 @@
-/** Healthy and faulty consumers, for the tests of diagnoses. */
 import java.time.Duration;
 import java.util.Map;
 import org.apache.rocketmq.client.apis.ClientConfiguration;
@@ -9,6 +8,7 @@ import org.apache.rocketmq.client.apis.consumer.FilterExpressionType;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageView;
 
+/** Healthy and faulty consumers, for the tests of diagnoses. */
 public final class Scenes {
     private static final ClientServiceProvider CLIENT = ClientServiceProvider.loadService();
 

@@ -1,4 +1,3 @@
-/** What producers send arrives as it was, and what must be refused is refused. */
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.HashSet;
@@ -15,6 +14,7 @@ import org.apache.rocketmq.client.apis.message.MessageView;
 import org.apache.rocketmq.client.apis.producer.Producer;
 import org.apache.rocketmq.client.apis.producer.SendReceipt;
 
+/** What producers send arrives as it was, and what must be refused is refused. */
 final class SendCases {
     private SendCases() {}
 

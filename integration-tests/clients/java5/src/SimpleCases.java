@@ -1,4 +1,3 @@
-/** Simple consumers: what was received stays hidden for its time, and an acknowledgement is final. */
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -11,6 +10,7 @@ import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageView;
 import org.apache.rocketmq.client.apis.producer.Producer;
 
+/** Simple consumers: what was received stays hidden for its time, and an acknowledgement is final. */
 final class SimpleCases {
     private SimpleCases() {}
 

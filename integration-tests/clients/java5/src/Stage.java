@@ -1,4 +1,3 @@
-/** What one case stands on: its topic and group, and clients that are closed when the case ends. */
 import java.io.Closeable;
 import java.io.IOException;
 import java.nio.ByteBuffer;
@@ -30,6 +29,7 @@ import org.apache.rocketmq.client.apis.message.MessageView;
 import org.apache.rocketmq.client.apis.producer.Producer;
 import org.apache.rocketmq.client.apis.producer.TransactionChecker;
 
+/** What one case stands on: its topic and group, and clients that are closed when the case ends. */
 final class Stage implements AutoCloseable {
     /** A first assignment or heartbeat that is missed comes many seconds later. */
     static final int PATIENCE_SECONDS = 60;

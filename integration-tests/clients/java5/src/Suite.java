@@ -1,4 +1,3 @@
-/** Runs the official Java 5.x client through its paces against whatever serves at the given endpoints. */
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
@@ -9,6 +8,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 
+/** Runs the official Java 5.x client through its paces against whatever serves at the given endpoints. */
 public final class Suite {
     private Suite() {}
 

@@ -1,4 +1,3 @@
-/** Messages that are not there yet, and perhaps never will be: delays and transactions; receipts that are kept alive. */
 import java.lang.reflect.Method;
 import java.util.List;
 import java.util.Map;
@@ -13,6 +12,7 @@ import org.apache.rocketmq.client.apis.producer.SendReceipt;
 import org.apache.rocketmq.client.apis.producer.Transaction;
 import org.apache.rocketmq.client.apis.producer.TransactionResolution;
 
+/** Messages that are not there yet, and perhaps never will be: delays and transactions; receipts that are kept alive. */
 final class TimeCases {
     /** The server asks about open transactions every half minute, those that are some seconds old. */
     private static final int CHECKED_SECONDS = 90;

@@ -1,4 +1,3 @@
-/** A Spring Boot application with one listener for each case. The property {@code run} makes all names unique. */
 import java.util.Map;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
@@ -16,6 +15,7 @@ import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.messaging.Message;
 import org.springframework.stereotype.Component;
 
+/** A Spring Boot application with one listener for each case. The property {@code run} makes all names unique. */
 @SpringBootConfiguration(proxyBeanMethods = false)
 @EnableAutoConfiguration
 public class Application {

@@ -1,4 +1,3 @@
-/** Runs RocketMQ's Spring Boot starter against a nameserver or proxy. Each case has a topic on every broker. */
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.HashSet;
@@ -22,6 +21,7 @@ import org.springframework.context.ApplicationContext;
 import org.springframework.messaging.Message;
 import org.springframework.messaging.support.MessageBuilder;
 
+/** Runs RocketMQ's Spring Boot starter against a nameserver or proxy. Each case has a topic on every broker. */
 public final class Suite {
     /** A consumer that misses its first rebalance starts 20 s later, and its routes may be 30 s old. */
     private static final int PATIENCE_SECONDS = 90;

@@ -1,4 +1,3 @@
-/** Lite topics, for the versions of this client that have them. */
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
@@ -10,6 +9,7 @@ import org.apache.rocketmq.client.apis.consumer.LitePushConsumer;
 import org.apache.rocketmq.client.apis.consumer.OffsetOption;
 import org.apache.rocketmq.client.apis.producer.Producer;
 
+/** Lite topics, for the versions of this client that have them. */
 final class LiteCases {
     private LiteCases() {}
 

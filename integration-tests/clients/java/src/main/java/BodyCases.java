@@ -1,4 +1,3 @@
-/** Bodies from one byte to the limit, plain and compressed. */
 import java.util.Arrays;
 import java.util.Random;
 import org.apache.rocketmq.client.exception.MQBrokerException;
@@ -8,6 +7,7 @@ import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 
+/** Bodies from one byte to the limit, plain and compressed. */
 final class BodyCases {
     private static final int LIMIT = 4 * 1024 * 1024;
 

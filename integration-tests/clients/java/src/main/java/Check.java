@@ -1,7 +1,7 @@
-/** What a case demands: each demand that does not hold ends the case with a sentence. */
 import java.util.Objects;
 import java.util.concurrent.Callable;
 
+/** What a case demands: each demand that does not hold ends the case with a sentence. */
 final class Check {
     private Check() {}
 

@@ -1,8 +1,8 @@
-/** Consumes for process tests until it is stopped, and prints each message: id, queue, offset, retries, body. */
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 
+/** Consumes for process tests until it is stopped, and prints each message: id, queue, offset, retries, body. */
 public final class Consume {
     private Consume() {}
 

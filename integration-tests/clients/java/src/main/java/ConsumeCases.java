@@ -1,4 +1,3 @@
-/** Push consumption: everything arrives, once, at whoever owns the queue. */
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -22,6 +21,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 
+/** Push consumption: everything arrives, once, at whoever owns the queue. */
 final class ConsumeCases {
     /** The client balances by itself only every 20 s; sooner means that the broker told it of the change (40). */
     private static final int NOTICE_SECONDS = 12;

@@ -1,4 +1,3 @@
-/** Delay levels: never early, hardly late. */
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
@@ -10,6 +9,7 @@ import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 
+/** Delay levels: never early, hardly late. */
 final class DelayCases {
     private static final long LATENESS_MAX_MILLIS = 2000;
 

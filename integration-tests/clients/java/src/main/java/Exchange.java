@@ -1,10 +1,10 @@
-/** Sends tagged messages until a push consumer and a pull consumer have each got one, and prints the number of rounds. */
 import java.util.Queue;
 import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 
+/** Sends tagged messages until a push consumer and a pull consumer have each got one, and prints the number of rounds. */
 public final class Exchange {
     private Exchange() {}
 

@@ -1,7 +1,7 @@
-/** Command-line flags of the form {@code --name value}; a flag without a value is "true". */
 import java.util.Map;
 import java.util.TreeMap;
 
+/** Command-line flags of the form {@code --name value}; a flag without a value is "true". */
 record Flags(Map<String, String> values) {
     static Flags parse(String[] args) {
         Map<String, String> values = new TreeMap<>();

@@ -1,4 +1,3 @@
-/** The requests that delete several topics or groups. Client and broker need 5.5.1 for them. */
 import java.util.List;
 import org.apache.rocketmq.client.consumer.DefaultMQPullConsumer;
 import org.apache.rocketmq.client.impl.MQClientAPIImpl;
@@ -6,6 +5,7 @@ import org.apache.rocketmq.client.impl.MQClientManager;
 import org.apache.rocketmq.client.impl.factory.MQClientInstance;
 import org.apache.rocketmq.common.message.MessageQueue;
 
+/** The requests that delete several topics or groups. Client and broker need 5.5.1 for them. */
 final class ListCases {
     private static final long TIMEOUT_MILLIS = 30_000;
 

@@ -1,4 +1,3 @@
-/** Sends as fast as it can, and prints how many messages a second that was and what they cost this client. */
 import java.lang.management.ManagementFactory;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.LongAdder;
@@ -8,6 +7,7 @@ import org.apache.rocketmq.client.producer.SendCallback;
 import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.common.message.Message;
 
+/** Sends as fast as it can, and prints how many messages a second that was and what they cost this client. */
 public final class Load {
     /** Messages on their way at most, as the client itself holds back nothing. */
     private static final int UNDER_WAY = 4096;

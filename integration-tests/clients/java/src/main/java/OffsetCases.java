@@ -1,4 +1,3 @@
-/** Where a group begins, and where it goes on. */
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
@@ -9,6 +8,7 @@ import org.apache.rocketmq.common.UtilAll;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 import org.apache.rocketmq.common.message.MessageExt;
 
+/** Where a group begins, and where it goes on. */
 final class OffsetCases {
     private OffsetCases() {}
 

@@ -1,4 +1,3 @@
-/** Ordered sends and orderly consumption. */
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -17,6 +16,7 @@ import org.apache.rocketmq.client.producer.SendResult;
 import org.apache.rocketmq.client.producer.selector.SelectMessageQueueByHash;
 import org.apache.rocketmq.common.message.MessageExt;
 
+/** Ordered sends and orderly consumption. */
 final class OrderCases {
     private static final MessageQueueSelector BY_KEY = new SelectMessageQueueByHash();
 

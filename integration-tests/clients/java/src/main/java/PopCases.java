@@ -1,4 +1,3 @@
-/** Push consumers whose group pops: the broker shares messages out one by one. Only clients since 5.0 know how. */
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;
@@ -11,6 +10,7 @@ import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 
+/** Push consumers whose group pops: the broker shares messages out one by one. Only clients since 5.0 know how. */
 final class PopCases {
     private PopCases() {}
 

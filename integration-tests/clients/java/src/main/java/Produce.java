@@ -1,7 +1,7 @@
-/** Sends numbered messages for process tests, and prints each one that was acknowledged: id, queue, offset, body. */
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 import org.apache.rocketmq.client.producer.SendResult;
 
+/** Sends numbered messages for process tests, and prints each one that was acknowledged: id, queue, offset, body. */
 public final class Produce {
     private Produce() {}
 

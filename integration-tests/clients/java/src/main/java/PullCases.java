@@ -1,4 +1,3 @@
-/** Consumers that ask for themselves: the plain pull consumer and the lite pull consumer. */
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -15,6 +14,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 
+/** Consumers that ask for themselves: the plain pull consumer and the lite pull consumer. */
 final class PullCases {
     private PullCases() {}
 

@@ -1,4 +1,3 @@
-/** Finding messages and offsets without consuming. */
 import java.util.ArrayList;
 import java.util.HashSet;
 import java.util.List;
@@ -10,6 +9,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 
+/** Finding messages and offsets without consuming. */
 final class QueryCases {
     private QueryCases() {}
 

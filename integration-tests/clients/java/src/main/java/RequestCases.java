@@ -1,4 +1,3 @@
-/** Request and reply: the answer comes back through the broker to the very client that asked. */
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
@@ -9,6 +8,7 @@ import org.apache.rocketmq.client.producer.RequestCallback;
 import org.apache.rocketmq.client.utils.MessageUtil;
 import org.apache.rocketmq.common.message.Message;
 
+/** Request and reply: the answer comes back through the broker to the very client that asked. */
 final class RequestCases {
     private static final long PATIENCE_MILLIS = 60_000;
 

@@ -1,4 +1,3 @@
-/** What fails comes back later, and in the end becomes a dead letter. */
 import java.util.List;
 import java.util.Queue;
 import java.util.concurrent.ConcurrentLinkedQueue;
@@ -12,6 +11,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageConst;
 import org.apache.rocketmq.common.message.MessageExt;
 
+/** What fails comes back later, and in the end becomes a dead letter. */
 final class RetryCases {
     private RetryCases() {}
 

@@ -1,4 +1,3 @@
-/** Healthy and faulty push consumers, for the tests of diagnoses. */
 import org.apache.rocketmq.client.consumer.DefaultMQPushConsumer;
 import org.apache.rocketmq.client.consumer.MessageSelector;
 import org.apache.rocketmq.client.consumer.listener.ConsumeConcurrentlyStatus;
@@ -7,6 +6,7 @@ import org.apache.rocketmq.client.consumer.listener.MessageListenerConcurrently;
 import org.apache.rocketmq.client.consumer.listener.MessageListenerOrderly;
 import org.apache.rocketmq.common.consumer.ConsumeFromWhere;
 
+/** Healthy and faulty push consumers, for the tests of diagnoses. */
 public final class Scenes {
     private Scenes() {}
 

@@ -1,9 +1,9 @@
-/** Follows a file to which a test appends `start GROUP MEMBER BEHAVIOUR TOPIC FILTER` and `stop GROUP MEMBER`. */
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 
+/** Follows a file to which a test appends `start GROUP MEMBER BEHAVIOUR TOPIC FILTER` and `stop GROUP MEMBER`. */
 final class Script {
     interface Starter {
         AutoCloseable start(String group, String member, String behaviour, String topic, String filter) throws Exception;

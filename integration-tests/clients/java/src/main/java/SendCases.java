@@ -1,4 +1,3 @@
-/** Every way to send, and what the answer says about it. */
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -20,6 +19,7 @@ import org.apache.rocketmq.common.message.MessageConst;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 
+/** Every way to send, and what the answer says about it. */
 final class SendCases {
     private SendCases() {}
 

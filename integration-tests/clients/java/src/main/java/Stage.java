@@ -1,4 +1,3 @@
-/** What one case stands on: names nobody else uses, a producer, and consumers that are shut down when the case ends. */
 import java.lang.reflect.Method;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayDeque;
@@ -33,6 +32,7 @@ import org.apache.rocketmq.common.message.MessageQueue;
 import org.apache.rocketmq.remoting.RPCHook;
 import org.apache.rocketmq.remoting.exception.RemotingException;
 
+/** What one case stands on: names nobody else uses, a producer, and consumers that are shut down when the case ends. */
 final class Stage implements AutoCloseable {
     /** A consumer that meets its own first timer starts up to 20 s later, and its route may be 30 s old. */
     static final int PATIENCE_SECONDS = 60;

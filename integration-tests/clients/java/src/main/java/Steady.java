@@ -1,4 +1,3 @@
-/** A light, continuous load for the runbook tests: a producer of numbered messages, or with --group their consumer. */
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
@@ -17,6 +16,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.message.MessageQueue;
 
+/** A light, continuous load for the runbook tests: a producer of numbered messages, or with --group their consumer. */
 public final class Steady {
     private Steady() {}
 

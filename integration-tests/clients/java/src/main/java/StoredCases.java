@@ -1,4 +1,3 @@
-/** Special records that this client cannot write itself. The test stores them first; see `src/records.rs`. */
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Queue;
@@ -6,6 +5,7 @@ import org.apache.rocketmq.client.consumer.DefaultLitePullConsumer;
 import org.apache.rocketmq.common.message.MessageClientExt;
 import org.apache.rocketmq.common.message.MessageExt;
 
+/** Special records that this client cannot write itself. The test stores them first; see `src/records.rs`. */
 final class StoredCases {
     private static final String LONG = "order ".repeat(1000);
 

@@ -1,4 +1,3 @@
-/** Runs the official Java remoting client through its paces against whatever serves at the given nameserver address. */
 import java.lang.reflect.InvocationTargetException;
 import java.util.ArrayList;
 import java.util.List;
@@ -10,6 +9,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.rocketmq.client.producer.DefaultMQProducer;
 
+/** Runs the official Java remoting client through its paces against whatever serves at the given nameserver address. */
 public final class Suite {
     private final List<Case> cases = new ArrayList<>();
 

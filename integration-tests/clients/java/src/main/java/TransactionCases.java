@@ -1,4 +1,3 @@
-/** A message that counts only once its sender says so, or says so when it is asked. */
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -19,6 +18,7 @@ import org.apache.rocketmq.common.message.Message;
 import org.apache.rocketmq.common.message.MessageExt;
 import org.apache.rocketmq.common.sysflag.MessageSysFlag;
 
+/** A message that counts only once its sender says so, or says so when it is asked. */
 final class TransactionCases {
     /** The stock broker asks every 30 s about transactions that began more than 6 s ago, and takes its time. */
     private static final int CHECK_SECONDS = 120;
