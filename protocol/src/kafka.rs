@@ -132,12 +132,18 @@ pub fn staged_topic(broker: &str) -> String {
     flows::fit(format!("{STAGED_PREFIX}{broker}"), TOPIC_BYTES_MAX)
 }
 
+/// Whether a topic has the state of Kafka's groups, producers or transactions.
+pub fn has_client_state(topic: &str) -> bool {
+    topic == COORDINATOR_TOPIC
+        || topic.starts_with(PRODUCERS_PREFIX)
+        || topic.starts_with(STAGED_PREFIX)
+}
+
 /// Whether the Kafka protocol manages a topic or group. Other names that begin with `KAFKA_` belong to users.
 pub fn is_of_kafka(name: &str) -> bool {
-    matches!(name, COORDINATOR_TOPIC | CONFIG_TOPIC | MARKER_TOPIC | PULSE_TOPIC | GROUP)
+    matches!(name, CONFIG_TOPIC | MARKER_TOPIC | PULSE_TOPIC | GROUP)
         || name.starts_with(PROBE_PREFIX)
-        || name.starts_with(PRODUCERS_PREFIX)
-        || name.starts_with(STAGED_PREFIX)
+        || has_client_state(name)
 }
 
 /// The low 64 bits of a topic's id, which tell it from earlier topics with its name.

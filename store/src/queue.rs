@@ -138,6 +138,9 @@ pub(crate) struct Topic {
     pub(crate) name: Box<str>,
     pub(crate) key_prefix: JavaHash,
     pub(crate) is_schedule: bool,
+    /// Whether its messages enter the key index. The state of Kafka's clients is read only through
+    /// the keys of compaction.
+    pub(crate) is_indexed: bool,
 }
 
 impl Topic {
@@ -146,6 +149,7 @@ impl Topic {
             name: name.into(),
             key_prefix: key_prefix(name),
             is_schedule: name == SCHEDULE_TOPIC,
+            is_indexed: !protocol::kafka::has_client_state(name),
         }
     }
 }

@@ -71,7 +71,7 @@ impl Core {
                 _ => {}
             }
         }
-        if sys_flag::transaction(flags) != sys_flag::TRANSACTION_ROLLBACK {
+        if topic.is_indexed && sys_flag::transaction(flags) != sys_flag::TRANSACTION_ROLLBACK {
             let words = key_words.unwrap_or_default().split(|byte| *byte == KEY_SEPARATOR);
             for key in unique_key.into_iter().chain(words.filter(|word| !word.is_empty())) {
                 keys.push(mix(topic.key_prefix.with(key).for_index()));
