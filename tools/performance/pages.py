@@ -69,6 +69,7 @@ TABLES = {
 }
 BATCH_TABLES = {
     "batch_bytes": rows.BATCH_BYTES,
+    "transaction_bytes": rows.TRANSACTION_BYTES,
     "batch_one_reader": rows.batch_cpu("with one reader, us"),
     "batch_five_readers": rows.batch_cpu("with five readers, us"),
 }

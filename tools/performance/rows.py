@@ -95,11 +95,19 @@ def batch_cpu(name: str) -> list[Column]:
 
 BATCH_BYTES = [
     batch_bytes("on disk", "batches-disk", "standalone", "kafka", "disk"),
-    batch_bytes("in transactions", "batches-disk", "standalone", "kafka", "disk in transactions"),
     batch_bytes(
         "to a replica", "batches-replicas", "replicas", "kafka-replicas", "bytes to a replica"
     ),
     batch_bytes("to a consumer", "batches", "standalone", "kafka", "bytes to a consumer"),
+]
+TRANSACTION_BYTES = [
+    batch_bytes(title, "batches-disk", "standalone", "kafka", f"disk in {name}")
+    for title, name in [
+        ("100 batches, 4 partitions", "transactions of 100"),
+        ("5 batches, 1 partition", "transactions of 5"),
+        ("1 batch", "transactions of 1"),
+        ("5 batches, 4 partitions", "spread transactions"),
+    ]
 ]
 
 STEPS = [

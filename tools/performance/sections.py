@@ -98,7 +98,7 @@ SECTIONS = [
     kafka("kafka-share", 2.5, "share", 100_000),
     batches("batches", 4, "cpu_time", "kafka,standalone,cluster,separate"),
     batches("batches-replicas", 4, "cpu_time", "kafka-replicas,replicas"),
-    batches("batches-disk", 2, "disk"),
+    batches("batches-disk", 8, "disk"),
     flow("steps", 0.5),
     flow("javascript", 0.5),
     flow("window", 3),

@@ -7,8 +7,19 @@ use integration_tests::samples;
 use protocol::kafka::codec::Codec;
 
 use super::given;
-use super::load::{Load, PARTITIONS, read};
+use super::load::{Load, PARTITIONS, Transactions, read};
 use super::sides::{Side, used_bytes};
+
+/// The measures of [`disk`]. `tools/performance/rows.py` has their names too.
+const DISK_MEASURES: [(&str, Option<Transactions>); 5] = [
+    ("disk", None),
+    ("disk in transactions of 100", Some(Transactions { batches: 100, partitions: PARTITIONS })),
+    ("disk in transactions of 5", Some(Transactions { batches: 5, partitions: 1 })),
+    ("disk in transactions of 1", Some(Transactions { batches: 1, partitions: 1 })),
+    ("disk in spread transactions", Some(Transactions { batches: 5, partitions: PARTITIONS })),
+];
+/// Limits the duration of a measure.
+const TRANSACTIONS_MAX: usize = 2000;
 
 /// The values of all rounds, by measure and then by server, in the order of the servers.
 #[derive(Default)]
@@ -69,7 +80,7 @@ fn cpu_time() {
                 let mut client = side.create(&topic);
                 let replicated = side.has_replicas().then(|| side.replica_bytes());
                 let before = side.cpu_seconds();
-                let records = load.produce(&mut client, &topic, batches, false);
+                let records = load.produce(&mut client, &topic, batches, None);
                 let produced = side.cpu_seconds();
                 let fetched = read(&mut client, &topic, records);
                 let read_once = side.cpu_seconds();
@@ -96,28 +107,36 @@ fn cpu_time() {
     table.print();
 }
 
-/// All files of a new FerroMQ count, after its stop. Of Kafka, only the folders of the partitions count.
+/// All files of a new FerroMQ count, after its stop. Of Kafka, only the folders of the partitions
+/// count, and the growth of its transaction log.
 #[test]
 #[ignore = "needs Kafka"]
 fn disk() {
     let batches = number("FERROMQ_KAFKA_BATCHES", "8000");
     let kafka = Side::start("kafka");
+    let folder = |name: String| kafka.data.path().join("log").join(name);
+    let transaction_log = folder("__transaction_state-0".to_owned());
+    let logged = || if transaction_log.exists() { used_bytes(&transaction_log) } else { 0 };
+
     let mut table = Table::default();
     for (index, load) in loads().iter().enumerate() {
-        for (measure, in_transactions) in [("disk", false), ("disk in transactions", true)] {
-            let topic = format!("orders-{index}-{in_transactions}");
+        for (column, (measure, transactions)) in DISK_MEASURES.into_iter().enumerate() {
+            let topic = format!("orders-{index}-{column}");
+            let batches =
+                transactions.map_or(batches, |each| batches.min(each.batches * TRANSACTIONS_MAX));
             let fill = |side: &Side| {
                 let mut client = side.create(&topic);
-                let records = load.produce(&mut client, &topic, batches, in_transactions);
+                let records = load.produce(&mut client, &topic, batches, transactions);
                 read(&mut client, &topic, records);
                 records as f64
             };
 
+            let before = logged();
             let records = fill(&kafka);
-            let partitions = (0..PARTITIONS).map(|partition| {
-                used_bytes(&kafka.data.path().join(format!("log/{topic}-{partition}")))
-            });
-            table.add(load, measure, &kafka, partitions.sum::<usize>() as f64 / records);
+            let partitions =
+                (0..PARTITIONS).map(|partition| used_bytes(&folder(format!("{topic}-{partition}"))));
+            let bytes = partitions.sum::<usize>() + logged() - before;
+            table.add(load, measure, &kafka, bytes as f64 / records);
 
             let mut ours = Side::start("standalone");
             fill(&ours);

@@ -16,7 +16,14 @@ const BATCH_BYTES: usize = 16 << 10;
 const DISTINCT_BATCHES: usize = 256;
 /// The most that an idempotent producer may have in flight.
 const IN_FLIGHT: usize = 5;
-const BATCHES_PER_TRANSACTION: usize = 100;
+
+/// The size of each transaction.
+#[derive(Clone, Copy)]
+pub(super) struct Transactions {
+    pub(super) batches: usize,
+    /// It must not exceed the batches, because a client adds only the partitions that it writes.
+    pub(super) partitions: usize,
+}
 
 /// Batches of JSON orders with a key and two headers.
 pub(super) struct Load {
@@ -43,18 +50,18 @@ impl Load {
         client: &mut Client,
         topic: &str,
         count: usize,
-        in_transactions: bool,
+        transactions: Option<Transactions>,
     ) -> usize {
-        let mut producer = Producer::new(client, topic, in_transactions);
+        let mut producer = Producer::new(client, topic, transactions.is_some());
         let batches = Vec::from_iter(self.batches.iter().cycle().take(count));
-        if in_transactions {
-            for batches in batches.chunks(BATCHES_PER_TRANSACTION) {
-                producer.begin();
-                producer.send(batches);
+        if let Some(Transactions { batches: size, partitions }) = transactions {
+            for batches in batches.chunks(size) {
+                producer.begin(partitions);
+                producer.send(batches, partitions);
                 producer.commit();
             }
         } else {
-            producer.send(&batches);
+            producer.send(&batches, PARTITIONS);
         }
         batches.iter().map(|(_, records)| *records as usize).sum()
     }
@@ -116,8 +123,8 @@ impl<'a> Producer<'a> {
         Self { client, topic, transactional_id, id, epoch, sequences: [0; PARTITIONS] }
     }
 
-    /// Sends one request for each batch, to the partitions in turn.
-    fn send(&mut self, batches: &[&(Bytes, i32)]) {
+    /// Sends one request for each batch, to the first partitions in turn.
+    fn send(&mut self, batches: &[&(Bytes, i32)], partitions: usize) {
         for index in 0..batches.len() + IN_FLIGHT {
             if index >= IN_FLIGHT {
                 let response = self.client.receive::<ProduceRequest>(9);
@@ -126,7 +133,7 @@ impl<'a> Producer<'a> {
             }
             let Some((batch, records)) = batches.get(index) else { continue };
 
-            let partition = index % PARTITIONS;
+            let partition = index % partitions;
             let sequence = self.sequences[partition].to_be_bytes();
             self.sequences[partition] += records;
             let numbers = [&self.id.0.to_be_bytes()[..], &self.epoch.to_be_bytes(), &sequence];
@@ -139,14 +146,14 @@ impl<'a> Producer<'a> {
         }
     }
 
-    fn begin(&mut self) {
+    fn begin(&mut self, partitions: usize) {
         let topic = AddPartitionsToTxnTopic::default().with_name(text(self.topic));
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(text(self.topic))
             .with_v3_and_below_producer_id(self.id)
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![
-                topic.with_partitions((0..PARTITIONS as i32).collect()),
+                topic.with_partitions((0..partitions as i32).collect()),
             ]);
         // The error is CONCURRENT_TRANSACTIONS until the previous commit is complete.
         integration_tests::cluster::wait_until("a new transaction", || {

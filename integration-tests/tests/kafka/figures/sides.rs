@@ -89,7 +89,8 @@ impl Side {
 
 fn kafka(data: &Path, nodes: u32) -> (SocketAddr, Vec<Process>) {
     let libraries = super::libraries();
-    let first = Broker::start(&libraries, data).unwrap();
+    let settings = "transaction.state.log.num.partitions=1\n";
+    let first = Broker::start_with(&libraries, data, settings).unwrap();
     let others = Vec::from_iter((2..=nodes).map(|id| first.add(&libraries, data, id).unwrap()));
     let address = first.address.parse().unwrap();
     (address, [first].into_iter().chain(others).map(|broker| broker.process).collect())
