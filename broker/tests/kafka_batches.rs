@@ -126,7 +126,7 @@ impl Stage {
         assert_eq!(reply.code, 0, "{:?}", reply.remark);
 
         let (record, _) = protocol::record::Record::decode(&reply.body).ok()?;
-        Some((record.queue_offset, serde_json::from_slice(record.body).unwrap()))
+        Some((record.queue_offset, State::decode(record.body, "b-a").unwrap()))
     }
 
     /// Writes a state as a proxy does, and returns the code of the response.
@@ -252,7 +252,7 @@ async fn a_state_is_not_written_for_each_batch_but_before_its_log_file_is_releas
     stage = stage.restarted_after_kill().await;
     stage.broker.store.ask_holders(u64::MAX);
     producers::step(&stage.broker).unwrap();
-    assert!((400..1000).contains(&stage.bytes_of_states()), "{}", stage.bytes_of_states());
+    assert!((300..1000).contains(&stage.bytes_of_states()), "{}", stage.bytes_of_states());
 
     let idle = stage.broker.store.appended_position();
     producers::step(&stage.broker).unwrap();

@@ -54,6 +54,8 @@ pub enum Feature {
     EnforcedTopics,
     /// Brokers store the batches of Kafka's producers whole, and keep the state of these producers.
     WholeBatches,
+    /// Brokers store the states of Kafka's producers and transactions in a binary form.
+    PackedStates,
 }
 
 impl Feature {
@@ -66,6 +68,7 @@ impl Feature {
             | Self::SecondSecret
             | Self::EnforcedTopics
             | Self::WholeBatches
+            | Self::PackedStates
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
             | Self::SealedDefinitions
@@ -81,6 +84,7 @@ impl Feature {
             Self::ClusterRecords => "storing a record for the whole cluster",
             Self::EnforcedTopics => "refusing unchecked messages at brokers",
             Self::WholeBatches => "storing a Kafka batch whole",
+            Self::PackedStates => "the binary form of Kafka transactions",
             Self::SecondSecret => "keeping the old password of a user",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::SealedDefinitions => "sealing the secrets of definitions",

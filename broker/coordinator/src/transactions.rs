@@ -5,6 +5,7 @@
 mod entry;
 mod losses;
 mod messages;
+mod packed;
 #[cfg(test)]
 mod tests;
 

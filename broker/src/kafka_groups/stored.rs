@@ -1,16 +1,17 @@
 //! The coordinator's topic, with the keys `group/GROUP`, `part/GROUP/KEY`,
-//! `note/GROUP/TOPIC/PARTITION` and `transaction/HEX_ID`.
+//! `note/GROUP/TOPIC/PARTITION`, and `t/ID` or `transaction/HEX_ID`.
 
 use std::collections::BTreeMap;
 
 use broker_core::broker::Broker;
 use broker_core::consume::readable::Readable;
 use broker_state::compaction::LIMITS;
-use broker_state::error::{not_pushed, unreadable};
+use broker_state::error::{invalid, not_pushed, unreadable};
 use broker_state::kafka_groups::{Entry, Table};
-use coordinator::transactions::Now;
+use coordinator::transactions::{Now, Transaction};
 use coordinator::{Group, Note, encode};
 use protocol::kafka::COORDINATOR_TOPIC;
+use protocol::level::Feature;
 use protocol::properties::{self, name::KEYS};
 use protocol::record::Record;
 use protocol::reply::Refusal;
@@ -38,8 +39,8 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
         // A deleted or damaged group is left out. Its members join again, and its offsets are
         // elsewhere.
         for (record, _) in read.records().filter_map(|(_, bytes)| Record::decode(bytes).ok()) {
-            let mut key =
-                properties::get_str(record.properties, KEYS).unwrap_or_default().splitn(3, '/');
+            let whole_key = properties::get_str(record.properties, KEYS).unwrap_or_default();
+            let mut key = whole_key.splitn(3, '/');
             let kind = key.next();
             let name = key.next().unwrap_or_default().to_owned();
             if kind == Some("group")
@@ -50,8 +51,17 @@ pub(super) fn load(broker: &Broker) -> Result<Option<Table>, Refusal> {
                 let key = key.next().unwrap_or_default().to_owned();
                 parts.entry(name).or_default().push((key, record.body.to_vec()));
             } else if kind == Some("transaction")
-                && let Ok(stored) = serde_json::from_slice(record.body)
+                && let Ok(id) = const_hex::decode(&name)
+                && let Some(stored) =
+                    Transaction::decode(&String::from_utf8_lossy(&id), record.body)
             {
+                table.hex_ids.insert(stored.id.clone());
+                table.transactions.restore(stored, now(broker));
+            } else if let Some(id) = whole_key.strip_prefix("t/")
+                && let Some(stored) = Transaction::decode(id, record.body)
+            {
+                // A retirement during a raise can bring this key. Level 1 would store a second one.
+                broker.store.level().require(Feature::PackedStates).map_err(invalid)?;
                 table.transactions.restore(stored, now(broker));
             } else if kind == Some("note")
                 && let Ok(note) = serde_json::from_slice::<Note>(record.body)
@@ -98,10 +108,26 @@ pub(super) fn now(broker: &Broker) -> Now {
 
 /// Appends the changed transactions. After an error, the next call tries again.
 pub(super) fn save_transactions(broker: &Broker, table: &mut Table) -> Result<(), Refusal> {
+    let level = broker.store.level();
     while let Some(id) = table.transactions.unsaved.first() {
-        let key = format!("transaction/{}", const_hex::encode(id.as_bytes()));
-        let value = table.transactions.get(id).map(encode).unwrap_or_default();
-        table.transactions_end = append_values(broker, vec![(key, value)])?;
+        let stored = table.transactions.get(id);
+        let value = stored.map(|stored| stored.stored_value(level)).unwrap_or_default();
+        let hex_key = || format!("transaction/{}", const_hex::encode(id.as_bytes()));
+        let is_plain = level.allows(Feature::PackedStates)
+            && !id.contains(|letter: char| letter.is_control() || letter.is_whitespace());
+
+        let mut values = vec![(if is_plain { format!("t/{id}") } else { hex_key() }, value)];
+        // The same append deletes the former key, so an id never has two values.
+        if is_plain && table.hex_ids.contains(id) {
+            values.push((hex_key(), Vec::new()));
+        }
+        table.transactions_end = append_values(broker, values)?;
+
+        if is_plain || stored.is_none() {
+            table.hex_ids.remove(id);
+        } else {
+            table.hex_ids.insert(id.clone());
+        }
         table.transactions.unsaved.pop_first();
     }
     Ok(())

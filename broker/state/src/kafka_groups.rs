@@ -1,6 +1,6 @@
 //! The Kafka groups and transactions in the coordinator's memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::Group;
 use coordinator::transactions::Transactions;
@@ -16,6 +16,8 @@ pub struct Table {
     pub transactions: Transactions,
     /// The end of the last record of any transaction in the log.
     pub transactions_end: u64,
+    /// The transactional ids that are stored under the key of cluster level 1.
+    pub hex_ids: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]

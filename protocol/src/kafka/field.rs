@@ -11,7 +11,7 @@ pub fn put_field(out: &mut Vec<u8>, field: Option<&[u8]>) {
 
 /// Removes a field from the start of `bytes`. The outer `None` means that the field is incomplete.
 #[inline]
-pub(super) fn take_field<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+pub fn take_field<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let Ok(length) = usize::try_from(varint::get_signed(bytes)?) else { return Some(None) };
     bytes.split_off(..length).map(Some)
 }

@@ -1,10 +1,13 @@
 //! The stored state of an idempotent producer in one partition, and the rules for its sequence
 //! numbers.
 
+mod packed;
+
 use serde::{Deserialize, Serialize};
 
 use super::PENDING_FLAG;
 use super::stored_batch::Head;
+use crate::level::{Feature, Level};
 use crate::record::Record;
 
 /// How long a broker keeps the state of an idle producer.
@@ -298,6 +301,18 @@ impl State {
         if self.is_pending() { PENDING_FLAG } else { 0 }
     }
 
+    /// The value that a broker of `group` stores.
+    pub fn stored_value(&self, level: Level, group: &str) -> Vec<u8> {
+        let packed = level.allows(Feature::PackedStates).then(|| packed::pack(self, group));
+        packed.flatten().unwrap_or_else(|| self.encode())
+    }
+
+    /// Reads a value from the topic of `group`.
+    pub fn decode(value: &[u8], group: &str) -> serde_json::Result<Self> {
+        packed::unpack(value, group).map_or_else(|| serde_json::from_slice(value), Ok)
+    }
+
+    /// The JSON, which is a valid value at every level and in every broker group.
     pub fn encode(&self) -> Vec<u8> {
         let mut json = Vec::with_capacity(USUAL_JSON_BYTES);
         serde_json::to_writer(&mut json, self).expect("a state has no map");

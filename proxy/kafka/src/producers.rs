@@ -162,7 +162,7 @@ impl StoredStates {
         };
 
         let Ok((record, size)) = Record::decode(&reply.body) else { return Ok(Row::default()) };
-        let state = serde_json::from_slice::<State>(record.body);
+        let state = State::decode(record.body, broker);
         let mut state = state.map_err(|error| Failed::Unreadable(error.to_string()))?;
 
         if state.is_followed_by_batch(&record) {

@@ -132,7 +132,7 @@ impl Entry {
         let own = own.ok_or(Error::InvalidState)?;
 
         for offset in offsets {
-            own.insert(format!("{}/{}", offset.name, offset.note.partition), offset.clone());
+            own.insert(offset.key(), offset.clone());
         }
         next.stored.offset_requests += 1;
 

@@ -10,7 +10,7 @@ use crate::messages::{self, Note, Sender};
 /// A producer id with its epoch.
 pub type Producer = (i64, i16);
 
-/// A transactional id with its last transaction. Its JSON is the stored form, so the names must not
+/// A transactional id with its last transaction. Its JSON is a stored form, so the names must not
 /// change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -121,6 +121,13 @@ pub struct Offset {
     pub name: String,
     pub topic_id: u64,
     pub note: Note,
+}
+
+impl Offset {
+    /// Its key among the offsets of its group.
+    pub(super) fn key(&self) -> String {
+        format!("{}/{}", self.name, self.note.partition)
+    }
 }
 
 /// The variants have the names that Kafka's tools show.

@@ -1,5 +1,6 @@
 //! Single rules of transactional ids, and a simulation with zombies, late requests and failovers.
 
+use protocol::level::Level;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
@@ -33,14 +34,14 @@ impl Broker {
         };
         (0..2).for_each(|_| drop(self.all.tick(self.now)));
         if self.all.unsaved.pop_first().is_some() {
-            self.log = self.all.get("p").map(encode);
+            self.log = self.all.get("p").map(|stored| stored.stored_value(Level::NEWEST));
         }
     }
 
     fn fail_over(&mut self) {
         (self.all, self.now.running_ms) = Default::default();
         if let Some(stored) = &self.log {
-            self.all.restore(serde_json::from_slice(stored).unwrap(), self.now);
+            self.all.restore(Transaction::decode("p", stored).unwrap(), self.now);
         }
     }
 }

@@ -48,7 +48,8 @@ pub(super) fn read_state(broker: &Broker, key: &Key, access: Access) -> Result<S
         return Ok(State::default());
     }
 
-    let mut state: State = serde_json::from_slice(record.body).map_err(io::Error::other)?;
+    let group = &broker.config.load().name;
+    let mut state = State::decode(record.body, group).map_err(io::Error::other)?;
     if state.is_followed_by_batch(&record) {
         if access == Access::Cached {
             return Err(ReadError::Cold);
@@ -117,7 +118,8 @@ pub(crate) fn push_state(
     key: &Key,
     state: &State,
 ) -> Result<(), Refusal> {
-    push(broker, batch, &key.text(), state.flag(), &state.encode())
+    let value = state.stored_value(broker.store.level(), &broker.config.load().name);
+    push(broker, batch, &key.text(), state.flag(), &value)
 }
 
 fn push(

@@ -3,9 +3,9 @@
 use futures_util::future::try_join_all;
 use protocol::body::TopicConfig;
 use protocol::body::scaling::ScalingChange;
-use protocol::kafka::producer_state::POSITION_KEY;
+use protocol::kafka::producer_state::{POSITION_KEY, State};
 use protocol::kafka::{HEIR_PREFIX, producers_topic, staged_topic};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use super::copy::Mover;
 use super::group::{Group, records};
@@ -45,8 +45,11 @@ pub(super) async fn move_all(Mover { source, target, .. }: &Mover) -> Result<(),
             for states in
                 Vec::from_iter(source.values((&from, queue_id)).await?).chunks(KEYS_AT_ONCE)
             {
-                let copies =
-                    Vec::from_iter(states.iter().map(|(key, (_, it))| copy(target, &to, key, it)));
+                let copies = Vec::from_iter(
+                    states
+                        .iter()
+                        .map(|(key, (_, it))| copy(target, &to, key, state_of(source, it))),
+                );
                 try_join_all(copies).await?;
             }
         }
@@ -55,20 +58,21 @@ pub(super) async fn move_all(Mover { source, target, .. }: &Mover) -> Result<(),
 }
 
 /// Stores a state unless the target has a newer one.
-async fn copy(target: &Group, topic: &str, key: &str, state: &[u8]) -> Result<(), Error> {
-    let read =
-        |bytes: &[u8]| serde_json::from_slice::<Map<String, Value>>(bytes).unwrap_or_default();
-    let serial = |it: &Map<String, Value>| it.get("serial").and_then(Value::as_u64);
-    let mut state = read(state);
+async fn copy(target: &Group, topic: &str, key: &str, state: Option<State>) -> Result<(), Error> {
+    let Some(state) = state else { return Ok(()) };
     let known = target.get(topic, key).await?;
-    if serial(&state) > known.as_ref().and_then(|it| serial(&read(&it.1))) {
+    let other = known.as_ref().and_then(|(_, value)| state_of(target, value));
+    if other.is_none_or(|other| other.serial < state.serial) {
         // With this mark, a proxy also looks for a newer state on the other groups that had the partition.
-        state.insert("moved".to_owned(), json!(target.name));
-        // These fields describe the staged batches of the source.
-        state.remove("pieces");
-        state.remove("staged");
-        let text = Value::Object(state).to_string();
-        target.put(topic, known.map(|it| it.0), &[(key, text.as_bytes())]).await?;
+        let moved = Some(target.name.clone());
+        // The other two fields describe the staged batches of the source.
+        let value = State { moved, pieces: 0, staged: None, ..state }.encode();
+        target.put(topic, known.map(|it| it.0), &[(key, value.as_slice())]).await?;
     }
     Ok(())
+}
+
+/// Returns `None` for a deleted state, and for the value of [`POSITION_KEY`].
+fn state_of(group: &Group, value: &[u8]) -> Option<State> {
+    State::decode(value, &group.name).ok()
 }

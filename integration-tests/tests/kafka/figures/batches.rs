@@ -133,8 +133,8 @@ fn disk() {
 
             let before = logged();
             let records = fill(&kafka);
-            let partitions =
-                (0..PARTITIONS).map(|partition| used_bytes(&folder(format!("{topic}-{partition}"))));
+            let partitions = (0..PARTITIONS)
+                .map(|partition| used_bytes(&folder(format!("{topic}-{partition}"))));
             let bytes = partitions.sum::<usize>() + logged() - before;
             table.add(load, measure, &kafka, bytes as f64 / records);
 

@@ -1,8 +1,11 @@
 //! Transactions while broker groups lose confirmed writes. The restore of one group has the effect of an unclean failover.
 
 use integration_tests::cluster::wait_until;
+use integration_tests::demo::master_address_of;
 use integration_tests::scrape;
+use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError::*;
+use protocol::request::RequestCode;
 
 use super::producer::Producer;
 use super::{begin, staged};
@@ -73,7 +76,13 @@ fn a_proxy_that_has_seen_no_batch_also_notices_a_loss() {
     send_both(&mut producer, "first");
     site.back_up();
     producer.send("t", 0, "last");
-    site.wait_for_text("sub KAFKA_COORDINATOR --since start --no-follow", "\":2}");
+    let coordinator = master_address_of(site.shell.nameserver, "broker-0").unwrap();
+    let mut wire = Wire::connect(coordinator).unwrap();
+    wait_until("the receipt for two batches", || {
+        let call = br#"{"Transactions":{"Describe":"p"}}"#.to_vec();
+        let described = wire.ask_plain(RequestCode::Coordinate, call).unwrap();
+        String::from_utf8_lossy(&described).contains("\":2}")
+    });
     site.proxies[0].0.kill();
     site.restore(&[1]);
     site.shell.proxy = site.proxies[1].1;

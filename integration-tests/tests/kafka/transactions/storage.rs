@@ -9,8 +9,11 @@ use integration_tests::demo::master_address_of;
 use integration_tests::shell::Shell;
 use integration_tests::wire::Wire;
 use kafka_protocol::error::ResponseError::OutOfOrderSequenceNumber;
+use protocol::header::send::ReadKey;
+use protocol::kafka::COORDINATOR_TOPIC;
 use protocol::kafka::batch::{self, Batch, Record};
 use protocol::kafka::codec::Codec;
+use protocol::record::Record as Stored;
 use rand::{Rng as _, SeedableRng as _};
 use remoting::clock;
 
@@ -78,6 +81,31 @@ fn small_batches_are_committed_unopened_and_take_little_more_than_twice_their_si
         let header = (batch.base_offset, batch.producer, batch.is_transactional());
         assert_eq!(header, (10 * index, -1, false));
     }
+}
+
+#[test]
+fn a_transaction_of_one_batch_adds_less_than_1300_bytes_to_its_two_copies() {
+    const TRANSACTIONS: usize = 40;
+    let site = Site::cluster(1, 1);
+    let mut producer = begin(&site);
+    producer.send("t", 0, "creates the internal topics");
+    producer.end(true).unwrap();
+    let master = master_address_of(site.shell.nameserver, "broker-0").unwrap();
+    let mut wire = Wire::connect(master).unwrap();
+
+    // The median leaves out the records that depend on time, such as repeated receipts.
+    let batch = small_batch(0);
+    let mut sizes = Vec::from_iter((0..TRANSACTIONS).map(|_| {
+        let start = ask::status(&mut wire, "commitLogMaxOffset").unwrap();
+        producer.add("t", 0).unwrap();
+        producer.produce("t", 0, &batch).unwrap();
+        producer.end(true).unwrap();
+        ask::status(&mut wire, "commitLogMaxOffset").unwrap() - start
+    }));
+    sizes.sort_unstable();
+
+    let added = sizes[TRANSACTIONS / 2] - 2 * batch.len() as u64;
+    assert!(added < 1300, "{added}");
 }
 
 #[test]
@@ -170,7 +198,8 @@ fn transactions_that_began_at_level_1_end_before_and_after_the_raise() {
     let (_nameserver, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
     let settings = [("brokerName", "broker-a"), ("mappedFileSizeCommitLog", "1048576")];
     let store = data.path().join("format-12");
-    let _broker = cluster::broker(&store, &nameserver.to_string(), &settings).unwrap();
+    let start = || cluster::broker(&store, &nameserver.to_string(), &settings).unwrap();
+    let (mut broker, address) = start();
     let (_first, proxy) = cluster::proxy(nameserver, &[]).unwrap();
     let shell = Shell { nameserver, proxy, user: None };
 
@@ -185,6 +214,16 @@ fn transactions_that_began_at_level_1_end_before_and_after_the_raise() {
     early.end(true).unwrap();
     send(&mut kept, "b");
     send(&mut aborted, "x");
+    // The keys of the coordinator for an id: that of level 1, and that of level 2.
+    let keys_of = |id: &str| {
+        let hex = String::from_iter(id.bytes().map(|byte| format!("{byte:02x}")));
+        [format!("transaction/{hex}"), format!("t/{id}")].map(|key| {
+            let read = ReadKey { broker_name: None, topic: COORDINATOR_TOPIC.to_owned(), key };
+            let reply = Wire::connect(address).unwrap().call(ask::request(&read)).unwrap();
+            Stored::decode(&reply.body).is_ok_and(|(record, _)| !record.is_tombstone())
+        })
+    };
+    assert_eq!(keys_of("kept"), [true, false]);
 
     wait_until("the raise", || shell.run("cluster level raise --yes", "").status.success());
     // A new proxy knows the level at once.
@@ -204,4 +243,10 @@ fn transactions_that_began_at_level_1_end_before_and_after_the_raise() {
     for producer in [&early, &kept, &aborted] {
         assert_eq!(staged_on(nameserver, "broker-a", producer), 0, "{}", producer.name);
     }
+
+    assert_eq!([keys_of("early"), keys_of("kept")], [[true, false], [false, true]]);
+    broker.kill();
+    let _restarted = start();
+    let states = [&mut early, &mut kept, &mut aborted].map(|producer| producer.state().unwrap());
+    assert_eq!(states, ["CompleteCommit", "CompleteCommit", "CompleteAbort"]);
 }

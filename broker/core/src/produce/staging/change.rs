@@ -260,7 +260,7 @@ impl Group<'_> {
             staged.unsaved = 0;
         }
 
-        let value = self.state.encode();
+        let value = self.state.stored_value(self.broker.store.level(), &self.config.name);
         let plain = NewMessage::plain(self.broker.store_host, clock::now_ms(), &value);
         let message = NewMessage { flag: self.state.flag(), ..plain };
         push_value(self.broker, &mut self.batch, queue, key, message)
