@@ -1,6 +1,7 @@
 //! `ferromq demo cluster`, and producers that are as patient with it as official clients.
 
 use std::net::{SocketAddr, TcpListener};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -41,6 +42,10 @@ pub struct Demo {
 
 impl Drop for Demo {
     fn drop(&mut self) {
+        #[allow(clippy::print_stderr, reason = "the output explains a failed test")]
+        if std::thread::panicking() {
+            eprintln!("{}", self.process.condition());
+        }
         // Killed, it would leave its processes behind.
         let _ = self.process.terminate();
         let _ = self.process.ended();
@@ -62,10 +67,15 @@ impl Demo {
 
     /// Like [`Self::start`], with environment variables for all processes.
     pub fn start_with(settings: &[(&str, &str)], variables: &[(&str, &str)]) -> Result<Self> {
-        let data = tempfile::tempdir()?;
-        let (first, claim) = free_ports()?;
         let mut command = cluster::ferromq();
         command.envs(variables.iter().copied());
+        Self::start_program(command, settings)
+    }
+
+    /// Like [`Self::start`], with this `ferromq` binary.
+    pub fn start_program(mut command: Command, settings: &[(&str, &str)]) -> Result<Self> {
+        let data = tempfile::tempdir()?;
+        let (first, claim) = free_ports()?;
         command.args(["demo", "cluster", "--data"]).arg(data.path());
         command.args(["--first-port", &first.to_string(), "--again", "2s", "--send", "0"]);
         for (key, value) in settings {

@@ -83,6 +83,7 @@ const END_MAX: Duration = Duration::from_secs(10);
 struct Part {
     name: String,
     address: String,
+    program: PathBuf,
     arguments: Vec<String>,
     child: Option<Child>,
     gone_since: Option<Instant>,
@@ -125,7 +126,9 @@ async fn run_cluster(cluster: Cluster) -> Result<()> {
     let shutdown = process::shutdown_on_signal()?;
     crate::reload::stop_on_hangup(shutdown.clone())?;
     let ports = Ports::new(cluster.first_port);
-    let mut parts = parts(&cluster, &ports);
+    // Once a build or an upgrade has replaced the file, Linux no longer tells its path.
+    let program = std::env::current_exe().context("cannot find the path of this program")?;
+    let mut parts = parts(&cluster, &ports, &program);
     std::fs::create_dir_all(&cluster.data)?;
     for part in &mut parts {
         part.start(&cluster.data)?;
@@ -160,13 +163,20 @@ impl Ports {
     }
 }
 
-fn parts(cluster: &Cluster, ports: &Ports) -> Vec<Part> {
+fn parts(cluster: &Cluster, ports: &Ports, program: &Path) -> Vec<Part> {
     let part = |name: String, address: String, role: &str, settings: Vec<(&str, String)>| {
         // Eleven processes would want the same port.
         let settings = settings.into_iter().chain([(remoting::http::PORT_KEY, "off".to_owned())]);
         let settings = settings.map(|(key, value)| format!("--set={key}={value}"));
         let arguments = ["server", role].map(str::to_owned).into_iter().chain(settings).collect();
-        Part { name, address, arguments, child: None, gone_since: None }
+        Part {
+            name,
+            address,
+            program: program.to_owned(),
+            arguments,
+            child: None,
+            gone_since: None,
+        }
     };
     let data = |name: &str| cluster.data.join(name).display().to_string();
     let mut parts = Vec::new();
@@ -229,10 +239,9 @@ fn parts(cluster: &Cluster, ports: &Ports) -> Vec<Part> {
 
 impl Part {
     fn start(&mut self, data: &Path) -> Result<()> {
-        let program = std::env::current_exe().context("cannot find the path of this program")?;
         let log = data.join(format!("{}.log", self.name));
         let log = File::options().create(true).append(true).open(&log)?;
-        let child = Command::new(program)
+        let child = Command::new(&self.program)
             .args(&self.arguments)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -343,8 +352,14 @@ async fn watch(
             }
             let again = cluster.again;
             if part.gone_since.is_some_and(|since| !again.is_zero() && since.elapsed() >= again) {
-                part.start(&cluster.data)?;
-                println!("{at}  {} was restarted, pid {}", part.name, part.pid());
+                match part.start(&cluster.data) {
+                    Ok(()) => println!("{at}  {} was restarted, pid {}", part.name, part.pid()),
+                    // The other processes keep running, and this one is tried again.
+                    Err(error) => {
+                        println!("{at}  {error:#}");
+                        part.gone_since = Some(clock::instant());
+                    }
+                }
             }
         }
         for (name, group) in groups(&pool, &ports.controllers).await {

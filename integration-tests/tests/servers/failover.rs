@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use integration_tests::ask::{self, Consumed};
-use integration_tests::cluster::{PATIENCE, a_moment, until};
+use integration_tests::cluster::{self, PATIENCE, a_moment, until};
 use integration_tests::demo::{Demo, GROUP, master_address, switch_master};
 use integration_tests::wire::{Wire, bodies};
 use protocol::body::{LockBatchRequestBody, LockBatchResponseBody, MessageQueue};
@@ -236,6 +237,25 @@ fn killed_masters_are_replaced_and_nothing_is_forgotten() {
     let found: BTreeSet<String> = demo.connect().unwrap().bodies(TOPIC, 0).into_iter().collect();
     let lost: Vec<_> = acknowledged.difference(&found).collect();
     assert!(lost.is_empty(), "{} of {} are lost: {lost:?}", lost.len(), acknowledged.len());
+}
+
+#[test]
+fn the_demo_restarts_a_killed_master_although_its_program_was_replaced() {
+    let built = cluster::ferromq();
+    let built = Path::new(built.get_program());
+    let folder = tempfile::tempdir_in(built.parent().unwrap()).unwrap();
+    let program = folder.path().join("ferromq");
+    std::fs::hard_link(built, &program).unwrap();
+    let demo = Demo::start_program(cluster::program(&program), &[]).unwrap();
+    let master = demo.master().unwrap();
+    let wait_for = |text: String| demo.process.line(|line| line.contains(&text).then_some(()));
+
+    std::fs::remove_file(&program).unwrap();
+    kill_process(master.pid, Signal::KILL).unwrap();
+    wait_for(format!("cannot start {}", master.name)).unwrap();
+
+    std::fs::hard_link(built, &program).unwrap();
+    wait_for(format!("{} was restarted", master.name)).unwrap();
 }
 
 #[test]
