@@ -40,7 +40,7 @@ export function utf8Runs(bytes: Uint8Array): (string | number)[] {
   const runs: (string | number)[] = [];
   let start = 0;
   const flush = (end: number) => end > start && runs.push(decode(bytes.subarray(start, end), "utf-8") ?? "");
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const byte = bytes[at] ?? 0;
     const length = byte < 0xc2 ? 1 : byte < 0xe0 ? 2 : byte < 0xf0 ? 3 : 4;
     if (byte < 0x80 || (length > 1 && decode(bytes.subarray(at, at + length), "utf-8") !== undefined)) {

@@ -35,7 +35,7 @@ function changedLines(...texts: string[]): Set<number> {
     for (let j = b.length - 1; j >= 0; j--)
       lengths[i * (b.length + 1) + j] =
         a[i] === b[j] ? shared(i + 1, j + 1) + 1 : Math.max(shared(i + 1, j), shared(i, j + 1));
-  for (let i = 0, j = 0; i < a.length && j < b.length; ) {
+  for (let i = 0, j = 0; i < a.length && j < b.length;) {
     if (a[i] !== b[j] && shared(i + 1, j) >= shared(i, j + 1)) i++;
     else if (a[i] === b[j++]) changed.delete(start + i++);
   }
