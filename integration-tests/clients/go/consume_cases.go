@@ -35,9 +35,7 @@ func consumeRebalance(s *stage) {
 	going.Store(true)
 	var sent []string
 	var sending sync.WaitGroup
-	sending.Add(1)
-	go func() {
-		defer sending.Done()
+	sending.Go(func() {
 		for i := 0; going.Load(); i++ {
 			body := fmt.Sprintf("stream-%d", i)
 			if _, err := s.trySend(message(topic, body)); err == nil {
@@ -45,7 +43,7 @@ func consumeRebalance(s *stage) {
 			}
 			time.Sleep(5 * time.Millisecond)
 		}
-	}()
+	})
 	stop := func() {
 		going.Store(false)
 		sending.Wait()
@@ -77,9 +75,7 @@ func consumeMany(s *stage) {
 	var failures []error
 	var wait sync.WaitGroup
 	for thread := range 4 {
-		wait.Add(1)
-		go func() {
-			defer wait.Done()
+		wait.Go(func() {
 			for i := range 2500 {
 				body := fmt.Sprintf("%d:%d", thread, i)
 				result, err := s.trySend(message(topic, body))
@@ -91,7 +87,7 @@ func consumeMany(s *stage) {
 				}
 				lock.Unlock()
 			}
-		}()
+		})
 	}
 	wait.Wait()
 	equal(0, len(failures), "failed sends")

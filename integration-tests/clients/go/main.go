@@ -70,9 +70,7 @@ func run(cases []testCase, namesrv, cluster string, jobs int) bool {
 	free := make(chan struct{}, jobs)
 	for _, each := range cases {
 		free <- struct{}{}
-		wait.Add(1)
-		go func() {
-			defer wait.Done()
+		wait.Go(func() {
 			start := time.Now()
 			problem := attempt(each, ground)
 			<-free
@@ -84,7 +82,7 @@ func run(cases []testCase, namesrv, cluster string, jobs int) bool {
 				failed++
 				fmt.Printf("FAIL %s: %s\n", each.name, problem)
 			}
-		}()
+		})
 	}
 	wait.Wait()
 	fmt.Printf("%d passed, %d failed\n", len(cases)-failed, failed)

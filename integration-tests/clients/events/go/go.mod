@@ -1,6 +1,6 @@
 module ferromq/clients/events
 
-go 1.26
+go 1.27
 
 require github.com/cloudevents/sdk-go/v2 v2.16.2
 
