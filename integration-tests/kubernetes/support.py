@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -15,8 +15,6 @@ CHART = ROOT / "deploy/helm/ferromq"
 CLASSES = HERE / "target"
 NODE_ADDRESS = "198.51.100.1"
 TIMEOUT_S = 300
-
-T = TypeVar("T")
 
 
 def run(*command: str | Path, stdin: str = "", fails: bool = False) -> str:
@@ -32,7 +30,7 @@ def node(*command: str | Path, stdin: str = "", fails: bool = False) -> str:
     return run(HERE / "cluster", "node", *command, stdin=stdin, fails=fails)
 
 
-def until(what: str, attempt: Callable[[], T | None]) -> T:
+def until[T](what: str, attempt: Callable[[], T | None]) -> T:
     """Repeats an attempt until it neither fails nor returns a false value."""
     deadline = time.monotonic() + TIMEOUT_S
     while True:

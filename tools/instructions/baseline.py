@@ -18,7 +18,7 @@ class Baseline:
     counts: Counts
 
     @staticmethod
-    def parse(text: str) -> "Baseline":
+    def parse(text: str) -> Baseline:
         return Baseline(**tomllib.loads(text))
 
     def text(self) -> str:

@@ -82,7 +82,7 @@ class Row:
     # The start of the names of its measures, if its section has several loads.
     prefix: str = ""
 
-    def compare(self, results: Results, measure: "Measure") -> Comparison:
+    def compare(self, results: Results, measure: Measure) -> Comparison:
         name = self.prefix + measure.name
         ours = rounds(results, self.section, name, self.ours)
         return Comparison(measure.unit, ours, rounds(results, self.section, name, self.theirs))

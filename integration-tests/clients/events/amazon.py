@@ -51,7 +51,7 @@ assert events.describe_api_destination(Name="crm")["InvocationEndpoint"] == targ
 
 stored = events.put_events(Entries=[
     {"EventBusName": "aws", "Source": "shop", "DetailType": "order", "Resources": ["arn:x"],
-     "Time": datetime.datetime(2026, 1, 31, tzinfo=datetime.timezone.utc),
+     "Time": datetime.datetime(2026, 1, 31, tzinfo=datetime.UTC),
      "Detail": json.dumps({"total": 42, "name": 'a "quoted" name'})},
     {"EventBusName": "aws", "Source": "shop", "DetailType": "order", "Detail": json.dumps({"total": 1})},
     {"EventBusName": "aws", "Source": "shop", "DetailType": "order", "Detail": "no JSON"},
@@ -59,7 +59,7 @@ stored = events.put_events(Entries=[
 assert stored["FailedEntryCount"] == 1 and stored["Entries"][0]["EventId"], stored
 assert stored["Entries"][2]["ErrorCode"], stored
 
-bus_arn, now = bus["EventBusArn"], datetime.datetime.now(datetime.timezone.utc)
+bus_arn, now = bus["EventBusArn"], datetime.datetime.now(datetime.UTC)
 archive = events.create_archive(ArchiveName="orders", EventSourceArn=bus_arn, EventPattern=json.dumps(pattern))
 assert [one["ArchiveName"] for one in events.list_archives()["Archives"]] == ["orders"]
 assert json.loads(events.describe_archive(ArchiveName="orders")["EventPattern"]) == pattern

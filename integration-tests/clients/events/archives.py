@@ -30,7 +30,7 @@ assert (listed["RetentionDays"], listed["EventCount"]) == (30, 5) and listed["Si
 
 events.put_rule(Name="all", EventBusName="shop", EventPattern=json.dumps({"source": ["shop"]}))
 events.put_targets(Rule="all", EventBusName="shop", Targets=[{"Id": "1", "Arn": "arn:aws:sqs:eu-central-1:1:again"}])
-now = datetime.datetime.now(datetime.timezone.utc)
+now = datetime.datetime.now(datetime.UTC)
 events.start_replay(ReplayName="again", EventSourceArn=archive["ArchiveArn"], Destination={"Arn": bus},
                     EventStartTime=now - datetime.timedelta(days=1), EventEndTime=now + datetime.timedelta(seconds=1))
 until("the end of the replay", lambda: events.describe_replay(ReplayName="again")["State"] == "COMPLETED")

@@ -48,7 +48,7 @@ class Record(NamedTuple):
     timestamp: int
 
     @staticmethod
-    def of(message: Any) -> "Record":
+    def of(message: Any) -> Record:
         parts = message.key(), message.value(), message.headers(), message.timestamp()[1]
         return Record(message.partition(), *parts)
 

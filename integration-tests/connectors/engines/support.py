@@ -32,7 +32,7 @@ PATIENCE_S = 300
 
 admin = AdminClient(SERVER)
 producer = Producer({**SERVER, "enable.idempotence": True, "partitioner": "murmur2"})
-running: list["Process"] = []
+running: list[Process] = []
 # The default action would leave the child processes running.
 signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
 

@@ -51,7 +51,7 @@ def query(prefix, sql):
 def write_only_signature(user, secret):
     from azure.storage.blob import generate_container_sas
 
-    expiry = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=1)
+    expiry = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
     return generate_container_sas(user, BUCKET, secret, permission="w", expiry=expiry)
 
 

@@ -19,7 +19,7 @@ class Partition(NamedTuple):
     number: int
 
     @staticmethod
-    def parse(word: str) -> "Partition":
+    def parse(word: str) -> Partition:
         topic, number = word.split(":")
         return Partition(topic, int(number))
 

@@ -28,7 +28,7 @@ class Delivery(NamedTuple):
     number: int
 
     @staticmethod
-    def parse(word: str) -> "Delivery":
+    def parse(word: str) -> Delivery:
         value, offset, number = word.split(":")
         return Delivery(value, int(offset), int(number))
 
