@@ -206,6 +206,29 @@ fn a_flow_reads_a_topic_that_is_created_again_before_and_after_a_switch() {
 }
 
 #[test]
+fn a_flow_does_not_continue_at_its_position_in_a_deleted_queue_that_a_mirror_adds_again() {
+    let mut a = Site::ours("a");
+    let b = Site::ours("b");
+    let flows = [flow("bill", ("orders", "invoices"), json!([]))];
+    deploy(&b, 2, &flows);
+    send(&b, 0..6);
+    assert_numbers(&b, "invoices", 0..6);
+    b.ok("topic delete orders --yes", "");
+    b.create_topic("orders", 1);
+
+    deploy(&a, 2, &flows);
+    a.ok("flow pause bill", "");
+    wait_for_state(&a, "bill", "paused");
+    mirror("standby", &a, &b);
+    wait_for_copy(&b, "bill", 0);
+    send(&a, 6..14);
+    b.wait_for("orders", 8);
+    a.kill();
+    b.ok("mirror failover standby --yes", "");
+    assert_numbers(&b, "invoices", 0..14);
+}
+
+#[test]
 fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
     let a = Site::ours("a");
     let b = Site::ours("b");

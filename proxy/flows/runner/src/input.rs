@@ -9,9 +9,10 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
+use remoting::clock;
 use remoting::workers::give_way_in_bulk;
 use tracing::warn;
-use worker::{Queue, first_replaced, offsets, topics};
+use worker::{Queue, offsets, topics};
 
 use crate::brokers::Brokers;
 use crate::checkpoint::{OLDEST, Position, Work};
@@ -78,6 +79,8 @@ struct Inspection {
     min: i64,
     /// The first offset that has a new message although the reader has passed it.
     replaced: Option<i64>,
+    /// Whether the queue ends before the position.
+    is_short: bool,
 }
 
 /// The messages that a task has pulled and not processed.
@@ -101,23 +104,31 @@ impl Input {
         stream::unfold(start, next).boxed()
     }
 
-    /// Waits until the position moves. Returns the records and the missing messages that it has
+    /// Waits until the position changes. Returns the records and the missing messages that it has
     /// passed.
     async fn next(&mut self, retry: &mut Retry, mut is_in_doubt: bool) -> (Bytes, Missed) {
         loop {
-            let before = self.position.offset;
+            let before = (self.position.offset, self.position.last);
             let outcome = if is_in_doubt {
-                let skipped = Box::pin(self.verify()).await;
-                skipped.map(|skipped| Some((Bytes::new(), Missed { skipped, compacted: 0 })))
+                let without_records = |skipped| (Bytes::new(), Missed { skipped, compacted: 0 });
+                Box::pin(self.verify()).await.map(|skipped| skipped.map(without_records))
             } else {
                 self.pull().await.map_err(|failed| self.describe(&failed).into())
             };
             is_in_doubt = !matches!(outcome, Ok(Some(_)));
 
+            if outcome.is_ok() {
+                while self.lacks_time()
+                    && let Err(failed) = Box::pin(self.add_time()).await
+                {
+                    retry.failed(self.describe(&failed)).await;
+                }
+                retry.succeeded();
+            }
+
             match outcome {
                 Ok(Some(read)) => {
-                    retry.succeeded();
-                    if self.position.offset != before {
+                    if (self.position.offset, self.position.last) != before {
                         return read;
                     }
                 }
@@ -173,10 +184,25 @@ impl Input {
         Ok(self.is_compacted == Some(true))
     }
 
+    /// Whether a source task has passed offsets without reading a message, as after a purge or with
+    /// a filter. Only a store time lets it notice that the queue was created again.
+    fn lacks_time(&self) -> bool {
+        let is_source = self.creates.is_none() && self.end.is_none();
+        is_source && self.position.offset > 0 && self.position.last.is_none()
+    }
+
+    /// Takes the store time of the message before the position, or the present if that is gone.
+    async fn add_time(&mut self) -> Result<(), Failed> {
+        let offset = self.position.offset;
+        let found = self.cluster.position(&self.queue, offset).await?;
+        self.position.last = found.last.or_else(|| Some((offset - 1, clock::now_ms())));
+        Ok(())
+    }
+
     /// Checks that the queue still continues at the position. Returns the number of messages that
-    /// are skipped.
-    async fn verify(&mut self) -> worker::Result<u64> {
-        let Inspection { min, replaced } =
+    /// are skipped, or `None` while the queue ends before the position.
+    async fn verify(&mut self) -> worker::Result<Option<u64>> {
+        let Inspection { min, replaced, is_short } =
             self.inspect().await.map_err(|failed| self.describe(&failed))?;
         let queue = &self.position.queue;
         let offset = self.position.offset;
@@ -192,10 +218,11 @@ impl Input {
             );
             self.position.offset = replaced;
             self.position.last = None;
-            return Ok(0);
+            return Ok(Some(0));
         }
         if offset >= min {
-            return Ok(0);
+            // A pull would not notice that a short queue has just grown beyond the position.
+            return Ok((!is_short).then_some(0));
         }
 
         let mark = self.outbox_mark().await.map_err(|failed| self.describe(&failed))?;
@@ -215,7 +242,7 @@ impl Input {
             warn!(queue, missing, "messages were deleted before a flow read them");
         }
         self.position.offset = min;
-        Ok(missing)
+        Ok(Some(missing))
     }
 
     /// The mark of an outbox, before which this reader needs no message. Other queues have 0.
@@ -246,17 +273,19 @@ impl Input {
             brokers.forget(&queue.broker);
         }
 
-        let min = match pulled? {
+        let pulled = pulled?;
+        let is_short = matches!(
+            pulled,
+            PullResult::Moved { next_offset } | PullResult::Nothing { next_offset }
+                if next_offset < offset
+        );
+        let min = match pulled {
             PullResult::Moved { .. } => offsets::min(&backend, queue).await?,
             _ => offset.max(0),
         };
 
-        let Some((last, newest_ms)) = self.position.last else {
-            return Ok(Inspection { min, replaced: None });
-        };
-        let replaced =
-            first_replaced(&backend, &cluster.pull_group, queue, last + 1, newest_ms).await?;
-        Ok(Inspection { min, replaced })
+        let replaced = cluster.first_replaced(queue, &self.position).await?;
+        Ok(Inspection { min, replaced, is_short })
     }
 
     fn describe(&self, failed: &Failed) -> String {

@@ -514,6 +514,16 @@ impl Runner {
         Box::pin(install::floor(&self.instance(flow), queue)).await
     }
 
+    /// Whether a translation that was found until `at_ms` still applies, or its queue has been created again.
+    pub async fn is_valid(
+        &self,
+        flow: &Flow,
+        translation: &Translation,
+        at_ms: i64,
+    ) -> Result<bool, Error> {
+        Box::pin(install::is_valid(&self.instance(flow), translation, at_ms)).await
+    }
+
     /// Keeps the messages from these offsets on for a flow that follows and reads this cluster.
     pub async fn hold(&self, flow: &Flow, starts: &BTreeMap<Queue, i64>) -> Result<(), Error> {
         Box::pin(retention::hold(&self.instance(flow), starts)).await

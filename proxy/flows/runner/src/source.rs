@@ -21,7 +21,7 @@ use protocol::language::version;
 use protocol::properties::{self, name};
 use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
-use worker::{Queue, offsets, topics};
+use worker::{Queue, first_replaced, offsets, topics};
 
 use crate::checkpoint::Position;
 use crate::host::{Host, Identity};
@@ -187,6 +187,38 @@ impl Cluster {
         let before = if offset > 0 { self.peek(queue, offset - 1, None).await? } else { None };
         let last = before.filter(|(found, _)| *found < offset);
         Ok(Position { queue: names::queue_name(queue), offset, last })
+    }
+
+    /// Returns the first offset before a position that has a message which its reader has not seen.
+    pub(crate) async fn first_replaced(
+        &self,
+        queue: &Queue,
+        position: &Position,
+    ) -> Result<Option<i64>, Failed> {
+        let Some((last, newest_ms)) = position.last else { return Ok(None) };
+        let backend = self.backend()?;
+        first_replaced(&backend, &self.pull_group, queue, last + 1, newest_ms).await
+    }
+
+    /// Returns the offset of a position that no task watches. It is lower if the queue has been truncated or created
+    /// again, even if no new message shows that yet.
+    pub(crate) async fn first_unread(
+        &self,
+        queue: &Queue,
+        position: &Position,
+    ) -> Result<i64, Failed> {
+        if position.offset <= 0 {
+            return Ok(position.offset);
+        }
+
+        // The end comes first. Otherwise the queue could grow beyond the position between the two questions.
+        let backend = self.backend()?;
+        let end = offsets::max(&backend, queue).await?;
+        if end <= 0 {
+            return Ok(0);
+        }
+        let replaced = Box::pin(self.first_replaced(queue, position)).await?;
+        Ok(replaced.unwrap_or(position.offset).min(end))
     }
 }
 

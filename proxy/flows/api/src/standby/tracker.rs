@@ -53,6 +53,8 @@ pub(super) struct Session {
     /// Whether the target has messages that the source's flow has not read and that are no copies.
     has_own_messages: bool,
     translated_at: Instant,
+    /// The time until which the messages before the translations were stored.
+    translated_ms: i64,
     /// A snapshot that waits for the mirror.
     waiting: Option<(Snapshot, Vec<Goal>)>,
     is_outdated: bool,
@@ -148,6 +150,7 @@ impl Session {
             plain_keys: source.plain_keys,
             has_own_messages: false,
             translated_at: clock::instant(),
+            translated_ms: 0,
             waiting: None,
             is_outdated: true,
             is_published: None,
@@ -276,6 +279,14 @@ impl Session {
         (self.has_own_messages, self.translated_at) = (false, clock::instant());
         for (source, target) in sites.standby.queues(&sites.inputs(&self.flow.plan)).await? {
             let Some(&(_, position)) = positions.iter().find(|it| it.0 == source) else { continue };
+            if let Some((_, _, last)) = self.translations.get(&source)
+                && last.target() == target
+                && !self.target.is_valid(&self.flow, last, self.translated_ms).await?
+            {
+                self.translations.remove(&source);
+                self.is_outdated = true;
+            }
+
             let (floor, from) = match self.translations.get(&source) {
                 Some((floor, before, last)) if *before <= position => (floor.clone(), last.offset),
                 _ => {
@@ -290,6 +301,7 @@ impl Session {
             self.translations
                 .insert(source, (floor.clone(), position, Translation { offset, ..floor }));
         }
+        self.translated_ms = clock::now_ms();
         Ok(())
     }
 }

@@ -11,7 +11,7 @@ use worker::{Queue, offsets, topics};
 
 use super::snapshot::{SHUFFLE, Saved, Snapshot, Translation};
 use crate::batch::Batch;
-use crate::checkpoint::{Inherited, OLDEST};
+use crate::checkpoint::{Inherited, OLDEST, Position};
 use crate::draft::{self, Choice, Destination, Draft, Envelope};
 use crate::host::is_inside;
 use crate::host::{Flow, Identity, Lineage};
@@ -50,7 +50,8 @@ pub(crate) async fn floor(instance: &Arc<Instance>, queue: &Queue) -> worker::Re
     let has_run = !work.positions.is_empty()
         && work.position_resets == instance.flow.identity.position_resets;
     Box::pin(complete_positions(&task, &mut work)).await?;
-    let own = work.positions[0].offset;
+    // The checkpoint outlasts the queue for which it was written.
+    let own = Box::pin(task.cluster().first_unread(queue, &work.positions[0])).await?;
     let (offset, own_offset) = match has_run {
         false => (OLDEST, own),
         true if instance.flow.plan.stages() == 1 || work.handover.is_some() => (own, own),
@@ -59,6 +60,19 @@ pub(crate) async fn floor(instance: &Arc<Instance>, queue: &Queue) -> worker::Re
     };
     let Queue { topic, broker, id } = queue.clone();
     Ok(Translation { topic, broker, queue: id, offset, own_offset })
+}
+
+/// Whether a queue still has the messages that a translation had passed at the time `at_ms`.
+pub(crate) async fn is_valid(
+    instance: &Instance,
+    translation: &Translation,
+    at_ms: i64,
+) -> worker::Result<bool> {
+    let queue = translation.target();
+    let offset = translation.offset.max(translation.own_offset);
+    let position =
+        Position { queue: names::queue_name(&queue), offset, last: Some((offset - 1, at_ms)) };
+    Ok(instance.source.cluster.first_unread(&queue, &position).await? == offset)
 }
 
 /// Installs a snapshot for an instance that has the result of [`identity`].
@@ -97,14 +111,14 @@ pub(crate) async fn install(instance: &Arc<Instance>, snapshot: &Snapshot) -> wo
         let saved = index.map(|index| &snapshot.tasks[index]);
         drafts.extend(saved.into_iter().flat_map(|saved| drafts_of(flow, saved)));
         let task = Task::new(instance, spec);
-        Box::pin(install_task(&task, &snapshot.site, saved, std::mem::take(&mut drafts))).await?;
+        Box::pin(install_task(&task, snapshot, saved, std::mem::take(&mut drafts))).await?;
     }
     Ok(())
 }
 
 async fn install_task(
     task: &Task,
-    site: &str,
+    snapshot: &Snapshot,
     saved: Option<&Saved>,
     drafts: Vec<Draft>,
 ) -> worker::Result<()> {
@@ -130,16 +144,26 @@ async fn install_task(
             (Some((source, offset)), Some(translation)) => {
                 let cluster = task.cluster();
                 let target = translation.target();
-                work.positions = vec![cluster.position(&target, translation.offset).await?];
-                show_position(task, translation.offset.max(0)).await?;
-                let end = offsets::max(&*cluster.backend()?, &target).await?;
+                let backend = cluster.backend()?;
+                let end = offsets::max(&backend, &target).await?;
+
+                // A queue that was truncated or created again since the snapshot has new messages at passed offsets.
+                let mut passed = translation.offset.max(translation.own_offset);
+                if passed > end {
+                    let first_new = offsets::at_time(&backend, &target, snapshot.taken_ms).await?;
+                    passed = first_new.min(end);
+                }
+
+                let start = translation.offset.min(passed);
+                work.positions = vec![cluster.position(&target, start).await?];
+                show_position(task, start.max(0)).await?;
                 work.inherited = Some(Inherited {
-                    site: site.to_owned(),
+                    site: snapshot.site.clone(),
                     broker: source.broker,
                     queue: source.id,
                     offset,
                     newest_ms: saved.work.positions[0].newest_ms(),
-                    own_offset: translation.own_offset,
+                    own_offset: translation.own_offset.min(passed),
                     end,
                     end_ms: cluster.position(&target, end).await?.newest_ms(),
                 });

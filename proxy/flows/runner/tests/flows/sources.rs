@@ -111,6 +111,40 @@ targets: [{name: out, type: rocketmq, config: {topic: out}}]",
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_flow_whose_filter_has_matched_nothing_notices_that_its_topic_is_created_again() {
+    let cluster = Cluster::start(1).await;
+    tokio::join!(cluster.create("in", 1), cluster.create("out", 1));
+    let queue = cluster.queues("in").await.remove(0);
+    let tagged = |tag: &str, count: u32| {
+        Vec::from_iter((0..count).map(|number| entry(&[("TAGS", tag)], &number.to_string())))
+    };
+    cluster.send_to(&queue, &tagged("other", 3)).await;
+
+    let proxy = Proxy::start(&cluster, "proxy");
+    let flow = proxy
+        .create(
+            "
+name: copy
+source: {type: rocketmq, config: {topic: in, start: earliest, tags: wanted}}
+targets: [{name: out, type: rocketmq, config: {topic: out}}]",
+        )
+        .await;
+    wait_until("the flow has passed the messages", async || {
+        let committed = offsets::committed(&cluster.backend, "FLOW_GROUP_copy", &queue).await;
+        committed.ok().flatten() == Some(3)
+    })
+    .await;
+    let paused = proxy.run(flow_runner::Flow { paused: true, revision: 2, ..(*flow).clone() });
+    wait_until("the tasks have stopped", async || proxy.runner.metrics()[0].tasks == 0).await;
+
+    cluster.backend.ask("broker-0", &DeleteTopic { topic: "in".into() }, Vec::new()).await.unwrap();
+    cluster.create("in", 1).await;
+    cluster.send_to(&queue, &tagged("wanted", 5)).await;
+    proxy.run(flow_runner::Flow { paused: false, revision: 3, ..(*paused).clone() });
+    assert_eq!(cluster.expect("out", 5).await, (0..5).map(Value::from).collect::<Vec<_>>());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flow_that_was_reset_keeps_its_position_when_its_nameserver_changes() {
     let cluster = Cluster::start(1).await;
     tokio::join!(cluster.create("in", 1), cluster.create("out", 1));
