@@ -45,7 +45,6 @@ def measure(options: argparse.Namespace) -> None:
 
     build = options.build or ("default" if options.quick else "packaged")
     program = describe_program(options.program, build)
-    runner.install_java()
     machine = describe_machine(WORK)
     results = Results(program, machine) if options.restart else resume(file, program, machine)
 

@@ -24,11 +24,6 @@ OVERRUN_MAX = 5
 LOG_LINES_SHOWN = 15
 
 
-def install_java() -> None:
-    """Kafka's installation includes the JDK and Maven, which RocketMQ needs too."""
-    prepare_with("integration-tests/connectors/install", "kafka")
-
-
 def prepare(program: Path, needs: set[Need]) -> dict[str, str]:
     """Returns the environment of the commands. Every build ends before the first measurement."""
     if Need.VALGRIND in needs and not shutil.which("valgrind"):
@@ -44,6 +39,7 @@ def prepare(program: Path, needs: set[Need]) -> dict[str, str]:
         selection = ["--release", "--package", "integration-tests", "--bin", "harness"]
         environment["HARNESS"] = given("HARNESS") or build("harness", selection)
     if Need.KAFKA_TESTS in needs:
+        prepare_with("integration-tests/connectors/install", "kafka")
         # This program only starts the servers and the Java client, so it needs no optimization.
         selection = ["--workspace", "--test", "kafka"]
         environment["KAFKA_TESTS"] = given("KAFKA_TESTS") or build("kafka", selection)
