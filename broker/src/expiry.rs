@@ -4,6 +4,7 @@
 //! restored backup, agree on the first message of each queue. The store frees the space of purged
 //! messages.
 
+mod copies;
 pub(crate) mod window;
 
 use std::collections::HashMap;
@@ -190,14 +191,7 @@ impl Limited {
 
         if let Some(window) = &mut progress.window {
             // The end is fixed first, because producers may be faster than this loop.
-            let max = store.max_offset(queue);
-            while window.end() < max {
-                let sizes = store.sizes(queue, window.end(), window.step_bytes())?;
-                if sizes.is_empty() {
-                    break;
-                }
-                sizes.into_iter().for_each(|stretch| window.push(stretch));
-            }
+            window.fill(store, queue, store.max_offset(queue))?;
             end = end.max(window.start());
         }
         Ok((end > first).then_some(end))

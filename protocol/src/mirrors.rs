@@ -1,8 +1,10 @@
 //! The names of the topics and groups that mirrors manage. Clusters store these names, so they must not change.
 
 mod moved;
+mod size;
 
 pub use moved::{MOVED, Moved};
+pub use size::{CopySize, FROM, NewCopy, SIZE};
 
 use crate::flows::fit;
 use crate::name::TOPIC_BYTES_MAX;

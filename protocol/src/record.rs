@@ -20,6 +20,9 @@ pub const PROPERTIES_BYTES_MAX: usize = i16::MAX as usize;
 pub const OVERHEAD: usize = 91;
 /// Every record starts with this many bytes whose positions do not depend on anything.
 pub const FIXED_HEAD: usize = 48;
+/// The bit of the prepared transaction offset that marks an opened message of a Kafka batch. The lower bits then have
+/// the message's share of the stored batch's size. No log position is so large.
+pub const BATCH_SHARE: i64 = 1 << 62;
 
 /// Where fields stand in a record, for those who patch or peek without decoding.
 pub mod at {
@@ -201,6 +204,12 @@ impl<'a> Record<'a> {
             properties,
         };
         Ok((record, total))
+    }
+
+    /// The bytes that its broker stores for this message, if it was opened from a Kafka batch.
+    pub fn batch_share(&self) -> Option<u64> {
+        let field = self.prepared_transaction_offset;
+        (field >= BATCH_SHARE).then(|| (field - BATCH_SHARE).unsigned_abs())
     }
 
     /// Whether the message deletes its key, if its topic is compacted.

@@ -241,6 +241,10 @@ impl Writer {
         let digits = added.len() - 17..added.len() - 1;
         let overhead = record::OVERHEAD + batch.topic.len() + added.len() + USUAL_NAMES_BYTES;
 
+        let stored =
+            record::OVERHEAD + batch.body.len() + batch.topic.len() + batch.properties.len();
+        let bytes_before = |index: i64| stored as i64 * index / i64::from(head.count.max(1));
+
         let moved = Moved::of_batch(batch);
         let mut index = 0;
         stored_batch::each_message(batch.body, &head, is_ordered, |message| {
@@ -252,6 +256,7 @@ impl Writer {
                 .expect("a position has 16 digits");
 
             let has_time = message.born_ms != 0;
+            let share = bytes_before(index + 1) - bytes_before(index);
             let record = Record {
                 body_crc: body_crc(message.body),
                 flag: 0,
@@ -259,6 +264,7 @@ impl Writer {
                 physical_offset: position,
                 sys_flag: (batch.sys_flag & !BATCH_FLAGS) | message.sys_flag,
                 born_timestamp: if has_time { message.born_ms } else { batch.store_timestamp },
+                prepared_transaction_offset: record::BATCH_SHARE | share,
                 body: message.body,
                 properties: message.properties,
                 ..*batch

@@ -156,9 +156,14 @@ fn the_golden_batch_is_stored_as_it_came_and_opens_to_known_messages() {
         queue_offset: OFFSET + 1,
         physical_offset: POSITION + 1,
         born_timestamp: TIME_MS + 5,
+        prepared_transaction_offset: record::BATCH_SHARE | record.len().div_ceil(2) as i64,
         ..stored(b"\x78\x9c\x03\0\0\0\0\x01", second, 0x301)
     };
-    assert_eq!(decoded(&opened.bytes), [stored(b"one", first, 0), second]);
+    let first = Stored {
+        prepared_transaction_offset: record::BATCH_SHARE | (record.len() / 2) as i64,
+        ..stored(b"one", first, 0)
+    };
+    assert_eq!(decoded(&opened.bytes), [first, second]);
     let tags = Vec::from_iter(opened.messages.iter().map(|message| message.tags_code));
     assert_eq!(tags, [record::tags_code(b"paid"), 0]);
 }
@@ -211,9 +216,16 @@ fn an_opened_message_equals_the_conversion_of_its_record() {
         assert_eq!(prepared.body[..prepared.head.length], whole[8..]);
         assert_eq!(records_of(fetched(&prepared.body)), records);
 
-        let opened = whole_batch::open(&log_record(&prepared, is_ordered)).unwrap();
+        let in_log = log_record(&prepared, is_ordered);
+        let opened = whole_batch::open(&in_log).unwrap();
         assert_eq!(opened.messages.len(), records.len());
-        for (record, place) in records.iter().zip(&opened.messages) {
+        let shares = Vec::from_iter(decoded(&opened.bytes).iter().filter_map(Stored::batch_share));
+        assert_eq!(
+            (shares.len(), shares.iter().sum::<u64>()),
+            (records.len(), in_log.len() as u64)
+        );
+
+        for ((record, place), share) in records.iter().zip(&opened.messages).zip(shares) {
             let position = POSITION + record.offset;
             let mut text = Vec::new();
             let message = to_message(record.clone(), is_ordered, &mut text);
@@ -223,6 +235,7 @@ fn an_opened_message_equals_the_conversion_of_its_record() {
                 queue_offset: OFFSET + record.offset,
                 physical_offset: position,
                 born_timestamp: if message.born_ms == 0 { STORED_MS } else { message.born_ms },
+                prepared_transaction_offset: record::BATCH_SHARE | share.cast_signed(),
                 ..stored(&message.body, &text, message.sys_flag)
             };
             assert_eq!(opened.bytes[place.range.clone()], encoded(&expected));

@@ -70,12 +70,6 @@ fn newest_from(store: &Store, queue: QueueRef, bytes: u64) -> io::Result<i64> {
     }
 
     let mut window = Window::new(bytes, stored.first);
-    while window.end() < end {
-        let sizes = store.sizes(queue, window.end(), window.step_bytes())?;
-        if sizes.is_empty() {
-            break;
-        }
-        sizes.into_iter().for_each(|stretch| window.push(stretch));
-    }
+    window.fill(store, queue, end)?;
     Ok(window.start())
 }

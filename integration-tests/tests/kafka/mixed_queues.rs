@@ -230,6 +230,48 @@ fn a_mirror_keeps_all_records_of_batches_and_copies_none_again_after_a_retiremen
 }
 
 #[test]
+fn a_limit_in_bytes_keeps_the_same_records_at_a_standby_also_after_a_switch() {
+    let site = Site::cluster(1, 1);
+    let standby = Site::standalone(&[]);
+    // One topic exists at the target already, and the mirror creates the other.
+    let create =
+        |topic| format!("topic create {topic} --queues 1 --attribute retention.bytes={LIMIT}");
+    standby.shell.ok(&create("t"), "");
+    for topic in ["t", "u"] {
+        site.shell.ok(&create(topic), "");
+        fill(&site, topic);
+    }
+
+    let from = format!("--from-site a --from-nameserver {} --to-site b", site.shell.nameserver);
+    let proxy = format!("--proxy {}", standby.shell.proxy);
+    standby.shell.ok(&format!("mirror create m {from} --topics * {proxy}"), "");
+    let mut client = standby.client();
+    for topic in ["t", "u"] {
+        wait_until("the copies", || client.offset(topic, 0, -1).is_ok_and(|end| end == END));
+        assert!(size(&standby, topic) > 2 * LIMIT);
+    }
+    standby.shell.ok(&format!("mirror failover m --yes {proxy}"), "");
+
+    // The standby's own records displace the copies in `u`, so the broker has applied both limits.
+    let large = batch::Record { key: None, ..record("x".repeat(LIMIT as usize)) };
+    let large = batch::encode(&[large], Codec::None).unwrap();
+    retry(|| client.produce("u", 0, large.clone()));
+    let purged = |client: &mut Client, topic: &str| {
+        wait_until("the purge", || client.offset(topic, 0, -2).ok().filter(|first| *first > 0))
+    };
+    assert!(purged(&mut client, "u") > END - ROUND);
+    assert_has(&mut client, "t", 0);
+
+    let half = (size(&site, "t") / 2).to_string();
+    let [original, copy] = [site.client(), client].map(|mut client| {
+        retry(|| client.set("t", "retention.bytes", &half));
+        purged(&mut client, "t")
+    });
+    // The source keeps whole batches, and each window moves in steps.
+    assert!((original - copy).abs() < 2 * ROUND, "{original} {copy}");
+}
+
+#[test]
 fn batches_are_read_from_tiered_storage() {
     let mut site = Site::cluster(1, 1);
     let archive = site.data.path().join("archive").display().to_string();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use protocol::copies::CopyEntry;
-use protocol::mirrors::Moved;
+use protocol::mirrors::{Moved, NewCopy};
 use protocol::properties::{self, name};
 use protocol::record::Record;
 
@@ -49,6 +49,8 @@ struct Item<'a> {
     born_ms: i64,
     /// The source message that was read before this one.
     before: Option<LastRead>,
+    /// The checkpoint's `excess` before this copy.
+    excess: u64,
 }
 
 impl<'a> Batch<'a> {
@@ -143,7 +145,13 @@ impl<'a> Batch<'a> {
         let position = Position { from, sequence: self.end.sequence };
         rewrite::add_mark(mark.as_ref(), position, subject, &mut self.properties);
         self.end.sequence += 1;
-        let copy = Item { record, properties: start..self.properties.len(), born_ms, before };
+
+        let excess = self.end.excess;
+        let new = NewCopy { original: &record, topic: route.target_topic, born_ms };
+        self.end.excess = new.add_size(excess, &mut self.properties, start);
+
+        let copy =
+            Item { record, properties: start..self.properties.len(), born_ms, before, excess };
         self.bytes += self.entry(&copy).encoded_bytes();
         self.copies.push(copy);
     }
@@ -169,6 +177,7 @@ impl<'a> Batch<'a> {
         Checkpoint {
             next: missing.record.queue_offset,
             last: missing.before,
+            excess: missing.excess,
             sequence: self.end.sequence - (self.copies.len() - count) as u64,
             ..self.end.clone()
         }

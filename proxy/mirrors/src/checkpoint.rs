@@ -22,6 +22,9 @@ pub struct Checkpoint {
     pub generation: u32,
     /// The number of copies so far, which is also the sequence number of the next one.
     pub sequence: u64,
+    /// The bytes by which these copies exceed their originals, since the first record of a Kafka batch.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub excess: u64,
     /// Every message from this source offset on was meant for the target. It bounds the search for the copies of other
     /// sites' messages when offsets are translated.
     #[serde(default)]
@@ -74,8 +77,8 @@ pub struct Former {
     pub until: i64,
 }
 
-pub(crate) fn is_zero(count: &u32) -> bool {
-    *count == 0
+pub(crate) fn is_zero<N: Default + PartialEq>(count: &N) -> bool {
+    *count == N::default()
 }
 
 /// Identifies a source message, so that another message at the same offset is recognized.

@@ -17,7 +17,7 @@ use protocol::flows::hash;
 use protocol::properties::{self, NAME_END, VALUE_END};
 use protocol::record::Record;
 
-pub const FROM: &str = "MIRROR_FROM";
+pub const FROM: &str = protocol::mirrors::FROM;
 pub const PATH: &str = "MIRROR_PATH";
 pub const ORIGIN: &str = "MIRROR_ORIGIN";
 pub const STORED: &str = "MIRROR_STORED";

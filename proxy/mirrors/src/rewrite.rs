@@ -16,6 +16,7 @@ const REMOVED: &[&str] = &[
     mark::ORIGIN,
     mark::STORED,
     protocol::mirrors::MOVED,
+    protocol::mirrors::SIZE,
     name::CHECK_IMMUNITY_TIME_IN_SECONDS,
     name::CRC32,
     name::DELAY_TIME_LEVEL,

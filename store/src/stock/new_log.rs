@@ -123,13 +123,14 @@ fn part_of(path: &Path) -> PathBuf {
     path.with_extension("part")
 }
 
-/// A record for a new position, without the mark of its atomic group, whose other records may be gone.
+/// A record for a new position, without the mark of its atomic group, whose other records may be gone, and without its
+/// share of a batch.
 fn moved(record: &[u8], position: u64) -> Vec<u8> {
     let mut bytes = record.to_vec();
     bytes[at::PHYSICAL_OFFSET..][..8].copy_from_slice(&position.to_be_bytes());
 
     if let Ok((record, _)) = Record::decode(record)
-        && record.prepared_transaction_offset < 0
+        && (record.prepared_transaction_offset < 0 || record.batch_share().is_some())
     {
         let end = at::body_length(record.sys_flag);
         bytes[end - 8..end].fill(0);

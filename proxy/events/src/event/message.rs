@@ -41,6 +41,7 @@ const PRIVATE: &[&str] = &[
     property::INNER_BASE,
     property::INNER_MULTI_DISPATCH,
     property::INNER_NUM,
+    "MIRROR_SIZE",
     "MIRROR_STORED",
     property::ORIGIN_GROUP,
     property::REDIRECT,

@@ -323,3 +323,21 @@ fn copies_that_share_a_born_time_keep_their_own_in_a_property_and_stay_sealed() 
     let subject = Subject { topic: TOPIC, born_ms, reconsume_times: 0 };
     assert!(Mark::read(message.properties, subject).is_some());
 }
+
+#[test]
+fn a_checkpoint_inside_a_batch_has_the_excess_of_its_last_copy() {
+    let source = message(5, &[]);
+    let prepared_transaction_offset = protocol::record::BATCH_SHARE | 20;
+    let mut batch = Batch::new(route((0, 1, 1)), &Checkpoint::default());
+    (0..3)
+        .for_each(|offset| batch.add(Record { prepared_transaction_offset, ..source.at(offset) }));
+
+    let mut excess = 0;
+    for (count, copy) in (1..).zip(batch.entries()) {
+        let stored = Record { properties: copy.message.properties, ..source.at(0) };
+        excess += stored.encode_into(&mut Vec::new()).unwrap() as u64 - 20;
+        let stated = protocol::mirrors::CopySize::of(&stored).unwrap().excess;
+        assert_eq!((stated, batch.checkpoint(count).excess), (excess, excess));
+    }
+    assert_eq!((batch.len(), batch.checkpoint(0).excess), (3, 0));
+}

@@ -29,8 +29,14 @@ const BUFFERED_BYTES_MAX: usize = 16 << 20;
 /// The queue id under which the master keeps the cursor of delayed messages.
 const DELAYED: i32 = -1;
 /// The properties that make a message a mirror's copy. A mirror would not copy a restored message that has them.
-const MIRROR_MARKS: [&str; 5] =
-    ["MIRROR_FROM", "MIRROR_PATH", "MIRROR_ORIGIN", "MIRROR_STORED", protocol::mirrors::MOVED];
+const MIRROR_MARKS: [&str; 6] = [
+    "MIRROR_FROM",
+    "MIRROR_PATH",
+    "MIRROR_ORIGIN",
+    "MIRROR_STORED",
+    protocol::mirrors::MOVED,
+    protocol::mirrors::SIZE,
+];
 
 /// Blocking requests to the cluster.
 #[derive(Debug)]

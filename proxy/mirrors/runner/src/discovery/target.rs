@@ -4,15 +4,13 @@ use std::collections::BTreeMap;
 
 use backend::Failed;
 use mirror::map::{self, Layout, Place, QueueMap};
-use protocol::attributes::{
-    self, Changes, KAFKA_ID, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS, RETENTION_BYTES,
-};
+use protocol::attributes::{self, Changes, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS};
 use protocol::body::TopicConfig;
 use protocol::frame::Command;
 use protocol::header::offset::GetMinOffset;
 use protocol::header::topic::{CreateTopic, GetTopicConfig, IS_COPY};
 use protocol::request::Request as _;
-use protocol::retention::{Fallback, Retention};
+use protocol::retention::Fallback;
 use protocol::{flows, perm};
 use remoting::pool::read_reply;
 use tracing::warn;
@@ -123,17 +121,6 @@ async fn model(
         // The target can have fewer replicas, and must also take the messages from before a change of the size limit.
         config.attributes.remove(MIN_INSYNC_REPLICAS);
         config.attributes.remove(MAX_MESSAGE_BYTES);
-
-        // The copies of a compressed batch can be ten times as large, so the same limit would delete most of them.
-        let has_batches = config.attributes.contains_key(KAFKA_ID) && config.stores_kafka_batches();
-        if has_batches && Retention::of(&config.attributes).bytes.is_some() {
-            config.attributes.remove(RETENTION_BYTES);
-            warn!(
-                topic = %map.target,
-                "the copy gets no retention.bytes, because it stores the batches of Kafka producers as single \
-                 messages, which are larger; set a limit that fits it"
-            );
-        }
     }
 
     Ok(config.unwrap_or_else(|| {
