@@ -54,6 +54,10 @@ pub(crate) fn serve(context: &Context<'_>, out: &mut Outbox) {
             }
             Call::Group(name, request) => answer(&broker, &name, request).await?,
             Call::Transactions(call) => return transact(&broker, &call).await,
+            Call::Consumers { node, groups } => {
+                broker.quotas.kafka_consumers.lock().replace(node, groups, broker.running());
+                Ok(Reply::Done)
+            }
             Call::Staged => {
                 let keys = spawn_blocking(move || transactions::staged(&broker)).await;
                 let body = coordinator::encode(&keys.map_err(|_| defect())??);

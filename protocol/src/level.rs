@@ -56,6 +56,8 @@ pub enum Feature {
     WholeBatches,
     /// Brokers store the states of Kafka's producers and transactions in a binary form.
     PackedStates,
+    /// Proxies and brokers report the groups of their Kafka consumers to all masters.
+    KafkaConsumerReports,
 }
 
 impl Feature {
@@ -68,6 +70,7 @@ impl Feature {
             | Self::SecondSecret
             | Self::EnforcedTopics
             | Self::WholeBatches
+            | Self::KafkaConsumerReports
             | Self::PackedStates
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
@@ -85,6 +88,7 @@ impl Feature {
             Self::EnforcedTopics => "refusing unchecked messages at brokers",
             Self::WholeBatches => "storing a Kafka batch whole",
             Self::PackedStates => "the binary form of Kafka transactions",
+            Self::KafkaConsumerReports => "reporting the groups of Kafka consumers",
             Self::SecondSecret => "keeping the old password of a user",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::SealedDefinitions => "sealing the secrets of definitions",

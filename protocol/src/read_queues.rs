@@ -15,6 +15,8 @@ use crate::request::RequestCode;
 
 /// The header field with [`ReadQueues::consumer`].
 pub const CONSUMER_FIELD: &str = "quotaGroup";
+/// The header field with [`ReadQueues::client`].
+pub const CLIENT_FIELD: &str = "quotaClient";
 /// The header field that is present with [`ReadQueues::takes_batches`].
 pub const BATCHES_FIELD: &str = "kafkaBatches";
 /// The maximum number of queues in a request.
@@ -34,6 +36,8 @@ pub struct ReadQueues {
     pub queues: Vec<QueueRead>,
     /// Set if the records go to a consumer, whose quota then applies. It is the consumer's group, or empty.
     pub consumer: Option<String>,
+    /// Identifies a Kafka consumer, whose group another proxy or broker may have reported.
+    pub client: Option<String>,
     /// Whether Kafka's batches are returned as they are stored. The first one may begin before the offset.
     pub takes_batches: bool,
 }
@@ -79,6 +83,9 @@ impl ReadQueues {
         if let Some(group) = &self.consumer {
             command.fields = command.fields.with(CONSUMER_FIELD, group);
         }
+        if let Some(client) = &self.client {
+            command.fields = command.fields.with(CLIENT_FIELD, client);
+        }
         if self.takes_batches {
             command.fields = command.fields.with(BATCHES_FIELD, "true");
         }
@@ -105,6 +112,7 @@ impl ReadQueues {
             bytes_max,
             queues,
             consumer: None,
+            client: None,
             takes_batches: false,
         })
     }

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin::clients::KAFKA_KIND;
 use backend::{Backend, Failed};
 use flow_api::Flows;
 use futures_util::future::{BoxFuture, join_all};
@@ -295,27 +294,7 @@ fn clients(proxy: &Proxy, kafka: Option<&kafka::Server>) -> (usize, Vec<GrpcClie
     let room = CLIENTS_MAX.saturating_sub(connected.len());
     let of_kafka = kafka.map(|server| server.clients.list(room)).unwrap_or_default();
     let of_grpc = connected.iter().map(|(id, client)| describe(id, client));
-    (count, of_grpc.chain(of_kafka.into_iter().map(describe_kafka)).take_while(fits).collect())
-}
-
-/// A `client.id` need not be unique, so the host is part of the id.
-fn describe_kafka((remote, profile): (SocketAddr, kafka::Profile)) -> GrpcClient {
-    let language = match profile.software.as_str() {
-        "" => "unknown",
-        "apache-kafka-java" => "java",
-        software => software,
-    };
-    GrpcClient {
-        id: format!("{}@{}", profile.id.unwrap_or_default(), remote.ip().to_canonical()),
-        address: remote.to_string(),
-        user: profile.user,
-        language: language.to_owned(),
-        version: profile.version,
-        kind: KAFKA_KIND.to_owned(),
-        group: profile.group,
-        topics: profile.topics.into_iter().collect(),
-        subscriptions: BTreeMap::new(),
-    }
+    (count, of_grpc.chain(of_kafka).take_while(fits).collect())
 }
 
 fn describe(id: &str, client: &Client) -> GrpcClient {

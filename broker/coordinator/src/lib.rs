@@ -12,6 +12,8 @@ mod tests;
 mod timing;
 pub mod transactions;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 pub use group::Group;
 pub use messages::*;
 pub use notes::Notes;
@@ -30,4 +32,11 @@ pub enum Call {
     /// Any master answers this with a list: the keys of the producer states for which it has staged
     /// batches.
     Staged,
+    /// Any master takes this report, and keeps it in memory for the quotas of groups.
+    Consumers {
+        /// A random number that identifies the proxy or broker until it ends.
+        node: u64,
+        /// The stored names of the groups, by the identity that each client has in its reads.
+        groups: BTreeMap<String, BTreeSet<String>>,
+    },
 }

@@ -8,6 +8,7 @@ use remoting::clock;
 use serde_json::json;
 
 use crate::access::{secured, signed_in};
+use crate::brokers::{master, masters};
 use crate::client::{Client, decode, fetch_request, final_answer, plain, record, retry};
 use crate::commands::commit;
 use crate::http::Api;
@@ -73,10 +74,27 @@ fn the_queues_of_a_team_are_counted_on_all_broker_groups() {
 #[test]
 fn a_low_rate_reaches_a_consumer_one_batch_at_a_time() {
     let site = Site::standalone(&[]);
-    let mut member = site.client();
-    retry(|| member.create("a.t", 1, &[]));
+    check_low_rate(&site, site.client(), site.client());
+}
+
+#[test]
+fn the_rate_of_a_group_applies_at_a_proxy_that_does_not_coordinate_it() {
+    let site = Site::cluster(1, 2);
+    check_low_rate(&site, site.client(), Client::connect(site.proxies[1].1));
+}
+
+#[test]
+fn the_rate_of_a_group_applies_at_a_broker_that_does_not_coordinate_it() {
+    let site = masters(&[&[], &[]]);
+    // Of two empty groups, the first one gets the topic.
+    check_low_rate(&site, Client::connect(master(&site, 1)), Client::connect(master(&site, 0)));
+}
+
+/// `member` commits for a group, and `fetcher` is another connection of the same client.
+fn check_low_rate(site: &Site, mut member: Client, mut fetcher: Client) {
+    retry(|| fetcher.create("a.t", 1, &[]));
     for _ in 0..20 {
-        retry(|| member.produce("a.t", 0, plain(&[record(1), record(2)])));
+        retry(|| fetcher.produce("a.t", 0, plain(&[record(1), record(2)])));
     }
     site.shell.ok("cluster quota create Group:slow --messages 5", "");
     commit(&mut member, "slow", 0);
@@ -85,7 +103,8 @@ fn a_low_rate_reaches_a_consumer_one_batch_at_a_time() {
         let response = client.ask(12, &fetch_request("a.t", &[(0, offset)]));
         decode(&response.responses[0].partitions[0]).0.len()
     };
-    let mut fetcher = site.client();
+    // The masters learn the group of a client a moment after its commit.
+    wait_until("the quota", || fetch(&mut fetcher, 0) == 2);
     let started = clock::instant();
     for offset in [0, 2, 4, 6] {
         let count = wait_until("a batch", || Some(fetch(&mut fetcher, offset)).filter(|n| *n > 0));

@@ -9,6 +9,7 @@ mod apis;
 mod config_resources;
 mod configs;
 mod connection;
+mod consumer_reports;
 mod context;
 pub mod fuzz;
 mod group_configs;
@@ -41,15 +42,16 @@ use remoting::process::Shutdown;
 
 pub use connection::{Peer, serve};
 pub use kafka_core::METRICS;
-pub use kafka_core::profile::Profile;
 pub use kafka_core::server::{Config, Host};
 pub use server::Server;
 
 impl Server {
-    /// Follows the other nodes, and completes abandoned transactions, until `shutdown`.
+    /// Follows the other nodes, reports the consumers, and completes abandoned transactions, until
+    /// `shutdown`.
     pub fn run(self: Arc<Self>, shutdown: Shutdown) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let sweep = shutdown.run_until_cancelled(Box::pin(transactions::run(&self)));
+            let reports = shutdown.run_until_cancelled(Box::pin(consumer_reports::run(&self)));
             let nodes = async {
                 if self.config.is_in_broker {
                     shutdown.run_until_cancelled(self.survey.follow()).await;
@@ -57,7 +59,7 @@ impl Server {
                     self.proxies.exchange(&self.backend, &self.store, shutdown.clone()).await;
                 }
             };
-            tokio::join!(sweep, Box::pin(nodes));
+            tokio::join!(sweep, reports, Box::pin(nodes));
         })
     }
 }

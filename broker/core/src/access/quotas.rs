@@ -7,6 +7,7 @@
 
 pub mod deliveries;
 pub mod exchange;
+pub mod kafka_consumers;
 pub mod ledger;
 mod meters;
 pub mod of_proxy;

@@ -16,7 +16,7 @@ use protocol::header::Empty;
 use protocol::header::pull::{PullMessage, WANTS_BATCHES};
 use protocol::perm;
 use protocol::read_queues::{
-    BATCHES_FIELD, BYTES_MAX, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS,
+    BATCHES_FIELD, BYTES_MAX, CLIENT_FIELD, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS,
 };
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::whole_batch;
@@ -44,11 +44,12 @@ pub fn read(context: &Context<'_>, out: &mut Outbox) {
     let Some(mut request) = ReadQueues::decode(&context.request.body) else {
         return out.now.refuse(context.to, &invalid(ReadQueues::MALFORMED));
     };
-    request.consumer = if quotas::may_name_client(context.broker, context.peer, context.principal) {
-        context.request.fields.get(CONSUMER_FIELD).map(str::to_owned)
+    if quotas::may_name_client(context.broker, context.peer, context.principal) {
+        request.consumer = context.request.fields.get(CONSUMER_FIELD).map(str::to_owned);
+        request.client = context.request.fields.get(CLIENT_FIELD).map(str::to_owned);
     } else {
-        Some(String::new())
-    };
+        request.consumer = Some(String::new());
+    }
     request.takes_batches = context.request.fields.get(BATCHES_FIELD).is_some();
 
     let to = if request.wait_ms > 0 { context.to.polling() } else { context.to };
@@ -120,7 +121,13 @@ struct Part {
 }
 
 impl Reader {
-    async fn serve(self) -> Result<Vec<QueueResult>, Refusal> {
+    async fn serve(mut self) -> Result<Vec<QueueResult>, Refusal> {
+        if let (Some(named), Some(client)) = (self.limited_consumer(), &self.request.client) {
+            let now = self.broker.running();
+            let group = self.broker.quotas.kafka_consumers.lock().group_of(client, named, now);
+            self.request.consumer = Some(group);
+        }
+
         let reader = Arc::new(self);
         let round = reader.read_or_wait().await?;
         let topics = reader.request.queues.iter().map(|read| read.topic.as_str());

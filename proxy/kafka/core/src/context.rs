@@ -16,6 +16,7 @@ use kafka_wire::{Error, Reader};
 use parking_lot::Mutex;
 use tracing::debug;
 
+use crate::clients;
 use crate::error::Refusal;
 use crate::handlers::Handlers;
 use crate::server::Core;
@@ -86,8 +87,12 @@ impl Context {
     /// Records that the client consumes for a group, which has this stored name.
     pub fn consumes_for(&self, group: &str) {
         self.session.profile.lock().group = Some(group.to_owned());
-        let Self { server, session, remote, client_id, .. } = self;
-        server.clients.join(remote.ip(), session, [client_id.as_str(), self.user(), group]);
+        self.server.clients.join(self.remote.ip(), &self.session, self.identity(), group);
+    }
+
+    /// The identity of the client, which its other connections have too.
+    pub(crate) fn identity(&self) -> String {
+        clients::identity(self.remote.ip(), self.user(), &self.client_id)
     }
 
     /// Fails unless the caller may do one of the actions. `name` is the stored name.

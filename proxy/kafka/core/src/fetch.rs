@@ -242,7 +242,8 @@ async fn read(context: &Context, request: &Fetch) -> Round {
     let server = &context.server;
     let &Fetch { wait_ms, bytes_max, .. } = request;
 
-    let group = server.clients.group_of(context.remote.ip(), &context.client_id, context.user());
+    let client = context.identity();
+    let group = server.clients.group_of(context.remote.ip(), &client);
     let mut parts = Vec::<Part>::new();
     let mut requests = BTreeMap::new();
     let mut indexes = BTreeMap::new();
@@ -267,6 +268,7 @@ async fn read(context: &Context, request: &Fetch) -> Round {
                 bytes_max,
                 queues: Vec::new(),
                 consumer: Some(group.clone()),
+                client: Some(client.clone()),
                 takes_batches: true,
             };
             requests.entry(queue.broker.clone()).or_insert_with(new).queues.push(QueueRead {

@@ -1,4 +1,4 @@
-//! The cluster level of each broker group, which decides how batches are sent to it.
+//! The cluster level of each broker group, which decides the requests that are sent to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +21,20 @@ impl Levels {
         Self { backend, cache: Cache::new(CACHE_RULES) }
     }
 
-    /// Whether a group accepts batches as their producers have sent them. The answer may be a few
-    /// seconds old.
+    /// Whether a group accepts batches as their producers have sent them.
     pub async fn takes_batches(&self, broker: &str) -> Result<bool, Failed> {
+        self.allows(broker, Feature::WholeBatches).await
+    }
+
+    /// The answer may be a few seconds old.
+    pub async fn allows(&self, broker: &str, feature: Feature) -> Result<bool, Failed> {
         let fetch = || -> Fetch<Level> {
             let backend = self.backend.clone();
             let broker = broker.to_owned();
             Box::pin(async move { backend.level_of(&broker).await.map(Some) })
         };
         let level = self.cache.get(broker, fetch).await?;
-        Ok(level.is_some_and(|level| level.allows(Feature::WholeBatches)))
+        Ok(level.is_some_and(|level| level.allows(feature)))
     }
 
     /// Makes the next lookup ask the group again.

@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use auth::quota::{Quota, Report, Rules};
 use parking_lot::Mutex;
 
+use super::kafka_consumers::Reports;
 use super::meters::Meters;
 
 #[derive(Debug, Default)]
@@ -15,6 +16,7 @@ pub struct Quotas {
     pub(super) compiled: ArcSwap<Compiled>,
     pub(super) ledger: Mutex<Ledger>,
     pub(super) queues: Mutex<QueueCounts>,
+    pub kafka_consumers: Mutex<Reports>,
 }
 
 /// The rules, with the sources from which they were compiled.
