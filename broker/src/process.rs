@@ -327,6 +327,8 @@ pub(crate) async fn serve(
         serving.spawn(show_when_flushed(broker.clone()));
     }
     if let Some(kafka) = ports.kafka.clone() {
+        let service: Arc<dyn remoting::kafka::Service> = kafka.clone();
+        let _ = broker.kafka_listener.set(Arc::downgrade(&service));
         serving.spawn(kafka.begin_role(broker.clone()));
     }
     let workers = ports.workers.clone();

@@ -13,6 +13,7 @@ use broker::process::kafka::KafkaListener;
 use broker_core::broker::Broker;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use protocol::body::history::GrpcClient;
 use proxy_gateway::grpc::access;
 use remoting::kafka::{Client, Service};
 use remoting::process::Shutdown;
@@ -136,6 +137,11 @@ impl Service for BrokerListener {
 
     fn connections(&self) -> usize {
         self.connections.len()
+    }
+
+    fn clients(&self, max: usize) -> Vec<GrpcClient> {
+        let server = self.running.lock().as_ref().map(|running| running.server.clone());
+        server.map(|server| server.clients.list(max)).unwrap_or_default()
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -88,6 +88,8 @@ pub struct Broker {
     pub producers: Producers,
     pub clients: Clients,
     pub grpc_consumers: GrpcConsumers,
+    /// The server of the Kafka clients on this broker's port, if it has one.
+    pub kafka_listener: OnceLock<Weak<dyn remoting::kafka::Service>>,
     /// The Kafka groups, while this broker is their coordinator.
     pub kafka_groups: Mutex<Option<Table>>,
     /// Held from the check of a Kafka group's offsets or idle time until their change. It is taken
@@ -182,6 +184,7 @@ impl Broker {
             state,
             clients: Clients::default(),
             grpc_consumers: GrpcConsumers::default(),
+            kafka_listener: OnceLock::new(),
             kafka_groups: Mutex::default(),
             kafka_offsets: Mutex::default(),
             waiting_pulls: Arc::default(),

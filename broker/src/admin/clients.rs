@@ -1,7 +1,7 @@
 //! Admin requests about clients: their connections, and the status they report on request.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use broker_core::access::permit::{Permit, sight};
@@ -162,15 +162,35 @@ pub fn all_producers(context: &Context<'_>) -> Outcome {
     body(&ProducerTableInfo { data: data.collect() })
 }
 
-/// Code 300050: the remoting clients, in the order of their connections.
+/// Limit (Reports of clients): Kafka connections that a broker lists.
+const KAFKA_CONNECTIONS_MAX: usize = 10_000;
+/// Limit (Reports of clients): Size of the Kafka connections that a broker lists.
+const KAFKA_BYTES_MAX: usize = 4 << 20;
+
+/// Code 300050: the remoting clients in the order of their connections, and the Kafka clients.
 pub fn list(context: &Context<'_>) -> Outcome {
     /// A reply ends after the connection that takes it beyond this size.
     const REPLY_BYTES: usize = 1 << 20;
+
     let clients = &context.broker.clients;
     let query = context.body::<ClientQuery>()?;
     let sight = sight(context);
     let mut list = ClientList::default();
     let mut bytes = 0;
+
+    if query.after.is_none()
+        && let Some(listener) = context.broker.kafka_listener.get().and_then(Weak::upgrade)
+    {
+        let all = listener.clients(KAFKA_CONNECTIONS_MAX).into_iter();
+        for client in all.filter_map(|client| sight.proxy_client(client)) {
+            bytes += json::write(&client, Dialect::Standard).len();
+            if bytes > KAFKA_BYTES_MAX {
+                break;
+            }
+            list.kafka.push(client);
+        }
+    }
+
     for id in clients.connections().into_iter().filter(|id| Some(*id) > query.after) {
         for client in
             clients.on_connection(id).into_iter().filter_map(|it| sight.remoting_client(it))

@@ -101,7 +101,8 @@ fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
                 wait_ms: 0,
                 bytes_max: 0,
                 queues: vec![read],
-                consumer: None, client: None,
+                consumer: None,
+                client: None,
                 takes_batches: false,
             }
             .command();

@@ -1,4 +1,4 @@
-//! Lists the remoting clients of all brokers and the gRPC and Kafka clients of all proxies.
+//! Lists the remoting and Kafka clients of all masters, and the gRPC and Kafka clients of all proxies.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::masters::{Answers, MissingBroker};
 const NAMES_MAX: usize = 100;
 /// The beginning of the ids under which a proxy joins groups for its own work.
 const PROXY_PREFIX: &str = "ferromq-proxy@";
-/// The `kind` under which a proxy reports a connection of a Kafka client.
+/// The `kind` under which a server reports a connection of a Kafka client.
 pub const KAFKA_KIND: &str = "KAFKA";
 
 /// The protocol of a client.
@@ -60,12 +60,11 @@ pub struct ClientRow {
 impl Admin {
     /// Lists each client once, however many servers it is connected to. Proxies do not count as clients.
     pub async fn clients(&self) -> Result<(Vec<ClientRow>, Vec<MissingBroker>), Error> {
-        let (brokers, proxies) =
-            join(self.ask_masters(remoting_clients), self.proxy_reports()).await;
+        let (brokers, proxies) = join(self.ask_masters(broker_clients), self.proxy_reports()).await;
         let Answers { found, missing } = brokers?;
         let mut all = BTreeMap::new();
         for (master, clients) in found {
-            clients.into_iter().for_each(|it| add(&mut all, it.into(), &master.name));
+            clients.into_iter().for_each(|it| add(&mut all, it, &master.name));
         }
         for proxy in proxies? {
             proxy.clients.into_iter().for_each(|it| add(&mut all, it.into(), &proxy.id));
@@ -74,15 +73,17 @@ impl Admin {
     }
 }
 
-async fn remoting_clients(cluster: Cluster, master: Master) -> Result<Vec<ConnectedClient>, Error> {
+async fn broker_clients(cluster: Cluster, master: Master) -> Result<Vec<ClientRow>, Error> {
     let mut all = Vec::new();
     let mut query = ClientQuery::default();
     loop {
         let request = json::write(&query, Dialect::Standard);
         let reply = cluster.plain(&master.address, RequestCode::ListClients, request).await;
         let reply = reply.map_err(|error| error.with_upgrade_advice("list its clients"))?;
-        let ClientList { clients, after } = body(&reply)?;
-        all.extend(clients.into_iter().filter(|it| !it.client_id.starts_with(PROXY_PREFIX)));
+        let ClientList { clients, kafka, after } = body(&reply)?;
+        let of_users = clients.into_iter().filter(|it| !it.client_id.starts_with(PROXY_PREFIX));
+        all.extend(of_users.map(ClientRow::from));
+        all.extend(kafka.into_iter().map(ClientRow::from));
         if after <= query.after {
             return Ok(all);
         }

@@ -126,6 +126,10 @@ fn a_cluster_without_a_proxy_serves_producers_groups_transactions_and_administra
     retry(|| client.grow("a.t", 3));
     assert_eq!(client.list(), ["a.t"]);
     assert!(!site.shell.ok("cluster proxies -o json", "").contains("version"));
+
+    let listed = site.shell.json("cluster clients")[0].take();
+    assert_eq!([&listed["id"], &listed["protocol"]], ["test@127.0.0.1", "kafka"]);
+    assert_eq!(listed["servers"], serde_json::json!(["broker-0"]));
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use protocol::body::history::GrpcClient;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
@@ -34,6 +35,11 @@ pub trait Service: Debug + Send + Sync {
 
     /// The open connections. They count against the limit of the port.
     fn connections(&self) -> usize;
+
+    /// Describes at most `max` of these connections.
+    fn clients(&self, _max: usize) -> Vec<GrpcClient> {
+        Vec::new()
+    }
 }
 
 /// Reads into `head` until it shows whether the first frame is one of Kafka. It needs at most nine bytes, and every

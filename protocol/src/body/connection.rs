@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::history::GrpcClient;
 use super::{
     ConsumeFromWhere, ConsumeType, MessageModel, SimpleSubscriptionData, SubscriptionData,
 };
@@ -155,11 +156,14 @@ pub struct GetConsumerListByGroupResponseBody {
     pub consumer_id_list: Vec<String>,
 }
 
-/// The reply to `ListClients`: the remoting clients that are connected to a broker.
+/// The reply to `ListClients`: the clients that are connected to a broker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct ClientList {
     pub clients: Vec<ConnectedClient>,
+    /// The connections of Kafka's clients. Only the first reply has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kafka: Vec<GrpcClient>,
     /// The connection id after which the list continues, if it is incomplete.
     pub after: Option<u64>,
 }

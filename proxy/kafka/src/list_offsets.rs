@@ -196,7 +196,14 @@ pub(crate) async fn read(
 ) -> Result<Slice, Refusal> {
     let queues =
         vec![QueueRead { topic: queue.topic.clone(), queue_id: queue.id, offset, bytes_max }];
-    let request = ReadQueues { wait_ms: 0, bytes_max, queues, consumer: None, client: None, takes_batches: true };
+    let request = ReadQueues {
+        wait_ms: 0,
+        bytes_max,
+        queues,
+        consumer: None,
+        client: None,
+        takes_batches: true,
+    };
     let reading = reads::read(&server.backend, &server.outages, &queue.broker, &request);
     server.outages.watch(&queue.broker, std::pin::pin!(reading)).await?.swap_remove(0)
 }

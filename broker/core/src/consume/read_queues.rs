@@ -16,7 +16,8 @@ use protocol::header::Empty;
 use protocol::header::pull::{PullMessage, WANTS_BATCHES};
 use protocol::perm;
 use protocol::read_queues::{
-    BATCHES_FIELD, BYTES_MAX, CLIENT_FIELD, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues, WAIT_MAX_MS,
+    BATCHES_FIELD, BYTES_MAX, CLIENT_FIELD, CONSUMER_FIELD, QueueRead, QueueResult, ReadQueues,
+    WAIT_MAX_MS,
 };
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::whole_batch;

@@ -104,7 +104,8 @@ pub(super) async fn copy(mover: &Mover, queue: (&str, i32)) -> Result<(), Error>
             wait_ms: 0,
             bytes_max: READ_BYTES,
             queues: vec![read],
-            consumer: None, client: None,
+            consumer: None,
+            client: None,
             takes_batches: false,
         }
         .command();

@@ -242,7 +242,8 @@ fn no_consumer_receives_the_copies_of_a_denied_topic() {
             wait_ms: 0,
             bytes_max: 9999,
             queues,
-            consumer: None, client: None,
+            consumer: None,
+            client: None,
             takes_batches: false,
         }
         .command()
