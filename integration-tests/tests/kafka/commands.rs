@@ -223,6 +223,35 @@ fn a_restored_topic_keeps_its_partitions_and_the_placement_of_keys() {
 }
 
 #[test]
+fn a_restored_topic_has_the_settings_that_only_kafka_clients_use() {
+    let given = [("compression.type", "zstd"), ("message.timestamp.type", "LogAppendTime")];
+    let [site, other] = [(); 2].map(|()| Site::standalone(&[]));
+    let mut client = site.client();
+    retry(|| client.create("a.t", 2, &given));
+    retry(|| client.produce("a.t", 1, plain(&[record("one")])));
+    site.back_up();
+    site.shell.ok("topic delete a.t --yes", "");
+    let restore = format!("backup restore {}/backups --topic a.t", site.data.path().display());
+
+    // No Kafka client has used the other cluster. The second restore finds the topic of the first.
+    for (target, topic) in [(&site, "a.t"), (&site, "a.t"), (&other, "a.copy")] {
+        let output = printed(&target.shell.run(&format!("{restore} --as {topic}"), ""));
+        assert!(output.contains("restored 1 message"), "{output}");
+        assert!(!output.contains("settings") && !output.contains("attributes"), "{output}");
+
+        let mut client = target.client();
+        for (key, value) in given {
+            wait_until(key, || client.setting(2, topic, key) == Ok(value.to_owned()));
+        }
+        assert_eq!(client.values(topic, 1), ["one"]);
+    }
+
+    site.shell.ok("topic create existing --queues 2", "");
+    let named = ["does not get these settings", "compression.type=zstd"];
+    assert_prints(&site.shell, &format!("{restore} --as existing --dry-run"), &named);
+}
+
+#[test]
 fn a_mirror_and_its_target_show_kafka_names() {
     let [source, target] = [(); 2].map(|()| Site::standalone(&[]));
     fill(&mut source.client());

@@ -11,8 +11,8 @@ use protocol::properties::{self, name::KEYS};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::config_records::each_record;
 use crate::error::Error;
-use crate::registry_records::each_record;
 
 /// The number of definitions that are listed for a key.
 const NAMES_MAX: usize = 5;

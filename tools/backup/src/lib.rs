@@ -1,6 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 mod batches;
+mod config_records;
 mod copy;
 mod create;
 mod delete;
@@ -15,7 +16,6 @@ mod objects;
 mod observer;
 mod offsets;
 mod piece;
-mod registry_records;
 mod repository;
 mod restore;
 mod review;

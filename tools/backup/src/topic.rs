@@ -1,7 +1,9 @@
 //! Restores one topic into a running cluster.
 
+mod config_topic;
 mod earlier;
 mod import;
+mod kafka_settings;
 mod options;
 mod schemas;
 mod source;
@@ -21,13 +23,12 @@ use crate::error::Error;
 use crate::image::{Image, Visitor, candidates};
 use crate::observer::{Meter, Observer};
 use crate::offsets::Offsets;
-use crate::registry_records::RegistryRecords;
 use crate::repository::Repository;
 use crate::select::{Point, groups_at};
 use crate::{batches, state};
 use import::{Connection, Importer};
 pub use options::{TopicGroup, TopicOptions, TopicReport};
-use source::Source;
+use source::{Configuration, Source};
 use target::Target;
 
 /// Copies the messages of a topic from all broker groups of a backup. A repeated call for the same point continues the
@@ -77,13 +78,17 @@ fn restore_stored(
     observer: &dyn Observer,
 ) -> Result<TopicReport, Error> {
     let masters = target::masters(connection, &options.target)?;
-    let (sources, registry) = sources(repository, point, options, observer)?;
+    let (sources, configuration) = sources(repository, point, options, observer)?;
     let mut target = Target::plan(connection, masters, &sources, options)?;
     if let Some(name) = kafka_name(&sources, options, written) {
         for (_, config) in &mut target.created {
             config.attributes.insert(format!("+{KAFKA_NAME}"), name.clone());
         }
     }
+
+    let kafka_topics = configuration.kafka_topics.as_ref();
+    let settings =
+        kafka_settings::plan(connection, (&sources, kafka_topics), &mut target, options)?;
 
     let newest = sources.iter().map(|source| &source.image).max_by_key(|it| &it.backup.id);
     let newest = &newest.expect("a topic that was found has a source").backup;
@@ -95,7 +100,7 @@ fn restore_stored(
         differences: target.differences.clone(),
         ..TopicReport::default()
     };
-    match registry {
+    match configuration.registry {
         _ if options.without_schemas => {}
         Some(records) => {
             let first = &target.importers[0].master;
@@ -109,6 +114,10 @@ fn restore_stored(
     }
     if options.dry_run {
         return copy(&sources, target.importers, options, &mut report, observer).map(|()| report);
+    }
+    // A repeated restore finds the topic, so its settings must be stored before it.
+    if let Some(settings) = settings {
+        settings.store(connection, &target.importers[0].master)?;
     }
     target.create(connection)?;
     let copied = copy(&sources, target.importers, options, &mut report, observer);
@@ -158,13 +167,13 @@ fn check_names(topic: &str, target: &str) -> Result<(), Error> {
     Err(Error::Invalid(refusal))
 }
 
-/// The broker groups that had the topic, and the schema registry.
+/// The broker groups that had the topic, and the configuration of their cluster.
 fn sources<'a>(
     repository: &'a Repository,
     point: &Point,
     options: &TopicOptions,
     observer: &dyn Observer,
-) -> Result<(Vec<Source<'a>>, Option<RegistryRecords>), Error> {
+) -> Result<(Vec<Source<'a>>, Configuration), Error> {
     let backups = candidates(repository, point)?;
     let mut images = Vec::new();
     let mut groups = groups_at(&backups, point);
@@ -205,14 +214,14 @@ fn sources<'a>(
     meter.expect(images.iter().map(Image::log_bytes).sum());
     let mut sources = Vec::<Source<'_>>::new();
     let mut deleted_ms = Vec::new();
-    let mut registry = None;
+    let mut configuration = Configuration::default();
     for image in images {
         sources.extend(Source::find(
             image,
             &options.topic,
             &meter,
             &mut deleted_ms,
-            &mut registry,
+            &mut configuration,
         )?);
     }
     // A retirement copies a compacted topic, and only one of the two is readable at any time.
@@ -230,7 +239,7 @@ fn sources<'a>(
         let advice = advice.unwrap_or_default();
         return Err(Error::NotFound(format!("the backup has no topic `{topic}`{advice}")));
     }
-    Ok((sources, registry))
+    Ok((sources, configuration))
 }
 
 fn copy(

@@ -10,12 +10,12 @@ use protocol::record::{Record, sys_flag};
 
 use super::earlier::Earlier;
 use crate::batches;
+use crate::config_records::{ConfigRecords, KAFKA_TOPICS, REGISTRY};
 use crate::error::Error;
 use crate::image::{Image, Visitor};
 use crate::manifest::{Piece, Tier};
 use crate::migration;
 use crate::observer::Meter;
-use crate::registry_records::RegistryRecords;
 use crate::state::{self, State, is_for_kept_file, offsets, position, preserved};
 
 #[derive(Debug)]
@@ -27,6 +27,13 @@ pub(super) struct Source<'a> {
     pub(super) damaged: u64,
     timers: timer::Progress,
     found: Found,
+}
+
+/// The records that one broker group of the backup stores for all. A part is absent if no group that was read has it.
+#[derive(Debug, Default)]
+pub(super) struct Configuration {
+    pub(super) registry: Option<ConfigRecords>,
+    pub(super) kafka_topics: Option<ConfigRecords>,
 }
 
 /// The result of the first reading of the log.
@@ -64,23 +71,25 @@ struct Newest {
 
 impl<'a> Source<'a> {
     /// Reads the whole log once. If the group does not have the topic, the time of its deletion goes to `deleted_ms`.
-    /// The group that stores the configuration sets `registry`.
+    /// A group that stores a part of the `configuration` sets that part.
     pub(super) fn find(
         image: Image<'a>,
         topic: &str,
         meter: &Meter<'_>,
         deleted_ms: &mut Vec<i64>,
-        registry: &mut Option<RegistryRecords>,
+        configuration: &mut Configuration,
     ) -> Result<Option<Self>, Error> {
         let mut state = State::default();
         let mut found = Found::default();
-        let mut records = RegistryRecords::default();
+        let mut tables = [REGISTRY, KAFKA_TOPICS].map(ConfigRecords::new);
         let mut damaged = found.see_files(&image, topic)?;
         for file in &image.files {
             image.each_piece(file, |_| true, &mut |loaded| {
                 for record in loaded.records() {
                     state.apply(&record);
-                    records.see(&record);
+                    for records in &mut tables {
+                        records.see(&record);
+                    }
                     found.see(topic, &record, loaded.piece.position);
                 }
                 damaged += u64::from(loaded.piece.damaged);
@@ -88,11 +97,16 @@ impl<'a> Source<'a> {
                 Ok(())
             })?;
         }
-        let rules =
-            state.tables.topics.get(name::EVENT_RULES_TOPIC).and_then(|it| it.config.as_ref());
-        if rules.is_some_and(|it| registry.is_none() || protocol::perm::may_read(it.perm)) {
-            *registry = Some(records);
+
+        let parts = [&mut configuration.registry, &mut configuration.kafka_topics];
+        for (part, records) in parts.into_iter().zip(tables) {
+            let held =
+                state.tables.topics.get(records.table.topic).and_then(|it| it.config.as_ref());
+            if held.is_some_and(|config| part.is_none() || protocol::perm::may_read(config.perm)) {
+                *part = Some(records);
+            }
         }
+
         let mut own = state.tables.topics.remove(topic).unwrap_or_default();
         let Some(config) = own.config.take() else {
             deleted_ms.extend(state.deletions.get(topic).map(|(_, time_ms)| *time_ms));

@@ -33,6 +33,8 @@ pub(super) struct Target<'a> {
     pub(super) importers: Vec<Importer<'a>>,
     /// The masters on which the topic must be created.
     pub(super) created: Vec<(Master, TopicConfig)>,
+    /// Whether any master has the topic.
+    pub(super) has_topic: bool,
     pub(super) other_messages: u64,
     pub(super) differences: BTreeSet<String>,
 }
@@ -111,7 +113,8 @@ impl<'a> Target<'a> {
         }
         let created = Vec::new();
         let differences = receivers(connection, sources, &begun, options)?;
-        let mut target = Self { importers: Vec::new(), created, other_messages, differences };
+        let mut target =
+            Self { importers: Vec::new(), created, has_topic, other_messages, differences };
         let mut single = begun.iter().flatten().map(|it| it.master.clone()).next();
         for (index, (source, begun)) in sources.iter().zip(begun).enumerate() {
             let namesake = usable.iter().find(|it| it.master.name == source.broker());
@@ -187,7 +190,8 @@ impl<'a> Target<'a> {
                      number of its compacted queues; delete it, or choose another name with --as"
                 )));
             }
-            if existing.attributes != config.attributes {
+            if existing.attributes.iter().filter(|(key, _)| *key != KAFKA_ID).ne(&config.attributes)
+            {
                 let pairs = config.attributes.iter().map(|(key, value)| format!("{key}={value}"));
                 let pairs = Vec::from_iter(pairs).join(", ");
                 self.differences
