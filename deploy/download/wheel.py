@@ -32,7 +32,7 @@ def write_wheel(inputs: Inputs, out: Path) -> Path:
             *(f"License-File: {name}" for name in inputs.licenses),
             # PyPI rejects a wheel with this classifier. The project does not own the name there.
             "Classifier: Private :: Do Not Upload",
-            "Requires-Python: >=3.8",
+            "Requires-Python: >=3.15",
         ),
         f"{info}/WHEEL": lines(
             "Wheel-Version: 1.0",

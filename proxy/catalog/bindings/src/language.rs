@@ -22,12 +22,12 @@ const RUST_KEYWORDS: &str = "Self abstract as async await become box break const
 // A package with one of these names would conflict with a package that the generated code or the language loads.
 const GO_PACKAGES: &str = "all bufio builtin bytes cmd cmp context crypto embed encoding errors expvar flag fmt hash \
     html image init internal io iter log main maps math mime net os path plugin reflect regexp runtime slices sort \
-    std strconv strings structs sync syscall testing time tool unicode unique unsafe vendor weak work";
-const PYTHON_PACKAGES: &str = "abc array ast base64 binascii bisect builtins bz2 calendar codecs collections \
-    contextlib copy copyreg dataclasses datetime dis email encodings enum errno fnmatch functools hashlib http \
-    importlib inspect io ipaddress itertools json keyword linecache locale lzma marshal math opcode operator os \
-    platform posix quopri random re reprlib select selectors shutil site socket ssl stat string struct sys tempfile \
-    time token tokenize types typing urllib uuid warnings weakref zlib";
+    std strconv strings structs sync syscall testing time tool unicode unique unsafe uuid vendor weak work";
+const PYTHON_PACKAGES: &str = "abc annotationlib array ast base64 binascii bisect builtins bz2 calendar codecs \
+    collections compression contextlib copy copyreg dataclasses datetime dis email encodings enum errno fnmatch \
+    functools hashlib http importlib inspect io ipaddress itertools json keyword linecache locale lzma marshal math \
+    opcode operator os platform posix quopri random re reprlib select selectors shutil site socket ssl stat string \
+    struct sys tempfile time token tokenize types typing urllib uuid warnings weakref zlib";
 const RUST_PACKAGES: &str = "alloc base64 core serde serde_json std test ureq uuid";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

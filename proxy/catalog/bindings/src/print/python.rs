@@ -1,12 +1,11 @@
-//! Prints the model as `TypedDict`s and type aliases for Python 3.11.
+//! Prints the model as `TypedDict`s and type aliases for Python 3.15.
 
 use super::shared::{event_arguments, event_comment, field_comment};
 use crate::language::Language::Python;
 use crate::model::{Body, Field, Model, Type};
 use crate::text::{comment, literal};
 
-const IMPORTS: [&str; 7] =
-    ["Any", "Literal", "NotRequired", "Optional", "TypeAlias", "TypedDict", "Union"];
+const IMPORTS: [&str; 4] = ["Any", "Literal", "NotRequired", "TypedDict"];
 /// In a class, a field with one of these names would hide the type.
 const BUILT_IN: [&str; 6] = ["bool", "dict", "float", "int", "list", "str"];
 
@@ -23,13 +22,13 @@ pub(super) fn print(model: &Model<'_>) -> String {
                 let known = format!("Literal[{}]", values.join(", "));
                 // Type checkers narrow a union only by a closed type.
                 match discriminators.contains(&index) {
-                    true => format!("{name}: TypeAlias = {known}\n"),
-                    false => format!("{name}: TypeAlias = Union[{known}, str]\n"),
+                    true => format!("type {name} = {known}\n"),
+                    false => format!("type {name} = {known} | str\n"),
                 }
             }
             Body::Union(variants) => {
                 let types: Vec<_> = variants.iter().map(|it| type_name(model, &it.value)).collect();
-                format!("{name}: TypeAlias = Union[{}]\n", types.join(", "))
+                format!("type {name} = {}\n", types.join(" | "))
             }
         };
     }
@@ -59,9 +58,15 @@ fn type_name(model: &Model<'_>, value: &Type) -> String {
         Type::String => "str".to_owned(),
         Type::List(item) => format!("list[{}]", type_name(model, item)),
         Type::Map(item) => format!("dict[str, {}]", type_name(model, item)),
-        Type::Nullable(inner) => format!("Optional[{}]", type_name(model, inner)),
-        // In quotes, a name can precede its definition.
-        Type::Named(index) => format!("\"{}\"", model.name(*index)),
+        Type::Nullable(inner) => format!("{} | None", type_name(model, inner)),
+        Type::Named(index) => model.name(*index),
+    }
+}
+
+fn names_a_definition(value: &Type) -> bool {
+    match value {
+        Type::List(inner) | Type::Map(inner) | Type::Nullable(inner) => names_a_definition(inner),
+        other => matches!(other, Type::Named(_)),
     }
 }
 
@@ -75,6 +80,9 @@ fn record(model: &Model<'_>, name: &str, fields: &[Field<'_>]) -> String {
     let is_class = !fields.is_empty() && fields.iter().all(|field| is_attribute(field.key));
     let member = |field: &Field<'_>| {
         let value = type_name(model, &field.value);
+        // Python evaluates the arguments of a call at once. In quotes, a name can precede its definition.
+        let is_quoted = !is_class && names_a_definition(&field.value);
+        let value = if is_quoted { format!("\"{value}\"") } else { value };
         let value = if field.is_required { value } else { format!("NotRequired[{value}]") };
         let comment = field_comment(Python, "    ", field);
         match is_class {
