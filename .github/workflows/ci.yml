@@ -29,11 +29,14 @@ jobs:
       shares: ${{ steps.plan.outputs.shares }}
       rust: ${{ steps.plan.outputs.rust }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
           # The history decides which shares run.
           fetch-depth: 0
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - id: plan
         name: Select the shares and the release of Rust
         env:
@@ -50,7 +53,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/toolchain
@@ -58,7 +61,7 @@ jobs:
           rust: ${{ needs.plan.outputs.rust }}
       # Cargo never deletes old outputs, so new dependencies or profiles begin a new cache.
       - id: cache
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v5
         with:
           path: ${{ runner.temp }}/build
           key: build-${{ needs.plan.outputs.rust }}-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'tools/unoptimized-tests', '.ci/handover.py') }}-${{ github.sha }}
@@ -70,7 +73,7 @@ jobs:
       - run: tools/test --no-run
       - run: .ci/handover.py pack "$RUNNER_TEMP/build"
       # A cache can be evicted at any time, so the other jobs get an artifact.
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: build
           path: ${{ runner.temp }}/build
@@ -79,7 +82,7 @@ jobs:
           if-no-files-found: error
           overwrite: true
       - if: github.ref == 'refs/heads/main' && steps.cache.outputs.cache-hit != 'true'
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v5
         with:
           path: ${{ runner.temp }}/build
           key: ${{ steps.cache.outputs.cache-primary-key }}
@@ -94,14 +97,14 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/toolchain
         with:
           rust: ${{ needs.plan.outputs.rust }}
       - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-java@v4
+      - uses: actions/setup-java@v5
         with:
           distribution: temurin
           java-version: 25
@@ -109,11 +112,14 @@ jobs:
         run: |
           mvn -q -B dependency:unpack -Dartifact=org.apache.maven:apache-maven:3.10.3:tar.gz:bin -DoutputDirectory="$RUNNER_TEMP"
           echo "$RUNNER_TEMP/apache-maven-3.10.3/bin" >>"$GITHUB_PATH"
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+      - uses: actions/download-artifact@v8
         with:
           name: build
           path: ${{ runner.temp }}/build
@@ -140,7 +146,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
@@ -152,7 +158,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2

@@ -11,7 +11,7 @@ jobs:
   version:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: .ci/release-notes "$GITHUB_REF_NAME"
@@ -33,12 +33,12 @@ jobs:
           - { platform: macos-arm64, runner: macos-15 }
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
-          python-version: "3.12"
+          python-version: "3.15"
       - name: Free disk space
         if: runner.os == 'Linux'
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
@@ -65,7 +65,7 @@ jobs:
             docker build --target "$variant" -t "ferromq:${GITHUB_REF_NAME#v}-$variant" "$RUNNER_TEMP/rocketmq"
             docker save "ferromq:${GITHUB_REF_NAME#v}-$variant" | gzip >"dist/ferromq-${GITHUB_REF_NAME#v}-$variant-image.tar.gz"
           done
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages-${{ matrix.platform }}
           path: dist/ferromq*
@@ -77,10 +77,13 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/download-artifact@v8
         with:
           pattern: packages-*
           merge-multiple: true

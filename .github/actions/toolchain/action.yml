@@ -12,6 +12,9 @@ runs:
     - name: Free disk space
       shell: bash
       run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.15"
     - name: Install Rust
       shell: bash
       env:
