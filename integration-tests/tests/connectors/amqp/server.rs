@@ -5,7 +5,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::contract::{PASSWORD, USER};
-use crate::support::{Daemon, Folder, certificates, free_port, run};
+use crate::support::{Daemon, Folder, certificates, free_port, installed, run};
 
 const PROGRAMS: &str = "/usr/lib/rabbitmq/bin";
 /// The beginning of every script.
@@ -79,7 +79,7 @@ impl RabbitMq {
     pub(super) fn python(&self, script: &str, data: Value) -> Value {
         let script = format!("{PRELUDE}{script}\nconnection.close()\nprint(json.dumps(result))");
         let input = json!([self.port, USER, PASSWORD, data]).to_string();
-        let output = run(Command::new("/usr/bin/python3").args(["-c", &script]), input);
+        let output = run(Command::new(installed("pika/bin/python")).args(["-c", &script]), input);
         serde_json::from_str(&output).unwrap()
     }
 

@@ -11,7 +11,7 @@ struct Chat(&'static str, Script);
 
 impl Chat {
     fn start(service: &'static str) -> Self {
-        Self(service, Script::start("/usr/bin/python3", "chat_server.py", &[]))
+        Self(service, Script::start("python3", "chat_server.py", &[]))
     }
 }
 

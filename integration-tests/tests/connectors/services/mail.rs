@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use super::script::{self, Script};
 use crate::contract::{Access, Case, Contract, PASSWORD, Promise, Role, Security, Server, Target};
-use crate::support::{Cluster, manual};
+use crate::support::{Cluster, installed, manual};
 
 struct Smtp(Script);
 
 impl Smtp {
     fn start() -> Self {
-        Self(Script::start("/usr/bin/python3", "mail_server.py", &[]))
+        Self(Script::start(installed("mail/bin/python"), "mail_server.py", &[]))
     }
 
     fn url(&self) -> String {

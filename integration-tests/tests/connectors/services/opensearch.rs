@@ -29,7 +29,7 @@ impl Search {
         java.args(["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp"]);
         java.arg(installed(kind).join("*")).arg(script::file(&format!("{kind}/SearchNode.java")));
         java.args([port, free_port()].map(|port| port.to_string()));
-        let front = Script::start("/usr/bin/python3", "search_front.py", &[port.to_string()]);
+        let front = Script::start("python3", "search_front.py", &[port.to_string()]);
         let search = Self { kind, node: Daemon::start(folder, java, port), front };
         search.wait_until_ready();
         search

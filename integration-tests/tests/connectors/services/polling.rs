@@ -13,7 +13,7 @@ struct Api(Script);
 
 impl Api {
     fn start() -> Self {
-        Self(Script::start("/usr/bin/python3", "polling_server.py", &[]))
+        Self(Script::start("python3", "polling_server.py", &[]))
     }
 
     fn add(&self, name: &str, items: &[impl AsRef<[u8]>]) {
