@@ -67,8 +67,8 @@ func main() {
 func acl(kind sarama.AclResourceType, name string, pattern sarama.AclResourcePatternType, host string,
 	operation sarama.AclOperation, permission sarama.AclPermissionType) sarama.AclCreation {
 	return sarama.AclCreation{
-		Resource: sarama.Resource{ResourceType: kind, ResourceName: name, ResourcePatternType: pattern},
-		Acl:      sarama.Acl{Principal: "User:ann", Host: host, Operation: operation, PermissionType: permission},
+		ResourceType: kind, ResourceName: name, ResourcePatternType: pattern,
+		Principal: "User:ann", Host: host, Operation: operation, PermissionType: permission,
 	}
 }
 
