@@ -37,15 +37,20 @@ pub struct Progress {
     /// The mirror has skipped no message from this source offset to `copied`, so copies of foreign
     /// messages lie before it.
     pub skipped_before: i64,
-    /// The latest store time that the reader has passed, if it is known. A reader that has not
-    /// noticed a new generation has an offset of the earlier one.
-    pub newest_ms: Option<i64>,
+    /// The offset of the last message that the reader has read, and the latest store time up to it,
+    /// if they are known. A reader that has not noticed a new generation has an offset of the
+    /// earlier one.
+    pub last_read: Option<(i64, i64)>,
 }
 
 impl Progress {
     fn has_passed_copy(&self, hop: Hop, source_ms: Option<i64>) -> bool {
-        let is_newer = self.newest_ms.is_some_and(|newest_ms| source_ms > Some(newest_ms));
-        self.has_passed(hop) && !(self.generation > 0 && is_newer)
+        // The queue may have been created again before the mirror began to count generations. After
+        // the last message that was read, a filter can have passed newer ones.
+        let is_replacement = self.last_read.is_some_and(|(last, newest_ms)| {
+            source_ms > Some(newest_ms) && (self.generation > 0 || hop.offset <= last)
+        });
+        self.has_passed(hop) && !is_replacement
     }
 
     /// The source no longer has the tail of an earlier generation. That tail counts as passed once

@@ -229,6 +229,29 @@ fn a_flow_does_not_continue_at_its_position_in_a_deleted_queue_that_a_mirror_add
 }
 
 #[test]
+fn a_position_in_a_topic_that_was_created_again_before_the_mirror_began_skips_no_copy() {
+    let mut a = Site::ours("a");
+    let b = Site::ours("b");
+    let flows = [flow("bill", ("orders", "invoices"), json!([]))];
+    deploy(&a, 2, &flows);
+    deploy(&b, 2, &flows);
+    send(&a, 0..2);
+    assert_numbers(&a, "invoices", 0..2);
+    a.ok("flow pause bill", "");
+    wait_for_state(&a, "bill", "paused");
+    a.ok("topic delete orders --yes", "");
+    a.create_topic("orders", 2);
+    send(&a, 2..6);
+
+    mirror("standby", &a, &b);
+    b.wait_for("orders", 4);
+    b.wait_for_status("standby", |status| status["followers"][0]["name"] == "bill");
+    a.kill();
+    b.ok("mirror failover standby --yes", "");
+    assert_numbers(&b, "invoices", 0..6);
+}
+
+#[test]
 fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
     let a = Site::ours("a");
     let b = Site::ours("b");

@@ -289,9 +289,7 @@ impl Inherited {
         let is_read = match from_source {
             Some(mark) => {
                 let is_newer = |ms| mark::source_ms(record, mark) > Some(ms);
-                let is_replacement =
-                    mark.from.generation > 0 && self.newest_ms.is_some_and(is_newer);
-                mark.from.offset < self.offset && !is_replacement
+                mark.from.offset < self.offset && !self.newest_ms.is_some_and(is_newer)
             }
             None => record.queue_offset < self.own_offset,
         };

@@ -225,11 +225,11 @@ impl Standby {
 
     /// Advances the offset `from` in the target's queue over the messages before `position`, and over the target's own
     /// messages before `own_offset`. Also returns whether another message of the target is next. `position` has an offset,
-    /// and the latest store time before it.
+    /// and the value of [`mirror::translate::Progress::last_read`].
     pub async fn translate(
         &self,
         queue: &Queue,
-        position: (i64, Option<i64>),
+        position: (i64, Option<(i64, i64)>),
         from: i64,
         own_offset: i64,
     ) -> Result<(i64, bool)> {

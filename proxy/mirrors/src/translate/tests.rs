@@ -34,7 +34,7 @@ struct Sites {
     generation: u32,
     generation_start: i64,
     skipped_before: i64,
-    newest_ms: Option<i64>,
+    last_read: Option<(i64, i64)>,
     target_min: i64,
     now_ms: i64,
 }
@@ -73,7 +73,7 @@ impl Sites {
             generation,
             generation_start,
             skipped_before,
-            newest_ms: self.newest_ms,
+            last_read: self.last_read,
         }
     }
 
@@ -262,7 +262,20 @@ fn a_reader_that_has_not_noticed_a_new_generation_has_passed_none_of_its_message
     sites.send(0, 20);
     sites.copy(0, 1, 20);
     for (newest_ms, offset) in [(8, 8), (10, 10), (18, 18)] {
-        sites.newest_ms = Some(newest_ms);
+        sites.last_read = Some((7, newest_ms));
+        assert_eq!(sites.translate(0, 8).0, offset);
+    }
+}
+
+#[test]
+fn a_position_that_is_older_than_the_queue_and_the_mirror_has_passed_no_copy() {
+    let mut sites = Sites { now_ms: 100, ..Sites::default() };
+    sites.send(0, 20);
+    sites.copy(0, 1, 20);
+
+    // The second reader has read the first message, and its filter has skipped the others.
+    for (last_read, offset) in [((7, 50), 0), ((0, 101), 8)] {
+        sites.last_read = Some(last_read);
         assert_eq!(sites.translate(0, 8).0, offset);
     }
 }

@@ -294,7 +294,7 @@ impl Session {
                     (floor.clone(), floor.offset)
                 }
             };
-            let read = (position, self.namesake.newest_ms(&source));
+            let read = (position, self.namesake.last_read(&source));
             let (offset, is_own) =
                 sites.standby.translate(&source, read, from, floor.own_offset).await?;
             self.has_own_messages |= is_own;

@@ -128,10 +128,11 @@ impl Namesake {
         Ok(snapshot)
     }
 
-    /// The latest store time that the flow had passed in a source queue at the last [`Self::read`].
-    pub fn newest_ms(&self, queue: &Queue) -> Option<i64> {
+    /// The offset of the last message that the flow had read in a source queue at the last [`Self::read`], and the latest
+    /// store time up to it.
+    pub fn last_read(&self, queue: &Queue) -> Option<(i64, i64)> {
         let task = self.known.get(&format!("source/{}", names::queue_name(queue)))?;
-        task.work.positions.first()?.newest_ms()
+        task.work.positions.first()?.last
     }
 
     /// The offset after the last message of a source queue.

@@ -16,7 +16,7 @@ const READS_MAX: usize = 64;
 pub(crate) async fn translate(
     context: &Context,
     link: &Link,
-    (committed, newest_ms): (i64, Option<i64>),
+    (committed, last_read): (i64, Option<(i64, i64)>),
     mut from: i64,
     own_offset: i64,
 ) -> worker::Result<(i64, bool)> {
@@ -24,7 +24,7 @@ pub(crate) async fn translate(
     let catalog = Catalog::default();
     let mut scans = Scans::default();
     let round = Round::new(context, Mode::Running, &topics, &catalog);
-    let progress = Progress { newest_ms, ..round.progress(link, committed).await? };
+    let progress = Progress { last_read, ..round.progress(link, committed).await? };
 
     let mut translator = Translator::new(LinkReader { round: &round, link });
     loop {

@@ -89,7 +89,7 @@ impl<'a> Round<'a> {
             generation,
             generation_start: first,
             skipped_before,
-            newest_ms: None,
+            last_read: None,
         })
     }
 }
