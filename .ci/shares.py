@@ -55,7 +55,6 @@ class Share:
     setup: list[str] = field(default_factory=list)
     environment: dict[str, str] = field(default_factory=dict)
     privileged: bool = False
-    own_job: bool = False
 
     def covers(self, path: str) -> bool:
         def holds(folder: str) -> bool:
@@ -206,7 +205,6 @@ def main() -> int:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     shares = read_table()
     others = {name: share for name, share in shares.items() if name != CORE}
-    in_matrix = {name: share for name, share in others.items() if not share.own_job}
     match sys.argv[1:]:
         case ["list"]:
             for name, share in shares.items():
@@ -217,9 +215,9 @@ def main() -> int:
             for name, changed in order(others, changed_files(), commit_count()):
                 print(name, shares[name].minutes, "changed" if changed else "rotation")
         case ["matrix", "whole"]:
-            print(json.dumps([CORE, *in_matrix]))
+            print(json.dumps([CORE, *others]))
         case ["matrix", "change"]:
-            print(json.dumps([CORE, *matrix(in_matrix, changed_files(), commit_count())]))
+            print(json.dumps([CORE, *matrix(others, changed_files(), commit_count())]))
         case ["install", name] if name in shares:
             return install(shares[name])
         case ["run", name] if name in shares:

@@ -142,16 +142,6 @@ jobs:
           if [ "$SHARE" = core ]; then set -- with; else set -- share "$SHARE"; fi
           sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run "$@"
 
-  oldest-rust:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 45
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/oldest-rust
-
   # A new advisory is not caused by a change, so it must not fail a pull request.
   advisories:
     if: github.event_name == 'schedule'
