@@ -1,5 +1,4 @@
-//! Compiles the mimalloc allocator with options for which its Rust crates have no feature, chooses linker options,
-//! and finds the commit for `ferromq --version`.
+//! Chooses linker options, and finds the commit for `ferromq --version`.
 //!
 //! Setting the options in `.cargo/config.toml` would not work for `cargo install --git`, which ignores that file.
 
@@ -18,7 +17,6 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rustc-check-cfg=cfg(release_build)");
     record_commit();
-    compile_allocator();
     if variable("PROFILE") != "release" {
         return;
     }
@@ -64,29 +62,6 @@ fn git(arguments: &[&str]) -> Option<String> {
     let output = command.output().ok().filter(|output| output.status.success())?;
     let text = String::from_utf8(output.stdout).ok()?;
     Some(text.trim_end().to_owned())
-}
-
-fn compile_allocator() {
-    let include = env::var_os("DEP_MIMALLOC_INCLUDE_DIR").map(PathBuf::from);
-    let include = include.expect("the build script of libmimalloc-sys exports its include folder");
-    let mut build = cc::Build::new();
-    if variable("OPT_LEVEL") == "0" {
-        // The allocator is on the path of every message.
-        build.opt_level(2);
-    }
-    build
-        .include(&include)
-        .file(include.with_file_name("src").join("static.c"))
-        // Otherwise each thread keeps 4 MiB for each size class between 84 and 512 KiB.
-        .define("MI_ENABLE_LARGE_PAGES", "0")
-        // Transparent huge pages make an idle process much larger.
-        .define("MI_NO_THP", "1")
-        .define("MI_DEBUG", "0")
-        .define("MI_BUILD_RELEASE", None)
-        .define("NDEBUG", None)
-        .flag("-ftls-model=initial-exec")
-        .warnings(false)
-        .compile("ferromq_mimalloc");
 }
 
 /// Whether an empty program links with this option, and then runs.

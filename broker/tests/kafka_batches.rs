@@ -18,7 +18,7 @@ use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use protocol::{copies, properties};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use store::{Access, Disk, DiskSpace, Limits};
 use tempfile::TempDir;
 

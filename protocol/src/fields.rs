@@ -14,7 +14,7 @@ pub(crate) const USUAL_HEADER_BYTES: usize = 384;
 #[derive(Clone, Default)]
 pub struct Fields<'a> {
     text: Cow<'a, [u8]>,
-    pairs: SmallVec<[Pair; 20]>,
+    pairs: SmallVec<Pair, 20>,
     /// The list was sent, though nothing may be in it.
     sent: bool,
 }
@@ -47,7 +47,7 @@ pub enum FieldError {
 }
 
 impl<'a> Fields<'a> {
-    pub(crate) fn from_parts(text: &'a [u8], pairs: SmallVec<[Pair; 20]>, sent: bool) -> Self {
+    pub(crate) fn from_parts(text: &'a [u8], pairs: SmallVec<Pair, 20>, sent: bool) -> Self {
         Self { text: Cow::Borrowed(text), pairs, sent }
     }
 

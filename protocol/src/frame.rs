@@ -292,7 +292,7 @@ pub fn encode(
     out[start + 4..start + 8].copy_from_slice(&marked.to_be_bytes());
 }
 
-type Pairs = SmallVec<[Pair; 20]>;
+type Pairs = SmallVec<Pair, 20>;
 
 #[cfg(test)]
 mod tests;

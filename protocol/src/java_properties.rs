@@ -137,7 +137,7 @@ fn escape(out: &mut String, text: &str, key: bool) {
 mod tests {
     use rand::rngs::StdRng;
     use rand::seq::IndexedRandom;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

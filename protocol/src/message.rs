@@ -90,7 +90,7 @@ impl BatchEntry<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn batch() -> (Vec<u8>, [BatchEntry<'static>; 3]) {
         let entries = [

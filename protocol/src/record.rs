@@ -425,7 +425,7 @@ impl<'a> Cursor<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt, SeedableRng, rngs::StdRng};
 
     fn sample<'a>(topic: &'a str, body: &'a [u8]) -> Record<'a> {
         Record {

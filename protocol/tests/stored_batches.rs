@@ -15,7 +15,7 @@ use protocol::whole_batch::{self, Kind};
 use protocol::{id, properties};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 const OPTIONS: Options = Options { append_time_ms: None, bytes_max: 8 << 20, body_max: 4 << 20 };
 const TIME_MS: i64 = 1_700_000_000_000;

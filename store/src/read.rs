@@ -254,7 +254,7 @@ impl Core {
         // If retention deletes the local file during the read, the caller retries from the object
         // store.
         let has_moved = || self.has_objects() && queue.state.lock().min > offset;
-        let mut runs: SmallVec<[Run; 4]> = SmallVec::new();
+        let mut runs: SmallVec<Run, 4> = SmallVec::new();
         let chosen = Chosen { read: &mut read, runs: &mut runs, tally };
         match self.choose(queue_ref, limits, access, filter, chosen) {
             Ok(()) => {}
@@ -414,7 +414,7 @@ impl Core {
         filter: &mut dyn Filter,
     ) -> Result<bool, ReadError> {
         let run = Run { position: unit.position, bytes: unit.size as usize, messages: 1 };
-        let mut slices: SmallVec<[Bytes; 2]> = SmallVec::new();
+        let mut slices: SmallVec<Bytes, 2> = SmallVec::new();
         match self.fetch(&[run], access, &mut slices) {
             Ok(()) => Ok(slices
                 .iter()
@@ -438,7 +438,7 @@ impl Core {
 /// The results of [`Core::choose`].
 struct Chosen<'a> {
     read: &'a mut Read,
-    runs: &'a mut SmallVec<[Run; 4]>,
+    runs: &'a mut SmallVec<Run, 4>,
     tally: &'a mut Tally,
 }
 

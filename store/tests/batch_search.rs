@@ -7,7 +7,7 @@ use protocol::kafka::batch::{self, Record};
 use protocol::kafka::codec::Codec;
 use protocol::kafka::stored_batch;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use store::{Batch, Config, KeyKind, KeyQuery, NewMessage, Store};
 
 use crate::batch_entries::open_raised;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use store::{
     Access, All, Batch, Boundary, Cleaning, Config, Disk, DiskSpace, Flush, KeyKind, KeyQuery,
     Limits, Retention, Status, Store,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use protocol::record::at;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use store::{Access, All, Config, Limits, Read, Status, Store};
 
 use crate::common::{config, records, send};

@@ -12,7 +12,7 @@ use protocol::kafka::codec::Codec;
 use protocol::kafka::stored_batch::{self, Options};
 use protocol::message::BatchEntry;
 use protocol::record::{Record, body_crc, sys_flag, tags_code};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use store::{
     Access, All, Batch, Config, EvenDamaged, Filter, KafkaBatches, Limits, NewMessage, QueueRef,
     Read, ReadError, Status, Store,

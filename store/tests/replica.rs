@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use store::{
     Access, All, AppendError, Batch, Clock, Config, CopyError, KeyKind, KeyQuery, Limits,
     NewMessage, Status, Store, Unit,

@@ -57,7 +57,7 @@ const IDLE_PERIODS: u64 = 600;
 
 /// Saves the states when that is due, until the master's role ends.
 pub async fn run(broker: Arc<Broker>) {
-    for period in 1_u64.. {
+    for period in 1..=u64::MAX {
         if broker.shutdown.run_until_cancelled(tokio::time::sleep(PERIOD)).await.is_none() {
             return;
         }

@@ -550,7 +550,7 @@ mod tests {
 
     #[test]
     fn what_is_no_frame_is_refused_and_nothing_panics() {
-        use rand::{Rng, SeedableRng};
+        use rand::{RngExt, SeedableRng};
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
         for frame in all() {
             let (head, tail) = frame.encode();

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use replication::InSync;
 use replication::frame::{Hello, Offer, Start};
 use replication::history::{Log, by_epochs};

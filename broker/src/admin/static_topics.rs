@@ -144,7 +144,7 @@ fn new_partners<'m>(known: Option<&Topic>, new: &'m TopicQueueMappingDetail) -> 
     for (queue, items) in &new.hosted_queues {
         let [.., previous, last] = items.as_slice() else { continue };
         if known.is_some_and(|it| it.leads(*queue)) && last.bname != new.bname {
-            partners.extend(Some(last.bname.as_str()).filter(|_| last.logic_offset < 0));
+            partners.extend((last.logic_offset < 0).then_some(last.bname.as_str()));
         } else if last.bname == new.bname && last.logic_offset < 0 {
             partners.insert(previous.bname.as_str());
         }

@@ -19,7 +19,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag, tags_code};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 pub use snapshots::SnapshotLost;
 use store::{
     Access, AppendError, Appended, Batch, Entry, Filter, Hold, Limits, QueueRef, Read, ReadError,
@@ -212,7 +212,7 @@ impl Compaction {
                 .next()
                 .map_or(min, |(first, _)| first.min(min)),
             max_offset: max,
-            slices: smallvec![],
+            slices: SmallVec::new(),
             entries: Vec::new(),
             bytes: 0,
             is_remote: false,
@@ -237,7 +237,7 @@ impl Compaction {
         let read = store.read(queue, from, limits, access, newest)?;
         // The log file was deleted during the read, so the next read finds its messages among the kept ones.
         if view.start(store, queue) > from {
-            let nothing = Read { slices: smallvec![], entries: Vec::new(), bytes: 0, ..read };
+            let nothing = Read { slices: SmallVec::new(), entries: Vec::new(), bytes: 0, ..read };
             return Ok(Read { status: Status::NoMatch, next_offset: from, min_offset, ..nothing });
         }
         Ok(Read { min_offset, ..read })

@@ -163,8 +163,11 @@ mod tests {
             (&[((0, 0), (4, 6))], false),
         ] {
             let config = |(write_queue_nums, perm)| {
-                Some(TopicConfig { write_queue_nums, perm, ..TopicConfig::default() })
-                    .filter(|_| write_queue_nums > 0)
+                (write_queue_nums > 0).then_some(TopicConfig {
+                    write_queue_nums,
+                    perm,
+                    ..TopicConfig::default()
+                })
             };
             let mut change = QueueChange::default();
             for (at, (old, new)) in groups.iter().enumerate() {

@@ -13,7 +13,7 @@ use crate::document;
 
 pub(crate) static HTTP: LazyLock<Client> = LazyLock::new(|| {
     // This fails only if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = remoting::tls::crypto_provider().install_default();
     // The test servers make their own certificates.
     let builder = Client::builder().no_proxy().danger_accept_invalid_certs(true);
     builder.redirect(reqwest::redirect::Policy::none()).timeout(2 * PATIENCE).build().unwrap()

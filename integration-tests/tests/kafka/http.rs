@@ -24,7 +24,7 @@ pub(crate) struct Api {
 impl Api {
     pub(crate) fn new(site: &Site, user: Option<&'static str>) -> Self {
         // This fails only if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = remoting::tls::crypto_provider().install_default();
         let client = reqwest::blocking::Client::builder().no_proxy().build().unwrap();
         Self { client, proxy: site.shell.proxy, user }
     }

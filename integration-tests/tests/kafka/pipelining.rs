@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError::{CorruptMessage, InvalidRecord, Reques
 use kafka_protocol::messages::ProduceRequest;
 use protocol::kafka::batch::Record;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::client::{
     Answer, Client, answer, framed, numbered, patched, plain, produce_request, record, retry,

@@ -17,7 +17,7 @@ use protocol::properties::RESERVED;
 use protocol::request::RequestCode;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use remoting::clock;
 
 use crate::client::{Client, decode, fetch_request, plain, produce_request, record, retry};

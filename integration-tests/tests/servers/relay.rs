@@ -107,7 +107,7 @@ fn what_a_request_names_is_asked_and_nothing_else_is_shown() {
         let mut direct = Wire::connect(*broker).unwrap();
         let consumed = ("group".to_owned(), "t".to_owned(), 0);
         let max = protocol::header::offset::GetMaxOffset {
-            topic: consumed.1.clone(),
+            topic: consumed.1,
             queue_id: 0,
             committed: true,
         };

@@ -18,7 +18,7 @@ use protocol::header::timer::{CancelTimers, ListTimers};
 use protocol::json;
 use protocol::properties;
 use protocol::record::Record;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use remoting::clock;
 
 const TOPIC: &str = "timers";

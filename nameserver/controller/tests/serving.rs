@@ -142,17 +142,13 @@ impl Controllers {
     async fn leader(&self, pool: &Pool) -> usize {
         let begun = clock::instant();
         loop {
-            for at in 0..self.addresses.len() {
-                let asked = pool.ask_plain(
-                    &self.addresses[at],
-                    Code::ControllerGetMetadataInfo,
-                    Vec::new(),
-                    TIMEOUT,
-                );
+            for (at, address) in self.addresses.iter().enumerate() {
+                let asked =
+                    pool.ask_plain(address, Code::ControllerGetMetadataInfo, Vec::new(), TIMEOUT);
                 let Ok(reply) = asked.await else { continue };
                 let said: GetMetaDataReply = reply.fields.read().unwrap();
                 if said.is_leader {
-                    assert_eq!(said.controller_leader_address.as_ref(), Some(&self.addresses[at]));
+                    assert_eq!(said.controller_leader_address.as_ref(), Some(address));
                     return at;
                 }
             }

@@ -233,7 +233,7 @@ accounts:
                 .iter()
                 .flat_map(|policy| &policy.entries)
                 .for_each(|it| it.check().unwrap());
-            access.put_acl(&user.name.clone(), acl);
+            access.put_acl(&user.name, acl);
             access.put_user(user);
         }
         let log_in = |name: &str| access.log_in(name, &Secret::new("12345678")).unwrap();

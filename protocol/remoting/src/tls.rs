@@ -26,6 +26,7 @@ mod servers;
 pub use acceptor::{Acceptor, WATCH_PERIOD};
 pub use connector::Connector;
 pub use ferromq_socket::tls::{Remedies, Untrusted};
+pub use material::crypto_provider;
 pub use probe::presented_certificate;
 pub use rustls_pki_types::ServerName;
 pub use servers::system_roots;

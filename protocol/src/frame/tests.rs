@@ -139,7 +139,7 @@ fn every_cut_of_a_frame_is_an_error_or_incomplete_and_never_a_panic() {
 
 #[test]
 fn random_damage_never_panics() {
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
     let seed: u64 = rand::random();
     println!("SEED={seed}");
     let mut random = rand::rngs::StdRng::seed_from_u64(seed);

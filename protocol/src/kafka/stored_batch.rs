@@ -57,9 +57,9 @@ pub fn is_costly(body: &[u8]) -> bool {
 
 /// The properties of the log record.
 pub fn properties(count: i32) -> impl AsRef<[u8]> {
-    let mut text = smallvec::SmallVec::<[u8; 24]>::from_slice(name::INNER_NUM.as_bytes());
+    let mut text = smallvec::SmallVec::<u8, 24>::from(name::INNER_NUM.as_bytes());
     text.push(NAME_END);
-    text.extend_from_slice(itoa::Buffer::new().format(count).as_bytes());
+    text.extend(itoa::Buffer::new().format(count).as_bytes());
     text.push(VALUE_END);
     text
 }

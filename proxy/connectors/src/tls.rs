@@ -131,7 +131,7 @@ pub(crate) fn config(
 ) -> Result<ClientConfig, String> {
     let Tls { authority, certificate, private_key } = normalized(settings);
     let roots = if settings.authority.is_empty() { system_roots() } else { roots(&authority)? };
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(remoting::tls::crypto_provider());
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .expect("the provider supports the default TLS versions")

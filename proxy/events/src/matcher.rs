@@ -54,7 +54,7 @@ struct RuleSet<Id> {
 struct Rule<Id> {
     id: Id,
     /// Most rules have one combination.
-    combinations: SmallVec<[u32; 2]>,
+    combinations: SmallVec<u32, 2>,
 }
 
 #[derive(Debug, Clone)]
@@ -157,7 +157,7 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
                 let body = Body::Filter(Arc::new(filter));
                 let at = self.combinations.put(Combination { rule, access: None, body });
                 self.always.push(at);
-                SmallVec::from_slice(&[at])
+                SmallVec::from([at])
             }
         };
 
@@ -181,14 +181,14 @@ impl<Id: Clone + Eq + Hash> RuleSet<Id> {
         let leaves = scan::scan(event, self.dialect, &self.paths);
         let values = EventValues::new(event, self.dialect, leaves);
 
-        let mut candidates: SmallVec<[u32; 32]> = SmallVec::from_slice(&self.always);
+        let mut candidates: SmallVec<u32, 32> = SmallVec::from(&self.always[..]);
         self.index.find(values.leaves(), &mut candidates);
         if candidates.len() > 1 {
             candidates.sort_unstable();
             candidates.dedup();
         }
 
-        let mut rules: SmallVec<[u32; 32]> = candidates
+        let mut rules: SmallVec<u32, 32> = candidates
             .iter()
             .filter_map(|at| self.combinations.get(*at))
             .filter(|combination| self.holds(combination, &values))

@@ -29,7 +29,7 @@ type Told = BTreeMap<String, String>;
 /// Keeps the marker topic on all brokers while any topic has an enforced subject.
 pub(crate) async fn maintain(buses: &Buses) {
     let mut told = Told::new();
-    for round in 1_usize.. {
+    for round in 1..=usize::MAX {
         tokio::time::sleep(PERIOD).await;
         if round.is_multiple_of(REPEAT_PERIODS) {
             told.retain(|_, list| list.is_empty());

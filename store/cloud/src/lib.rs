@@ -50,6 +50,7 @@ pub fn open_in(
         Kind::Azure | Kind::Google => Condition::Standard,
     };
     // If a crypto provider is already installed, keep it.
+    #[expect(deprecated, reason = "rustls prefers aws-lc, which takes much longer to build")]
     let _ = rustls::crypto::ring::default_provider().install_default();
     let limits = Limits { request: READ_TIMEOUT, operation: READ_LIMIT };
     let reads = clients::build(location, environment, limits, Condition::Standard)?;

@@ -30,7 +30,7 @@ const DENSE_GAP_BYTES_MAX: u64 = 24 << 10;
 /// call, too.
 const MAPPED_RUNS_MIN: usize = 3;
 
-type Slices = SmallVec<[Bytes; 2]>;
+type Slices = SmallVec<Bytes, 2>;
 
 /// A range of the log with adjacent records of one queue.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ impl Run {
     }
 }
 
-pub(super) fn add_run(runs: &mut SmallVec<[Run; 4]>, unit: &Unit) {
+pub(super) fn add_run(runs: &mut SmallVec<Run, 4>, unit: &Unit) {
     if let Some(last) = runs.last_mut()
         && last.position.checked_add(last.bytes as u64) == Some(unit.position)
     {

@@ -61,7 +61,7 @@ pub struct Read {
     pub min_offset: i64,
     pub max_offset: i64,
     /// The records in order. Records that are adjacent in the log, or small, share one slice.
-    pub slices: SmallVec<[Bytes; 2]>,
+    pub slices: SmallVec<Bytes, 2>,
     pub entries: Vec<Entry>,
     pub bytes: usize,
     /// Whether the messages were read from the object store.

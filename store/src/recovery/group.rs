@@ -73,6 +73,6 @@ pub(super) fn check(
 /// Whether a record that starts at byte `offset` of its file contains a whole sector of zeros.
 fn has_hole(record: &[u8], offset: u64) -> bool {
     let skip = (offset.next_multiple_of(SECTOR_BYTES as u64) - offset) as usize;
-    let mut sectors = record.get(skip..).unwrap_or_default().chunks_exact(SECTOR_BYTES);
+    let mut sectors = record.get(skip..).unwrap_or_default().as_chunks::<SECTOR_BYTES>().0.iter();
     sectors.any(|sector| sector.iter().all(|byte| *byte == 0))
 }

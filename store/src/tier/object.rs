@@ -31,7 +31,7 @@ mod tests {
     use bytes::Bytes;
     use protocol::record::{self, Record};
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::queue::Topic;

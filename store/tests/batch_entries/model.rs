@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use store::{
     Access, All, Batch, Boundary, Cleaning, Config, KafkaBatches, Limits, QueueRef, Retention,
     Store, Unit,

@@ -67,7 +67,7 @@ fn write_record(text: &mut String, record: &Record<'_>, bytes: &[u8]) {
 }
 
 fn queue(bytes: &[u8]) -> String {
-    let units = bytes.chunks_exact(store::UNIT).map(|unit| Unit::decode(unit.try_into().unwrap()));
+    let units = bytes.as_chunks::<{ store::UNIT }>().0.iter().map(Unit::decode);
     let mut text = String::new();
     for Unit { position, size, tags_code } in units.take_while(|unit| unit.size != 0) {
         writeln!(text, "record {position} size {size} tag {tags_code}").unwrap();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{
     LATER, Sent, Site, UNTIL_PURGED, assert_found_by_id, assert_has, clean, purge, try_send,

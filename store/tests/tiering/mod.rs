@@ -20,7 +20,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::record::Record;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use store::tier::{
     Directory, Level, ObjectInfo, Owner, Remote, RemoteError, Role, Settings, SingleBroker, Upload,
     restore,

@@ -51,8 +51,7 @@ impl Entry {
     pub(super) fn settle(&mut self, orphan: &Orphan, now: Now) -> Result<bool, Error> {
         let stored = &self.stored;
         let Orphan { topic, partition, .. } = orphan;
-        let (commits, outcome) = match Some(stored.state).filter(|_| stored.number == orphan.number)
-        {
+        let (commits, outcome) = match (stored.number == orphan.number).then_some(stored.state) {
             Some(State::CompleteAbort) => return Ok(false),
             Some(State::CompleteCommit) => {
                 (true, "had missed its commit, and gets the batches that it still has")

@@ -2,7 +2,7 @@
 
 use protocol::level::Level;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 
@@ -309,7 +309,7 @@ fn simulate(seed: u64) {
         let producer = clients[client];
         let leased = history.decisions.keys().last().copied().unwrap_or(0);
         let (number, request) = match random.random_range(0..16) {
-            0 => (number, init(Some(producer).filter(|_| random.random()), step)),
+            0 => (number, init(random.random::<bool>().then_some(producer), step)),
             1..=3 => (number, add(producer, 1)),
             4..=7 => {
                 (number, Request::Write { producer, topic: "t".into(), partition: 0, topic_id: 1 })

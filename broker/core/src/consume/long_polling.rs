@@ -68,7 +68,7 @@ impl WaitingPulls {
             return;
         }
 
-        let mut to_wake: SmallVec<[Arc<Notify>; 4]> = SmallVec::new();
+        let mut to_wake: SmallVec<Arc<Notify>, 4> = SmallVec::new();
         let by_queue = self.queues.lock();
         let mut last = None;
         for queue in queues {

@@ -41,7 +41,7 @@ impl<'a> Ack<'a> {
     pub fn of(handle: &Handle, group: &'a str, topic: &'a str, offset: i64) -> Self {
         let Handle { popped_ms, revive_queue, queue_id, retry, .. } = *handle;
         let kind = queue_kind(retry, topic);
-        let messages = Runs::from_slice(&[Run { first: offset, bits: 1 }]);
+        let messages = Runs::from([Run { first: offset, bits: 1 }]);
         Self { group, topic, kind, queue_id, popped_ms, revive_queue, messages }
     }
 }

@@ -32,7 +32,7 @@ pub struct Message {
 }
 
 /// The reads that need the disk before the next attempt.
-pub(super) type Cold = SmallVec<[ColdRead; 2]>;
+pub(super) type Cold = SmallVec<ColdRead, 2>;
 
 /// Messages of a queue that are not in memory.
 #[derive(Clone, Copy, Debug)]
@@ -122,7 +122,7 @@ pub(super) struct Taken {
     pub(super) is_closed: bool,
     pub(super) dead: Vec<Exhausted>,
     pub(super) bytes: usize,
-    pub(super) slices: SmallVec<[Bytes; 4]>,
+    pub(super) slices: SmallVec<Bytes, 4>,
     messages: Vec<TakenMessage>,
 }
 
@@ -264,7 +264,7 @@ impl OffsetInfo {
     /// queue.
     pub(super) fn of(messages: &[Message], topic: &str, order: bool) -> Self {
         let mut info = Self::default();
-        let mut queues: SmallVec<[(bool, i32); 8]> = SmallVec::new();
+        let mut queues: SmallVec<(bool, i32), 8> = SmallVec::new();
         for &Message { retry, queue_id, .. } in messages {
             if queues.contains(&(retry, queue_id)) {
                 continue;

@@ -169,7 +169,7 @@ fn hold_dead_letters(
             invisible_ms: DEAD_LETTER_INVISIBLE_MS,
             attempt: ledger.attempt(),
             retaken: true,
-            again: Runs::from_slice(&[Run { first: offset, bits: 1 }]),
+            again: Runs::from([Run { first: offset, bits: 1 }]),
             fresh: Runs::new(),
             next: ledger.next(),
         });

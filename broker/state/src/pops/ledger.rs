@@ -26,7 +26,7 @@ pub struct Run {
 }
 
 /// A list of runs, usually short enough to need no allocation.
-pub type Runs = SmallVec<[Run; 2]>;
+pub type Runs = SmallVec<Run, 2>;
 
 /// Messages that were delivered together and are not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub struct Ledger {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Offer {
     /// To be delivered again, with the deliveries each had so far.
-    pub again: SmallVec<[(Run, u16); 2]>,
+    pub again: SmallVec<(Run, u16), 2>,
     /// The number of new messages that may follow.
     pub fresh: usize,
     /// The same attempt repeats its request, which does not count as another delivery.

@@ -27,7 +27,7 @@ pub enum PullFrom {
 
 /// Messages that a member pulled and has not committed, with the time that tells this delivery from
 /// others.
-pub type Pulled = SmallVec<[(Run, i64); 2]>;
+pub type Pulled = SmallVec<(Run, i64), 2>;
 
 impl Pops {
     /// Decides where a pull reads that asks for `offset`.
@@ -113,7 +113,7 @@ impl Pops {
         let mut pulled = pop_queue.pulled.lock();
         let mut done = Runs::new();
         let mut count = 0;
-        pulled.retain(|(run, at_ms)| {
+        pulled.retain_mut(|(run, at_ms)| {
             let (before, rest) = run.split_at(to);
             if let Some(before) = before {
                 let acked = ledger.check_ack(before, *at_ms).runs;

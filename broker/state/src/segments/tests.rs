@@ -1,7 +1,7 @@
 //! The rules for segments, by example and against a model.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -12,7 +12,7 @@ use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::{archives, properties};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::Direction::{Backward, Forward};
 use super::{Batch, Direction, ReadOptions, Reader, Response, Source, offset_at};

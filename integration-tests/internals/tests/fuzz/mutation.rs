@@ -1,6 +1,6 @@
 //! Damages seeds at random.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 

@@ -181,7 +181,7 @@ fn grpc(server: &Server, topic: &Topic, count: usize) -> Vec<Seen> {
 #[track_caller]
 pub(super) fn http(shell: &Shell, path: &str, body: &Value) -> Value {
     // This fails only if a provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = remoting::tls::crypto_provider().install_default();
     let client =
         reqwest::blocking::Client::builder().no_proxy().timeout(3 * PATIENCE).build().unwrap();
     let mut request = client.post(format!("http://{}{path}", shell.proxy));

@@ -123,7 +123,7 @@ impl Cluster {
         static CLIENT: std::sync::LazyLock<reqwest::blocking::Client> =
             std::sync::LazyLock::new(|| {
                 // Another test may have installed it.
-                let _ = rustls::crypto::ring::default_provider().install_default();
+                let _ = remoting::tls::crypto_provider().install_default();
                 reqwest::blocking::Client::builder()
                     .no_proxy()
                     .timeout(cluster::PATIENCE)

@@ -7,7 +7,7 @@ use integration_tests::cluster::wait_until;
 use kafka_protocol::error::ResponseError::*;
 use kafka_protocol::messages::*;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::requests::EVERYTHING;
 use super::{secured_with, sign_in};

@@ -6,7 +6,7 @@ use kafka_protocol::messages::*;
 use protocol::kafka::batch::{self, Batch, Record};
 use protocol::kafka::codec::Codec;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::client::{Client, answer, fetch_request, patched, produce_request, retry, text};
 

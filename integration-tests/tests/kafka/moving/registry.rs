@@ -25,7 +25,7 @@ struct Registry {
 
 impl Registry {
     fn of(site: Site) -> Self {
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = remoting::tls::crypto_provider().install_default();
         let registry = Self { site, http: Client::builder().no_proxy().build().unwrap() };
         wait_until("the registry", || registry.try_call(Method::GET, "subjects", None).is_ok());
         registry

@@ -121,7 +121,7 @@ impl Producer {
             .with_producer_epoch(self.id.1)
             .with_group_id(text("g"))
             .with_member_id(text(&member.0))
-            .with_generation_id(member.1)
+            .with_generation_id_or_member_epoch(member.1)
             .with_topics(vec![topic.with_partitions(vec![part])])
     }
 

@@ -14,7 +14,7 @@ use protocol::kafka::COORDINATOR_TOPIC;
 use protocol::kafka::batch::{self, Batch, Record};
 use protocol::kafka::codec::Codec;
 use protocol::record::Record as Stored;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use remoting::clock;
 
 use super::producer::Producer;

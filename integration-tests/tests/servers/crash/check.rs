@@ -15,7 +15,7 @@ use protocol::properties::{self, name};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::Request;
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt, rngs::StdRng, seq::IndexedRandom};
 use remoting::clock;
 
 use crate::crash::history::{
@@ -247,7 +247,7 @@ fn looked_up(wire: &mut Wire, history: &History, random: &mut StdRng) -> Result<
         }
     }
     let newest = history.placed.iter().rev().take(LOOKED_UP / 2);
-    let others = history.placed.choose_multiple(random, LOOKED_UP / 2);
+    let others = history.placed.sample(random, LOOKED_UP / 2);
     for (number, position) in newest.chain(others) {
         let (_, body) = wire
             .ask(&ViewMessage { topic: None, offset: *position })

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use integration_tests::ask::Consumed;
 use protocol::properties;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 /// Topics that take the load, and the queues of each.
 pub(crate) const TOPICS: [&str; 4] = ["crash-a", "crash-b", "crash-c", "crash-d"];

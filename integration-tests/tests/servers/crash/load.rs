@@ -16,7 +16,7 @@ use protocol::message::BatchEntry;
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use remoting::clock;
 
 use crate::crash::history::{

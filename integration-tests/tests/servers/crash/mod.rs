@@ -22,7 +22,7 @@ use integration_tests::cluster::{PATIENCE, Process, Standalone};
 use integration_tests::wire::Wire;
 use load::Task;
 use protocol::reply::ReplyCode;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use remoting::clock;
 
 const ROUNDS: usize = 12;

@@ -16,7 +16,7 @@ use protocol::json::{self, Dialect};
 use protocol::record::{Record, sys_flag};
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt, rngs::StdRng};
 use remoting::clock;
 
 use crate::crash::check::read_queue;

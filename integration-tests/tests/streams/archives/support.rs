@@ -27,7 +27,7 @@ pub(super) struct Site {
 impl Site {
     pub(super) fn new(shell: Shell) -> Self {
         // This fails only if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = remoting::tls::crypto_provider().install_default();
         Self { shell, http: Client::builder().no_proxy().timeout(10 * PATIENCE).build().unwrap() }
     }
 

@@ -165,7 +165,7 @@ impl Project {
         std::os::unix::fs::symlink(sources().join("target"), folder.join("_tools")).unwrap();
 
         // This fails only if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = remoting::tls::crypto_provider().install_default();
         let http = reqwest::blocking::Client::builder().no_proxy().build().unwrap();
         let request = http.post(format!("http://{}/v1/buses/shop/code", boss.proxy));
         let request = request.body(json!({"language": language, "types": types}).to_string());

@@ -66,7 +66,7 @@ pub(super) fn becomes<T: PartialEq<E> + PartialEq + Debug, E: Debug>(
 impl Api {
     pub(crate) fn new(shell: Shell) -> Self {
         // This fails only if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = remoting::tls::crypto_provider().install_default();
         Self { shell, http: Client::builder().no_proxy().timeout(2 * PATIENCE).build().unwrap() }
     }
 
@@ -144,7 +144,7 @@ pub(super) fn send<T: AsRef<str>, B: ToString>(
         let mut count = 0;
         for (tag, body) in messages.by_ref().take(256) {
             let properties = format!("TAGS\u{1}{}\u{2}", tag.as_ref());
-            let properties = Some(properties.as_str()).filter(|_| !tag.as_ref().is_empty());
+            let properties = (!tag.as_ref().is_empty()).then_some(properties.as_str());
             let header = Send { properties, ..Send::plain(group, topic, count % 2) };
             wire.push(ask::send(
                 RequestCode::SendMessageV2,

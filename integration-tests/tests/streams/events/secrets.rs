@@ -20,7 +20,7 @@ pub(super) fn encrypted(host: &str) -> (Target, String) {
     let CertifiedKey { cert, signing_key } =
         generate_simple_self_signed([host.to_owned()]).unwrap();
     let key = PrivateKeyDer::try_from(signing_key.serialize_der()).unwrap();
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = remoting::tls::crypto_provider();
     let config = rustls::ServerConfig::builder_with_provider(provider.into())
         .with_safe_default_protocol_versions()
         .unwrap()

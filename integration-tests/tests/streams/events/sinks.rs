@@ -150,7 +150,7 @@ fn a_2xx_status_is_a_delivery_even_if_the_body_is_incomplete() {
 fn mutual_tls() -> (Target, CertifiedKey<KeyPair>, CertifiedKey<KeyPair>) {
     let [theirs, ours] =
         ["127.0.0.1", "client"].map(|name| generate_simple_self_signed([name.to_owned()]).unwrap());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(remoting::tls::crypto_provider());
     let mut clients = rustls::RootCertStore::empty();
     clients.add(ours.cert.der().clone()).unwrap();
     let verifier = rustls::server::WebPkiClientVerifier::builder_with_provider(

@@ -16,7 +16,7 @@ use integration_tests::queues::{self, Reader};
 use integration_tests::wire::Wire;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use remoting::clock;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};

@@ -37,7 +37,7 @@ pub(super) struct Answer {
 impl Sql {
     pub(super) fn new(proxy: SocketAddr) -> Self {
         // This fails only if a provider is already installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = remoting::tls::crypto_provider().install_default();
         let http = Client::builder().no_proxy().timeout(2 * PATIENCE).build().unwrap();
         Self { proxy, http, user: None }
     }

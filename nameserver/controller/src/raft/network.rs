@@ -131,6 +131,7 @@ impl RaftNetworkFactory<Types> for Arc<Links> {
 type Answer<T, E> = Result<T, RPCError<NodeId, Member, E>>;
 
 impl Link {
+    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     async fn ask<T, E>(&self, asked: Asked, option: &RPCOption) -> Answer<T, E>
     where
         T: DeserializeOwned,

@@ -234,6 +234,7 @@ impl Machine {
         ))
     }
 
+    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
     async fn keep(&self, bytes: Vec<u8>) -> Result<(), Failed> {
         let path = self.path.clone();
         let writing = spawn_blocking(move || write_atomically(&path, &bytes));

@@ -10,7 +10,7 @@ use controller::groups::{BrokerId, Change, Group, Groups};
 use controller::liveness::{Beat, Heartbeat, Liveness};
 use controller::recovery;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use replication::frame::{Evidence, Hello, Mark, Offer, Start};
 use replication::history::{self, Log};
 use store::Epochs;
@@ -190,7 +190,7 @@ impl World {
     fn identify(&mut self, at: usize) -> Option<BrokerId> {
         let incarnation = self.machines[at].process.as_ref()?.incarnation;
         if let Some((id, code)) = &self.machines[at].identity {
-            let code = Some(code.as_str()).filter(|_| self.bug != Bug::IgnoresCheckCodes);
+            let code = (self.bug != Bug::IgnoresCheckCodes).then_some(code.as_str());
             let holder = self.liveness.alive(NAME, *id, 0).and_then(|beat| beat.incarnation);
             let group = self.group()?;
             if group.replicas.contains_key(id)

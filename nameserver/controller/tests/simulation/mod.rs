@@ -17,7 +17,7 @@ use controller::liveness::{Beat, Heartbeat, Liveness};
 use controller::recovery;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Bug {

@@ -64,7 +64,7 @@ struct Waiting<'s>(&'s Streams);
 impl<'s> Waiting<'s> {
     fn begin(streams: &'s Streams) -> Option<Self> {
         let count = |waiting| (waiting < *WAITING_MAX).then_some(waiting + 1);
-        WAITING.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count).ok()?;
+        WAITING.try_update(Ordering::Relaxed, Ordering::Relaxed, count).ok()?;
 
         streams.waiting.fetch_add(1, Ordering::Release);
         streams.connection.wake();

@@ -303,7 +303,7 @@ mod tests {
     }
 
     fn trusts(listed: &str, shown: &CertificateDer<'_>, year: u64) -> bool {
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = crate::tls::crypto_provider().signature_verification_algorithms;
         let authorities = Authorities::new(vec![golden(listed)], algorithms).unwrap();
         let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600));
         let name = ServerName::try_from("shop").unwrap();
@@ -347,7 +347,7 @@ mod tests {
 
     /// Whether `shown` is accepted from a client and from a server.
     fn accepts(listed: &[&CertificateDer<'static>], shown: &CertificateDer<'_>) -> [bool; 2] {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crate::tls::crypto_provider());
         let listed = listed.iter().copied().cloned().collect();
         let authorities = Authorities::new(listed, provider.signature_verification_algorithms);
         let clients = Clients::new(authorities.unwrap(), true, &provider).unwrap();

@@ -20,9 +20,15 @@ use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime}
 use super::authorities::{Authorities, Clients};
 use super::{ClientAuth, Settings, TlsError, expiry, key};
 
+/// The cryptography of all TLS connections.
+#[expect(deprecated, reason = "rustls prefers aws-lc, which takes much longer to build")]
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Creates a crypto provider that has only the permitted cipher suites.
 pub(super) fn provider(settings: &Settings) -> Result<Arc<CryptoProvider>, TlsError> {
-    let mut provider = rustls::crypto::ring::default_provider();
+    let mut provider = crypto_provider();
     if !settings.ciphers.is_empty() {
         // Java uses the prefix `TLS_` for the suites that rustls names `TLS13_`.
         let named = |suite: &str| {

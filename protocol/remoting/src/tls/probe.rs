@@ -14,7 +14,7 @@ use crate::socket;
 /// Returns the certificate that expires first in the chain that a server presents.
 /// The chain is not verified, and no request is sent. The caller must apply a timeout.
 pub async fn presented_certificate(address: &str, host: &str) -> Option<CertificateExpiry> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(crate::tls::crypto_provider());
     let config = ClientConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
         .ok()?

@@ -71,6 +71,7 @@ fn http(collector: &Collector, credentials: Credentials) -> Result<reqwest::Clie
         Some(pem) => certificates(pem)?,
         None => rustls_native_certs::load_native_certs().certs,
     });
+    #[expect(deprecated, reason = "rustls prefers aws-lc, which takes much longer to build")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?

@@ -84,9 +84,8 @@ impl Provider {
                 "no certificate authority was found; set oidcTrustCertPath to a readable PEM file",
             ));
         }
-        let tls = rustls::ClientConfig::builder_with_provider(
-            rustls::crypto::ring::default_provider().into(),
-        );
+        let tls =
+            rustls::ClientConfig::builder_with_provider(remoting::tls::crypto_provider().into());
         let tls = tls.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let mut client = Client::builder()
             .tls_backend_preconfigured(tls.with_root_certificates(roots).with_no_client_auth())

@@ -29,7 +29,7 @@ pub(crate) fn credentials(
         builder = key.into_iter().fold(builder, |builder, key| builder.with_config(key, value));
     }
     // If a crypto provider is already installed, keep it.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = remoting::tls::crypto_provider().install_default();
     // Only the credentials of this client are used, so no variable can change the requests to the bucket.
     let builder = builder.with_bucket_name("unused").with_region(region);
     let client =

@@ -307,7 +307,7 @@ impl Error {
             let found = body.split(|byte| *byte == 0).find(|field| field.first() == Some(&tag));
             found.map(|field| String::from_utf8_lossy(&field[1..]))
         };
-        let parts: Vec<_> = [b'M', b'D', b'H'].into_iter().filter_map(field).collect();
+        let parts: Vec<_> = b"MDH".iter().copied().filter_map(field).collect();
         let text = redact(&parts.join("; ")).replace(char::is_control, " ");
         let text: String = text.chars().take(ERROR_CHARACTERS_MAX).collect();
         let code = field(b'C')

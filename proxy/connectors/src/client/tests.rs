@@ -23,7 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// A client that resolves each name `A_B_….test` to the addresses A, B, … and cannot resolve other names.
 fn client(near: bool, proxy: Option<&str>, trusted: Option<&CertifiedKey<KeyPair>>) -> HttpClient {
     let mut client = HttpClient::new(Policy { near, allowed: Vec::new() });
-    client.proxies = Matcher::builder().all(proxy.unwrap_or_default()).no("direct.test").build();
+    client.proxies =
+        Matcher::builder().all(proxy.unwrap_or_default()).no("direct.test").build_lossy();
     client.resolver.lookup = |host| {
         let found = host.trim_end_matches(".test").split('_').map(|address| address.parse());
         let found = found.collect::<Result<_, _>>().map_err(io::Error::other);
@@ -51,7 +52,7 @@ fn pem(own: &CertifiedKey<KeyPair>) -> Tls {
 
 /// The settings of an HTTP/2 server. If `client` is given, the server requires that client certificate.
 fn tls(own: &CertifiedKey<KeyPair>, client: Option<&CertifiedKey<KeyPair>>) -> TlsAcceptor {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(remoting::tls::crypto_provider());
     let verifier = client.map_or_else(WebPkiClientVerifier::no_client_auth, |client| {
         let roots = Arc::new(roots(client));
         WebPkiClientVerifier::builder_with_provider(roots, provider.clone()).build().unwrap()

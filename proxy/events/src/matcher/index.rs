@@ -281,12 +281,12 @@ impl Index {
 
     /// Adds to `found` the candidates: the combinations that an event with these values may match.
     pub(super) fn find(&self, leaves: &[Leaf<'_>], found: &mut impl Extend<u32>) {
-        let mut keys: SmallVec<[u64; 32]> = SmallVec::new();
+        let mut keys: SmallVec<u64, 32> = SmallVec::new();
         for leaf in leaves {
             self.collect_keys(leaf, &mut keys, found);
         }
 
-        let mut seconds: SmallVec<[u32; 32]> = SmallVec::new();
+        let mut seconds: SmallVec<u32, 32> = SmallVec::new();
         seconds.push(NONE);
         seconds.extend(keys.iter().map(|key| short(*key)));
         if seconds.len() > FEW {
@@ -333,7 +333,7 @@ impl Index {
                     // A long string has many substrings, so keep only those that are in the index.
                     let parts = text.as_bytes().windows(usize::from(*size));
                     let parts = parts.map(|part| key(leaf.node, *kind, part).hash);
-                    let mut known: SmallVec<[u64; 32]> =
+                    let mut known: SmallVec<u64, 32> =
                         parts.filter(|key| self.shards[shard(*key)].contains_key(key)).collect();
                     known.sort_unstable();
                     known.dedup();

@@ -60,7 +60,7 @@ impl Leaf<'_> {
 /// Turns off the early end of a scan.
 const UNLIMITED: u32 = u32::MAX;
 
-pub(super) type Leaves<'e> = SmallVec<[Leaf<'e>; 8]>;
+pub(super) type Leaves<'e> = SmallVec<Leaf<'e>, 8>;
 
 pub(super) fn scan<'e>(event: &'e Event, dialect: Dialect, paths: &Paths) -> Leaves<'e> {
     let mut scanner = Scanner {

@@ -35,7 +35,7 @@ pub(super) enum Found {
     Within(Elements),
 }
 
-pub(super) type Elements = SmallVec<[ArrayElement; 4]>;
+pub(super) type Elements = SmallVec<ArrayElement, 4>;
 
 impl<'e> EventValues<'e> {
     pub(super) fn new(event: &'e Event, dialect: Dialect, leaves: Leaves<'e>) -> Self {
@@ -97,7 +97,7 @@ fn found<'l, 'e: 'l>(leaves: impl Iterator<Item = &'l Leaf<'e>>) -> Found {
 /// For each array, the elements that satisfy all terms added so far.
 #[derive(Default)]
 pub(super) struct Together {
-    arrays: SmallVec<[Elements; 2]>,
+    arrays: SmallVec<Elements, 2>,
     /// Whether the elements of the outermost arrays are not enough to decide the match.
     pub(super) unsure: bool,
 }

@@ -407,7 +407,7 @@ impl Parser {
             return wrong(value.at, form);
         }
         let mut bounds = Vec::with_capacity(2);
-        for pair in items.chunks_exact(2) {
+        for pair in items.as_chunks::<2>().0 {
             let relation = match &pair[0].value {
                 Value::Text(text) => match &**text {
                     "=" => Relation::Equal,

@@ -126,7 +126,7 @@ impl<'a, 'e> Evaluator<'a, 'e> {
             }
             Operation::Case { has_subject } => {
                 let subject = has_subject.then(|| self.value(&nodes[0])).transpose()?;
-                for pair in nodes[usize::from(*has_subject)..].chunks_exact(2) {
+                for pair in nodes[usize::from(*has_subject)..].as_chunks::<2>().0 {
                     let when = self.value(&pair[0])?;
                     self.count(subject.as_ref().map_or(0, Value::bytes))?;
                     let truth = subject.as_ref().map(|it| Ok(it.equals(&when)));

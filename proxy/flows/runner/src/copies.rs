@@ -86,7 +86,7 @@ impl TargetCopies {
             }
             tokio::time::sleep(POLL_PERIOD).await;
         }
-        *slot = Some(backlog).filter(|_| !is_whole);
+        *slot = (!is_whole).then_some(backlog);
         Ok(())
     }
 }

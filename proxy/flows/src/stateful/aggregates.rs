@@ -52,7 +52,7 @@ pub(super) fn compile(
         } else {
             let (function, value) = function_call(&field)?;
             let counts_events = function == Function::Count && value.node.as_str() == Some("*");
-            let value = Some(&value).filter(|_| !counts_events);
+            let value = (!counts_events).then_some(&value);
             (function, Some(inputs.share(name, value, field.get("when").as_ref())?))
         };
         if let Some(reason) = refusal(function) {

@@ -68,7 +68,7 @@ impl<'a> Closing<'a> {
                 // is ignored.
                 let Some(Staging { mut sources, .. }) = own else { return Ok(true) };
                 sources.retain(|(group, _)| *group != queue.broker);
-                (is_lost, Some(sources).filter(|_| !is_replaced && !self.was_recreated))
+                (is_lost, (!is_replaced && !self.was_recreated).then_some(sources))
             }
             Some((_, Err(refusal))) if refusal.code == ResponseError::LeaderNotAvailable => {
                 return Err(refusal);

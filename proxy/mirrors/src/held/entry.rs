@@ -151,7 +151,7 @@ impl Assembler {
         if part.is_none() {
             return Some(entry);
         }
-        self.partial = Some(entry).filter(|_| !body.is_empty());
+        self.partial = (!body.is_empty()).then_some(entry);
         None
     }
 }

@@ -11,7 +11,7 @@ use protocol::record::Record;
 use protocol::retention::{Retention, Time};
 use protocol::{archives, attributes, properties};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::definition::{Archive, CompiledArchive, HOUR_MS, Storage};

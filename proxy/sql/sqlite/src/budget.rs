@@ -98,7 +98,7 @@ impl MemoryPool {
 
     fn take(&self, bytes: usize) -> bool {
         let take = |free: usize| free.checked_sub(bytes);
-        self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.free_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 }
 

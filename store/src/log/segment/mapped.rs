@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use memmap2::{Advice, Mmap, MmapOptions};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 /// The smallest possible page size. The actual size is cached, because a signal handler cannot query it.
 const PAGE: usize = 4096;
@@ -79,7 +79,8 @@ pub(crate) fn are_resident(map: &[u8], ranges: impl Iterator<Item = Range<usize>
     let first = ranges.clone().map(|range| range.start).min().unwrap_or(0) / page;
     let end = ranges.clone().map(|range| range.end).max().unwrap_or(0);
     let Some(span) = map.get(first * page..end) else { return false };
-    let mut states: SmallVec<[u8; 256]> = smallvec![0; span.len().div_ceil(page)];
+    let mut states: SmallVec<u8, 256> = SmallVec::new();
+    states.resize(span.len().div_ceil(page), 0);
     let address = span.as_ptr().cast_mut().cast();
     let out = states.as_mut_ptr().cast();
     // SAFETY: the span is borrowed, and `mincore` writes one byte for each of its pages. It fails if the span does not start

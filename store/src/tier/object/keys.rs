@@ -143,7 +143,7 @@ fn write_sorted(items: &mut [Item], out: &mut ChecksumWriter<'_, '_>) -> io::Res
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
 

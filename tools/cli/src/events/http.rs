@@ -143,12 +143,10 @@ pub(super) fn client(tls: Option<ClientConfig>, url: &Url) -> Result<Client> {
     let tls = match tls {
         Some(config) => config,
         // reqwest needs a TLS configuration even for plain HTTP.
-        None => {
-            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-                .with_safe_default_protocol_versions()?
-                .with_root_certificates(RootCertStore::empty())
-                .with_no_client_auth()
-        }
+        None => ClientConfig::builder_with_provider(Arc::new(remoting::tls::crypto_provider()))
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(RootCertStore::empty())
+            .with_no_client_auth(),
     };
     let builder = Client::builder()
         .tls_backend_preconfigured(tls)

@@ -177,7 +177,7 @@ async fn advance(plan: &RetirePlan, args: &RetireArgs) -> Result<RetireReport, F
             Ok(report) => {
                 let left = messages_left(&report);
                 most_left = most_left.max(left);
-                waiting.set(most_left - left, Some(most_left).filter(|_| left > 0));
+                waiting.set(most_left - left, (left > 0).then_some(most_left));
 
                 listed(&Vec::from_iter(report.dependents.iter().map(Dependent::title)), ", ")
             }

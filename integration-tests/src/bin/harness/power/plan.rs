@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// Machines are numbered by their role at the start of a round: the master is 0.
 const NAMES: [&str; 3] = ["master", "replica 1", "replica 2"];

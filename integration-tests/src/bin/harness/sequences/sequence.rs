@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use integration_tests::demo::free_ports;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use remoting::clock;
 
 use crate::sequences::kinds::{FEATURES, Feature, KINDS};
@@ -61,7 +61,7 @@ pub(crate) fn run(
     let mut random = StdRng::seed_from_u64(seed);
     let (mut kinds, is_named) = settings.rows(KINDS, |it| it.name);
     if !is_named {
-        kinds = kinds.choose_multiple(&mut random, TOPICS).copied().collect();
+        kinds = kinds.sample(&mut random, TOPICS).copied().collect();
     }
     let (mut features, are_named) = settings.rows(FEATURES, |it| it.0);
     features.retain(|it| are_named || random.random_ratio(it.2, 100));

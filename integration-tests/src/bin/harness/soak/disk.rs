@@ -99,7 +99,7 @@ pub(crate) fn discard_bulk(objects: &Path, positions: &Range<u64>) -> Result<()>
         let file = File::options().read(true).write(true).open(entry.path())?;
         let mut in_bulk = (0..file.metadata()?.len() / STEP).map(|it| it * STEP).filter(|at| {
             file.read_exact_at(&mut sample, *at).is_ok()
-                && sample.chunks_exact(256).any(|it| BULK_FILLER.starts_with(it))
+                && sample.as_chunks::<256>().0.iter().any(|it| BULK_FILLER.starts_with(it))
         });
         if let (Some(start), Some(end)) = (in_bulk.nth(1), in_bulk.nth_back(1)) {
             let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;

@@ -7,7 +7,7 @@ use integration_tests::cluster::{until, until_ok};
 use integration_tests::demo::{leading_controller, master_address, switch_master};
 use integration_tests::image::freeze;
 use integration_tests::link::Link;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 
 use crate::soak::site::{CONTROLLERS, NAMESERVERS, Node, Role, Site, address};
@@ -51,7 +51,7 @@ pub(crate) struct Fault {
 }
 
 /// Every kind of fault for every target, in random order. The plan depends only on `random`.
-pub(crate) fn round(random: &mut impl Rng) -> Vec<Fault> {
+pub(crate) fn round(random: &mut impl RngExt) -> Vec<Fault> {
     let roles = [Role::Controller, Role::Nameserver, Role::Proxy, Role::Proxy, Role::Standalone];
     let others =
         [Target::Master, Target::Master, Target::Slave, Target::LeadingController, Target::Machine];

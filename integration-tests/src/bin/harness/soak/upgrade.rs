@@ -18,7 +18,7 @@ use integration_tests::wire::Wire;
 use integration_tests::{retention, scrape};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
-use rand::{Rng, SeedableRng as _};
+use rand::{RngExt, SeedableRng as _};
 use remoting::clock;
 
 use crate::kafka::client::record;
@@ -264,7 +264,7 @@ impl Upgrade {
 
 /// The indexes of each machine's processes, in the order of the upgrade. Three machines have a replica and a controller,
 /// and two of them also a nameserver and a proxy. The master is on the last of these, which saves one wait for routes.
-fn machines(site: &Site<'_>, random: &mut impl Rng) -> Result<Vec<Vec<usize>>> {
+fn machines(site: &Site<'_>, random: &mut impl RngExt) -> Result<Vec<Vec<usize>>> {
     let of_role =
         |role| Vec::from_iter((0..site.nodes.len()).filter(|at| site.nodes[*at].role == role));
     let master = master()?;

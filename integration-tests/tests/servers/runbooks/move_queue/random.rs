@@ -12,7 +12,7 @@ use protocol::record::Record;
 use protocol::request::RequestCode;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{NAMES, Stage};
 

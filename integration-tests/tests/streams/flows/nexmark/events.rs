@@ -1,6 +1,6 @@
 //! Generates the persons, auctions and bids of an online marketplace.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};

@@ -254,7 +254,7 @@ impl MessageTrace {
             FlowTrace::Dead(letter) => {
                 // An error can quote the data of the flow, which only this permission covers.
                 let detail =
-                    Some(letter.failure.reason).filter(|_| caller.may(Kind::Flow, flow, SUBSCRIBE));
+                    caller.may(Kind::Flow, flow, SUBSCRIBE).then_some(letter.failure.reason);
                 let dead = step(letter.stored_ms, StepKind::Dead, Some(&name));
                 self.timeline.push(TraceStep { detail: detail.clone(), ..dead });
                 TraceConsumer { detail, ..entry(name, TraceState::Dead) }

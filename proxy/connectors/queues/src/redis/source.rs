@@ -283,7 +283,7 @@ fn stream_info(reply: Value) -> Result<StreamInfo, SinkError> {
     let field = |wanted: &str| {
         let is_wanted =
             |name: &Value| matches!(name, Value::BulkString(it) if it == wanted.as_bytes());
-        fields.chunks_exact(2).find(|pair| is_wanted(&pair[0])).map(|pair| &pair[1])
+        fields.as_chunks::<2>().0.iter().find(|pair| is_wanted(&pair[0])).map(|pair| &pair[1])
     };
     let number = |name| match field(name) {
         Some(Value::Int(number)) => Ok(number.unsigned_abs()),

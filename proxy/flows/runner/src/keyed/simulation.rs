@@ -10,7 +10,7 @@ use flow::{Definition, Input, Output, Plan, Request, Response, Services, Stage};
 use flow_state::Progress;
 use futures_util::FutureExt as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use super::Keyed;

@@ -11,7 +11,7 @@ use flow_state::{
     Watermarks, Within,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::common::{self, Debounce, END, origin};
 use crate::plain::{self, Input, Kind};

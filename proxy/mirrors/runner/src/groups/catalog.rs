@@ -79,7 +79,7 @@ impl Catalog {
             context.problems.clear("groups/list");
         }
         if failure.is_none() {
-            warn_of_unmatched(context, Some(&all).filter(|_| !is_denied && !brokers.is_empty()));
+            warn_of_unmatched(context, (!is_denied && !brokers.is_empty()).then_some(&all));
         }
         self.must_write = true;
         if failure.is_some() {

@@ -1,7 +1,7 @@
 //! Operations on broker groups.
 
 use anyhow::Result;
-use rand::Rng as _;
+use rand::RngExt as _;
 use remoting::clock;
 
 use super::plan::Plan;

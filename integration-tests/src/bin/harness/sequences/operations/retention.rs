@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use integration_tests::wire::Wire;
 use integration_tests::{ask, retention};
-use rand::Rng as _;
+use rand::RngExt as _;
 use remoting::clock;
 
 use crate::sequences::kinds::Feature;

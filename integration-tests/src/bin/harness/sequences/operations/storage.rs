@@ -8,7 +8,7 @@ use integration_tests::ask;
 use integration_tests::cluster::until;
 use integration_tests::wire::success;
 use protocol::request::RequestCode;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use remoting::clock;
 

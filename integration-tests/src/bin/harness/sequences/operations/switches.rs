@@ -1,7 +1,7 @@
 //! Switches between the sites. After each, a mirror runs in the other direction, as in the runbook for the way back.
 
 use anyhow::Result;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::plan::Plan;
 use crate::sequences::client::WRITABLE;

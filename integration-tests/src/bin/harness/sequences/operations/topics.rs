@@ -1,7 +1,7 @@
 //! Operations on topics and on the offsets of their groups. The clients pause between a plan and its execution.
 
 use anyhow::{Context, Result};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use remoting::clock;
 
