@@ -179,6 +179,25 @@ fn a_retirement_at_the_source_waits_for_the_mirror_and_copies_nothing_twice() {
 
 #[test]
 #[ignore = "needs half a minute"]
+fn the_values_of_a_moved_compacted_topic_replace_their_copies_in_the_same_queues() {
+    let mut a = Site::separate("a", 2, 0, &[]);
+    let b = Site::ours("b");
+    a.ok("topic create prices --queues 2 --attribute cleanup.policy=COMPACTION", "");
+    for key in ["0", "1", "2", "3", "4", "5", "6", "7"] {
+        a.send_message("prices", 0, &Outgoing::new(key).with("KEYS", key));
+    }
+    let values = a.texts("prices");
+    b.mirror("m", a.remote(), b.local(), json!({"topics": ["prices"]}));
+    b.wait_for("prices", 8);
+
+    retire(&a);
+    switch_off(&mut a);
+    b.wait("the second copies", || (b.end("prices", 0) + b.end("prices", 1) == 16).then_some(()));
+    assert_eq!(b.texts("prices"), values);
+}
+
+#[test]
+#[ignore = "needs half a minute"]
 fn a_mirror_follows_static_queues_and_dead_letters_to_their_new_group() {
     let mut a = Site::separate("a", 2, 0, &[]);
     let b = Site::ours("b");

@@ -186,6 +186,10 @@ pub(crate) fn standby(world: &mut World) -> Result<()> {
             let missing = difference(&originals, &copies);
             ensure!(missing.is_empty(), "the standby lacks the messages {missing:?} of {name}");
             if let Some(pair) = copies.windows(2).find(|pair| pair[0] == pair[1]) {
+                // After a move, a value is copied again and replaces its first copy. A read can
+                // meet both, but the next read must not.
+                let is_compacted = topic.kind.sending == Sending::Keyed && name == topic.kind.name;
+                ensure!(!is_compacted, "the standby has the value {} of {name} twice", pair[0]);
                 return Err(Violation::Duplicate(pair[0]))
                     .context(format!("{name} at the standby"));
             }
