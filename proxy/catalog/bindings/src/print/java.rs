@@ -1,4 +1,4 @@
-//! Prints the model as Java 8 classes for Jackson.
+//! Prints the model as Java classes for Jackson.
 
 use super::shared::{event_arguments, event_comment, field_comment};
 use crate::language::Language::Java;
