@@ -5,9 +5,9 @@
   <artifactId>consumers</artifactId>
   <version>1</version>
   <dependencies>
-    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-json</artifactId><version>1.20.1</version></dependency>
-    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-table-common</artifactId><version>1.20.1</version></dependency>
-    <dependency><groupId>com.alibaba.fastjson2</groupId><artifactId>fastjson2</artifactId><version>2.0.31</version></dependency>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-json</artifactId><version>2.3.0</version></dependency>
+    <dependency><groupId>org.apache.flink</groupId><artifactId>flink-table-common</artifactId><version>2.3.0</version></dependency>
+    <dependency><groupId>com.alibaba.fastjson2</groupId><artifactId>fastjson2</artifactId><version>2.0.66</version></dependency>
     <dependency>
       <groupId>com.alibaba.otter</groupId><artifactId>canal.protocol</artifactId><version>1.1.8</version>
       <exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions>

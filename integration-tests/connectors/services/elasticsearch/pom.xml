@@ -19,6 +19,7 @@
       <version>7.17.29</version>
     </dependency>
     <dependency>
+      <!-- The version must be that of the log4j-api of the server. -->
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-core</artifactId>
       <version>2.17.1</version>

@@ -1,15 +1,20 @@
 import java.util.List;
 import java.util.Map;
+import org.opensearch.Version;
 import org.opensearch.common.settings.Settings;
 import org.opensearch.node.InternalSettingsPreparer;
 import org.opensearch.node.Node;
-import org.opensearch.transport.Netty4Plugin;
+import org.opensearch.plugins.PluginInfo;
+import org.opensearch.transport.Netty4ModulePlugin;
 
 /** Runs one OpenSearch node on loopback, in the current folder. The arguments are its HTTP and transport ports. */
 public class SearchNode extends Node {
+    private static final PluginInfo NETTY = new PluginInfo(
+            "netty4", "the transports", "1", Version.CURRENT, "25", Netty4ModulePlugin.class.getName(), List.of(), false);
+
     SearchNode(Settings settings) {
         super(InternalSettingsPreparer.prepareEnvironment(settings, Map.of(), null, () -> "test"),
-                List.of(Netty4Plugin.class), true);
+                List.of(NETTY), true);
     }
 
     public static void main(String[] ports) throws Exception {

@@ -11,14 +11,15 @@
     <dependency>
       <groupId>org.opensearch</groupId>
       <artifactId>opensearch</artifactId>
-      <version>2.19.7</version>
+      <version>3.9.0</version>
     </dependency>
     <dependency>
       <groupId>org.opensearch.plugin</groupId>
       <artifactId>transport-netty4-client</artifactId>
-      <version>2.19.7</version>
+      <version>3.9.0</version>
     </dependency>
     <dependency>
+      <!-- The version must be that of the log4j-api of the server. -->
       <groupId>org.apache.logging.log4j</groupId>
       <artifactId>log4j-core</artifactId>
       <version>2.25.5</version>

@@ -241,8 +241,7 @@ impl Project {
 
 fn java(project: &Project) -> Programs {
     project.add_round_trip("RoundTrip.java");
-    let flags =
-        "--release 25 -Xlint:all -Werror -encoding UTF-8 -cp '_tools/jars/*' -d classes";
+    let flags = "--release 25 -Xlint:all -Werror -encoding UTF-8 -cp '_tools/jars/*' -d classes";
     project.run(&format!("javac {flags} $(find . -name '*.java')"), "");
     ["RoundTrip", "events.ExampleProducer", "events.ExampleConsumer"]
         .map(|class| format!("java -cp 'classes:_tools/jars/*' {class}"))
