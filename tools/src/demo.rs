@@ -283,7 +283,7 @@ fn since(begun: Instant) -> String {
 #[expect(clippy::print_stdout, reason = "this is what the command says")]
 async fn produce(per_second: u32, ports: &Ports, begun: Instant) -> Infallible {
     if per_second == 0 {
-        return std::future::pending().await;
+        std::future::pending::<Infallible>().await;
     }
     let pool = Pool::new(Shutdown::new());
     let mut master = None;

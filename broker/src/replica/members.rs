@@ -53,7 +53,7 @@ pub(super) async fn watch_master(
     replica: &Replica,
     epoch: Option<i32>,
 ) -> Infallible {
-    let Some(epoch) = epoch else { return std::future::pending().await };
+    let Some(epoch) = epoch else { std::future::pending::<Infallible>().await };
     let mut checks = 0;
     loop {
         tokio::time::sleep(CHECK_PERIOD).await;
