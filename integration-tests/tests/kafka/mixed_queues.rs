@@ -255,17 +255,16 @@ fn a_limit_in_bytes_keeps_the_same_records_at_a_standby_also_after_a_switch() {
     // The standby's own records displace the copies in `u`, so the broker has applied both limits.
     let large = batch::Record { key: None, ..record("x".repeat(LIMIT as usize)) };
     let large = batch::encode(&[large], Codec::None).unwrap();
-    retry(|| client.produce("u", 0, large.clone()));
-    let purged = |client: &mut Client, topic: &str| {
-        wait_until("the purge", || client.offset(topic, 0, -2).ok().filter(|first| *first > 0))
-    };
-    assert!(purged(&mut client, "u") > END - ROUND);
+    for _ in 0..2 {
+        retry(|| client.produce("u", 0, large.clone()));
+    }
+    wait_until("the purge of the copies", || client.offset("u", 0, -2).is_ok_and(|it| it > END));
     assert_has(&mut client, "t", 0);
 
     let half = (size(&site, "t") / 2).to_string();
     let [original, copy] = [site.client(), client].map(|mut client| {
         retry(|| client.set("t", "retention.bytes", &half));
-        purged(&mut client, "t")
+        wait_until("the purge", || client.offset("t", 0, -2).ok().filter(|first| *first > 0))
     });
     // The source keeps whole batches, and each window moves in steps.
     assert!((original - copy).abs() < 2 * ROUND, "{original} {copy}");
