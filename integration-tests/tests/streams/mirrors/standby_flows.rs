@@ -252,6 +252,30 @@ fn a_position_in_a_topic_that_was_created_again_before_the_mirror_began_skips_no
 }
 
 #[test]
+fn a_flow_reads_the_copies_in_a_topic_that_was_created_again_at_the_standby() {
+    let mut a = Site::ours("a");
+    let b = Site::ours("b");
+    let flows = [flow("bill", ("orders", "invoices"), json!([]))];
+    deploy(&a, 2, &flows);
+    deploy(&b, 2, &flows);
+    mirror("standby", &a, &b);
+    send(&a, 0..6);
+    b.wait_for("orders", 6);
+    assert_numbers(&b, "invoices", 0..6);
+    a.ok("flow pause bill", "");
+    wait_for_state(&a, "bill", "paused");
+    wait_for_copy(&b, "bill", 0);
+
+    b.ok("topic delete orders --yes", "");
+    b.create_topic("orders", 2);
+    send(&a, 6..8);
+    b.wait_for("orders", 2);
+    a.kill();
+    b.ok("mirror failover standby --yes", "");
+    assert_numbers(&b, "invoices", 0..8);
+}
+
+#[test]
 fn a_flow_skips_the_copies_of_a_queue_that_was_removed_before_it_followed() {
     let a = Site::ours("a");
     let b = Site::ours("b");
