@@ -493,9 +493,10 @@ pub fn install(root: &Path) -> Result<PathBuf> {
 /// Runs cargo with the profile and the target folder of these tests; returns where programs are built.
 fn cargo(arguments: &[&str]) -> Result<PathBuf> {
     let own = std::env::current_exe()?;
-    // A test lies in target/PROFILE/deps, a program beside that.
-    let folder = own.ancestors().skip(1).find(|folder| !folder.ends_with("deps"));
-    let folder = folder.context("no folder above the program")?;
+    // A program lies in target/PROFILE, and a test below target/PROFILE/build.
+    let folder = own.ancestors().find(|folder| folder.join("build").is_dir());
+    let folder =
+        folder.context("the program is not in Cargo's folder; set CARGO_BIN_EXE_ferromq")?;
     let profile = folder.file_name().and_then(|name| name.to_str()).context("no profile")?;
     let target = folder.parent().context("no target folder")?;
     let profile = if profile == "debug" { "dev" } else { profile };
