@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
-use std::io::{self, Cursor};
+use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,33 +10,35 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use machine::atomic_file::write_atomically;
-use openraft::error::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, ServerState, SnapshotPolicy};
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::{SnapshotResponse, VoteRequest};
+use openraft::{ChangeMembers, ReadPolicy, ServerState, SnapshotPolicy};
 use parking_lot::{Mutex, RwLock};
 use remoting::clock;
 use remoting::pool::Pool;
 use remoting::process::Shutdown;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use tracing::{debug, error, info, warn};
 
-use self::network::{Asked, Envelope, Hello, Links, To};
+use self::chunks::{Chunk, Transfer};
+use self::messages::{AppendReply, Asked, Envelope, Hello, Reply, To};
+use self::network::Links;
 use self::storage::{Applied, Contents, Log, Machine};
+use self::types::{Member, NodeId, Types};
 use crate::changes::Changes;
 use crate::groups::{Change, Groups, Refused};
 
 pub(crate) use self::network::CODE;
 
 mod absence;
+mod chunks;
+#[cfg(test)]
+mod golden;
+mod messages;
 mod network;
 mod storage;
-
-pub(crate) type NodeId = u64;
-
-openraft::declare_raft_types!(pub(crate) Types: D = Change, R = Outcome, Node = Member);
-
-/// What became of a change that was agreed on.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Outcome(pub(crate) Result<(), Refused>);
+mod types;
 
 const LOG: &str = "log";
 const SNAPSHOT: &str = "snapshot.json";
@@ -68,13 +70,6 @@ pub(crate) struct Members {
     pub(crate) is_jraft: bool,
 }
 
-/// A controller, as the log knows it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Member {
-    pub(crate) name: String,
-    pub(crate) address: String,
-}
-
 /// Why nothing was agreed on.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotAgreed {
@@ -90,12 +85,13 @@ pub(crate) enum NotAgreed {
 
 /// One controller's part in the agreement.
 pub(crate) struct Agreement {
-    raft: openraft::Raft<Types>,
+    raft: openraft::Raft<Types, Machine>,
     /// Belongs to the directory: if that is lost, so is all that was promised in its name.
     id: NodeId,
     applied: Arc<RwLock<Applied>>,
     log: Log,
     links: Arc<Links>,
+    transfer: Mutex<Transfer>,
     started: Instant,
     /// When most controllers last confirmed that this one leads; `i64::MIN` if none did.
     confirmed: AtomicI64,
@@ -130,8 +126,11 @@ impl Agreement {
             election_timeout_min: ELECTION_MS.0,
             election_timeout_max: ELECTION_MS.1,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
-            snapshot_max_chunk_size: 1024 * 1024,
             install_snapshot_timeout: 5000,
+            // The pause after a failed request to a follower. Three equal values keep it constant.
+            backoff: Some("500ms 500ms 500ms".to_owned()),
+            // `resume_leading` does this, and does not depose a successor.
+            enable_leader_restore: Some(false),
             ..Default::default()
         };
         let links = Arc::new(Links { members, pool, absences: Mutex::default() });
@@ -143,6 +142,7 @@ impl Agreement {
             applied,
             log,
             links,
+            transfer: Mutex::default(),
             started: clock::instant(),
             confirmed: AtomicI64::new(i64::MIN),
             is_held,
@@ -175,9 +175,9 @@ impl Agreement {
         if self.failure().is_some() || self.is_held.load(Ordering::Relaxed) {
             return None;
         }
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let leader = metrics.current_leader?;
-        let known = metrics.membership_config.membership().get_node(&leader)?;
+        let known = metrics.membership_config.get_node(&leader)?;
         // The configuration may have moved it since.
         let address = self.members().all.get(&known.name).unwrap_or(&known.address);
         Some(Member { name: known.name.clone(), address: address.clone() })
@@ -191,7 +191,7 @@ impl Agreement {
 
     /// What this controller is to the others, as RocketMQ numbers it.
     pub(crate) fn role(&self) -> i64 {
-        match self.raft.metrics().borrow().state {
+        match self.raft.metrics().borrow_watched().state {
             _ if self.failure().is_some() => 0,
             _ if self.is_held.load(Ordering::Relaxed) => 1,
             ServerState::Leader => 3,
@@ -218,9 +218,9 @@ impl Agreement {
         let written = tokio::time::timeout(CHANGE_TIMEOUT, self.raft.client_write(change)).await;
         match written.map_err(|_| NotAgreed::Timeout)? {
             Ok(response) => Ok(response.data.0?),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err(NotAgreed::NotLeader)
-            }
+            Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),
+            )) => Err(NotAgreed::NotLeader),
             Err(error) => Err(NotAgreed::Failed(error.to_string())),
         }
     }
@@ -241,21 +241,45 @@ impl Agreement {
             ));
         }
         if let Some(failure) = self.failure() {
-            return Err(format!("this controller has stopped: {failure}"));
+            return Err(has_stopped(failure));
         }
-        let answer = match asked {
-            Asked::Hello => serde_json::to_vec(&self.hello()),
-            Asked::Vote(request) => serde_json::to_vec(&self.raft.vote(request).await),
-            Asked::Append(request) => serde_json::to_vec(&self.raft.append_entries(request).await),
-            Asked::Install(request) => {
-                serde_json::to_vec(&self.raft.install_snapshot(*request).await)
+        match asked {
+            Asked::Hello => to_json(&self.hello()),
+            Asked::Vote { vote, last_log_id } => {
+                let response = self.raft.vote(VoteRequest::new(vote, last_log_id)).await;
+                to_json(&Reply::Ok(response.map_err(has_stopped)?))
             }
-        };
-        answer.map_err(|error| error.to_string())
+            Asked::Append(request) => {
+                let result = self.raft.append_entries(request).await.map_err(has_stopped)?;
+                to_json(&Reply::Ok(AppendReply::new(result)))
+            }
+            Asked::Install(chunk) => to_json(&self.receive(*chunk).await?),
+        }
+    }
+
+    /// Takes a chunk of the leader's snapshot, and installs the snapshot after its last chunk.
+    async fn receive(&self, chunk: Chunk) -> Result<Reply<SnapshotResponse<Types>>, String> {
+        let leader = chunk.vote;
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await;
+        let own = own.map_err(has_stopped)?;
+        // A former leader must not disturb the transfer of the current one.
+        if own > leader {
+            return Ok(Ok(SnapshotResponse::new(own)));
+        }
+
+        let added = self.transfer.lock().add(chunk);
+        Ok(match added {
+            Ok(Some(snapshot)) => {
+                let installing = self.raft.install_full_snapshot(leader, snapshot);
+                Ok(installing.await.map_err(has_stopped)?)
+            }
+            Ok(None) => Ok(SnapshotResponse::new(own)),
+            Err(mismatch) => Err(mismatch.to_json()),
+        })
     }
 
     fn hello(&self) -> Hello {
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.raft.metrics().borrow_watched().clone();
         let is_alone = metrics.membership_config.voter_ids().eq([self.id]);
         Hello { id: self.id, last: metrics.last_log_index, is_alone }
     }
@@ -282,6 +306,7 @@ impl Agreement {
         };
         let running = async {
             self.begin().await;
+            self.resume_leading().await;
             self.continue_lone_log().await;
             tokio::join!(confirming, taking_in)
         };
@@ -295,7 +320,7 @@ impl Agreement {
                 return;
             }
         }
-        if let Err(error) = self.raft.shutdown().await {
+        if let Err(error) = self.raft.try_shutdown().await {
             warn!(%error, "the controller's log was not closed cleanly");
         }
     }
@@ -319,13 +344,13 @@ impl Agreement {
         let members = self.members();
         let mut logged = None;
         while self.is_held.load(Ordering::Relaxed) {
-            let known = self.raft.metrics().borrow().membership_config.clone();
+            let known = self.raft.metrics().borrow_watched().membership_config.clone();
             let mut absent = Vec::new();
             let mut with_log = Vec::new();
             for (name, answer) in self.greet_others().await {
                 match answer {
                     Some(Hello { last: None | Some(0), .. }) => {}
-                    Some(Hello { id, .. }) if known.membership().get_node(&id).is_some() => {}
+                    Some(Hello { id, .. }) if known.get_node(&id).is_some() => {}
                     Some(_) => with_log.push(name),
                     None => absent.push(name),
                 }
@@ -334,7 +359,7 @@ impl Agreement {
             if absent.is_empty() && with_log.is_empty() {
                 // The log still has the id that the controller had alone.
                 let own = members.member(&members.own);
-                let is_named = known.membership().get_node(&self.id) == Some(&own);
+                let is_named = known.get_node(&self.id) == Some(&own);
                 let rename = ChangeMembers::SetNodes(BTreeMap::from([(self.id, own)]));
                 if is_named || self.raft.change_membership(rename, true).await.is_ok() {
                     return self.is_held.store(false, Ordering::Relaxed);
@@ -396,17 +421,29 @@ impl Agreement {
             }
             tokio::time::sleep(Duration::from_millis(HEARTBEAT_MS)).await;
         }
-        if members.all.len() == 1 {
-            // Nobody else could lead.
-            let _ = self.raft.trigger().elect().await;
+    }
+
+    /// A leader that has restarted must be elected again. It stands without waiting for the election timeout, unless the
+    /// longer log of another controller shows that it has a successor, which a new term could depose.
+    async fn resume_leading(&self) {
+        if self.log.last_index_as_leader(self.id).is_none() {
+            return;
+        }
+
+        let answers = self.greet_others().await;
+        let longest = answers.into_iter().filter_map(|(_, answer)| answer?.last).max();
+        if longest.is_some() && longest <= self.log.last_index_as_leader(self.id) {
+            // `stopped` reports the only possible error.
+            let _ = self.raft.trigger().elect(false).await;
         }
     }
 
     async fn confirm(&self) {
-        let leads = self.raft.metrics().borrow().state == ServerState::Leader;
+        let leads = self.raft.metrics().borrow_watched().state == ServerState::Leader;
         let asked = self.now();
         let limit = Duration::from_millis(LEADING_MS.unsigned_abs());
-        let confirming = tokio::time::timeout(limit, self.raft.ensure_linearizable());
+        let reading = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let confirming = tokio::time::timeout(limit, reading);
         if leads && matches!(confirming.await, Ok(Ok(_))) {
             if self.confirmed.swap(asked, Ordering::Relaxed) == i64::MIN {
                 info!("this controller is now the leader");
@@ -420,7 +457,7 @@ impl Agreement {
     /// those whose directory is. Such a one takes the place of the member of its name. `refused` holds those that were
     /// reported because they have a log of their own.
     async fn take_in(&self, refused: &mut BTreeSet<NodeId>) {
-        let known = self.raft.metrics().borrow().membership_config.clone();
+        let known = self.raft.metrics().borrow_watched().membership_config.clone();
         let voters: BTreeSet<NodeId> = known.voter_ids().collect();
         for (name, answer) in self.greet_others().await {
             let Some(Hello { id, is_alone, .. }) = answer else { continue };
@@ -436,7 +473,7 @@ impl Agreement {
                 }
                 continue;
             }
-            let named = |id: &NodeId| known.membership().get_node(id).map(|it| it.name.as_str());
+            let named = |id: &NodeId| known.get_node(id).map(|it| it.name.as_str());
             let mut voters = voters.clone();
             voters.retain(|id| named(id) != Some(name));
             voters.insert(id);
@@ -458,6 +495,14 @@ impl Members {
     fn member(&self, name: &str) -> Member {
         Member { name: name.to_owned(), address: self.all.get(name).cloned().unwrap_or_default() }
     }
+}
+
+fn has_stopped(failure: impl std::fmt::Display) -> String {
+    format!("this controller has stopped: {failure}")
+}
+
+fn to_json(reply: &impl Serialize) -> Result<Vec<u8>, String> {
+    serde_json::to_vec(reply).map_err(|error| error.to_string())
 }
 
 /// Summarizes the directory of a controller.

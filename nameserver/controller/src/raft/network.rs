@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use parking_lot::Mutex;
 use protocol::frame::Command;
@@ -15,47 +14,17 @@ use protocol::header::Empty;
 use remoting::clock;
 use remoting::pool::{Pool, successful};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
+use super::Members;
 use super::absence::Absences;
-use super::{Member, Members, NodeId, Types};
+use super::chunks::{self, CHUNK_BYTES_MAX};
+use super::messages::{AppendReply, Asked, Envelope, Hello, Reply, To};
+use super::types::{Member, NodeId, Snapshot, Types, Vote};
 
 /// The code under which controllers talk. RocketMQ has none near it.
 pub(crate) const CODE: i32 = 11_014;
 const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Envelope {
-    pub(super) group: String,
-    pub(super) to: To,
-    pub(super) asked: Asked,
-}
-
-/// Who is meant. Somebody else at the same address refuses.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum To {
-    Name(String),
-    Id(NodeId),
-}
-
-/// Who a controller is, and the index of the last entry of its log.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Hello {
-    pub(super) id: NodeId,
-    pub(super) last: Option<u64>,
-    /// It is the only voter of its log.
-    #[serde(default)]
-    pub(super) is_alone: bool,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Asked {
-    Hello,
-    Vote(VoteRequest<NodeId>),
-    Append(AppendEntriesRequest<Types>),
-    Install(Box<InstallSnapshotRequest<Types>>),
-}
 
 #[derive(Debug)]
 pub(super) struct Links {
@@ -128,46 +97,65 @@ impl RaftNetworkFactory<Types> for Arc<Links> {
     }
 }
 
-type Answer<T, E> = Result<T, RPCError<NodeId, Member, E>>;
-
 impl Link {
-    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
-    async fn ask<T, E>(&self, asked: Asked, option: &RPCOption) -> Answer<T, E>
-    where
-        T: DeserializeOwned,
-        E: std::error::Error + DeserializeOwned,
-    {
-        match self.links.ask(To::Id(self.to), &self.address, asked, option.hard_ttl()).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(RemoteError::new(self.to, error).into()),
-            // `NetworkError` would be tried again at once, for as long as the other is away.
-            Err(error) => Err(Unreachable::new(&error).into()),
-        }
+    /// Every failure is `Unreachable`: openraft would repeat a `NetworkError` at once, for as long as the other is away.
+    async fn ask<T: DeserializeOwned>(
+        &self,
+        asked: Asked,
+        option: &RPCOption,
+    ) -> Result<T, Unreachable<Types>> {
+        let asking = self.links.ask(To::Id(self.to), &self.address, asked, option.hard_ttl());
+        let reply: Reply<T> = asking.await.map_err(|error| Unreachable::<Types>::new(&error))?;
+        reply.map_err(Unreachable::from_string)
     }
 }
 
-impl RaftNetwork<Types> for Link {
+impl RaftNetworkV2<Types> for Link {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Answer<AppendEntriesResponse<NodeId>, RaftError<NodeId>> {
-        self.ask(Asked::Append(request), &option).await
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        request: InstallSnapshotRequest<Types>,
-        option: RPCOption,
-    ) -> Answer<InstallSnapshotResponse<NodeId>, RaftError<NodeId, InstallSnapshotError>> {
-        self.ask(Asked::Install(Box::new(request)), &option).await
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let previous = request.prev_log_id;
+        let last = request.last_log_id();
+        let reply: AppendReply = self.ask(Asked::Append(request), &option).await?;
+        let invalid = || Unreachable::<Types>::from_string("a conflict before the first entry");
+        Ok(reply.into_result(previous, last).ok_or_else(invalid)?)
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<NodeId>,
+        request: VoteRequest<Types>,
         option: RPCOption,
-    ) -> Answer<VoteResponse<NodeId>, RaftError<NodeId>> {
-        self.ask(Asked::Vote(request), &option).await
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let asked = Asked::Vote { vote: request.vote, last_log_id: request.last_log_id };
+        Ok(self.ask(asked, &option).await?)
+    }
+
+    /// After a failure, openraft sends the whole snapshot again.
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let sending = async {
+            let mut reply: Option<SnapshotResponse<Types>> = None;
+            for chunk in chunks::split(vote, &snapshot, CHUNK_BYTES_MAX) {
+                let asked = Asked::Install(Box::new(chunk));
+                let follower: SnapshotResponse<Types> = self.ask(asked, &option).await?;
+                if reply.insert(follower).vote > vote {
+                    break;
+                }
+            }
+            reply.ok_or_else(|| Unreachable::<Types>::from_string("the snapshot is empty"))
+        };
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            reply = sending => Ok(reply?),
+        }
     }
 }

@@ -2,41 +2,41 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::io::{self, Cursor};
+use std::io;
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use futures_util::{Stream, TryStreamExt as _};
 use machine::atomic_file::write_atomically;
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage, RaftStateMachine, Snapshot};
+use openraft::storage::{EntryResponder, IOFlushed, LogState, RaftLogStorage, RaftStateMachine};
+use openraft::type_config::alias::{EntryOf, SnapshotMetaOf};
 use openraft::{
-    EntryPayload, LogId, RaftLogReader, RaftSnapshotBuilder, SnapshotMeta, StorageError,
-    StorageIOError, StoredMembership, Vote,
+    EntryPayload, LogIdOptionExt as _, RaftLogReader, RaftSnapshotBuilder, SnapshotMeta,
 };
 use parking_lot::{Mutex, RwLock};
 use remoting::blocking::spawn_blocking;
 use serde::{Deserialize, Serialize};
 
-use super::{Member, NodeId, Outcome, Types};
+use super::types::{LogId, NodeId, Outcome, Snapshot, StoredMembership, Types, Vote};
 use crate::groups::Groups;
 use crate::journal::{self, Journal};
 
-type Entry = openraft::Entry<Types>;
-type Failed = StorageError<NodeId>;
+type Entry = EntryOf<Types>;
 
 /// What was purged leaves the file once it has so many bytes.
 const REWRITE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// What the journal holds.
 #[derive(Serialize, Deserialize)]
-enum Record {
-    Vote(Vote<NodeId>),
+pub(super) enum Record {
+    Vote(Vote),
     Entry(Entry),
     /// Everything from this index on is void.
     Cut(u64),
     /// Everything up to here is in the snapshot.
-    Purged(LogId<NodeId>),
-    Committed(Option<LogId<NodeId>>),
+    Purged(LogId),
+    Committed(Option<LogId>),
 }
 
 /// The log of one controller; clones share it.
@@ -53,10 +53,10 @@ struct Kept {
 /// The journal's records folded.
 #[derive(Debug, Default)]
 struct State {
-    vote: Option<Vote<NodeId>>,
+    vote: Option<Vote>,
     entries: BTreeMap<u64, Entry>,
-    purged: Option<LogId<NodeId>>,
-    committed: Option<LogId<NodeId>>,
+    purged: Option<LogId>,
+    committed: Option<LogId>,
 }
 
 impl State {
@@ -85,6 +85,10 @@ impl State {
         }
     }
 
+    fn last(&self) -> Option<LogId> {
+        self.entries.values().next_back().map(|entry| entry.log_id).or(self.purged)
+    }
+
     fn records(&self) -> Vec<Record> {
         let vote = self.vote.map(Record::Vote);
         let purged = self.purged.map(Record::Purged);
@@ -105,6 +109,13 @@ impl Log {
     pub(super) fn is_empty(&self) -> bool {
         let state = self.0.state.lock();
         state.vote.is_none() && state.entries.is_empty() && state.purged.is_none()
+    }
+
+    /// The index of the last entry, if the stored vote makes `id` the leader.
+    pub(super) fn last_index_as_leader(&self, id: NodeId) -> Option<u64> {
+        let state = self.0.state.lock();
+        state.vote.filter(|vote| vote.committed && vote.leader_id.node_id == id)?;
+        Some(state.last()?.index)
     }
 
     /// Writes the records, in the order of the calls, and takes them into account.
@@ -139,64 +150,59 @@ impl RaftLogReader<Types> for Log {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + Send>(
         &mut self,
         range: R,
-    ) -> Result<Vec<Entry>, Failed> {
+    ) -> io::Result<Vec<Entry>> {
         Ok(self.0.state.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.0.state.lock().vote)
     }
 }
 
 impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<Types>, Failed> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let state = self.0.state.lock();
-        let last = state.entries.values().next_back().map(|entry| entry.log_id);
-        let purged = state.purged;
-        Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })
+        Ok(LogState { last_purged_log_id: state.purged, last_log_id: state.last() })
     }
 
     async fn get_log_reader(&mut self) -> Self {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<NodeId>) -> Result<(), Failed> {
-        let written = self.write(vec![Record::Vote(*vote)], true).await;
-        written.map_err(|error| StorageIOError::write_vote(&error).into())
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.write(vec![Record::Vote(*vote)], true).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, Failed> {
-        Ok(self.0.state.lock().vote)
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId<NodeId>>) -> Result<(), Failed> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         // It only spares a start some waiting, so nobody waits for the disk.
-        let written = self.write(vec![Record::Committed(committed)], false).await;
-        written.map_err(|error| StorageIOError::write_logs(&error).into())
+        self.write(vec![Record::Committed(committed)], false).await
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId<NodeId>>, Failed> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.0.state.lock().committed)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), Failed>
+    /// Returns only after the flush, although openraft allows more. After a rollback, release 0.5.0 continues its term as
+    /// the leader, and would reuse the id of an entry that was sent to a follower and then lost here.
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
         let records = entries.into_iter().map(Record::Entry).collect();
-        let written = self.write(records, true).await;
-        let failed = written.as_ref().err().map(|error| StorageIOError::write_logs(error).into());
-        callback.log_io_completed(written);
-        failed.map_or(Ok(()), Err)
+        self.write(records, true).await?;
+        callback.io_completed(Ok(()));
+        Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId<NodeId>) -> Result<(), Failed> {
-        let written = self.write(vec![Record::Cut(log_id.index)], true).await;
-        written.map_err(|error| StorageIOError::write_logs(&error).into())
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.write(vec![Record::Cut(last.next_index())], true).await
     }
 
-    async fn purge(&mut self, log_id: LogId<NodeId>) -> Result<(), Failed> {
-        let written = self.write(vec![Record::Purged(log_id)], true).await;
-        written.map_err(|error| StorageIOError::write_logs(&error).into())
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        self.write(vec![Record::Purged(log_id)], true).await
     }
 }
 
@@ -211,9 +217,23 @@ pub(super) struct Machine {
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Applied {
-    last: Option<LogId<NodeId>>,
-    membership: StoredMembership<NodeId, Member>,
+    last: Option<LogId>,
+    membership: StoredMembership,
     pub(super) groups: Groups,
+}
+
+impl Applied {
+    fn apply(&mut self, entry: Entry) -> Outcome {
+        self.last = Some(entry.log_id);
+        match entry.payload {
+            EntryPayload::Blank => Outcome(Ok(())),
+            EntryPayload::Normal(change) => Outcome(self.groups.apply(&change)),
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                Outcome(Ok(()))
+            }
+        }
+    }
 }
 
 impl Machine {
@@ -234,12 +254,10 @@ impl Machine {
         ))
     }
 
-    #[expect(clippy::result_large_err, reason = "openraft defines the error")]
-    async fn keep(&self, bytes: Vec<u8>) -> Result<(), Failed> {
+    async fn keep(&self, bytes: Vec<u8>) -> io::Result<()> {
         let path = self.path.clone();
         let writing = spawn_blocking(move || write_atomically(&path, &bytes));
-        let written = writing.await.map_err(io::Error::other).flatten();
-        written.map_err(|error| StorageIOError::write_snapshot(None, &error).into())
+        writing.await.map_err(io::Error::other)?
     }
 }
 
@@ -272,96 +290,77 @@ impl Contents {
     }
 }
 
-fn unreadable(error: &serde_json::Error) -> Failed {
-    StorageIOError::read_snapshot(None, error).into()
-}
-
 /// What a snapshot's bytes are a snapshot of.
-#[expect(clippy::result_large_err, reason = "openraft wants its error as it is")]
-fn described(bytes: Vec<u8>) -> Result<Snapshot<Types>, Failed> {
-    let applied: Applied = serde_json::from_slice(&bytes).map_err(|error| unreadable(&error))?;
-    let snapshot_id = applied.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
-    let meta = SnapshotMeta {
-        last_log_id: applied.last,
-        last_membership: applied.membership,
-        snapshot_id,
-    };
-    Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })
+fn described(bytes: Vec<u8>) -> io::Result<Snapshot> {
+    let applied: Applied = serde_json::from_slice(&bytes)?;
+    let meta = SnapshotMeta { last_log_id: applied.last, last_membership: applied.membership };
+    Ok(Snapshot { meta, snapshot: bytes })
 }
 
 impl RaftSnapshotBuilder<Types> for Machine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<Types>, Failed> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let _writing = self.writing.lock().await;
         let applied = self.applied.read().clone();
-        let bytes = serde_json::to_vec(&applied).map_err(|error| unreadable(&error))?;
+        let bytes = serde_json::to_vec(&applied)?;
         self.keep(bytes.clone()).await?;
         described(bytes)
     }
 }
 
 impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(
-        &mut self,
-    ) -> Result<(Option<LogId<NodeId>>, StoredMembership<NodeId, Member>), Failed> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let applied = self.applied.read();
         Ok((applied.last, applied.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Outcome>, Failed>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + Send,
-        I::IntoIter: Send,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + Send,
     {
-        let mut applied = self.applied.write();
-        let outcomes = entries.into_iter().map(|entry| {
-            applied.last = Some(entry.log_id);
-            match entry.payload {
-                EntryPayload::Blank => Outcome(Ok(())),
-                EntryPayload::Normal(change) => Outcome(applied.groups.apply(&change)),
-                EntryPayload::Membership(membership) => {
-                    applied.membership = StoredMembership::new(Some(entry.log_id), membership);
-                    Outcome(Ok(()))
-                }
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcome = self.applied.write().apply(entry);
+            if let Some(responder) = responder {
+                responder.send(outcome);
             }
-        });
-        Ok(outcomes.collect())
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, Failed> {
-        Ok(Box::default())
-    }
-
     async fn install_snapshot(
         &mut self,
-        _: &SnapshotMeta<NodeId, Member>,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), Failed> {
-        let bytes = snapshot.into_inner();
-        let applied = serde_json::from_slice(&bytes).map_err(|error| unreadable(&error))?;
+        _: &SnapshotMetaOf<Types>,
+        bytes: Vec<u8>,
+    ) -> io::Result<()> {
+        let applied = serde_json::from_slice(&bytes)?;
         let _writing = self.writing.lock().await;
         self.keep(bytes).await?;
         *self.applied.write() = applied;
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, Failed> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         match tokio::fs::read(&self.path).await {
             Ok(bytes) => described(bytes).map(Some),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(StorageIOError::read_snapshot(None, &error).into()),
+            Err(error) => Err(error),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use openraft::testing::{StoreBuilder, Suite};
+    use openraft::StorageError;
+    use openraft::testing::log::{StoreBuilder, Suite};
+    use openraft::testing::log_id;
     use tempfile::TempDir;
 
     use super::*;
@@ -369,7 +368,7 @@ mod tests {
     struct Fresh;
 
     impl StoreBuilder<Types, Log, Machine, TempDir> for Fresh {
-        async fn build(&self) -> Result<(TempDir, Log, Machine), Failed> {
+        async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<Types>> {
             // In memory, where there is such a place: the suite syncs some thousand times.
             let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
             let log = Log::open(&folder.path().join("log")).unwrap();
@@ -378,16 +377,16 @@ mod tests {
         }
     }
 
-    #[test]
-    fn it_stores_what_openraft_demands_of_a_store() {
-        Suite::test_all(Fresh).unwrap();
+    #[tokio::test]
+    async fn it_stores_what_openraft_demands_of_a_store() {
+        Box::pin(Suite::test_all(Fresh)).await.unwrap();
     }
 
     #[tokio::test]
     async fn a_snapshot_that_is_built_meanwhile_does_not_replace_the_leaders() {
         let (_folder, _, mut machine) = Fresh.build().await.unwrap();
         for index in 1..50 {
-            let last = Some(LogId { index, ..LogId::default() });
+            let last = Some(log_id::<Types>(1, 1, index));
             let bytes = serde_json::to_vec(&Applied { last, ..Applied::default() }).unwrap();
             let Snapshot { meta, snapshot } = described(bytes).unwrap();
             let mut builder = machine.get_snapshot_builder().await;
