@@ -42,7 +42,7 @@ final class Run {
             commands = null;
             return;
         }
-        ClassLoader loader = new ToolLoader();
+        ClassLoader loader = new ToolLoader(this);
         Class<?> startup = loader.loadClass("org.apache.rocketmq.tools.command.MQAdminStartup");
         main = startup.getMethod("main0", String[].class, loader.loadClass("org.apache.rocketmq.remoting.RPCHook"));
         commands = startup.getDeclaredField("SUB_COMMANDS");
@@ -59,7 +59,8 @@ final class Run {
 
             @Override
             public void write(byte[] bytes, int from, int count) throws java.io.IOException {
-                Run run = CURRENT.get();
+                // The threads of the common fork-join pool inherit nothing, and some commands print there.
+                Run run = CURRENT.get() != null ? CURRENT.get() : ToolLoader.runOfCaller();
                 (run == null ? OUT : run.printed).write(bytes, from, count);
             }
         }, true, StandardCharsets.UTF_8);

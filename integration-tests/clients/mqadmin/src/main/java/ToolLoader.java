@@ -11,6 +11,7 @@ import java.lang.classfile.instruction.InvokeInstruction;
 import java.lang.constant.ClassDesc;
 import java.net.URL;
 import java.net.URLClassLoader;
+import java.util.Objects;
 import java.util.stream.StreamSupport;
 
 /**
@@ -18,11 +19,23 @@ import java.util.stream.StreamSupport;
  * comparison, so this loader redirects RocketMQ's calls of that method to {@link #exit}.
  */
 public final class ToolLoader extends URLClassLoader {
-    ToolLoader() throws IOException {
+    private final Run run;
+
+    ToolLoader(Run run) throws IOException {
         super(new URL[0], ClassLoader.getPlatformClassLoader());
+        this.run = run;
         for (String path : System.getProperty("java.class.path").split(File.pathSeparator)) {
             addURL(new File(path).toURI().toURL());
         }
+    }
+
+    /** The run whose copy of the tool is on this thread's stack, or null. */
+    static Run runOfCaller() {
+        return StackWalker.getInstance(StackWalker.Option.RETAIN_CLASS_REFERENCE).walk(frames -> frames
+            .map(frame -> frame.getDeclaringClass().getClassLoader() instanceof ToolLoader loader ? loader.run : null)
+            .filter(Objects::nonNull)
+            .findFirst()
+            .orElse(null));
     }
 
     /** Ends only the command. */
