@@ -48,6 +48,6 @@ public final class Scenes {
                 }
             }
             receive(simple, behaviour);
-        });
+        }, Thread::startVirtualThread);
     }
 }

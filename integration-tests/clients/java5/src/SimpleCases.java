@@ -206,7 +206,7 @@ final class SimpleCases {
                 } catch (Exception failed) {
                     throw new IllegalStateException(failed);
                 }
-            }));
+            }, Thread::startVirtualThread));
         }
         List<String> all = new ArrayList<>();
         for (CompletableFuture<List<MessageView>> share : shares) {

@@ -80,7 +80,7 @@ final class PullCases {
             } catch (Exception failure) {
                 throw new IllegalStateException(failure);
             }
-        });
+        }, Thread::startVirtualThread);
         Thread.sleep(500);
         Check.that(!waiting.isDone(), "a pull waits while there is nothing");
         stage.producer.send(new Message(topic, "no", Stage.bytes("other")));
