@@ -131,6 +131,8 @@ impl Agreement {
             backoff: Some("500ms 500ms 500ms".to_owned()),
             // `resume_leading` does this, and does not depose a successor.
             enable_leader_restore: Some(false),
+            // A follower that is restored from a volume snapshot must not stay behind until the next election.
+            allow_log_reversion: Some(true),
             ..Default::default()
         };
         let links = Arc::new(Links { members, pool, absences: Mutex::default() });

@@ -344,6 +344,30 @@ async fn a_controller_whose_disk_is_lost_gets_everything_back_before_it_votes() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_controller_whose_older_log_is_restored_catches_up() {
+    let mut controllers = Controllers::start(3).await;
+    let at = controllers.leader(&Pool::new(Shutdown::new())).await;
+    let restored = (at + 1) % 3;
+    let log = controllers.folder.path().join(format!("controller/ferromq-n{restored}/log"));
+    let until_logged = async |text: &str| {
+        let begun = clock::instant();
+        while !String::from_utf8_lossy(&std::fs::read(&log).unwrap()).contains(text) {
+            assert!(begun.elapsed() < Duration::from_secs(20), "the log has no {text}");
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    until_logged("Blank").await;
+    let older = std::fs::read(&log).unwrap();
+    Broker::join(1, &controllers.addresses[at]).await;
+    until_logged("TakeId").await;
+
+    controllers.stop_one(restored).await;
+    std::fs::write(&log, older).unwrap();
+    controllers.start_one(restored).await;
+    until_logged("TakeId").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_controller_alone_keeps_what_it_knows() {
     let mut controllers = Controllers::start(1).await;
     let pool = Pool::new(Shutdown::new());
