@@ -64,6 +64,7 @@ impl Stage {
 }
 
 /// A request about this topic and this group, as clients send it.
+#[expect(clippy::too_many_lines, reason = "it is a table with a row for each kind of request")]
 fn request(code: Code, topic: &str, group: &str) -> Command<'static> {
     let fields = |pairs: &[(&str, &str)]| {
         pairs.iter().fold(Fields::default(), |fields, (name, value)| fields.with(name, value))

@@ -48,7 +48,7 @@ pub(super) async fn start(
         // Order numbers continue to grow after a restart.
         let started = clock::instant();
         let first = clock::now_ms().unsigned_abs() / 10 % 1_000_000_000;
-        for count in 0.. {
+        for count in 0..=u64::MAX {
             // Errors are ignored, because the user may delete a topic or stop a broker.
             let _ = place_order(&checkout, first + count, count).await;
             let _ = view_pages(&website, count).await;
