@@ -409,7 +409,8 @@ impl Core {
 
         // A replica must be able to follow a master that has taken a file from its own reserve.
         let borrowed = if log.is_replica { bytes } else { 0 };
-        if !self.allocator.has_space(end) {
+        // A requested file has been claimed already.
+        if !self.allocator.is_requested(end) && !self.allocator.has_space(end) {
             if !self.disk_monitor.claim(bytes, borrowed) {
                 self.disk_monitor.await_file(bytes);
                 return Err(self.explain_full(log, self.disk_monitor.mark_full()));

@@ -59,6 +59,11 @@ impl Allocator {
         state.is_creating || state.ready.as_ref().is_some_and(|ready| ready.base == base)
     }
 
+    /// Whether the log file that starts at `base` is requested, and the thread has not begun with it.
+    pub(crate) fn is_requested(&self, base: u64) -> bool {
+        self.state.lock().wanted.is_some_and(|(wanted, _)| wanted == base)
+    }
+
     /// Returns the prepared log file that starts at `base`, or creates it now. If the disk `has_room`, missing blocks are
     /// allocated in the background. Otherwise the caller waits for them, to learn whether the file fits.
     pub(crate) fn take(&self, base: u64, bytes: u64, has_room: bool) -> io::Result<Arc<Segment>> {
