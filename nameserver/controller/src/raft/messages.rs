@@ -13,7 +13,7 @@ pub(super) struct Envelope {
     pub(super) asked: Asked,
 }
 
-/// Who is meant. Somebody else at the same address refuses.
+/// The intended recipient. Another controller at the same address refuses the request.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum To {
     Name(String),
@@ -28,7 +28,7 @@ pub(super) enum Asked {
     Install(Box<Chunk>),
 }
 
-/// Who a controller is, and the index of the last entry of its log.
+/// The identity of a controller, and the index of the last entry of its log.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Hello {
     pub(super) id: NodeId,

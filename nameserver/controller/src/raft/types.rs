@@ -23,7 +23,7 @@ pub(crate) struct Member {
     pub(crate) address: String,
 }
 
-/// What became of a change that was agreed on.
+/// The result of applying a committed change.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outcome(pub(crate) Result<(), Refused>);
 

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use crate::profile::Profile;
 use crate::session::Session;
 
-/// Longer client ids are told apart only by their beginning.
+/// Only this many leading characters of a client id are compared.
 const CLIENT_ID_CHARS_MAX: usize = 256;
 
 /// The open connections of a proxy. The key is the address of the session in memory, because a
