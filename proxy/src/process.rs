@@ -52,6 +52,8 @@ pub struct Running {
     pub routes: Routes,
     serving: JoinSet<()>,
     renewing: JoinHandle<()>,
+    /// It is cancelled after the first report to the brokers.
+    announced: Shutdown,
     /// Ends renewals, when nobody acknowledges anything any more.
     served: DropGuard,
     /// Ends our own connections, after everything that may use them.
@@ -213,10 +215,17 @@ fn serve(
     }
     serving.spawn(catalog_api::register_formats(catalogs.clone()));
     serving.spawn(catalog_api::sample_periodically(catalogs));
-    serving.spawn(
-        reports::run(proxy.clone(), events, kafka, addresses.clone(), urls, shutdown.clone())
-            .boxed(),
+    let announced = shutdown.child_token();
+    let reporting = reports::run(
+        proxy.clone(),
+        events,
+        kafka,
+        addresses.clone(),
+        urls,
+        announced.clone(),
+        shutdown.clone(),
     );
+    serving.spawn(reporting.boxed());
     serving.spawn(proxy_gateway::members::report(gateway.clone(), shutdown).boxed());
     proxy.health.started();
     let served = Shutdown::new();
@@ -229,6 +238,7 @@ fn serve(
         routes,
         serving,
         renewing,
+        announced,
         served: served.drop_guard(),
         calls: None,
         _workers: workers.clone(),
@@ -332,6 +342,11 @@ fn advertised(text: &str) -> anyhow::Result<protocol::grpc::Endpoints> {
 }
 
 impl Running {
+    /// Waits for the first report to the brokers, by which the command line finds this proxy.
+    pub async fn announced(&self) {
+        self.announced.cancelled().await;
+    }
+
     /// Passes the brokers' notices to clients and reports the clients, until `shutdown`.
     fn follow_brokers(
         &mut self,

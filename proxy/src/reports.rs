@@ -86,12 +86,14 @@ struct Reporter {
     turn: usize,
 }
 
+/// Cancels `announced` after the first attempt.
 pub(crate) async fn run(
     proxy: Arc<Proxy>,
     events: Option<Arc<Events>>,
     kafka: Option<Arc<kafka::Server>>,
     addresses: Vec<SocketAddr>,
     urls: Vec<String>,
+    announced: Shutdown,
     shutdown: Shutdown,
 ) {
     let report = ProxyReport {
@@ -118,6 +120,8 @@ pub(crate) async fn run(
     };
     reporter.record(ChangeRecord::PROXY_START, reporter.proxy.gateway.started_ms);
     let reporting = async {
+        reporter.send_report(true).await;
+        announced.cancel();
         loop {
             let pause_ms = PERIOD_MS - (clock::now_ms() + PERIOD_MS / 2).rem_euclid(PERIOD_MS);
             tokio::time::sleep(Duration::from_millis(pause_ms.cast_unsigned())).await;
@@ -179,15 +183,19 @@ impl Reporter {
             ProxyUpdate { report: Some(self.report.clone()), is_last, ..ProxyUpdate::default() };
         let brokers = self.brokers().await;
         let body = serde_json::to_vec(&update).unwrap_or_default();
-        // The command line finds a proxy by its report, so the report stays due until there is a broker.
-        self.reported = (!brokers.is_empty() || !self.unsupported.is_empty()).then(clock::instant);
+        let started = clock::instant();
         let sends: Vec<_> =
             brokers.iter().map(|broker| send(&self.proxy, broker, body.clone())).collect();
-        for (broker, result) in brokers.iter().zip(join_all(sends).await) {
-            if result == Outcome::Unsupported {
+        let outcomes = join_all(sends).await;
+        for (broker, outcome) in brokers.iter().zip(&outcomes) {
+            if *outcome == Outcome::Unsupported {
                 self.unsupported.insert(broker.clone(), clock::instant());
             }
         }
+
+        // The command line finds a proxy by its report, so the report stays due until a broker has answered.
+        let is_answered = outcomes.contains(&Outcome::Received) || !self.unsupported.is_empty();
+        self.reported = is_answered.then_some(started);
     }
 
     /// Sends the new counts and changes to one master. If it refuses them, the next call tries another master.

@@ -129,6 +129,7 @@ pub(crate) async fn standalone_then(
     shutdown.run_until_cancelled(first_attempt(&broker.broker, &here.to_string())).await;
     // What the proxy still has to answer needs the broker: it is told to end first.
     let proxy = proxy::process::start_local(proxy, &broker, shutdown)?;
+    proxy.announced().await;
     let labels = Metrics::labels(&broker.broker.config.load());
     monitoring.watch_broker(labels, broker.current.clone(), None);
     monitoring.watch_nameserver(&nameserver);
