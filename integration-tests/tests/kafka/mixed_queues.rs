@@ -16,7 +16,7 @@ use protocol::record::{Record, sys_flag};
 use protocol::request::RequestCode;
 
 use crate::changes::RETIRE;
-use crate::client::{Client, record, retry};
+use crate::client::{Client, plain, record, retry};
 use crate::groups::OUTSIDER;
 use crate::setup::Site;
 
@@ -227,6 +227,40 @@ fn a_mirror_keeps_all_records_of_batches_and_copies_none_again_after_a_retiremen
     let has_last = |all: &Vec<String>| all.contains(&value(END));
     let copies = wait_until("the last copy", || Some(standby.shell.read("t")).filter(has_last));
     assert_eq!(copies.len() as i64, END + 1);
+}
+
+#[test]
+#[ignore = "needs half a minute"]
+fn a_mirror_continues_a_compacted_topic_after_a_retirement_and_translates_earlier_offsets() {
+    let mut site = Site::cluster(1, 1);
+    let standby = Site::standalone(&[]);
+    let mut client = site.client();
+    retry(|| client.create("t", 1, &[("cleanup.policy", "compact")]));
+    let produce = |client: &mut Client, offset| {
+        let same_key = batch::Record { key: Some("k".into()), ..record(value(offset)) };
+        assert_eq!(
+            retry(|| client.produce("t", 0, plain(std::slice::from_ref(&same_key)))),
+            offset
+        );
+    };
+    (0..6).for_each(|offset| produce(&mut client, offset));
+    retry(|| client.commit(OUTSIDER, "t", 0, 1));
+    let from = format!("--from-site a --from-nameserver {} --to-site b", site.shell.nameserver);
+    let proxy = standby.shell.proxy;
+    standby.shell.ok(&format!("mirror create m {from} --topics t --groups * --proxy {proxy}"), "");
+    let mut copies = standby.client();
+    wait_until("the copies", || copies.offset("t", 0, -1) == Ok(6));
+
+    site.brokers.push(site.start_broker(1));
+    site.shell.ok(RETIRE, "");
+    produce(&mut client, 6);
+    wait_until("the last copy", || copies.values("t", 0).contains(&value(6)));
+    assert_eq!(copies.values("t", 0), values(0..7));
+
+    // The copies before this offset name the retired group.
+    retry(|| client.commit(OUTSIDER, "t", 0, 4));
+    let offset = |copies: &mut Client| copies.committed(Some("t")).unwrap_or_default();
+    wait_until("the translated offset", || offset(&mut copies).starts_with('4'));
 }
 
 #[test]

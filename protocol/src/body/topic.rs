@@ -26,6 +26,12 @@ impl TopicConfig {
         crate::attributes::is_compacted(&self.attributes)
     }
 
+    /// Whether Kafka clients rely on the offsets of this topic.
+    pub fn has_kafka_clients(&self) -> bool {
+        use crate::attributes::{KAFKA_ID, KEY_PARTITIONER};
+        [KAFKA_ID, KEY_PARTITIONER].iter().any(|name| self.attributes.contains_key(*name))
+    }
+
     /// Whether the batch of a RocketMQ producer is stored as one record.
     pub fn keeps_batches_whole(&self) -> bool {
         self.attributes.get(crate::attributes::QUEUE_TYPE).is_some_and(|kind| kind == "BatchCQ")

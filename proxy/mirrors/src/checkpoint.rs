@@ -65,6 +65,10 @@ pub struct Checkpoint {
     /// Set in the value that stays on the earlier broker, which then no longer changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub handed_to: Option<String>,
+    /// The broker groups that had the source queue, with the same offsets, before a retirement moved it. The marks of
+    /// earlier copies name them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier_sources: Vec<String>,
 }
 
 /// The target queue that a retirement has replaced.
@@ -152,6 +156,15 @@ impl Checkpoint {
             former: self.former.clone().map(|it| Former { until: it.until.min(offset), ..it }),
             ..self.clone()
         }
+    }
+
+    /// Returns the checkpoint for the same queue after it has left the source group `broker`.
+    #[must_use]
+    pub fn after_move_from(&self, broker: &str) -> Self {
+        let mut earlier_sources = self.earlier_sources.clone();
+        earlier_sources.push(broker.to_owned());
+        // Moved messages have new store times, so the last one would look replaced.
+        Self { earlier_sources, last: None, ..self.clone() }
     }
 
     /// Describes the block for an operator, or returns `None` if there is none.

@@ -91,7 +91,7 @@ async fn switch<'t>(
     }
     copy(mover, &ready).await?;
     let mut copies = BTreeMap::new();
-    for topic in ready.iter().filter(|it| !kafka::is_used(it)) {
+    for topic in ready.iter().filter(|it| !it.has_kafka_clients()) {
         copies.insert(&topic.topic_name, offsets_of(source, topic).await?);
     }
     set(source, &ready, |_| 0).await?;
@@ -101,7 +101,7 @@ async fn switch<'t>(
         offsets = source.offsets().await?;
     }
     let mut first_offsets = Vec::new();
-    for topic in ready.iter().filter(|it| kafka::is_used(it)) {
+    for topic in ready.iter().filter(|it| it.has_kafka_clients()) {
         for group in offsets.remove(&topic.topic_name).unwrap_or_default().into_keys() {
             first_offsets.push(kafka::offsets(source, topic, group).await?);
         }
@@ -128,7 +128,7 @@ async fn switch<'t>(
 async fn copy(mover: &Mover, topics: &[&TopicConfig]) -> Result<(), Error> {
     for topic in topics {
         for queue in (0..topic.read_queue_nums).map(|id| (topic.topic_name.as_str(), id)) {
-            if kafka::is_used(topic) {
+            if topic.has_kafka_clients() {
                 Box::pin(kafka::copy(mover, queue)).await?;
                 continue;
             }

@@ -3,7 +3,6 @@
 
 use std::net::SocketAddr;
 
-use protocol::attributes::{KAFKA_ID, KEY_PARTITIONER};
 use protocol::body::TopicConfig;
 use protocol::body::scaling::{Dependents, FirstOffsets, ImportCursor};
 use protocol::fields::Fields;
@@ -27,15 +26,11 @@ use crate::hazard::Hazard;
 
 const READ_BYTES: u32 = 256 << 10;
 
-pub(super) fn is_used(topic: &TopicConfig) -> bool {
-    [KAFKA_ID, KEY_PARTITIONER].iter().any(|it| topic.attributes.contains_key(*it))
-}
-
 /// The effects of a group's retirement that Kafka clients do not expect. Fails if the groups cannot carry it out.
 pub(super) async fn hazards(source: &Group, target: &Group) -> Result<Vec<Hazard>, Error> {
     let mut all = source.topics().await?.topic_config_table;
     let mut left = Vec::new();
-    all.retain(|topic, it| is_used(it) && !is_of_group(topic));
+    all.retain(|topic, it| it.has_kafka_clients() && !is_of_group(topic));
     for Group { cluster, address, .. } in
         if all.is_empty() { Vec::new() } else { vec![source, target] }
     {

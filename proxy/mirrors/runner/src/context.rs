@@ -6,6 +6,7 @@ use std::sync::Arc;
 use mirror::checkpoint::Former;
 use mirror::definition::{Definition, Side};
 use mirror::map::Retired;
+use mirror::mark::Place;
 use mirror::names;
 use mirror::report::ProblemKind;
 use parking_lot::Mutex;
@@ -69,6 +70,12 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    /// Whether a mark names the source queue, on its present broker group or on one of the `earlier` ones.
+    pub(crate) fn is_source(&self, context: &Context, from: Place<'_>, earlier: &[String]) -> bool {
+        (from.site, from.queue) == (context.source.name(), self.source.id)
+            && (from.broker == self.source.broker || earlier.iter().any(|name| name == from.broker))
+    }
+
     /// The queue that received the copies before a retirement at the target.
     pub(crate) fn former(&self, former: &Former) -> Queue {
         let topic = self.target.topic.clone();

@@ -11,6 +11,7 @@ mod continuity;
 mod fetch;
 mod history;
 mod lost;
+pub(crate) mod moved;
 mod opening;
 mod outages;
 mod outcome;

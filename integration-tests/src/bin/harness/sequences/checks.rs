@@ -150,7 +150,6 @@ fn records(site: &mut Site, topic: &mut Topic) -> Result<()> {
     let pulled = site.client.numbers(topic.kind.name)?;
     let mut fetched = kafka::numbers(&mut site.proxies, topic)?;
     fetched.retain(|it| topic.kind.sending != Sending::Keyed || pulled.contains(it));
-    fetched.dedup_by(|next, previous| next == previous && *next <= topic.kafka.copied_twice);
     same(&format!("a Kafka consumer of {}", topic.kind.name), &fetched, &pulled)
 }
 

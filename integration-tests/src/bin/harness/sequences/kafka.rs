@@ -17,8 +17,6 @@ use crate::soak::ledger::{Stamp, Violation};
 
 const OPEN_MS: i64 = 3000;
 const BATCH_RECORDS_MAX: usize = 3;
-/// Stands for the offsets of a record of which only the partition is checked.
-const ANY_OFFSET: i64 = -1;
 
 /// Repeats the last batch, and sends the next one. A failed send is repeated before any other.
 pub(crate) fn send(proxies: &mut Proxies, topic: &mut Topic) -> Result<()> {
@@ -172,7 +170,6 @@ fn read(
         let Body { number, .. } = serde_json::from_slice(&value.unwrap_or_default())?;
         let is_open = !state.is_ending && state.open.iter().any(|it| it.number == number);
         ensure!(!is_open, "record {number} is visible before its commit");
-        let offset = if number > state.copied_twice { offset } else { ANY_OFFSET };
         check_place(&mut state.places, number, (partition, offset))?;
         numbers.push(number);
     }

@@ -22,8 +22,6 @@ pub(crate) struct Topic {
     pub(crate) before_mirror: u64,
     /// The messages up to this number were sent before the last removal of messages or queues.
     pub(crate) before_removal: u64,
-    /// A mirror may have copied the values up to this number twice, because a retirement has moved their compacted topic.
-    before_move: u64,
     pub(crate) open_transactions: Vec<Transaction>,
     pub(crate) paths: Vec<Path>,
     pub(crate) kafka: KafkaState,
@@ -51,8 +49,6 @@ pub(crate) struct KafkaState {
     pub(crate) transactions: u64,
     /// The partition and the offset of each record.
     pub(crate) places: BTreeMap<u64, (i32, i64)>,
-    /// The records up to this number may have several offsets in their partition.
-    pub(crate) copied_twice: u64,
     pub(crate) failure: Option<String>,
 }
 
@@ -107,7 +103,6 @@ impl Topic {
             checked: 0,
             before_mirror: 0,
             before_removal: 0,
-            before_move: 0,
             open_transactions,
             paths,
             kafka: KafkaState::new(kind),
@@ -118,16 +113,8 @@ impl Topic {
     /// The topic has other queues now, because it was created again or the clients use the other site.
     pub(crate) fn restart(&mut self) {
         self.places.clear();
-        let failure = self.kafka.failure.take();
-        let copied_twice = self.before_move;
-        self.kafka = KafkaState { copied_twice, failure, ..KafkaState::new(self.kind) };
-    }
-
-    /// A mirror copies a compacted topic again after a retirement at its source.
-    pub(crate) fn allow_second_copies(&mut self) {
-        if self.kind.sending == Sending::Keyed {
-            self.before_move = self.count();
-        }
+        self.kafka =
+            KafkaState { failure: self.kafka.failure.take(), ..KafkaState::new(self.kind) };
     }
 
     /// Notes the place of a message, which must be the known one. Only a static topic keeps it on another broker group.
@@ -347,17 +334,6 @@ mod tests {
             let mut topic = topic(name);
             topic.locate(1, place("a", 5)).unwrap();
             assert_eq!(topic.locate(1, place(broker, offset)).is_ok(), expected, "{name} {broker}");
-        }
-    }
-
-    #[test]
-    fn only_a_compacted_topic_has_second_copies_and_only_at_the_other_site() {
-        for (name, expected) in [("kafka-compacted", 4), ("kafka-static", 0)] {
-            let mut topic = topic(name);
-            topic.allow_second_copies();
-            assert_eq!(topic.kafka.copied_twice, 0, "{name}");
-            topic.restart();
-            assert_eq!(topic.kafka.copied_twice, expected, "{name}");
         }
     }
 

@@ -20,12 +20,13 @@ use crate::held;
 /// The number of messages at the end of the target queue in which a copy is looked for.
 const SEARCHED_MAX: i64 = 1024;
 const PULL_MESSAGES: i64 = 32;
-const PULL_BYTES: usize = 256 << 10;
+pub(super) const PULL_BYTES: usize = 256 << 10;
 
 /// A copy in the target queue.
-struct Found {
-    source_offset: i64,
-    body: Vec<u8>,
+pub(super) struct Found {
+    pub(super) source_offset: i64,
+    pub(super) born_ms: i64,
+    pub(super) body: Vec<u8>,
 }
 
 /// Fails if a queue that has no checkpoint would copy a message for the second time by beginning at
@@ -35,7 +36,7 @@ pub(super) async fn refuse_second_copy(
     link: &Link,
     first: i64,
 ) -> Result<(), Fault> {
-    let copy = match newest_copy(context, link).await {
+    let copy = match newest_copy(context, link, &[]).await {
         Ok(Some(copy)) if copy.source_offset >= first => copy,
         Ok(_) => return Ok(()),
         // A target that cannot be read can still receive copies.
@@ -73,13 +74,16 @@ fn is_unreadable(failed: &Failed) -> bool {
 
 /// Returns the last copy of the source queue that the target has stored since the mirror was
 /// created.
-async fn newest_copy(context: &Context, link: &Link) -> Result<Option<Found>, Failed> {
+pub(super) async fn newest_copy(
+    context: &Context,
+    link: &Link,
+    earlier_sources: &[String],
+) -> Result<Option<Found>, Failed> {
     let Queue { topic, broker, id } = &link.target;
     let request = GetMaxOffset { topic: topic.clone(), queue_id: *id, committed: true };
     let end = context.target.ask(broker, &request).await?.0.offset;
     let target = Source::target(context, link);
     let created_ms = context.mirror.identity.created_ms;
-    let own = (context.source.name(), link.source.broker.as_str(), link.source.id);
 
     // For a new mirror, the last message is usually old enough to end the search.
     let mut until = end;
@@ -97,9 +101,11 @@ async fn newest_copy(context: &Context, link: &Link) -> Result<Option<Found>, Fa
                 if record.store_timestamp < created_ms {
                     is_complete = true;
                 } else if let Some(place) = place
-                    && (place.site, place.broker, place.queue) == own
+                    && link.is_source(context, place, earlier_sources)
                 {
-                    found = Some(Found { source_offset: place.offset, body: record.body.to_vec() });
+                    let born_ms = record.born_timestamp;
+                    let body = record.body.to_vec();
+                    found = Some(Found { source_offset: place.offset, born_ms, body });
                 }
             }
             next = if response.next > next { response.next } else { until };

@@ -6,6 +6,7 @@ use backend::Failed;
 use futures_util::future::join_all;
 use mirror::map::{Place, QueueMap};
 use mirror::mark::Mark;
+use protocol::body::TopicConfig;
 use protocol::reply::ReplyCode;
 use worker::{Queue, topics};
 
@@ -13,6 +14,7 @@ use super::catalog::Found;
 use super::target;
 use crate::checkpoints;
 use crate::context::{Context, Link};
+use crate::copy::moved::continue_checkpoint;
 use crate::{gauge, registration};
 
 const PULLS_AT_ONCE: usize = 16;
@@ -115,7 +117,8 @@ async fn settled_ms(context: &Context, broker: &str, map: &QueueMap) -> worker::
 }
 
 /// Gives the queues of a compacted topic that has moved the targets of its former queues, so that each key stays in its
-/// queue. The values are copied again, and replace the earlier copies.
+/// queue. A topic of Kafka clients keeps its offsets, so its copy continues. The values of another topic are copied again,
+/// and replace the earlier copies.
 async fn follow_compacted(
     context: &Context,
     found: &Found,
@@ -130,9 +133,8 @@ async fn follow_compacted(
     }
     let config = target::config(site, &map.source, found).await.map_err(|it| site.describe(&it))?;
     // RocketMQ can have such a topic on several brokers.
-    if config.is_none_or(|it| !it.is_compacted())
-        || !site.kind(broker).await.map_err(|it| site.describe(&it))?.stores_copies
-    {
+    let Some(config) = config.filter(TopicConfig::is_compacted) else { return Ok(()) };
+    if !site.kind(broker).await.map_err(|it| site.describe(&it))?.stores_copies {
         return Ok(());
     }
     for place in unmapped {
@@ -145,6 +147,10 @@ async fn follow_compacted(
         let link = Link { source: queue(&map.source, from), target: queue(&map.target, to) };
         // An old value that is still on its way must not replace a new one.
         checkpoints::interrupt(context, &link).await?;
+        if config.has_kafka_clients() {
+            let moved = Link { source: queue(&map.source, &place), target: link.target.clone() };
+            continue_checkpoint(context, &link, &moved).await?;
+        }
         map.removed.retain(|it| it != from);
         *from = place;
     }

@@ -50,7 +50,8 @@ impl Reader for LinkReader<'_> {
 
         Ok(match pulled {
             Ok(records) => {
-                let describe = |record| self.describe(side, site, queue, &record);
+                let earlier = round.checkpoint(link).await?.earlier_sources;
+                let describe = |record| self.describe(side, (site, queue), &earlier, &record);
                 Page::Messages(topics::decode(&records).map(describe).collect())
             }
             Err(end) => Page::End(end),
@@ -59,14 +60,17 @@ impl Reader for LinkReader<'_> {
 }
 
 impl LinkReader<'_> {
-    fn describe(&self, side: Side, site: &Site, queue: &Queue, record: &Record<'_>) -> Message {
+    fn describe(
+        &self,
+        side: Side,
+        (site, queue): (&Site, &Queue),
+        earlier_sources: &[String],
+        record: &Record<'_>,
+    ) -> Message {
         let context = self.round.context;
-        let source = &self.link.source;
         let mark = Mark::of(record);
-        let hop = mark.filter(|Mark { from, .. }| {
-            side == Side::Target
-                && (from.site, from.broker, from.queue)
-                    == (context.source.name(), &source.broker, source.id)
+        let hop = mark.filter(|mark| {
+            side == Side::Target && self.link.is_source(context, mark.from, earlier_sources)
         });
 
         // The copy of a dead letter names the place that it had before a retirement moved it.

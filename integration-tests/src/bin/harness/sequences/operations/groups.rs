@@ -53,9 +53,6 @@ pub(super) fn retire(world: &mut World) -> Result<()> {
         return Err(error);
     }
     world.site().remove_group(&group);
-    if world.standby().is_some() {
-        world.topics.iter_mut().for_each(Topic::allow_second_copies);
-    }
     Ok(())
 }
 
