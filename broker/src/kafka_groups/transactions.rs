@@ -9,7 +9,7 @@ use broker_state::kafka_groups::{Entry, Table};
 use coordinator::Group;
 use coordinator::transactions::{Call, Error, Reply, Request, State, Transaction};
 use protocol::body::OpenTransaction;
-use protocol::kafka::{COORDINATOR_TOPIC, LOST_STATE, staged_topic, stored_group};
+use protocol::kafka::{COORDINATOR_TOPIC, LOST_STATE, producers_topic, staged_topic, stored_group};
 use protocol::reply::Refusal;
 use tracing::{error, warn};
 
@@ -75,20 +75,28 @@ pub(super) fn step(
     stored::save_transactions(broker, table).map(|()| reply)
 }
 
-/// The keys of the staged pieces, without their indexes. It blocks.
+/// The keys of the producers' states that have staged pieces. It blocks.
 pub(super) fn staged(broker: &Broker) -> Result<Vec<String>, Refusal> {
-    let topic = staged_topic(&broker.config.load().name);
-    let mut all = HashSet::<Vec<u8>>::new();
-    for (_, queue) in broker.store.queues_of(&topic) {
+    let group = &broker.config.load().name;
+    let keys_of = |queue| {
         let keys = broker.state.compaction.keys(queue);
-        catch_up(&broker.store, queue, &keys, || !broker.shutdown.is_cancelled())
-            .map_err(unreadable)?;
-        for (key, _) in keys.lock().values() {
-            let state = &key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)];
-            if all.len() < STAGED_MAX && !all.contains(state) {
-                all.insert(state.to_vec());
-            }
+        let read = catch_up(&broker.store, queue, &keys, || !broker.shutdown.is_cancelled());
+        read.map(|_| keys).map_err(unreadable)
+    };
+    let mut all = HashSet::<Vec<u8>>::new();
+    let mut add = |state: &[u8]| {
+        if all.len() < STAGED_MAX && !all.contains(state) {
+            all.insert(state.to_vec());
         }
+    };
+
+    for (_, queue) in broker.store.queues_of(&staged_topic(group)) {
+        for (key, _) in keys_of(queue)?.lock().values() {
+            add(&key[..key.iter().rposition(|byte| *byte == b'/').unwrap_or(0)]);
+        }
+    }
+    for (_, queue) in broker.store.queues_of(&producers_topic(group)) {
+        keys_of(queue)?.lock().with_piece().for_each(&mut add);
     }
     Ok(all.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect())
 }

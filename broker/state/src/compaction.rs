@@ -14,7 +14,8 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use keys::{Expected, Keys, Location};
 use parking_lot::Mutex;
-use protocol::kafka::{STAGED_PREFIX, staging};
+use protocol::kafka::producer_state::FirstPiece;
+use protocol::kafka::{PRODUCERS_PREFIX, STAGED_PREFIX, staging};
 use protocol::properties::{self, name as property};
 use protocol::record::{Record, sys_flag, tags_code};
 use protocol::reply::{Refusal, ReplyCode};
@@ -127,7 +128,7 @@ impl Compaction {
         let keys = self.keys(queue);
         let mut keys = keys.lock();
         keys.keep(offset, key_of(&record), record.is_tombstone(), location);
-        delete_pieces(&mut keys, offset, &record);
+        see_pieces(&mut keys, offset, &record);
         Ok(())
     }
 
@@ -374,20 +375,20 @@ pub fn key_of<'r>(record: &Record<'r>) -> &'r [u8] {
 /// Reports a confirmed record to the keys of its queue.
 #[inline]
 fn see(keys: &mut Keys, offset: i64, record: &Record<'_>) {
-    let is_tombstone = record.is_tombstone();
-    keys.saw(offset, key_of(record), is_tombstone);
-    if is_tombstone {
-        delete_pieces(keys, offset, record);
-    }
+    keys.saw(offset, key_of(record), record.is_tombstone());
+    see_pieces(keys, offset, record);
 }
 
-/// Applies a record if it is the one tombstone for all pieces of a Kafka transaction.
-fn delete_pieces(keys: &mut Keys, offset: i64, record: &Record<'_>) {
+/// Applies a record if it has the first piece of a Kafka transaction, or is the one tombstone for all others.
+#[inline]
+fn see_pieces(keys: &mut Keys, offset: i64, record: &Record<'_>) {
     if record.topic.starts_with(STAGED_PREFIX)
         && record.is_tombstone()
         && let Some(mut pieces) = staging::deleted_keys(key_of(record))
     {
         keys.delete_covered(offset, key_of(record), &mut pieces);
+    } else if record.topic.starts_with(PRODUCERS_PREFIX) && FirstPiece::of(record.body).is_some() {
+        keys.saw_piece(offset, key_of(record));
     }
 }
 

@@ -16,6 +16,7 @@ use kafka_protocol::error::ResponseError::*;
 use protocol::header::pull::PullMessage;
 use protocol::kafka::batch::{self, Record};
 use protocol::kafka::codec::Codec;
+use protocol::kafka::producer_state::FirstPiece;
 use protocol::properties;
 use protocol::record::Record as Stored;
 
@@ -39,18 +40,20 @@ fn staged(site: &Site, producer: &Producer) -> usize {
 
 fn staged_on(nameserver: SocketAddr, group: &str, producer: &Producer) -> usize {
     let mut wire = Wire::connect(master_address_of(nameserver, group).unwrap()).unwrap();
-    let topic = format!("KAFKA_STAGED_{group}");
-    let prefix = format!("{}/t/0/", producer.id.0);
+    let state_key = format!("{}/t/0", producer.id.0);
+    let prefix = format!("{state_key}/");
+    let topics = ["KAFKA_STAGED", "KAFKA_PRODUCERS"].map(|kind| format!("{kind}_{group}"));
     let mut count = 0;
-    for queue_id in 0..8 {
+    for (topic, queue_id) in topics.iter().flat_map(|topic| (0..8).map(move |id| (topic, id))) {
         let mut offset = 0;
         loop {
-            let pull = PullMessage::everything("readers", &topic, queue_id, offset, 1000);
+            let pull = PullMessage::everything("readers", topic, queue_id, offset, 1000);
             let reply = wire.call(integration_tests::ask::request(&pull)).unwrap();
             let mut records = &reply.body[..];
             while let Ok((record, size)) = Stored::decode(records) {
                 let key = properties::get_str(record.properties, "KEYS").unwrap();
                 count += usize::from(key.starts_with(&prefix) && !record.is_tombstone());
+                count += usize::from(key == state_key && FirstPiece::of(record.body).is_some());
                 records = &records[size..];
             }
 
@@ -217,11 +220,12 @@ fn every_request_needs_its_permission_and_an_open_transaction_belongs_to_its_use
         let sees = [it.state().is_ok(), it.client.transactions("Ongoing").contains(&first.name)];
         assert_eq!(sees, [name == "Get"; 2]);
     }
-    let line = "sub KAFKA_STAGED_broker-a --since start --no-follow";
-    assert!(printed(&site.shell.run(line, "")).contains("private"));
+    let line = |topic| format!("sub {topic}_broker-a --since start --no-follow");
+    assert!(printed(&site.shell.run(&line("KAFKA_PRODUCERS"), "")).contains("private"));
     let shell = |name| Shell { user: Some((name, "secret")), ..site.shell };
-    let denied = printed(&shell("Sub").run(line, ""));
-    assert!(denied.contains("only a super user"), "{denied}");
+    for topic in ["KAFKA_STAGED", "KAFKA_PRODUCERS"] {
+        shell("Sub").fails(&line(topic), "", &["only a super user"]);
+    }
     shell("Pub").fails("pub KAFKA_COORDINATOR -k key", "forged", &["only a super user"]);
 }
 

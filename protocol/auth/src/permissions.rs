@@ -265,10 +265,10 @@ pub(crate) fn authorize<'e>(
 /// Whether a permission would read the staged batches of Kafka transactions, or forge them or their state.
 fn reaches_staged(Named { kind, name }: Named<'_>, any: &[Action]) -> bool {
     use kafka::{COORDINATOR_TOPIC, PRODUCERS_PREFIX, STAGED_PREFIX};
-    let reaches = if name.starts_with(STAGED_PREFIX) {
+    let reaches = if name.starts_with(STAGED_PREFIX) || name.starts_with(PRODUCERS_PREFIX) {
         any.iter().any(|it| matches!(it, Action::Pub | Action::Sub | Action::Get))
     } else {
-        (name.starts_with(PRODUCERS_PREFIX) || name == COORDINATOR_TOPIC) && any == [Action::Pub]
+        name == COORDINATOR_TOPIC && any == [Action::Pub]
     };
     reaches && kind == Kind::Topic
 }

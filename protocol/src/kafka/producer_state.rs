@@ -51,7 +51,7 @@ fn is_zero(number: &u32) -> bool {
 }
 
 /// The [pieces](super::staging) of a transaction on one broker group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Staged {
     /// The number of the transaction.
     pub number: u64,
@@ -60,6 +60,26 @@ pub struct Staged {
     /// How many of the last pieces the stored state does not count.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unsaved: u32,
+    /// The piece 0 is a [`FirstPiece`] in the record of this state.
+    #[serde(default, rename = "hasFirst", skip_serializing_if = "std::ops::Not::not")]
+    pub has_first: bool,
+}
+
+/// The first batch of a transaction, stored behind the state that opens the transaction. The next
+/// state replaces it, so it needs neither a record nor a tombstone of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FirstPiece<'a> {
+    /// The flag that a record of this piece would have.
+    pub flag: i32,
+    pub body: &'a [u8],
+}
+
+impl<'a> FirstPiece<'a> {
+    /// The piece in a value of the topic of producers.
+    #[inline]
+    pub fn of(value: &'a [u8]) -> Option<Self> {
+        packed::split(value).map(|(_, piece)| piece)
+    }
 }
 
 /// The batches of the producer's last transaction. They are stored as numbered pieces, usually one
@@ -307,9 +327,21 @@ impl State {
         packed.flatten().unwrap_or_else(|| self.encode())
     }
 
+    /// The value with the first piece, or `None` if the binary form cannot express the state.
+    pub fn stored_with(&self, piece: FirstPiece<'_>, group: &str) -> Option<Vec<u8>> {
+        packed::pack(self, group).map(|state| packed::join(&state, piece))
+    }
+
     /// Reads a value from the topic of `group`.
     pub fn decode(value: &[u8], group: &str) -> serde_json::Result<Self> {
-        packed::unpack(value, group).map_or_else(|| serde_json::from_slice(value), Ok)
+        let parts = packed::split(value);
+        let Some(mut state) = packed::unpack(parts.map_or(value, |(state, _)| state), group) else {
+            return serde_json::from_slice(value);
+        };
+        if let Some(staged) = &mut state.staged {
+            staged.has_first = parts.is_some();
+        }
+        Ok(state)
     }
 
     /// The JSON, which is a valid value at every level and in every broker group.
@@ -357,7 +389,7 @@ mod tests {
         let transaction = Some(Staging { number: 5, next_offset: 70, ..Staging::default() });
         let mut written = State { transaction, ..State::default() };
         assert_eq!(written.stage(1, batch(i32::MAX - 2, 2), 3), 70);
-        written.staged = Some(Staged { number: 5, end: 3, unsaved: 0 });
+        written.staged = Some(Staged { number: 5, end: 3, ..Staged::default() });
 
         let mut read = written.clone();
         for (first, count) in [(i32::MAX, 4), (3, 1)] {
@@ -365,7 +397,7 @@ mod tests {
             assert_eq!(read.open_pieces(), read.staged);
             read.count_unsaved(count);
         }
-        written.staged = Some(Staged { number: 5, end: 5, unsaved: 2 });
+        written.staged = Some(Staged { number: 5, end: 5, unsaved: 2, has_first: false });
         assert_eq!(read, written);
         assert_eq!(read.judge(1, batch(3, 1), true), Judgement::Stored(76));
 

@@ -7,6 +7,10 @@
 //! other pieces is 0. One tombstone with the key `STATE_KEY/NUMBER<END` deletes all pieces below
 //! `END`.
 //!
+//! A small first batch is stored in the record of the state instead; see
+//! [`FirstPiece`](super::producer_state::FirstPiece). It becomes a piece if the state is stored again
+//! before the commit has copied it.
+//!
 //! A small batch that continues an open transaction is stored without the producer's state. The
 //! current state is then the stored one plus the pieces behind it, and each change checks that it
 //! knows all of them.

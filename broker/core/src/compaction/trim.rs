@@ -114,7 +114,8 @@ pub(super) fn rewrite(
         NewMessage::plain(broker.store_host, first_ms, if has_expired { &[] } else { old.body });
     let mut batch = Batch::new();
     let properties = &[old.properties];
-    let new = NewMessage { flag: old.flag, reconsume_times: 1, properties, ..plain };
+    let Record { flag, born_host, .. } = old;
+    let new = NewMessage { flag, born_host, reconsume_times: 1, properties, ..plain };
     store.push(&mut batch, queue, &new).map_err(not_pushed)?;
     let condition = Condition { queue, key, expected: Expected::Offset(old.queue_offset) };
     match compaction.append(store, &mut batch, &condition, now_ms) {

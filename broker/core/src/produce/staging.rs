@@ -11,7 +11,7 @@ use broker_state::error::{illegal, unreadable};
 use protocol::enforcement;
 use protocol::frame::Command;
 use protocol::kafka::producers_topic;
-use protocol::kafka::staging::{self, Action, Change, Read, STEP_BYTES_MAX};
+use protocol::kafka::staging::{self, Change, Read, STEP_BYTES_MAX};
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::outbox::Outbox;
 use serde::de::DeserializeOwned;
@@ -41,7 +41,7 @@ pub fn change(context: &Context<'_>, out: &mut Outbox) {
     let is_checked = enforcement::is_checked(request);
     let client = Client { account, address: peer.remote.ip(), is_checked };
 
-    if !matches!(change.action, Action::Commit { .. }) && has_keys(broker, &change.key) {
+    if !change::reads(&change, &batches) && has_keys(broker, &change.key) {
         return match change::apply(broker, &client, change, &batches) {
             Ok(applied) => match respond(broker, applied) {
                 (reply, None) => out.now.answer(context.to, reply),

@@ -34,6 +34,18 @@ struct Last {
     tombstone: bool,
     /// Where a value of the key was kept last. While that is in the log, a start would find it.
     value_at: Option<u64>,
+    /// The value is the state of a Kafka producer with a staged batch.
+    has_piece: bool,
+}
+
+impl Last {
+    fn new(offset: i64, tombstone: bool) -> Self {
+        Self { offset, tombstone, value_at: None, has_piece: false }
+    }
+
+    fn replace(&mut self, offset: i64, tombstone: bool) {
+        *self = Self { value_at: self.value_at, ..Self::new(offset, tombstone) };
+    }
 }
 
 /// What a producer expects to be the last message of a key.
@@ -82,10 +94,10 @@ impl Keys {
                 let copy = self.kept.remove(&last.offset);
                 let replaced = Replaced { by: offset, is_tombstone: last.tombstone, copy };
                 self.snapshots.record(last.offset, replaced, count);
-                (last.offset, last.tombstone) = (offset, tombstone);
+                last.replace(offset, tombstone);
             }
         } else {
-            self.last.insert(key.into(), Last { offset, tombstone, value_at: None });
+            self.last.insert(key.into(), Last::new(offset, tombstone));
         }
     }
 
@@ -115,6 +127,18 @@ impl Keys {
         }
     }
 
+    /// The value at this offset, which was just reported, has a staged batch.
+    pub fn saw_piece(&mut self, offset: i64, key: &[u8]) {
+        if let Some(last) = self.last.get_mut(key).filter(|last| last.offset == offset) {
+            last.has_piece = true;
+        }
+    }
+
+    /// The keys whose value has a staged batch.
+    pub fn with_piece(&self) -> impl Iterator<Item = &[u8]> {
+        self.last.iter().filter(|(_, last)| last.has_piece).map(|(key, _)| &**key)
+    }
+
     /// The first offset that was reported neither as confirmed nor as unconfirmed.
     pub fn unconfirmed_next(&self) -> i64 {
         self.next.max(self.unconfirmed_next)
@@ -126,7 +150,7 @@ impl Keys {
         let offset = self.unconfirmed_next();
         self.unconfirmed_next = offset + 1;
         if let Some((key, tombstone)) = message {
-            self.unconfirmed.insert(key.into(), Last { offset, tombstone, value_at: None });
+            self.unconfirmed.insert(key.into(), Last::new(offset, tombstone));
         }
     }
 
@@ -144,7 +168,7 @@ impl Keys {
 
     /// The message at this offset was written again, to be kept. It counts as long as its key has no newer one.
     pub fn keep(&mut self, offset: i64, key: &[u8], tombstone: bool, location: Location) {
-        let fresh = || Last { offset, tombstone, value_at: None };
+        let fresh = || Last::new(offset, tombstone);
         let last = match self.last.get_mut(key) {
             Some(last) => last,
             None => self.last.entry(key.into()).or_insert_with(fresh),
@@ -156,7 +180,7 @@ impl Keys {
             return;
         }
         self.kept.remove(&last.offset);
-        (last.offset, last.tombstone) = (offset, tombstone);
+        last.replace(offset, tombstone);
         if !tombstone {
             self.kept.insert(offset, location);
         }

@@ -3,8 +3,9 @@
 use futures_util::future::try_join_all;
 use protocol::body::TopicConfig;
 use protocol::body::scaling::ScalingChange;
-use protocol::kafka::producer_state::{POSITION_KEY, State};
+use protocol::kafka::producer_state::{FirstPiece, POSITION_KEY, State};
 use protocol::kafka::{HEIR_PREFIX, producers_topic, staged_topic};
+use protocol::record::Record;
 use serde_json::json;
 
 use super::copy::Mover;
@@ -16,12 +17,22 @@ const KEYS_AT_ONCE: usize = 32;
 
 /// Whether the group has batches of a transaction that has not completed.
 pub(super) async fn has_staged(source: &Group) -> Result<bool, Error> {
-    let topic = staged_topic(&source.name);
-    let config = source.cluster.topic_config(&source.address, &topic).await?;
+    // A piece moves only from the first topic to the second.
+    let has_piece = |record: &Record<'_>| FirstPiece::of(record.body).is_some();
+    Ok(has_any(source, &producers_topic(&source.name), has_piece).await?
+        || has_any(source, &staged_topic(&source.name), |record| !record.is_tombstone()).await?)
+}
+
+async fn has_any(
+    source: &Group,
+    topic: &str,
+    counts: fn(&Record<'_>) -> bool,
+) -> Result<bool, Error> {
+    let config = source.cluster.topic_config(&source.address, topic).await?;
     for queue_id in 0..config.map_or(0, |it| it.read_queue_nums) {
         let mut offset = 0;
-        while let Some(bytes) = source.read((&topic, queue_id), "*", &mut offset).await? {
-            if records(&bytes)?.iter().any(|it| !it.0.is_tombstone()) {
+        while let Some(bytes) = source.read((topic, queue_id), "*", &mut offset).await? {
+            if records(&bytes)?.iter().any(|(record, _)| counts(record)) {
                 return Ok(true);
             }
         }

@@ -161,6 +161,8 @@ fn replaced_state_is_purged_and_a_restart_finds_exactly_the_current_values() {
     busy.send("t", 0, "preserved");
     delete_log(&site, "broker-0");
     for round in 0..800 {
+        // The first batch is stored with the state.
+        busy.send("t", 0, "first");
         busy.send("t", 0, round);
         busy.end(true).unwrap();
     }

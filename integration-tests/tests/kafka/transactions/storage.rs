@@ -84,7 +84,7 @@ fn small_batches_are_committed_unopened_and_take_little_more_than_twice_their_si
 }
 
 #[test]
-fn a_transaction_of_one_batch_adds_less_than_1300_bytes_to_its_two_copies() {
+fn a_transaction_of_one_batch_adds_less_than_1000_bytes_to_its_two_copies() {
     const TRANSACTIONS: usize = 40;
     let site = Site::cluster(1, 1);
     let mut producer = begin(&site);
@@ -105,7 +105,7 @@ fn a_transaction_of_one_batch_adds_less_than_1300_bytes_to_its_two_copies() {
     sizes.sort_unstable();
 
     let added = sizes[TRANSACTIONS / 2] - 2 * batch.len() as u64;
-    assert!(added < 1300, "{added}");
+    assert!(added < 1000, "{added}");
 }
 
 #[test]

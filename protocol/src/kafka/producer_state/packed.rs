@@ -1,12 +1,14 @@
 //! The short stored form of a producer's state. It has only the usual states; all others are JSON.
 //! `docs/internals/storage-format.md` describes the bytes.
 
-use super::{Staged, Staging, State, after};
+use super::{FirstPiece, Staged, Staging, State, after};
 use crate::append::take;
 use crate::varint;
 
 /// The first byte. JSON never begins with it.
 const MARK: u8 = 1;
+/// The first byte of a state with a [`FirstPiece`].
+const MARK_WITH_PIECE: u8 = 2;
 
 // The phases of the last transaction.
 const OPEN: u8 = 0;
@@ -70,7 +72,7 @@ pub(super) fn unpack(bytes: &[u8], group: &str) -> Option<State> {
     let number = varint::get(&mut rest)?;
     let count = u32::try_from(varint::get(&mut rest)?).ok()?;
 
-    state.staged = (!is_closed).then_some(Staged { number, end: count, unsaved: 0 });
+    state.staged = (!is_closed).then_some(Staged { number, end: count, ..Staged::default() });
     state.transaction = Some(Staging {
         number,
         sources: vec![(group.to_owned(), 0)],
@@ -83,6 +85,26 @@ pub(super) fn unpack(bytes: &[u8], group: &str) -> Option<State> {
         ..Staging::default()
     });
     rest.is_empty().then_some(state)
+}
+
+pub(super) fn join(state: &[u8], piece: FirstPiece<'_>) -> Vec<u8> {
+    let mut out = Vec::with_capacity(state.len() + piece.body.len() + 8);
+    out.push(MARK_WITH_PIECE);
+    varint::put(&mut out, piece.flag as u64);
+    varint::put(&mut out, state.len() as u64);
+    out.extend_from_slice(state);
+    out.extend_from_slice(piece.body);
+    out
+}
+
+/// The reverse of [`join`]. Returns `None` for any other value.
+#[inline]
+pub(super) fn split(value: &[u8]) -> Option<(&[u8], FirstPiece<'_>)> {
+    let mut rest = value.strip_prefix(&[MARK_WITH_PIECE])?;
+    let flag = i32::try_from(varint::get(&mut rest)?).ok()?;
+    let length = usize::try_from(varint::get(&mut rest)?).ok()?;
+    let (state, body) = rest.split_at_checked(length)?;
+    Some((state, FirstPiece { flag, body }))
 }
 
 #[cfg(test)]
@@ -104,7 +126,7 @@ mod tests {
         for (first, count) in [(i32::MAX, 2), (1, 3)] {
             state.stage(9, Sequence { producer: 0, epoch: 3, first, count }, 1);
         }
-        State { staged: Some(Staged { number: 5, end: 2, unsaved: 0 }), ..state }
+        State { staged: Some(Staged { number: 5, end: 2, ..Staged::default() }), ..state }
     }
 
     fn staging(state: &mut State) -> &mut Staging {
@@ -117,6 +139,20 @@ mod tests {
         staging.copied = staging.count;
         staging.is_closed = true;
         staging.commits = Some(commits);
+    }
+
+    #[test]
+    fn a_state_with_its_first_piece_has_its_documented_bytes() {
+        let piece = FirstPiece { flag: 300, body: b"batch" };
+        let alone = open().stored_value(Level::NEWEST, "a");
+        let bytes = [b"\x02\xac\x02\x19", &alone[..], b"batch"].concat();
+
+        assert_eq!(open().stored_with(piece, "a").unwrap(), bytes);
+        assert_eq!((FirstPiece::of(&bytes), FirstPiece::of(&alone)), (Some(piece), None));
+        let staged = open().staged.map(|staged| Staged { has_first: true, ..staged });
+        assert_eq!(State::decode(&bytes, "a").unwrap(), State { staged, ..open() });
+        assert!(State::decode(&bytes[..10], "a").is_err());
+        assert_eq!(open().stored_with(piece, "b"), None);
     }
 
     #[test]

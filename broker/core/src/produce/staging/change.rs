@@ -1,6 +1,6 @@
 //! Turns one change of a transaction into one atomic, conditional append.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use broker_state::compaction::Condition;
@@ -8,7 +8,7 @@ use broker_state::compaction::keys::{Expected, Keys};
 use broker_state::config::Config;
 use broker_state::error::{defect, illegal, invalid, refused, topic_missing};
 use broker_state::topics::Topic;
-use protocol::kafka::producer_state::{Staged, State};
+use protocol::kafka::producer_state::{FirstPiece, Staged, State};
 use protocol::kafka::staging::{self, Action, Change, Changed, STEP_BYTES_MAX};
 use protocol::kafka::{Guard, producers_topic, staged_topic, stored_batch};
 use protocol::level::Feature;
@@ -17,7 +17,7 @@ use remoting::clock;
 use remoting::workers::give_way_in_bulk;
 use store::{Access, AppendError, Appended, Batch, NewMessage, QueueRef};
 
-use super::pieces::{Found, Pieces, push_value};
+use super::pieces::{Found, Pieces, flag_of, push_value};
 use crate::access::quotas::sends::{Account, Load};
 use crate::broker::Broker;
 use crate::produce::batches::form::{Counts, Form, Source};
@@ -31,6 +31,8 @@ use crate::{commit, producers};
 /// work of reading a state, and keep its share of the bytes low.
 const UNSAVED_PIECES_MAX: u32 = 48;
 const UNSAVED_BATCH_BYTES_MAX: usize = 64 << 10;
+/// A first batch up to this size is stored with the state. A long transaction writes it once more.
+const FIRST_PIECE_BYTES_MAX: usize = 8 << 10;
 /// A step reads this much less for a topic that stores messages, which are not compressed.
 const USUAL_COMPRESSION: usize = 8;
 
@@ -65,10 +67,38 @@ struct Group<'a> {
     /// It is `None` while the broker has no topic for staged batches.
     pieces: Option<Pieces<'a>>,
     state: State,
+    /// The value of the state with a new first piece, and the producer of that piece.
+    opening: Option<(Vec<u8>, SocketAddr)>,
     batch: Batch,
 }
 
-/// It blocks for a commit, which reads its batches.
+/// Whether a change reads staged batches: those of a commit, or the one in a state that it replaces.
+pub(super) fn reads(change: &Change, batches: &[staging::Batch<'_>]) -> bool {
+    let first_in_state = change.state.staged.filter(|staged| staged.has_first);
+    match change.action {
+        Action::Commit { .. } => true,
+        Action::Save => first_in_state.is_some(),
+        Action::Stage { continues } => {
+            first_in_state.is_some() && unsaved_after(&change.state, batches, continues) == 0
+        }
+    }
+}
+
+/// The number of pieces that the stored state does not count after these batches. It is 0 if the
+/// state has to be stored with them.
+fn unsaved_after(state: &State, batches: &[staging::Batch<'_>], continues: bool) -> u32 {
+    let Some((staged, staging)) = state.staged.zip(state.transaction.as_ref()) else { return 0 };
+    let count = batches.len() as u32;
+    let follows = continues
+        && batches.iter().all(|batch| batch.body.len() <= UNSAVED_BATCH_BYTES_MAX)
+        && staged.number == staging.number
+        && staged.end.checked_add(count) == Some(staging.count);
+
+    let unsaved = staged.unsaved.saturating_add(count);
+    if follows && unsaved <= UNSAVED_PIECES_MAX { unsaved } else { 0 }
+}
+
+/// It blocks if the change [`reads`].
 pub(super) fn apply(
     broker: &Broker,
     client: &Client,
@@ -91,7 +121,7 @@ pub(super) fn apply(
     let state_queue = queue_of_key(broker, &producers_topic(&config.name), &key)?;
     let pieces = Pieces::of(broker, &key)?;
     let known = state.staged;
-    let mut group = Group { broker, config: &config, pieces, state, batch };
+    let mut group = Group { broker, config: &config, pieces, state, opening: None, batch };
 
     let found;
     let mut copied = Vec::new();
@@ -165,20 +195,25 @@ impl Group<'_> {
         let count: u32 = batches.iter().map(staging::Batch::pieces).sum();
         let first = staging.count.checked_sub(count).filter(|_| count > 0).ok_or_else(malformed)?;
         let number = staging.number;
+        let end = staging.count;
 
         // The state no longer counts these pieces, and new ones could get their keys.
         let is_replaced = |staged: &Staged| staged.number != number || staged.end > first;
         if let Some(replaced) = self.state.staged.take_if(|staged| is_replaced(staged)) {
             pieces.push_deletion(&mut self.batch, replaced)?;
         }
-        pieces.push(&mut self.batch, number, first, batches)?;
+        let unsaved = unsaved_after(&self.state, batches, continues);
+        let has_first = self.state.staged.is_some_and(|staged| staged.has_first);
+        self.state.staged = Some(Staged { number, end, unsaved, has_first });
 
-        let are_small = batches.iter().all(|batch| batch.body.len() <= UNSAVED_BATCH_BYTES_MAX);
-        let continued =
-            self.state.staged.filter(|staged| continues && are_small && staged.end == first);
-        let unsaved = continued.map(|staged| staged.unsaved.saturating_add(count));
-        let unsaved = unsaved.filter(|unsaved| *unsaved <= UNSAVED_PIECES_MAX).unwrap_or(0);
-        self.state.staged = Some(Staged { number, end: staging.count, unsaved });
+        let oldest = &batches[0];
+        if first == 0 && oldest.body.len() <= FIRST_PIECE_BYTES_MAX {
+            let piece = FirstPiece { flag: flag_of(oldest), body: oldest.body };
+            let value = self.state.stored_with(piece, &self.config.name);
+            self.opening = value.map(|value| (value, oldest.born_host));
+        }
+        let in_state = u32::from(self.opening.is_some());
+        pieces.push(&mut self.batch, number, first + in_state, &batches[in_state as usize..])?;
         Ok(unsaved == 0)
     }
 
@@ -257,12 +292,18 @@ impl Group<'_> {
             pieces.push_deletion(&mut self.batch, staged)?;
         }
         if let Some(staged) = &mut self.state.staged {
+            if let Some(pieces) = self.pieces.filter(|_| staged.has_first) {
+                pieces.push_first(&mut self.batch, staged.number)?;
+            }
             staged.unsaved = 0;
+            staged.has_first = self.opening.is_some();
         }
 
-        let value = self.state.stored_value(self.broker.store.level(), &self.config.name);
-        let plain = NewMessage::plain(self.broker.store_host, clock::now_ms(), &value);
-        let message = NewMessage { flag: self.state.flag(), ..plain };
+        let store_host = self.broker.store_host;
+        let alone = || self.state.stored_value(self.broker.store.level(), &self.config.name);
+        let (value, born_host) = self.opening.take().unwrap_or_else(|| (alone(), store_host));
+        let plain = NewMessage::plain(store_host, clock::now_ms(), &value);
+        let message = NewMessage { flag: self.state.flag(), born_host, ..plain };
         push_value(self.broker, &mut self.batch, queue, key, message)
     }
 }

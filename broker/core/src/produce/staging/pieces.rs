@@ -7,9 +7,9 @@ use std::ops::Range;
 use broker_state::compaction::keys::{Expected, Keys};
 use broker_state::error::{not_pushed, unreadable};
 use bytes::Bytes;
-use protocol::kafka::producer_state::Staged;
-use protocol::kafka::staged_topic;
+use protocol::kafka::producer_state::{FirstPiece, Staged, State};
 use protocol::kafka::staging::{self, LABELS_FLAG, PIECE_BYTES_MAX, deletion_key, piece_key};
+use protocol::kafka::{producers_topic, staged_topic};
 use protocol::properties::{self, name::KEYS};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
@@ -36,7 +36,16 @@ pub(super) struct Found {
     pub(super) body: Bytes,
 }
 
+/// The flag of the last piece of a batch.
+pub(super) fn flag_of(batch: &staging::Batch<'_>) -> i32 {
+    batch.records | if batch.has_labels { LABELS_FLAG } else { 0 }
+}
+
 impl Found {
+    fn new(born_host: SocketAddr, flag: i32, body: Bytes) -> Self {
+        Self { born_host, records: flag & !LABELS_FLAG, has_labels: flag & LABELS_FLAG != 0, body }
+    }
+
     pub(super) fn copy_of(batch: &staging::Batch<'_>) -> Self {
         let staging::Batch { born_host, records, has_labels, body } = *batch;
         Self { born_host, records, has_labels, body: Bytes::copy_from_slice(body) }
@@ -60,7 +69,7 @@ impl<'a> Pieces<'a> {
 
     /// Whether the pieces end where a writer has read it. A failover can have removed the last ones,
     /// which the offset of the state reveals only if the state counts them.
-    pub(super) fn end_at(&self, keys: &Keys, Staged { number, end, unsaved }: Staged) -> bool {
+    pub(super) fn end_at(&self, keys: &Keys, Staged { number, end, unsaved, .. }: Staged) -> bool {
         let is_absent =
             |index| keys.meets(piece_key(self.key, number, index).as_bytes(), Expected::Nothing);
         is_absent(end) && (unsaved == 0 || !is_absent(end.saturating_sub(1)))
@@ -78,11 +87,10 @@ impl<'a> Pieces<'a> {
         let mut index = first;
         for staged in batches {
             let end = index + staged.pieces();
-            let last_flag = staged.records | if staged.has_labels { LABELS_FLAG } else { 0 };
             for body in staged.body.chunks(PIECE_BYTES_MAX) {
                 let key = piece_key(self.key, number, index);
                 index += 1;
-                let flag = if index == end { last_flag } else { 0 };
+                let flag = if index == end { flag_of(staged) } else { 0 };
                 let plain = NewMessage::plain(self.broker.store_host, now_ms, body);
                 let piece = NewMessage { flag, born_host: staged.born_host, ..plain };
                 push_value(self.broker, batch, self.queue, &key, piece)?;
@@ -92,9 +100,18 @@ impl<'a> Pieces<'a> {
     }
 
     pub(super) fn push_deletion(&self, batch: &mut Batch, staged: Staged) -> Result<(), Refusal> {
+        if staged.has_first && staged.end == 1 {
+            return Ok(());
+        }
         let key = deletion_key(self.key, staged.number, staged.end);
         let tombstone = NewMessage::plain(self.broker.store_host, clock::now_ms(), &[]);
         push_value(self.broker, batch, self.queue, &key, tombstone)
+    }
+
+    /// Gives the piece in the stored state a record of its own. It blocks.
+    pub(super) fn push_first(&self, batch: &mut Batch, number: u64) -> Result<(), Refusal> {
+        let first = self.read_first(number)?;
+        self.push(batch, number, 0, first.as_ref().map(Found::batch).as_slice())
     }
 
     /// Reads the batches of a range until they reach a limit, or up to a missing piece. It blocks.
@@ -129,19 +146,39 @@ impl<'a> Pieces<'a> {
 
     /// Reads one piece, whether or not the replicas have confirmed it. It blocks.
     pub(super) fn read(&self, number: u64, index: u32) -> Result<Option<Found>, Refusal> {
-        let key = piece_key(self.key, number, index);
-        let compaction = &self.broker.state.compaction;
-        let newest =
-            compaction.newest(&self.broker.store, self.queue, key.as_bytes(), Access::Blocking);
-        let Some(bytes) = newest.map_err(unreadable)? else { return Ok(None) };
+        // The piece can move from the state to its own record meanwhile, but not back.
+        if index == 0
+            && let Some(first) = self.read_first(number)?
+        {
+            return Ok(Some(first));
+        }
 
+        let key = piece_key(self.key, number, index);
+        let Some(bytes) = self.newest(self.queue, &key)? else { return Ok(None) };
         let (record, _) = Record::decode(&bytes).map_err(unreadable)?;
-        Ok((!record.is_tombstone()).then(|| Found {
-            born_host: record.born_host,
-            records: record.flag & !LABELS_FLAG,
-            has_labels: record.flag & LABELS_FLAG != 0,
-            body: bytes.slice_ref(record.body),
-        }))
+        let found = || Found::new(record.born_host, record.flag, bytes.slice_ref(record.body));
+        Ok((!record.is_tombstone()).then(found))
+    }
+
+    /// Reads the piece in the stored state, if it belongs to this transaction.
+    fn read_first(&self, number: u64) -> Result<Option<Found>, Refusal> {
+        let group = &self.broker.config.load().name;
+        let queue = match queue_of_key(self.broker, &producers_topic(group), self.key) {
+            Err(refusal) if refusal.code == ReplyCode::TopicNotExist => return Ok(None),
+            queue => queue?,
+        };
+        let Some(bytes) = self.newest(queue, self.key)? else { return Ok(None) };
+        let (record, _) = Record::decode(&bytes).map_err(unreadable)?;
+        let Some(FirstPiece { flag, body }) = FirstPiece::of(record.body) else { return Ok(None) };
+
+        let state = State::decode(record.body, group).map_err(unreadable)?;
+        let found = || Found::new(record.born_host, flag, bytes.slice_ref(body));
+        Ok((state.number() == number).then(found))
+    }
+
+    fn newest(&self, queue: QueueRef, key: &str) -> Result<Option<Bytes>, Refusal> {
+        let Broker { state, store, .. } = self.broker;
+        state.compaction.newest(store, queue, key.as_bytes(), Access::Blocking).map_err(unreadable)
     }
 
     /// Whether the keys that were read have a piece, which may be unreadable.
