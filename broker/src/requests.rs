@@ -15,7 +15,7 @@ use broker_core::consume::{
 };
 use broker_core::discovery::requests as discovery;
 use broker_core::moved::{handover, outbox, sync};
-use broker_core::pop::{many, requests as pop};
+use broker_core::pop::{many, reject, requests as pop};
 use broker_core::produce::{batches, group as append, read_key, reply, staging};
 use broker_core::request::{Request, Run};
 use broker_core::session::Sessions;
@@ -205,6 +205,7 @@ pub const TABLE: &[Request] = &[
     // Dead letters
     group(GET, Code::GetDeadLetters, Blocking(dead_letters::list)).for_teams(),
     group(UPDATE, Code::SettleDeadLetters, BlockingCommitted(dead_letters::settle)).writes(),
+    group(UPDATE, Code::RejectMessage, BlockingCommitted(reject::reject)).writes(),
     topic(OFFSETS, Code::GetSettled, Blocking(dead_letters::buses::list)),
     topic(UPDATE, Code::MarkSettled, BlockingCommitted(dead_letters::buses::mark))
         .writes()

@@ -58,6 +58,8 @@ pub enum Feature {
     PackedStates,
     /// Proxies and brokers report the groups of their Kafka consumers to all masters.
     KafkaConsumerReports,
+    /// An ordered pop passes the messages of blocked message groups.
+    OrderByMessageGroup,
 }
 
 impl Feature {
@@ -71,6 +73,7 @@ impl Feature {
             | Self::EnforcedTopics
             | Self::WholeBatches
             | Self::KafkaConsumerReports
+            | Self::OrderByMessageGroup
             | Self::PackedStates
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
@@ -89,6 +92,7 @@ impl Feature {
             Self::WholeBatches => "storing a Kafka batch whole",
             Self::PackedStates => "the binary form of Kafka transactions",
             Self::KafkaConsumerReports => "reporting the groups of Kafka consumers",
+            Self::OrderByMessageGroup => "passing the messages of a blocked message group",
             Self::SecondSecret => "keeping the old password of a user",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::SealedDefinitions => "sealing the secrets of definitions",

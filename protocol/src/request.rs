@@ -272,6 +272,7 @@ requests! {
     300056  GetPopState:                       GetPopState                      => Empty,                     Broker;
     300057  MergePopState:                     MergePopState                    => MergePopStateReply,        Broker;
     300058  ForgetTopic:                       ForgetTopic                      => ForgetTopicReply,          Broker;
+    300059  RejectMessage:                     RejectMessage                    => Empty,                     Broker;
     300060  ReadHistory:                       Empty                            => Empty,                     Broker;
     300061  ReadChanges:                       Empty                            => Empty,                     Broker;
     300062  GetHealth:                         Empty                            => Empty,                     Broker;

@@ -8,6 +8,7 @@ use std::time::Instant;
 use auth::Principal;
 use futures_util::future::BoxFuture;
 use protocol::frame::Command;
+use protocol::header::dead_letter::RejectMessage;
 use protocol::header::group::ForgetTopic;
 use protocol::header::send::Send;
 use protocol::header::topic::PurgeTopic;
@@ -343,6 +344,9 @@ impl Session {
         let is_plan = || match RequestCode::from_wire(request.code) {
             Some(RequestCode::PurgeTopic) => {
                 request.fields.read::<PurgeTopic>().is_ok_and(|header| header.dry_run)
+            }
+            Some(RequestCode::RejectMessage) => {
+                request.fields.read::<RejectMessage>().is_ok_and(|header| header.dry_run)
             }
             Some(RequestCode::ForgetTopic) => {
                 request.fields.read::<ForgetTopic>().is_ok_and(|header| header.dry_run)

@@ -17,7 +17,7 @@
 //! `InvisibleTimeChanged` gives a message in flight a new end of its invisible time. It also makes a
 //! message due, with no attempt used, that a pop has left for members with other filters. A message is
 //! early if an ordered consumer has acknowledged it before an earlier one; it is done when all
-//! earlier ones are. `Advanced` makes all messages before an offset done. `Moved` drops all holds
+//! earlier ones are; [`message_groups`] narrows that to its message group. `Advanced` makes all messages before an offset done. `Moved` drops all holds
 //! and sets `next`, as a reset of the group does; it can make a done message new again.
 //!
 //! # Invariant
@@ -50,6 +50,7 @@ pub mod journal;
 pub mod last_request;
 pub mod ledger;
 pub mod merge;
+pub mod message_groups;
 #[cfg(test)]
 mod model;
 pub mod pulled;
@@ -61,7 +62,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering, fence};
 
 use parking_lot::{Mutex, RwLock};
 use protocol::reply::{Refusal, ReplyCode};
@@ -78,6 +79,7 @@ use event::{Event, put};
 use journal::Journal;
 use last_request::LastRequest;
 use ledger::Ledger;
+use message_groups::MessageGroups;
 use pulled::Pulled;
 use wait_queues::WaitQueues;
 
@@ -133,6 +135,10 @@ pub struct PopQueue {
     pub queue_id: i32,
     pub queue: QueueRef,
     pub ledger: Mutex<Ledger>,
+    /// The number of the ledger's events since the start. Changes under its lock.
+    revision: AtomicU64,
+    /// Only the queues of ordered groups have it. Lock it after the ledger.
+    pub message_groups: Mutex<Option<Box<MessageGroups>>>,
     pub deliveries: Mutex<Deliveries>,
     /// The holds that belong to members that pull instead.
     pulled: Mutex<Pulled>,
@@ -294,6 +300,7 @@ impl Pops {
             })?;
         }
         ledger.apply(event);
+        pop_queue.revision.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 
@@ -563,8 +570,24 @@ impl PopQueue {
     fn new(id: u32, (kind, queue_id): (Kind, i32), queue: QueueRef, ledger: Ledger) -> Self {
         let ledger = Mutex::new(ledger);
         let gone = AtomicBool::new(false);
-        let (deliveries, pulled) = Default::default();
-        Self { id, kind, queue_id, queue, ledger, deliveries, pulled, gone }
+        let (revision, message_groups, deliveries, pulled) = Default::default();
+        Self {
+            id,
+            kind,
+            queue_id,
+            queue,
+            ledger,
+            revision,
+            message_groups,
+            deliveries,
+            pulled,
+            gone,
+        }
+    }
+
+    #[inline]
+    pub fn revision(&self) -> u64 {
+        self.revision.load(Ordering::Relaxed)
     }
 
     /// Whether its ledger is deleted. The answer holds while the ledger is locked.

@@ -2,6 +2,7 @@
 
 mod filters;
 mod handles;
+mod message_groups;
 
 use std::collections::BTreeMap;
 

@@ -44,6 +44,7 @@ pub mod pull;
 pub mod query;
 pub mod quotas;
 pub mod record;
+pub mod reject;
 pub mod relay;
 pub mod replicas;
 pub mod resend;

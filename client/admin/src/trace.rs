@@ -303,7 +303,8 @@ impl Tracer<'_> {
         let differ = figures.as_ref().map(|it| it.subscriptions_differ);
         let committed = self.committed(&trace.group, self.located).await?;
         let record = self.in_flight(&trace.group, self.located).await?;
-        if let Some(popped) = record.messages.first() {
+        // A pop that passes a message leaves it in the ledger without an attempt.
+        if let Some(popped) = record.messages.first().filter(|it| it.attempts != Some(0)) {
             let step = |at_ms| Step { at_ms, kind: StepKind::Received, attempt: popped.attempts };
             trace.steps.extend(popped.delivered_ms.map(step));
             trace.next_attempt_ms = popped.visible_ms;

@@ -29,6 +29,18 @@ header! {
 }
 
 header! {
+    /// Makes a message that a group has popped, and not acknowledged, a dead letter.
+    pub struct RejectMessage {
+        pub consumer_group: String,
+        /// The topic that stores the message, which can be the group's retry topic.
+        pub topic: String,
+        pub queue_id: i32,
+        pub offset: i64,
+        pub dry_run: bool = false,
+    }
+}
+
+header! {
     /// Requests the offsets that [`MarkSettled`] has recorded for a queue.
     pub struct GetSettled {
         pub topic: String,

@@ -152,15 +152,13 @@ test("a stuck group shows the message that blocks it, which can be skipped", asy
 
   await tab.click(tab.page.getByRole("main").getByRole("link", { name: "Overview" }));
   await tab.click("Skip this message");
-  await tab.see("Skips 1 message in 1 queue.");
-  assert.equal(
-    await tab.command(),
-    "ferromq group reset shipping --topic parcels --broker broker-a --queue 0 --offset 1",
-  );
+  await tab.see("One message becomes a dead letter");
+  assert.equal(await tab.command(), "ferromq message reject parcels broker-a:0:0 --group shipping");
   await cluster.shell(`${await tab.command()} --dry-run`);
-  await tab.click("Skip");
+  await tab.click("Move");
   await until("an empty queue", async () => (await cluster.api("GET", "/v1/groups/shipping")).lag === 0);
   await tab.gone("A failing message blocks");
+  assert.equal((await cluster.api("GET", "/v1/groups/shipping/dead-letters")).items.length, 1);
 });
 
 test("a message that is only unacknowledged is shown without the offer to skip it", async (t) => {

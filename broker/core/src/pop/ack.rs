@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use broker_state::error::unreadable;
 use broker_state::pops::event::Event;
-use broker_state::pops::ledger::{Change, IN_FLIGHT_MAX, Run, Runs};
+use broker_state::pops::ledger::{Change, IN_FLIGHT_MAX, Ledger, Run, Runs};
+use broker_state::pops::message_groups::Acknowledged;
 use broker_state::pops::{Kind, PopQueue, PopSubscription};
 use protocol::header::pop::ChangeInvisibleTimeReply;
 use protocol::record::Record;
@@ -95,8 +96,12 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
         let before = ledger.committed();
         let was_full = ledger.in_flight() >= IN_FLIGHT_MAX;
         let order = *revive_queue == ORDER_REVIVE_QUEUE;
-        let event = if order { Event::AckedInOrder(runs) } else { Event::Acked(runs) };
-        broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
+        let may_unblock = if order {
+            ack_in_order(broker, &pop_queue, &mut ledger, runs, now_ms)?
+        } else {
+            broker.state.pops.record(&pop_queue, &mut ledger, &Event::Acked(runs), now_ms)?;
+            false
+        };
 
         let committed = ledger.committed();
         match kind {
@@ -109,7 +114,7 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
             }
         }
 
-        if was_full || order && !ledger.is_blocked(now_ms, 0) {
+        if was_full || may_unblock {
             drop(ledger);
             subscription.wait_queues.wake(*kind, *queue_id);
             broker.lite.offer(topic, Some(group));
@@ -123,6 +128,27 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
         acked.iter().flat_map(|run| run.offsets()),
     );
     Ok(stale)
+}
+
+/// Records the acknowledgement of an ordered delivery. Returns whether a pop may find a message now.
+fn ack_in_order(
+    broker: &Broker,
+    pop_queue: &PopQueue,
+    ledger: &mut Ledger,
+    acked: Runs,
+    now_ms: i64,
+) -> Result<bool, Refusal> {
+    let Acknowledged { done, early, may_unblock } = match &mut *pop_queue.message_groups.lock() {
+        Some(groups) => groups.acknowledge(ledger, &acked, now_ms),
+        None => Acknowledged { early: acked, ..Acknowledged::default() },
+    };
+    if !done.is_empty() {
+        broker.state.pops.record(pop_queue, ledger, &Event::Acked(done), now_ms)?;
+    }
+    if !early.is_empty() {
+        broker.state.pops.record(pop_queue, ledger, &Event::AckedInOrder(early), now_ms)?;
+    }
+    Ok(may_unblock || !ledger.is_blocked(now_ms, 0))
 }
 
 /// Writes the recorded acknowledgements to the log, so that they survive the end of this process.
@@ -179,7 +205,10 @@ pub fn change_invisible_time(
         ledger.mark_returned(offset);
     }
 
-    let is_due_first = ledger.next_due_ms() == Some(until_ms);
+    // In an ordered queue, messages can be due and still have to wait.
+    let is_ordered = handle.revive_queue == ORDER_REVIVE_QUEUE;
+    let first_ms = if is_ordered { ledger.next_visible_ms(now_ms) } else { ledger.next_due_ms() };
+    let is_due_first = first_ms == Some(until_ms);
     drop(ledger);
     if is_due_first {
         subscription.wait_queues.wake(pop_queue.kind, pop_queue.queue_id);

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use broker_state::filters::Selection;
+use broker_state::pops::event::{Event, Popped};
 use broker_state::pops::ledger::Runs;
 use broker_state::pops::{Kind, PopQueue};
 use bytes::Bytes;
@@ -69,6 +70,10 @@ pub(super) struct PopBatch {
     pub(super) part: Part,
     /// `None` if the request takes all messages.
     pub(super) selection: Option<Selection>,
+    /// The pop is ordered, and passes the messages of blocked message groups.
+    pub(super) is_by_group: bool,
+    /// The reads of the present queue that have found only such messages.
+    pub(super) reads: u32,
 }
 
 /// The messages that are taken from a queue.
@@ -116,7 +121,7 @@ pub(super) struct Taken {
     pub(super) fresh: Runs,
     /// Messages in flight that the queue no longer has, or that no member selects any longer.
     pub(super) gone: Runs,
-    /// The messages among `fresh` that are left for other members.
+    /// The messages among `fresh` that are left for other members, or wait for their message group.
     pub(super) left: Vec<i64>,
     /// No further message may be taken, because the request is full or must keep the order.
     pub(super) is_closed: bool,
@@ -168,6 +173,8 @@ impl PopBatch {
             dead: Vec::new(),
             part: Part::All,
             selection: None,
+            is_by_group: false,
+            reads: 0,
         }
     }
 
@@ -207,7 +214,18 @@ impl PopBatch {
     /// Records that a queue has messages which the request may take after `wait_ms`.
     pub(super) fn hold_back(&mut self, wait_ms: i64) {
         self.is_held_back = true;
-        self.due_ms = Some(self.due_ms.unwrap_or(i64::MAX).min(self.now_ms + wait_ms));
+        self.look_again(Some(self.now_ms + wait_ms));
+    }
+
+    /// Records a time at which another attempt can find a message.
+    pub(super) fn look_again(&mut self, due_ms: Option<i64>) {
+        if let Some(due_ms) = due_ms {
+            self.due_ms = Some(self.due_ms.map_or(due_ms, |earlier| earlier.min(due_ms)));
+        }
+    }
+
+    pub(super) fn event(&self, popped: Popped) -> Event {
+        if self.is_by_group { Event::PoppedByGroup(popped) } else { Event::Popped(popped) }
     }
 
     /// Adds the messages that were taken from a queue.

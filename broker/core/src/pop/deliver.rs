@@ -10,6 +10,7 @@ use broker_state::error::unreadable;
 use broker_state::metrics::tiered;
 use broker_state::pops::event::{Event, Popped};
 use broker_state::pops::ledger::{Ledger, Offer, Run, Runs, runs};
+use broker_state::pops::message_groups::Plan;
 use broker_state::pops::{Kind, PopQueue, PopSubscription};
 use protocol::body::Passage;
 use protocol::properties::{self, name as property};
@@ -18,6 +19,7 @@ use protocol::reply::Refusal;
 use store::{Access, Filter, Limits, Read, Status};
 
 use super::batch::{ColdRead, Dead, Exhausted, Part, PopBatch, Taken, delivered_again};
+use super::order;
 use super::selection::{self, Due, LEFT_MAX};
 use super::take::{Pop, SCAN_MAX};
 use crate::consume::cold::{self, Allowance};
@@ -53,6 +55,14 @@ pub(super) fn take(
         pop.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
     }
 
+    if batch.is_by_group {
+        let result = take_by_group(pop, batch, pop_queue, &mut ledger, max_offset, is_readable);
+        if ledger.committed() != committed {
+            commit_offset(pop, pop_queue, &ledger);
+        }
+        return result;
+    }
+
     let mut want = batch.room(pop.max);
     if want > 0 && batch.selection.is_some() {
         // The first messages that are due may be for other members.
@@ -74,14 +84,54 @@ pub(super) fn take(
         deliver(pop, batch, pop_queue, &mut ledger, &offer, max_offset)?;
     }
 
-    if let Some(due_ms) = ledger.due_ms(now_ms) {
-        batch.due_ms = Some(batch.due_ms.map_or(due_ms, |earlier| earlier.min(due_ms)));
-    }
+    batch.look_again(ledger.due_ms(now_ms));
     if is_readable && !(pop.order && ledger.is_blocked(now_ms, 0)) {
         batch.rest += (max_offset - ledger.next()).max(0);
     }
     if ledger.committed() != committed {
         commit_offset(pop, pop_queue, &ledger);
+    }
+    Ok(())
+}
+
+/// Takes the messages whose message group is free.
+fn take_by_group(
+    pop: &Pop,
+    batch: &mut PopBatch,
+    pop_queue: &Arc<PopQueue>,
+    ledger: &mut Ledger,
+    max_offset: i64,
+    is_readable: bool,
+) -> Result<(), Refusal> {
+    let found = batch.messages.len();
+    for reads in 0..order::READS_MAX {
+        let Plan { mut offer, has_more, .. } = order::plan(pop, batch, pop_queue, ledger)?;
+        let is_readable = is_readable && pop.room_in(pop_queue, ledger) > 0;
+        if !is_readable || ledger.next() >= max_offset {
+            offer.fresh = 0;
+        }
+
+        let before = ledger.in_flight();
+        if !offer.again.is_empty() || offer.fresh > 0 {
+            batch.reads = reads;
+            deliver(pop, batch, pop_queue, ledger, &offer, max_offset)?;
+        }
+
+        let has_found = batch.messages.len() > found;
+        let is_open = is_readable && order::groups(pop_queue).is_open(ledger);
+        let unread = if is_open { (max_offset - ledger.next()).max(0) } else { 0 };
+        let has_only_passed = !has_found && ledger.in_flight() > before && unread > 0;
+        if has_only_passed && reads + 1 < order::READS_MAX {
+            continue;
+        }
+
+        batch.more |= has_only_passed;
+        batch.rest += unread + i64::from(has_more);
+        batch.look_again(ledger.next_visible_ms(batch.now_ms));
+        if !has_found && !offer.again.is_empty() {
+            batch.look_again(Some(batch.now_ms));
+        }
+        break;
     }
     Ok(())
 }
@@ -124,7 +174,10 @@ fn deliver(
 
     let from = ledger.next();
     if next != from || !taken.again.is_empty() || !taken.fresh.is_empty() {
-        let event = Event::Popped(Popped {
+        if batch.is_by_group {
+            order::groups(pop_queue).delivered_again(&taken.again, pop.attempt);
+        }
+        let event = batch.event(Popped {
             at_ms: now_ms,
             invisible_ms: pop.invisible_ms,
             attempt: if pop.order { pop.attempt } else { 0 },
@@ -136,7 +189,7 @@ fn deliver(
         pop.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
         let passage = match pop_queue.kind {
             Kind::Retry => &Passage::All,
-            Kind::Topic if taken.left.is_empty() => &pop.passage,
+            Kind::Topic if taken.left.is_empty() || batch.is_by_group => &pop.passage,
             Kind::Topic => &Passage::OtherSubscription,
         };
         pop_queue.deliveries.lock().record(from..next, passage);
@@ -164,15 +217,8 @@ fn hold_dead_letters(
 ) -> Result<(), Refusal> {
     let now_ms = batch.now_ms;
     for Exhausted { offset, times } in dead {
-        let event = Event::Popped(Popped {
-            at_ms: now_ms,
-            invisible_ms: DEAD_LETTER_INVISIBLE_MS,
-            attempt: ledger.attempt(),
-            retaken: true,
-            again: Runs::from([Run { first: offset, bits: 1 }]),
-            fresh: Runs::new(),
-            next: ledger.next(),
-        });
+        let one = Runs::from([Run { first: offset, bits: 1 }]);
+        let event = batch.event(Popped::retaken(ledger, one, now_ms, DEAD_LETTER_INVISIBLE_MS));
         pop.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
         batch.dead.push(Dead { pop_queue: pop_queue.clone(), offset, times, popped_ms: now_ms });
     }
@@ -315,8 +361,13 @@ fn read_new(
     let broker = &pop.broker;
     let group = &pop.subscription.group;
     let shared = batch.selection.as_ref().filter(|it| it.has_others()).cloned();
-    let has_room = shared.is_some() && !pop.order;
-    let room = if has_room { LEFT_MAX.saturating_sub(ledger.ready(batch.now_ms)) } else { 0 };
+    let room = if batch.is_by_group {
+        order::room(ledger, count, batch.reads)
+    } else if shared.is_some() && !pop.order {
+        LEFT_MAX.saturating_sub(ledger.ready(batch.now_ms))
+    } else {
+        0
+    };
 
     // The read is repeated if retention has deleted the messages at the ledger's offset.
     for _ in 0..3 {
@@ -361,6 +412,9 @@ fn read_new(
                     let kind = pop_queue.kind;
                     let next = selection::divide(shared, &read, kind, (count, room), batch, taken);
                     return Ok(next.min(end));
+                }
+                if batch.is_by_group {
+                    return Ok(order::divide(pop, pop_queue, read, count, taken).min(end));
                 }
                 let next = read.next_offset.min(end);
                 taken.fresh = runs(read.entries.iter().map(|entry| entry.queue_offset));

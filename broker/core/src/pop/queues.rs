@@ -24,6 +24,9 @@ impl Pop {
         let PopSubscription { group, topic, .. } = &*self.subscription;
         let mut batch = PopBatch::within_quota(&self.broker, group, topic, access);
         batch.selection = selection::of(self, batch.now_ms);
+        // While members have different filters, a queue is delivered in sequence.
+        batch.is_by_group =
+            self.is_by_group() && batch.selection.as_ref().is_none_or(|it| !it.has_others());
         let turn = self.subscription.turn.fetch_add(1, Ordering::Relaxed);
         // One attempt in five starts with the retries, so that neither kind of message starves.
         let retries_first = turn.is_multiple_of(5);

@@ -15,6 +15,7 @@ use broker_state::topics::Topic;
 use bytes::Bytes;
 use protocol::body::Passage;
 use protocol::header::pop::{PopMessage, PopMessageReply};
+use protocol::level::Feature;
 use protocol::ordering::is_fifo;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name, perm};
@@ -252,6 +253,13 @@ impl Pop {
     /// The wait queue of the requests with the same queue id and ordering.
     pub(super) fn wait_queue(&self) -> Arc<WaitQueue> {
         self.subscription.wait_queues.wait_queue(self.queue_id, self.order)
+    }
+
+    /// Whether the pop may pass the messages of blocked message groups. A lite topic is one sequence.
+    pub(super) fn is_by_group(&self) -> bool {
+        self.order
+            && !light::is_light(&self.topic.name)
+            && self.broker.store.level().allows(Feature::OrderByMessageGroup)
     }
 
     /// The messages that a ledger can deliver to this request.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use broker_state::error::unreadable;
 use broker_state::pops::ledger::Ledger;
+use broker_state::pops::message_groups::Step;
 use broker_state::pops::wait_queues::Ticket;
 use broker_state::pops::{Kind, PopQueue, PopSubscription};
 use broker_state::segments;
@@ -19,8 +20,8 @@ use remoting::process::Shutdown;
 use store::{Access, Limits};
 
 use super::batch::{Cold, ColdRead};
-use super::selection;
 use super::take::{Attempt, Pop, PopReply, SCAN_MAX};
+use super::{order, selection};
 use crate::access::quotas::deliveries;
 use crate::access::waiting::Waiter;
 use crate::broker::Broker;
@@ -108,7 +109,15 @@ impl Pop {
             for (pop_queue, is_readable) in pop_queues {
                 let end = self.broker.store.max_offset(pop_queue.queue);
                 let ledger = pop_queue.ledger.lock();
-                let offer = self.offer(&ledger, now_ms, 1);
+                let (offer, ledger_due_ms) = if self.is_by_group() {
+                    match order::step(self, &pop_queue, &ledger, now_ms, 1) {
+                        Step::Deliver(plan) => (plan.offer, ledger.next_visible_ms(now_ms)),
+                        // Only a pop can find out.
+                        Step::Read(_) | Step::Release(_) => return Ok(Availability::Now),
+                    }
+                } else {
+                    (self.offer(&ledger, now_ms, 1), ledger.due_ms(now_ms))
+                };
                 let is_readable = is_readable && self.room_in(&pop_queue, &ledger) > 0;
                 let fresh = is_readable && offer.fresh > 0 && ledger.next() < end;
 
@@ -121,7 +130,7 @@ impl Pop {
                     Some(_) => return Ok(Availability::Now),
                     None => None,
                 };
-                due_ms = [due_ms, allowed_ms, ledger.due_ms(now_ms)].into_iter().flatten().min();
+                due_ms = [due_ms, allowed_ms, ledger_due_ms].into_iter().flatten().min();
             }
         }
         Ok(Availability::Later { due_in_ms: due_ms.map(|due_ms| due_ms - now_ms) })

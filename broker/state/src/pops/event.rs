@@ -8,6 +8,8 @@ use super::ledger::{Hold, Ledger, Run, Runs};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     Popped(Popped),
+    /// A delivery that leaves the early messages of other message groups as they are.
+    PoppedByGroup(Popped),
     Acked(Runs),
     /// An acknowledgement of ordered deliveries.
     AckedInOrder(Runs),
@@ -54,6 +56,7 @@ const MOVED: u8 = 4;
 const ADVANCED: u8 = 5;
 const STATE: u8 = 6;
 const ACKED_IN_ORDER: u8 = 7;
+const POPPED_BY_GROUP: u8 = 8;
 
 /// In a snapshot, this bit of a hold's delivery count marks the hold as early.
 const EARLY: u64 = 1 << 16;
@@ -118,7 +121,8 @@ impl Event {
     /// Appends this event. `ledger` is the state before it, and times are relative to `base_ms`.
     pub fn write(&self, out: &mut Vec<u8>, ledger: &Ledger, base_ms: i64) {
         match self {
-            Self::Popped(popped) => popped.write(out, ledger, base_ms),
+            Self::Popped(popped) => popped.write(POPPED, out, ledger, base_ms),
+            Self::PoppedByGroup(popped) => popped.write(POPPED_BY_GROUP, out, ledger, base_ms),
             Self::Acked(runs) => {
                 out.push(ACKED);
                 put_runs(out, runs, ledger.committed());
@@ -154,6 +158,7 @@ impl Event {
         let first = get_byte(input)?;
         Some(match first & 0x0f {
             POPPED => Self::Popped(Popped::read(first, input, ledger, base_ms)?),
+            POPPED_BY_GROUP => Self::PoppedByGroup(Popped::read(first, input, ledger, base_ms)?),
             ACKED => Self::Acked(get_runs(input, ledger.committed())?),
             ACKED_IN_ORDER => Self::AckedInOrder(get_runs(input, ledger.committed())?),
             INVISIBLE_TIME_CHANGED => Self::InvisibleTimeChanged {
@@ -174,11 +179,17 @@ impl Event {
 }
 
 impl Popped {
-    fn write(&self, out: &mut Vec<u8>, ledger: &Ledger, base_ms: i64) {
+    /// Gives messages of a ledger a new pop time and invisible time, without counting a delivery.
+    pub fn retaken(ledger: &Ledger, again: Runs, at_ms: i64, invisible_ms: i64) -> Self {
+        let attempt = ledger.attempt();
+        let fresh = Runs::new();
+        Self { at_ms, invisible_ms, attempt, retaken: true, again, fresh, next: ledger.next() }
+    }
+
+    fn write(&self, kind: u8, out: &mut Vec<u8>, ledger: &Ledger, base_ms: i64) {
         let bit = |wanted: bool, bit: u8| if wanted { bit } else { 0 };
         out.push(
-            POPPED
-                | bit(self.retaken, shape::RETAKEN)
+            kind | bit(self.retaken, shape::RETAKEN)
                 | bit(self.attempt != 0, shape::ATTEMPT)
                 | bit(!self.again.is_empty(), shape::AGAIN)
                 | bit(!self.fresh.is_empty(), shape::FRESH),

@@ -221,17 +221,28 @@ impl Ledger {
         self.attempt
     }
 
+    #[inline]
     pub fn holds(&self) -> impl ExactSizeIterator<Item = &Hold> {
         self.holds.values()
     }
 
     /// Whether a message was delivered or skipped, and is in no hold.
     pub fn is_acked(&self, offset: i64) -> bool {
-        let before = self.holds.range(..=offset).next_back();
+        offset < self.next && self.hold_of(offset).is_none()
+    }
+
+    #[inline]
+    pub fn hold_of(&self, offset: i64) -> Option<&Hold> {
+        let (first, hold) = self.holds.range(..=offset).next_back()?;
         let one = Run { first: offset, bits: 1 };
-        let is_held =
-            before.is_some_and(|(first, hold)| hold.run.bits & one.seen_from(*first) != 0);
-        offset < self.next && !is_held
+        (hold.run.bits & one.seen_from(*first) != 0).then_some(hold)
+    }
+
+    /// Like [`Self::due_ms`], but without the holds that have ended.
+    #[inline]
+    pub fn next_visible_ms(&self, now_ms: i64) -> Option<i64> {
+        let next = self.deadlines.range((now_ms.saturating_add(1), i64::MIN)..).next();
+        if self.is_paused(now_ms) { Some(self.floor_ms) } else { next.map(|(until, _)| *until) }
     }
 
     /// The next time at which there may be more to deliver: the end of a hold, or of the pause
@@ -373,10 +384,9 @@ impl Ledger {
         change: Change,
     ) -> Result<Event, Stale> {
         let Change { mut invisible_ms, suspended, keeps_handle } = change;
-        let (_, hold) = self.holds.range(..=offset).next_back().ok_or(Stale)?;
-        let bit = Run { first: offset, bits: 1 }.seen_from(hold.run.first);
+        let hold = self.hold_of(offset).ok_or(Stale)?;
         let is_repeated = !keeps_handle && hold.replaced_ms == Some(popped_ms);
-        if hold.run.bits & bit == 0 || hold.popped_ms != popped_ms && !is_repeated || hold.early {
+        if hold.popped_ms != popped_ms && !is_repeated || hold.early {
             return Err(Stale);
         }
 
@@ -420,7 +430,13 @@ impl Ledger {
     /// Applies an event that was just decided, or that is replayed from the journal.
     pub fn apply(&mut self, event: &Event) {
         match event {
-            Event::Popped(popped) => self.popped(popped),
+            Event::Popped(popped) => {
+                self.popped(popped);
+                if !popped.again.is_empty() {
+                    self.follow_once_more(popped.at_ms);
+                }
+            }
+            Event::PoppedByGroup(popped) => self.popped(popped),
             Event::Acked(runs) => {
                 for run in runs {
                     self.take(*run);
@@ -492,9 +508,6 @@ impl Ledger {
                 early: false,
                 returned: false,
             });
-        }
-        if !again.is_empty() {
-            self.follow_once_more(*at_ms);
         }
 
         for run in fresh {

@@ -449,7 +449,7 @@ fn damaged_events_are_refused_not_believed() {
             state ^= state << 17;
             *byte = (state >> 32) as u8;
         }
-        bytes[0] &= 0xf7;
+        bytes[0] = bytes[0] & 0xf0 | ((bytes[0] & 0x0f) % 9);
         let mut ledger = Ledger::new(5, 0);
         let mut rest = bytes.as_slice();
         while let Some(event) = Event::read(&mut rest, &ledger, 0) {

@@ -269,7 +269,7 @@ fn stuck(subject: String, subscription: &SubscriptionRow, cause: Option<&LagCaus
     {
         let is_blocked = cause.blocks;
         if is_blocked {
-            advice = "fix the consumer that fails on the blocking message, or reset the offset to skip the message";
+            advice = "fix the consumer that fails on the blocking message, or skip it with `ferromq message reject`, or with a reset if the group pulls";
         }
         (values["blocked"], values["stuckMs"]) = (is_blocked.into(), queue.stuck_ms.into());
         let verb = if is_blocked { "is blocked" } else { "has stopped" };

@@ -1,4 +1,4 @@
-//! Redrives to groups that consume in order.
+//! Dead letters and redrives of groups that consume in order.
 
 use std::sync::mpsc::{Receiver, channel};
 
@@ -33,8 +33,9 @@ fn consume(
         .subscribe("steps", Filter::All)
         .start(move |delivery| {
             let body = String::from_utf8_lossy(&delivery.body).into_owned();
+            let group = if body.starts_with("other") { "order-8" } else { "order-7" };
             let place = (delivery.topic.to_string(), delivery.message_group.as_deref());
-            assert_eq!(place, ("steps".to_owned(), Some("order-7")));
+            assert_eq!(place, ("steps".to_owned(), Some(group)));
             sender.send(format!("{body}/{}", delivery.attempt)).unwrap();
             std::future::ready(if body == failing { Outcome::Failure } else { Outcome::Success })
         });
@@ -113,4 +114,38 @@ fn ordered_pops_ignore_the_retry_topic_until_a_redrive() {
     assert!(shipping.pop().is_empty());
     shipping.wire.ask(&first.ack).unwrap();
     assert_eq!(shipping.drain(true), ["second"]);
+}
+
+#[test]
+fn a_failing_message_holds_only_its_message_group_until_it_is_rejected() {
+    let data = tempfile::tempdir().unwrap();
+    let runtime = Runtime::new().unwrap();
+    let (server, api) = start(data.path(), &[]);
+    run(server.nameserver, "topic create steps --kind fifo --queues 1", "");
+    run(server.nameserver, "group create shipping --ordered true --retries 1000", "");
+    let messages = [("bad", 7), ("behind", 7), ("other 1", 8), ("other 2", 8)]
+        .map(|(body, order)| json!({"body": body, "orderBy": format!("order-{order}")}));
+    let ids = send(&api, "steps", messages);
+
+    let (_consumer, deliveries) = consume(&runtime, &server, "bad");
+    let next_good = || loop {
+        let delivery = next(&deliveries, 1);
+        if !delivery.starts_with("bad") {
+            break delivery;
+        }
+    };
+    assert_eq!([next_good(), next_good()], ["other 1/1", "other 2/1"]);
+
+    let reject = |query: &str, id: &str| {
+        let body = json!({"topic": "steps", "id": id});
+        api.send("POST", &format!("/v1/groups/shipping/reject{query}"), &body)
+    };
+    assert_eq!(reject("?dryRun=true", &ids[0]).ok()["id"], ids[0]);
+    assert_eq!(api.get("/v1/dead-letters").ok()["total"], 0);
+
+    run(server.nameserver, &format!("message reject steps {} --group shipping", ids[0]), "");
+    assert_eq!(next_good(), "behind/1");
+    wait_until("the offset", || api.get("/v1/groups/shipping").ok()["lag"] == 0);
+    assert!(reject("", &ids[0]).error(400, "invalid").to_string().contains("not in flight"));
+    redrive(&api);
 }

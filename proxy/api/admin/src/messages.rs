@@ -45,6 +45,8 @@ fn message_routes(state: Arc<State>) -> Table {
     routes.get("/v1/topics/{topic}/messages/{id}/trace", "Trace a message through groups, rules and flows", message_permission(), trace::trace);
     routes.post("/v1/groups/{group}/resend", "Deliver a stored message again to this group only", resend::permission(), resend::resend)
         .dry_run();
+    routes.post("/v1/groups/{group}/reject", "Make a popped, unacknowledged message a dead letter", resend::permission(), resend::reject)
+        .dry_run();
     routes.get("/v1/topics/{topic}/keys/{key}", "Show the newest message of a key in a compacted topic", read(), browse::value)
         .id("getKeyValue");
     routes.get("/v1/topics/{topic}/tail", "Follow the new messages of a topic", read(), tail::tail);

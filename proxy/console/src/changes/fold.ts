@@ -18,6 +18,7 @@ const CAUSES: [http: RegExp, remoting: RegExp][] = [
   [/^DELETE \/v1\/groups\/([^/]+)$/, /^DeleteSubscriptionGroup/],
   [/^POST \/v1\/groups\/([^/]+)\/reset$/, /^(InvokeBrokerToResetOffset|UpdateConsumerOffset)$/],
   [/^POST \/v1\/groups\/([^/]+)\/(?:redrive|purge-dead-letters)$/, /^SettleDeadLetters$/],
+  [/^POST \/v1\/groups\/([^/]+)\/reject$/, /^RejectMessage$/],
   [/^PUT \/v1\/brokers\/[^/]+\/settings\/([^/]+)$/, /^UpdateBrokerConfig$/],
   [/^POST \/v1\/brokers\/([^/]+)\/(?:drain|resume)$/, /^(ApplyScalingChange|UpdateBrokerConfig)$/],
   [/^(?:PUT|DELETE) \/v1\/users\/([^/]+)/, /^(Auth)?(Create|Update|Delete)(User|Acl)$/],

@@ -19,6 +19,7 @@ import {
 } from "../kit";
 import { bodyLine, position } from "../messages/message";
 import { TONES } from "./columns";
+import { RejectDialog } from "./RejectDialog";
 import { SkipDialog } from "./ResetDialog";
 import { enableCommand } from "./settings";
 import { t } from "./texts";
@@ -70,6 +71,8 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
   const tab = TAB[code];
   // An offset cannot skip a message of a lite topic.
   const skippable = head && cause.blocks && !queue?.liteTopic;
+  // In a group that pops, a reset would also repeat the later messages of other message groups.
+  const Dialog = skipping?.attempts == null ? SkipDialog : RejectDialog;
   return (
     <section class={classes("card cause", tone)} aria-label={t.why}>
       <Icon class="icon" aria-hidden="true" />
@@ -98,7 +101,7 @@ export function Cause({ group, cause }: { group: Schema<"GroupDetail">; cause: S
       </div>
       {head && <Blocker head={head} />}
       {code === "paused" && <Command bare text={enableCommand(group.name, true)} />}
-      {skipping && <SkipDialog group={group.name} message={skipping} onClose={() => setSkipping(undefined)} />}
+      {skipping && <Dialog group={group.name} message={skipping} onClose={() => setSkipping(undefined)} />}
     </section>
   );
 }

@@ -12,7 +12,7 @@ const OPERATIONS: [RegExp, keyof typeof t.operations][] = [
   [/^POST .*\/drain$/, "drained"],
   [/^POST .*\/elect$/, "elected"],
   [/^PurgeTopic$|^POST \/v1\/topics\/[^/]+\/purge$/, "purged"],
-  [/^SettleDeadLetters$|^POST .*\/(redrive|purge|purge-dead-letters)$/, "deadLetters"],
+  [/^(SettleDeadLetters|RejectMessage)$|^POST .*\/(redrive|reject|purge|purge-dead-letters)$/, "deadLetters"],
   [/^Delete(Topic|SubscriptionGroup|User)|^DELETE /, "deleted"],
   [/^Update(Static)?Topic|^PUT \/v1\/topics\/[^/]+$/, "topic"],
   [/^UpdateSubscriptionGroup|^PUT \/v1\/groups\/[^/]+$/, "group"],

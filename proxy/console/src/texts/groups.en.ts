@@ -40,9 +40,9 @@ const causes = {
     `No consumer of this group reads ${topic}`,
     `The lag in this topic is ${messages(lag)}. Start a consumer if they are needed.`,
   ],
-  failingMessage: ({ queue, queueLag, attempts, retries }) => [
+  failingMessage: ({ queue, attempts, retries }) => [
     `A failing message blocks ${queue}`,
-    `It has been delivered ${plural(attempts, "time")} without an acknowledgement. Delivery is ordered, so it holds up ${messages(Math.max(0, queueLag - 1))}. Look for its error in the consumer's log. The group's limit is ${plural(retries, "retry", "retries")}.`,
+    `It has been delivered ${plural(attempts, "time")} without an acknowledgement. Delivery is ordered, so the later messages of its message group wait, or those of its queue if it has none. Look for its error in the consumer's log. The group's limit is ${plural(retries, "retry", "retries")}.`,
   ],
   unacknowledgedMessage: ({ queue, stuck, held, client, blocks }) =>
     !blocks
@@ -298,6 +298,11 @@ export default {
   skip: "Skip this message",
   skipTitle: (name: string) => `Skip the message ${name}`,
   skipAction: "Skip",
+  rejectTitle: (name: string) => `Move the message ${name} to the dead letters`,
+  rejectAction: "Move",
+  rejectText: (group: string) =>
+    `The group ${group} continues with the messages that wait for this one. A consumer may still process the messages that it holds.`,
+  rejectEffect: "One message becomes a dead letter, which you can redrive.",
   alreadyPast: "The group is already past this message, so there is nothing to skip.",
   skipText: (group: string) =>
     `The group ${group} continues with the next message of this queue. The skipped message stays in its topic, and does not become a dead letter.`,

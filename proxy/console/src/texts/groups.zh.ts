@@ -82,9 +82,9 @@ export default {
       `该组没有消费者读取主题 ${topic}`,
       `该主题堆积 ${count(lag)} 条消息。如果需要这些消息，请启动消费者。`,
     ],
-    failingMessage: ({ queue, queueLag, attempts, retries }) => [
+    failingMessage: ({ queue, attempts, retries }) => [
       `一条消费失败的消息阻塞了${queue}`,
-      `该消息已投递 ${count(attempts)} 次但未被确认。由于是顺序消费，它阻塞了后面的 ${count(Math.max(0, queueLag - 1))} 条消息。请在消费者日志中查找其错误。该组最多重试 ${count(retries)} 次。`,
+      `该消息已投递 ${count(attempts)} 次但未被确认。由于是顺序消费，同一消息组的后续消息须等待；若它没有消息组，则整个队列须等待。请在消费者日志中查找其错误。该组最多重试 ${count(retries)} 次。`,
     ],
     unacknowledgedMessage: ({ queue, stuck, held, client, blocks }) =>
       !blocks
@@ -258,6 +258,10 @@ export default {
   skip: "跳过此消息",
   skipTitle: (name) => `跳过消息 ${name}`,
   skipAction: "跳过",
+  rejectTitle: (name) => `将消息 ${name} 转入死信`,
+  rejectAction: "转入",
+  rejectText: (group) => `消费者组 ${group} 将继续消费等待该消息的后续消息。消费者仍可能处理它已持有的消息。`,
+  rejectEffect: "一条消息将成为死信，之后可以重新投递。",
   alreadyPast: "消费者组已越过这条消息，无需跳过。",
   skipText: (group) => `消费者组 ${group} 将从该队列的下一条消息继续消费。被跳过的消息仍保留在主题中，不会成为死信。`,
 } satisfies typeof en;

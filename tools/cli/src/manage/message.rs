@@ -1,4 +1,4 @@
-//! The `ferromq message` commands, which find, track, read and resend messages.
+//! The `ferromq message` commands, which find, track, read, resend and reject messages.
 
 use std::io::Write;
 
@@ -46,20 +46,25 @@ pub enum Command {
         common: Common,
     },
     /// Deliver a stored message again to one group; other groups do not receive it
-    Resend {
-        /// Topic of the message
-        #[arg(add = ArgValueCompleter::new(complete::topics))]
-        topic: String,
-        /// Message id, offset id or position (BROKER:QUEUE:OFFSET)
-        id: String,
-        /// Consumer group that receives the message
-        #[arg(short, long, value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
-        group: String,
-        #[command(flatten)]
-        common: Common,
-    },
+    Resend(OfGroup),
+    /// Make a message that a group has popped and not acknowledged a dead letter, so that later ones continue
+    Reject(OfGroup),
     /// List open and discarded transactions, and ask their producers for the outcome
     Transaction(Args<transaction::Command>),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct OfGroup {
+    /// Topic of the message
+    #[arg(add = ArgValueCompleter::new(complete::topics))]
+    topic: String,
+    /// Message id, offset id or position (BROKER:QUEUE:OFFSET)
+    id: String,
+    /// Consumer group; other groups are not affected
+    #[arg(short, long, value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
+    group: String,
+    #[command(flatten)]
+    common: Common,
 }
 
 #[derive(Debug, clap::Args)]
@@ -118,7 +123,13 @@ pub async fn run(command: Command, out: &mut dyn Write) -> anyhow::Result<()> {
             };
             Ok(common.run_on(&admin, out, value).await?)
         }
-        Command::Resend { mut topic, id, group, common } => {
+        Command::Reject(OfGroup { mut topic, id, group, common }) => {
+            let admin = common.admin_for(Some(&mut topic)).await?;
+            let change =
+                async |admin: &Admin| Box::pin(reject(admin, &common, &topic, &id, &group)).await;
+            Ok(common.run_on(&admin, out, change).await?)
+        }
+        Command::Resend(OfGroup { mut topic, id, group, common }) => {
             let admin = common.admin_for(Some(&mut topic)).await?;
             let send =
                 async |admin: &Admin| Box::pin(resend(admin, &common, &topic, &id, &group)).await;
@@ -167,6 +178,24 @@ async fn resend(
         );
     }
     Ok(Output::Change(format!("resent {change}")))
+}
+
+async fn reject(
+    admin: &Admin,
+    common: &Common,
+    topic: &str,
+    id: &str,
+    group: &str,
+) -> Result<Output, Failure> {
+    let located = admin.locate_message(topic, id).await?;
+    let proceeds = common.guard(None, &[])?;
+    admin.reject(group, &located, !proceeds).await?;
+
+    let change = format!("the message {id} of {topic} to the dead letters of {group}");
+    if !proceeds {
+        return Ok(Output::dry_run(&format!("move {change}"), &[]));
+    }
+    Ok(Output::Change(format!("moved {change}")))
 }
 
 async fn track(admin: &Admin, topic: &str, id: &str) -> Result<Output, Failure> {

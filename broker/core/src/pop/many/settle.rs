@@ -193,15 +193,8 @@ impl Held<'_> {
         }
 
         let now_ms = clock::now_ms();
-        let event = Event::Popped(Popped {
-            at_ms,
-            invisible_ms: now_ms + invisible_ms - at_ms,
-            attempt: ledger.attempt(),
-            retaken: true,
-            again: held.clone(),
-            fresh: Runs::new(),
-            next: ledger.next(),
-        });
+        let invisible_ms = now_ms + invisible_ms - at_ms;
+        let event = Event::Popped(Popped::retaken(ledger, held.clone(), at_ms, invisible_ms));
         self.broker.state.pops.record(&self.pop_queue, ledger, &event, now_ms)?;
         Ok(held)
     }

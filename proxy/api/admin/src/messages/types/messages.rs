@@ -260,12 +260,18 @@ pub(crate) struct Imported {
     pub(crate) ignored_properties: Vec<String>,
 }
 
-/// The body of `POST /v1/groups/{group}/resend`.
+/// The message that a group is to receive again, or to reject.
 #[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct MessageResend {
+pub(crate) struct MessageOfGroup {
     pub(crate) topic: String,
     /// The id, the offset id or the position of the message.
+    pub(crate) id: String,
+}
+
+/// The message that has become a dead letter, or would become one after a dry run.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+pub(crate) struct MessageRejected {
     pub(crate) id: String,
 }
 

@@ -1,0 +1,27 @@
+//! Makes a message that blocks its group a dead letter.
+
+use protocol::header::dead_letter::RejectMessage;
+use protocol::name;
+
+use crate::error::Error;
+use crate::handle::Admin;
+use crate::locate::Located;
+
+impl Admin {
+    /// Moves a popped, unacknowledged message to the dead letters of a group. A dry run only checks that it could.
+    pub async fn reject(&self, group: &str, located: &Located, dry_run: bool) -> Result<(), Error> {
+        name::check_group(group).map_err(|error| Error::Invalid(error.to_string()))?;
+        self.group(group).await?;
+
+        let Located { broker, message } = located;
+        let request = RejectMessage {
+            consumer_group: group.to_owned(),
+            topic: message.topic.clone(),
+            queue_id: message.queue_id,
+            offset: message.queue_offset,
+            dry_run,
+        };
+        let answer = self.cluster.ask(&broker.address, &request).await;
+        answer.map(drop).map_err(|error| error.with_upgrade_advice("reject a message"))
+    }
+}
