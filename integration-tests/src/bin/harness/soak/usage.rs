@@ -10,12 +10,15 @@ use anyhow::{Result, ensure};
 use integration_tests::cluster::{cpu_seconds, status_bytes};
 
 use crate::soak::disk::{self, Contents, LOG_BYTES};
-use crate::soak::site::{Node, Site};
+use crate::soak::site::{Node, Role, Site};
 
 const MIB: f64 = 1024.0 * 1024.0;
 /// A run takes at most this many samples of each process.
 const SAMPLES_MAX: u32 = 720;
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_secs(2);
+/// A master's memory reaches its working level after this time, about 30 MiB above that of a slave.
+const MASTER_WARM_UP: Duration = Duration::from_mins(5);
+const MASTER_WARM_UP_MIB: f64 = 32.0;
 
 /// The limit of a resource at the end of the run.
 #[derive(Debug, Clone, Copy)]
@@ -130,8 +133,16 @@ impl Usage {
             let of_role = all().filter(|(other, _)| other.role == node.role);
             let early: Vec<Sample> =
                 of_role.flat_map(|(_, quarters)| quarters[1].clone()).collect();
+            let mut limits = limits(node.bulk_disk_bytes, node.is_permanent);
+            // In a short run, no master is warm before the end of the second quarter.
+            if let [Limit::Growth(memory), ..] = &mut limits
+                && node.role == Role::Replica
+                && self.duration / 2 <= MASTER_WARM_UP
+            {
+                *memory = memory.max(MASTER_WARM_UP_MIB);
+            }
             findings.extend(
-                excess(limits(node.bulk_disk_bytes, node.is_permanent), &early, &quarters[3])
+                excess(limits, &early, &quarters[3])
                     .iter()
                     .map(|it| format!("{}: {it}", node.name)),
             );
