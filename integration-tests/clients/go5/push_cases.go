@@ -3,6 +3,7 @@ package main
 
 import (
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 var pushCases = []testCase{
 	{"fifo-order", fifoOrder},
+	{"fifo-others", fifoOthers},
 	{"fifo-dead-letter", fifoDeadLetter},
 	{"push-dead-letter", pushDeadLetter},
 	{"push-retry", pushRetry},
@@ -75,6 +77,27 @@ func fifoOrder(s *stage) {
 	equal([]string{"a0", "a1", "a2", "a3", "a3", "a3", "a4", "a5", "a6", "a7"}, beginning("a", all), "group a")
 	equal(numbered("b", 8), beginning("b", all), "group b")
 	equal(numbered("c", 8), beginning("c", all), "group c")
+}
+
+func fifoOthers(s *stage) {
+	released := make(chan struct{})
+	release := sync.OnceFunc(func() { close(released) })
+	defer release()
+	got, _ := s.push(rmq.SUB_ALL, func(message *rmq.MessageView) bool {
+		if string(message.GetBody()) == "a0" {
+			<-released
+		}
+		return true
+	})
+	producer := s.producer()
+	s.sendInGroup(producer, "a", 2)
+	for _, messageGroup := range numbered("b", 24) {
+		s.sendInGroup(producer, messageGroup, 1)
+	}
+	eventually(patienceSeconds, "the other groups", func() bool { return got.count() >= 25 })
+	equal([]string{"a0"}, beginning("a", texts(got.all())), "the held group")
+	release()
+	eventually(patienceSeconds, "the rest", func() bool { return len(beginning("a", texts(got.all()))) == 2 })
 }
 
 func fifoDeadLetter(s *stage) {

@@ -1,5 +1,6 @@
 """Push consumers: balance, retries, dead letters, order."""
 
+import threading
 import time
 
 from stage import (
@@ -83,6 +84,21 @@ def fifo_order(stage):
     equal(numbered("c", 8), beginning("c", bodies), "group c")
 
 
+def fifo_others(stage):
+    released = threading.Event()
+    _, received = stage.push(lambda message: text(message) != "a0" or released.wait())
+    producer = stage.producer()
+    try:
+        stage.send_in_group(producer, "a", 2)
+        for message_group in numbered("b", 24):
+            stage.send_in_group(producer, message_group, 1)
+        eventually("the other groups", lambda: received.count() >= 25)
+        equal(["a0"], beginning("a", texts(received.all())), "the held group")
+    finally:
+        released.set()
+    eventually("the rest", lambda: "a1" in texts(received.all()))
+
+
 def fifo_dead_letter(stage):
     _, received = stage.push(failing("a1", 99))
     stage.send_in_group(stage.producer(), "a", 4)
@@ -147,6 +163,7 @@ def restart(stage):
 
 CASES = {
     "fifo-order": fifo_order,
+    "fifo-others": fifo_others,
     "fifo-dead-letter": fifo_dead_letter,
     "push-dead-letter": dead_letter,
     "push-retry": retry,

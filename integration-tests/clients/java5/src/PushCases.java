@@ -2,6 +2,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
+import java.util.concurrent.CompletableFuture;
 import org.apache.rocketmq.client.apis.consumer.FilterExpression;
 import org.apache.rocketmq.client.apis.consumer.SimpleConsumer;
 import org.apache.rocketmq.client.apis.message.MessageView;
@@ -13,6 +14,7 @@ final class PushCases {
 
     static void addTo(Map<String, Suite.Body> cases) {
         cases.put("fifo-order", PushCases::fifoOrder);
+        cases.put("fifo-others", PushCases::fifoOthers);
         cases.put("fifo-dead-letter", PushCases::fifoDeadLetter);
         cases.put("push-dead-letter", PushCases::deadLetter);
         cases.put("push-retry", PushCases::retry);
@@ -69,6 +71,24 @@ final class PushCases {
         Check.equal(List.of("a0", "a1", "a2", "a3", "a3", "a3", "a4", "a5", "a6", "a7"), groups.get("a"), "group a");
         Check.equal(Stage.numbered("b", 8), groups.get("b"), "group b");
         Check.equal(Stage.numbered("c", 8), groups.get("c"), "group c");
+    }
+
+    private static void fifoOthers(Stage stage) throws Exception {
+        CompletableFuture<Boolean> released = new CompletableFuture<>();
+        Queue<MessageView> received = stage.push(stage.group, FilterExpression.SUB_ALL,
+            message -> !Stage.text(message).equals("a0") || released.join());
+        Producer producer = stage.producer();
+        try {
+            stage.sendInGroup(producer, "a", 2);
+            for (String messageGroup : Stage.numbered("b", 24)) {
+                stage.sendInGroup(producer, messageGroup, 1);
+            }
+            Check.eventually(Stage.PATIENCE_SECONDS, "the other groups", () -> received.size() >= 25);
+            Check.equal(List.of("a0"), Stage.byMessageGroup(received).get("a"), "the held group");
+        } finally {
+            released.complete(true);
+        }
+        Check.eventually(Stage.PATIENCE_SECONDS, "the rest", () -> Stage.texts(received).contains("a1"));
     }
 
     private static void fifoDeadLetter(Stage stage) throws Exception {

@@ -13,6 +13,7 @@ mod http;
 mod kafka;
 mod matrix;
 mod operations;
+mod order_figures;
 mod power;
 mod read_figures;
 mod relay;
@@ -43,6 +44,7 @@ usage: harness COMMAND [ARGUMENT…]; docs/internals/testing.md lists the argume
   retention      measures topics with their own retention
   event-figures  measures the delivery of events
   flow-figures   measures flows and mirrors
+  order-figures  measures slow consumers of an ordered group
   read-figures   measures the cost of reading a backlog";
 
 fn main() -> Result<ExitCode> {
@@ -61,6 +63,7 @@ fn main() -> Result<ExitCode> {
         "faults" => faults::main(arguments)?,
         "flow-figures" => flow_figures::main(arguments)?,
         "operations" => operations::main(arguments)?,
+        "order-figures" => order_figures::main(arguments)?,
         "read-figures" => read_figures::main(arguments)?,
         "relay" => relay::run(arguments)?,
         "scale" => scale::main(arguments)?,

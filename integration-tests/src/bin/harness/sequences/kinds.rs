@@ -29,6 +29,11 @@ impl Kind {
         }
     }
 
+    /// The number of order keys that the messages of [`Sending::Ordered`] take in turn.
+    pub(crate) fn message_groups(&self) -> u64 {
+        if self.name == "message-groups" { 3 } else { 1 }
+    }
+
     pub(crate) fn is_static(&self) -> bool {
         self.flags.contains("--static")
     }
@@ -44,7 +49,7 @@ pub(crate) enum Sending {
     Spread(&'static [(&'static str, &'static str)]),
     /// Kafka's batches and RocketMQ's messages alternate in all queues.
     Mixed,
-    /// With one order key, whose queue is the last one.
+    /// With order keys whose queue is the last one.
     Ordered,
     /// With a few keys, whose values replace each other.
     Keyed,
@@ -135,6 +140,7 @@ pub(crate) static KINDS: &[Kind] = &[
     kind("kafka-share-ordinary", "--queues 2", PLAIN, &[("printing", Reader::Pop)]),
     kind("kafka-mixed", "--queues 2", Sending::Mixed, &[("tallying", PULL), ("baking", Reader::Pop), ("weighing", FAILING_PULL), ("echoing", COPY)]),
     kind("kafka-monthly", "--queues 2 --attribute retention.ms=2592000000", Sending::Mixed, &[("kafka-monthly", Reader::Stored)]),
+    kind("message-groups", "--queues 2 --kind fifo", Sending::Ordered, &[("labelling", Reader::Pop)]),
 ];
 
 /// The kinds of state that belong to the deployment instead of a topic.

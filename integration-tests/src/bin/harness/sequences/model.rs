@@ -226,7 +226,8 @@ impl Path {
         let ordered = kind.sending == Sending::Ordered;
         let promise = Promise { ordered, exactly_once: true, deadline_ms: i64::MAX };
         let (waiting, failed, dead, repeatable, rewound, deliveries) = Default::default();
-        let ledger = Ledger::new(promise);
+        let mut ledger = Ledger::new(promise);
+        ledger.message_groups = kind.message_groups();
         let before_failover = 0;
         Self {
             name,

@@ -60,11 +60,12 @@ pub(crate) fn send(Site { client, proxies, .. }: &mut Site, topic: &mut Topic) -
     let stamp = Stamp { number, due_ms: now_ms + delay_ms, rolled_back };
     let id = format!("{:032X}", rand::random::<u128>());
     let key = (number % KEYS).to_string();
+    let message_group = (number % topic.kind.message_groups()).to_string();
     let due = stamp.due_ms.to_string();
     let own: &[(&str, &str)] = match sending {
         Sending::Spread(properties) => properties,
         Sending::Mixed => &[],
-        Sending::Ordered => &[("__SHARDINGKEY", "key")],
+        Sending::Ordered => &[("__SHARDINGKEY", message_group.as_str())],
         Sending::Keyed => &[("KEYS", key.as_str())],
         Sending::Delayed => &[("TIMER_DELIVER_MS", due.as_str())],
         Sending::Transactional => &[("TRAN_MSG", "true"), ("PGROUP", PRODUCER_GROUP)],

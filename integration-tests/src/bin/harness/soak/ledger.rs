@@ -63,6 +63,8 @@ pub(crate) struct Counts {
 #[derive(Debug, Clone)]
 pub(crate) struct Ledger {
     pub(crate) promise: Promise,
+    /// The order holds among the numbers that have the same remainder by this one.
+    pub(crate) message_groups: u64,
     /// The due times of acknowledged messages, which must arrive.
     owed: BTreeMap<u64, i64>,
     /// The due times of sends without a successful answer. These can arrive once, and in any order.
@@ -74,7 +76,14 @@ pub(crate) struct Ledger {
 impl Ledger {
     pub(crate) fn new(promise: Promise) -> Self {
         let (owed, unconfirmed) = Default::default();
-        Self { promise, owed, unconfirmed, last_sent: 0, counts: Counts::default() }
+        Self {
+            promise,
+            message_groups: 1,
+            owed,
+            unconfirmed,
+            last_sent: 0,
+            counts: Counts::default(),
+        }
     }
 
     /// Call this before the send, because the message can arrive before the answer.
@@ -114,8 +123,9 @@ impl Ledger {
         }
         self.counts.arrived += 1;
         self.counts.longest_delay_ms = self.counts.longest_delay_ms.max(delay_ms);
-        match self.owed.first_key_value() {
-            Some((&missing, _)) if self.promise.ordered && missing < number => {
+        let mut earlier = self.owed.range(..number).map(|(missing, _)| *missing);
+        match earlier.find(|missing| (number - missing).is_multiple_of(self.message_groups)) {
+            Some(missing) if self.promise.ordered => {
                 Err(Violation::Overtaken { missing, arrived: number })
             }
             _ => Ok(()),
