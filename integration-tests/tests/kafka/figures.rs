@@ -4,6 +4,7 @@
 
 mod batches;
 mod load;
+mod readers;
 mod sides;
 
 use std::any::Any;

@@ -23,22 +23,22 @@ const TRANSACTIONS_MAX: usize = 2000;
 
 /// The values of all rounds, by measure and then by server, in the order of the servers.
 #[derive(Default)]
-struct Table(BTreeMap<String, Vec<(String, Vec<f64>)>>);
+pub(super) struct Table(BTreeMap<String, Vec<(String, Vec<f64>)>>);
 
 impl Table {
-    fn add(&mut self, load: &Load, measure: &str, side: &Side, value: f64) {
+    pub(super) fn add(&mut self, load: &Load, measure: &str, side: &str, value: f64) {
         let measure = format!("{}: {measure}", load.name);
-        samples::record(&measure, &side.name, value).unwrap();
+        samples::record(&measure, side, value).unwrap();
         let sides = self.0.entry(measure).or_default();
-        match sides.iter_mut().find(|(name, _)| *name == side.name) {
+        match sides.iter_mut().find(|(name, _)| name == side) {
             Some((_, values)) => values.push(value),
-            None => sides.push((side.name.clone(), vec![value])),
+            None => sides.push((side.to_owned(), vec![value])),
         }
     }
 
     /// Prints the medians, and their ratios to the first server.
     #[expect(clippy::print_stdout, reason = "this is the result of the benchmark")]
-    fn print(self) {
+    pub(super) fn print(self) {
         for (measure, sides) in self.0 {
             let mut first = None;
             let cells = sides.into_iter().map(|(name, mut values)| {
@@ -51,13 +51,13 @@ impl Table {
     }
 }
 
-fn loads() -> Vec<Load> {
+pub(super) fn loads() -> Vec<Load> {
     let sizes = [150, 1024].into_iter();
     let codecs = [Codec::None, Codec::Lz4, Codec::Zstd];
     sizes.flat_map(|bytes| codecs.map(|codec| Load::new(bytes, codec))).collect()
 }
 
-fn number(variable: &str, default: &str) -> usize {
+pub(super) fn number(variable: &str, default: &str) -> usize {
     given(variable, default).parse().unwrap_or_else(|_| panic!("{variable} must be a number"))
 }
 
@@ -93,7 +93,7 @@ fn cpu_time() {
                 }
 
                 let mut add =
-                    |measure, sum: f64| table.add(load, measure, side, sum / records as f64);
+                    |measure, sum: f64| table.add(load, measure, &side.name, sum / records as f64);
                 add("producing, us", (produced - before) * 1e6);
                 add("with one reader, us", (read_once - before) * 1e6);
                 add("with five readers, us", (read_five_times - before) * 1e6);
@@ -136,13 +136,13 @@ fn disk() {
             let partitions = (0..PARTITIONS)
                 .map(|partition| used_bytes(&folder(format!("{topic}-{partition}"))));
             let bytes = partitions.sum::<usize>() + logged() - before;
-            table.add(load, measure, &kafka, bytes as f64 / records);
+            table.add(load, measure, &kafka.name, bytes as f64 / records);
 
             let mut ours = Side::start("standalone");
             fill(&ours);
             ours.processes[0].terminate().unwrap();
             ours.processes[0].ended().unwrap();
-            table.add(load, measure, &ours, used_bytes(ours.data.path()) as f64 / records);
+            table.add(load, measure, &ours.name, used_bytes(ours.data.path()) as f64 / records);
         }
     }
     table.print();
