@@ -53,7 +53,10 @@ impl Progress<'_> {
             return Some(committed);
         };
         let items = self.topic.segments(self.queue_id);
-        Some(segments::pass(items, &mapping.bname, floor, committed).min(committed))
+        // A ledger that stands in the segment of another broker says nothing about that segment.
+        let own = self.topic.first_own(self.queue_id, committed);
+        let limit = if self.is_popping() { own } else { committed };
+        Some(segments::pass(items, &mapping.bname, floor, committed).min(limit))
     }
 
     /// `None` if the committed offset counts for all segments.

@@ -282,6 +282,24 @@ fn a_queue_that_moves_twice_and_back_skips_no_unread_segment() {
 }
 
 #[test]
+fn a_queue_that_moves_back_and_on_at_once_keeps_the_offset_of_an_ordered_group() {
+    let mut model = Model::new(0);
+    model.send(2);
+    model.pop(ORDERED, 0, 2);
+    model.settle(ORDERED, true);
+    model.move_to(1, false);
+    model.send(4);
+    model.reset(ORDERED, Some(4));
+
+    for leader in [0, 1] {
+        model.move_to(leader, false);
+        assert_eq!(model.offset(ORDERED), 4, "on {}", NAMES[leader]);
+        model.send(1);
+    }
+    model.finish();
+}
+
+#[test]
 fn groups_receive_every_message_during_random_moves_restarts_and_resets() {
     let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |it| it.parse().unwrap());
     println!("SEED={seed}");
