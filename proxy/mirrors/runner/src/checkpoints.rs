@@ -204,7 +204,7 @@ async fn stores_copies(context: &Context, broker: &str) -> worker::Result<bool> 
     kind.map(|kind| kind.stores_copies).map_err(|failed| context.target.describe(&failed))
 }
 
-fn contended(Link { source, .. }: &Link) -> String {
+pub(crate) fn contended(Link { source, .. }: &Link) -> String {
     format!(
         "a proxy keeps changing the checkpoint of {}/{}; try again",
         source.topic,

@@ -30,7 +30,6 @@ use remoting::process::Shutdown;
 use worker::Queue;
 
 use crate::context::Context;
-pub(crate) use feeds::is_refusal;
 use follow::{Follower, STATE_PROBLEM};
 use holder::{Holder, Interruption};
 use log::Log;
@@ -113,7 +112,7 @@ pub(crate) async fn ends(context: &Context) -> Result<Ends, Failed> {
         let request =
             GetMaxOffset { topic: queue.topic.clone(), queue_id: queue.id, committed: true };
         match context.source.ask(&queue.broker, &request).await {
-            Err(failed) if feeds::is_refusal(&failed) => Ok(None),
+            Err(failed) if crate::site::is_refusal(&failed) => Ok(None),
             outcome => outcome.map(|(reply, _)| Some((queue, reply.offset))),
         }
     };

@@ -350,6 +350,15 @@ pub(crate) fn unless_denied<T>(outcome: Result<T, Failed>) -> Result<Option<T>, 
     }
 }
 
+/// Whether a site does not let this user read a topic, so that repeating the request does not help.
+pub(crate) fn is_refusal(failed: &Failed) -> bool {
+    let codes =
+        [ReplyCode::NoPermission, ReplyCode::TopicNotExist, ReplyCode::RequestCodeNotSupported];
+    // RocketMQ 4 reports a missing permission as a system error.
+    codes.into_iter().any(|code| failed.has_code(code))
+        || matches!(failed, Failed::Refused { remark, .. } if remark.contains("AclException"))
+}
+
 /// Decodes the JSON body of a response.
 pub(crate) fn read<T: DeserializeOwned>(reply: &Command<'_>) -> Result<T, Failed> {
     json::read(&reply.body).map_err(|error| Failed::Unreadable(error.to_string()))

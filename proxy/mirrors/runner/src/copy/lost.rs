@@ -15,7 +15,7 @@ use worker::{Queue, topics};
 use super::source::Source;
 use super::status::Fault;
 use crate::context::{Context, Link};
-use crate::held;
+use crate::site;
 
 /// The number of messages at the end of the target queue in which a copy is looked for.
 const SEARCHED_MAX: i64 = 1024;
@@ -69,7 +69,7 @@ pub(super) async fn refuse_second_copy(
 /// Whether the target does not let the mirror read, as opposed to a transient refusal, such as that
 /// of a busy broker.
 fn is_unreadable(failed: &Failed) -> bool {
-    held::is_refusal(failed) || failed.has_code(ReplyCode::SubscriptionGroupNotExist)
+    site::is_refusal(failed) || failed.has_code(ReplyCode::SubscriptionGroupNotExist)
 }
 
 /// Returns the last copy of the source queue that the target has stored since the mirror was

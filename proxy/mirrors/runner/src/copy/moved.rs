@@ -7,7 +7,7 @@ use worker::topics;
 
 use super::lost::{PULL_BYTES, newest_copy};
 use super::source::Source;
-use crate::checkpoints::Slot;
+use crate::checkpoints::{Slot, contended};
 use crate::context::{Context, Link};
 
 /// Gives the `new` link the checkpoint of the `old` one, unless its source is another queue, as
@@ -31,7 +31,7 @@ pub(crate) async fn continue_checkpoint(
     let value = checkpoint.after_move_from(&old.source.broker).encode();
     match slot.table.write(&slot.key, slot.offset, &value).await? {
         Some(_) => Ok(()),
-        None => Err(format!("the checkpoint `{}` has changed meanwhile", slot.key).into()),
+        None => Err(contended(new).into()),
     }
 }
 

@@ -9,13 +9,12 @@ use mirror::held::{Levels, arrivals_topic};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::name::{SCHEDULE_TOPIC, TIMER_TOPIC};
-use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
 use remoting::pool::successful;
 use worker::Queue;
 
 use crate::context::Context;
-use crate::site::{Site, TIMEOUT};
+use crate::site::{Site, TIMEOUT, is_refusal};
 
 /// A queue that a reader follows.
 #[derive(Debug)]
@@ -145,15 +144,6 @@ pub(super) async fn levels(site: &Site, broker: &str) -> Result<Levels, Failed> 
     let text = String::from_utf8_lossy(&reply.body);
     let value = text.lines().find_map(|line| line.strip_prefix("messageDelayLevel="));
     Ok(value.and_then(Levels::parse).unwrap_or_default())
-}
-
-/// Whether a site does not let this user read a topic, so that repeating the request does not help.
-pub(crate) fn is_refusal(failed: &Failed) -> bool {
-    let codes =
-        [ReplyCode::NoPermission, ReplyCode::TopicNotExist, ReplyCode::RequestCodeNotSupported];
-    // RocketMQ 4 reports a missing permission as a system error.
-    codes.into_iter().any(|code| failed.has_code(code))
-        || matches!(failed, Failed::Refused { remark, .. } if remark.contains("AclException"))
 }
 
 /// Returns the warning about a delay topic that the source refuses.

@@ -209,7 +209,7 @@ impl<'a> Follower<'a> {
                 self.holder.apply(&feed, &batch);
                 batch.complete_ms
             }
-            Err(failed) if !feed.has_arrivals && feeds::is_refusal(&failed) => {
+            Err(failed) if !feed.has_arrivals && crate::site::is_refusal(&failed) => {
                 let warning = feeds::unreadable(&feed.queue.topic, &failed.to_string());
                 unreadable.insert(refusal_key, warning);
                 Some(clock::now_ms())

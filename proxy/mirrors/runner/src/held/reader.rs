@@ -20,7 +20,7 @@ use super::feeds::{self, Feed};
 use super::selection;
 use crate::context::Context;
 use crate::schemas;
-use crate::site::{Site, TIMEOUT};
+use crate::site::{self, Site, TIMEOUT};
 
 /// The length of a long poll. The notes of arrivals are kept for about twice this time.
 const POLL: Duration = Duration::from_secs(20);
@@ -72,7 +72,7 @@ impl Reader {
     /// Reads until the receiver of the events is dropped.
     pub(super) async fn run(mut self) {
         while let Err(failed) = self.follow().await {
-            let is_refusal = !self.feed.has_arrivals && feeds::is_refusal(&failed);
+            let is_refusal = !self.feed.has_arrivals && site::is_refusal(&failed);
             if self.events.send(Event { feed: self.feed.clone(), read: Err(failed) }).await.is_err()
             {
                 return;
