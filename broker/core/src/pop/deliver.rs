@@ -175,7 +175,7 @@ fn deliver(
     let from = ledger.next();
     if next != from || !taken.again.is_empty() || !taken.fresh.is_empty() {
         if batch.is_by_group {
-            order::groups(pop_queue).delivered_again(&taken.again, pop.attempt);
+            order::repeat_followers(pop, pop_queue, ledger, &taken.again, now_ms)?;
         }
         let event = batch.event(Popped {
             at_ms: now_ms,

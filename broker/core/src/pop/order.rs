@@ -55,16 +55,25 @@ pub(super) fn plan(
                 }
             }
             Step::Release(done) => pops.record(pop_queue, ledger, &Event::Acked(done), now_ms)?,
-            Step::Deliver(mut plan) => {
-                if !plan.repeated.is_empty() {
-                    let repeated = std::mem::take(&mut plan.repeated);
-                    let due = Popped::retaken(ledger, repeated, now_ms, 0);
-                    pops.record(pop_queue, ledger, &Event::PoppedByGroup(due), now_ms)?;
-                }
-                return Ok(plan);
-            }
+            Step::Deliver(plan) => return Ok(plan),
         }
     }
+}
+
+/// Makes the later messages of each message group in `again` follow once more.
+pub(super) fn repeat_followers(
+    pop: &Pop,
+    pop_queue: &PopQueue,
+    ledger: &mut Ledger,
+    again: &[Run],
+    now_ms: i64,
+) -> Result<(), Refusal> {
+    let repeated = groups(pop_queue).deliver_again(ledger, again, pop.attempt);
+    if repeated.is_empty() {
+        return Ok(());
+    }
+    let due = Event::PoppedByGroup(Popped::retaken(ledger, repeated, now_ms, 0));
+    pop.broker.state.pops.record(pop_queue, ledger, &due, now_ms)
 }
 
 /// Learns the message groups of messages in the ledger. Returns false if that needs the disk.
@@ -126,11 +135,11 @@ pub(super) fn divide(
         let key = key_of(record);
         match if own.len() < count { groups.admit(key) } else { Admission::Stop } {
             Admission::Take => {
-                groups.add(offset, key, pop.attempt);
+                groups.add(offset, key, Some(pop.attempt));
                 own.push((offset, record));
             }
             Admission::Pass => {
-                groups.add(offset, key, 0);
+                groups.add(offset, key, None);
                 taken.left.push(offset);
             }
             Admission::Stop => {

@@ -20,6 +20,8 @@ pub fn reject(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
     let request: RejectMessage = context.header()?;
     let offset = request.offset;
+    let group = broker.state.groups.get(&request.consumer_group);
+    let is_ordered = group.is_some_and(|group| group.consume_message_orderly);
 
     for (subscription, pop_queue) in ledgers(broker, &request) {
         let mut ledger = pop_queue.ledger.lock();
@@ -37,7 +39,7 @@ pub fn reject(context: &Context<'_>) -> Outcome {
             suspended: false,
         };
         broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
-        if broker.group(&subscription.group)?.consume_message_orderly {
+        if is_ordered {
             release_followers(broker, &pop_queue, &mut ledger, offset, now_ms)?;
         }
         drop(ledger);

@@ -50,8 +50,8 @@ pub struct MessageGroups {
 #[derive(Debug, Clone, Copy)]
 struct Known {
     key: Key,
-    /// The attempt id of the last delivery, or 0.
-    attempt: u32,
+    /// The attempt id of the last delivery, which can be 0; `None` before the first delivery.
+    attempt: Option<u32>,
 }
 
 #[derive(Debug, Default)]
@@ -93,8 +93,6 @@ pub enum Step {
 pub struct Plan {
     /// New messages must also pass [`MessageGroups::admit`].
     pub offer: Offer,
-    /// The early messages behind those of the offer. Make them due before the delivery.
-    pub repeated: Runs,
     /// The ledger has messages for another pop.
     pub has_more: bool,
 }
@@ -114,13 +112,6 @@ struct Held<'a> {
     offset: i64,
     hold: &'a Hold,
     known: Known,
-}
-
-/// A set of messages, as far as conflicts with it are concerned.
-#[derive(Default)]
-struct Conflicts {
-    keys: HashSet<NonZeroU64>,
-    has_ungrouped: bool,
 }
 
 #[inline]
@@ -156,7 +147,7 @@ impl MessageGroups {
             Ok(held) => held,
             Err(unknown) => return Step::Read(unknown),
         };
-        let released = early(&held, |message| !message.hold.early, false);
+        let released = released(&held);
         if !released.is_empty() {
             return Step::Release(released);
         }
@@ -195,24 +186,41 @@ impl MessageGroups {
         !self.turn.is_closed && !self.turn.takes_ungrouped && ledger.in_flight() < LOOK_AHEAD_MAX
     }
 
-    /// Notes a new message. `attempt` is 0 if the pop passes it.
+    /// Notes a new message. `attempt` is `None` if the pop passes it.
     #[inline]
-    pub fn add(&mut self, offset: i64, key: Key, attempt: u32) {
+    pub fn add(&mut self, offset: i64, key: Key, attempt: Option<u32>) {
         self.known.insert(offset, Known { key, attempt });
     }
 
     /// Notes a message that the ledger already has.
     pub fn restore(&mut self, offset: i64, key: Key, attempt: u32) {
-        self.known.entry(offset).or_insert(Known { key, attempt });
+        self.known.entry(offset).or_insert(Known { key, attempt: Some(attempt) });
     }
 
+    /// Notes a delivery of messages that the ledger has. Returns the later conflicting messages that
+    /// were delivered before. The caller makes them due with a new pop time, so that neither a past nor
+    /// a late acknowledgement counts for them.
     #[inline]
-    pub fn delivered_again(&mut self, again: &[Run], attempt: u32) {
-        for offset in again.iter().flat_map(|run| run.offsets()) {
-            if let Some(known) = self.known.get_mut(&offset) {
-                known.attempt = attempt;
+    pub fn deliver_again(&mut self, ledger: &Ledger, again: &[Run], attempt: u32) -> Runs {
+        let mut again = again.iter().flat_map(|run| run.offsets()).peekable();
+        let mut keys = Vec::new();
+        let mut repeated = Runs::new();
+        let Some(&first) = again.peek() else { return repeated };
+
+        for (&offset, known) in self.known.range_mut(first..) {
+            if again.next_if_eq(&offset).is_some() {
+                known.attempt = Some(attempt);
+                if !keys.contains(&known.key) {
+                    keys.push(known.key);
+                }
+            } else if known.attempt.is_some()
+                && keys.iter().any(|key| conflict(*key, known.key))
+                && ledger.hold_of(offset).is_some_and(|hold| hold.attempts > 0)
+            {
+                repeated.push(Run { first: offset, bits: 1 });
             }
         }
+        repeated
     }
 
     /// Divides acknowledged messages into those that are done, and the others.
@@ -292,11 +300,11 @@ impl MessageGroups {
             if hold.early || hold.invisible_until_ms <= now_ms {
                 continue;
             }
-            if attempt != 0 && known.attempt == attempt {
+            if attempt != 0 && known.attempt == Some(attempt) {
                 plan.offer.retaken = true;
             } else {
                 self.turn.block(known.key);
-                self.turn.attempts.extend((known.attempt != 0).then_some(known.attempt));
+                self.turn.attempts.extend(known.attempt.filter(|attempt| *attempt != 0));
             }
         }
 
@@ -306,7 +314,7 @@ impl MessageGroups {
             if self.turn.is_closed {
                 break;
             }
-            if plan.offer.retaken && message.known.attempt != attempt {
+            if plan.offer.retaken && message.known.attempt != Some(attempt) {
                 self.turn.block(key);
                 continue;
             }
@@ -325,12 +333,6 @@ impl MessageGroups {
             let Hold { run, attempts, .. } = *of_hold[0].hold;
             let bits = of_hold.iter().fold(0, |bits, it| bits | 1 << (it.offset - run.first));
             plan.offer.again.extend(run.pieces(bits).into_iter().map(|piece| (piece, attempts)));
-        }
-        if !chosen.is_empty() {
-            let is_chosen = |message: &Held<'_>| {
-                chosen.binary_search_by_key(&message.offset, |it| it.offset).is_ok()
-            };
-            plan.repeated = early(held, is_chosen, true);
         }
         if !plan.offer.retaken {
             plan.offer.fresh = self.fresh(ledger, request, chosen.len());
@@ -360,24 +362,24 @@ pub struct Acknowledged {
     pub may_unblock: bool,
 }
 
-/// The early messages that do, or do not, conflict with an earlier message that `counts`.
+/// The early messages that no earlier message holds back.
 #[inline]
-fn early(held: &[Held<'_>], counts: impl Fn(&Held<'_>) -> bool, conflicts: bool) -> Runs {
+fn released(held: &[Held<'_>]) -> Runs {
     let end = held.iter().rposition(|message| message.hold.early).map_or(0, |last| last + 1);
-    let mut earlier = Conflicts::default();
-    let mut found = Runs::new();
-    for message in &held[..end] {
-        let key = message.known.key;
-        let is_behind = message.hold.early && earlier.has(key);
-        if message.hold.early && is_behind == conflicts {
-            found.push(Run { first: message.offset, bits: 1 });
-        }
-        // A message that is repeated makes its own followers repeat.
-        if is_behind || counts(message) {
-            earlier.add(key);
+    let mut staying = HashSet::new();
+    let mut released = Runs::new();
+    for &Held { offset, hold, known: Known { key, .. } } in &held[..end] {
+        let is_behind = match key {
+            Some(_) => staying.contains(&key) || staying.contains(&None),
+            None => !staying.is_empty(),
+        };
+        if hold.early && !is_behind {
+            released.push(Run { first: offset, bits: 1 });
+        } else {
+            staying.insert(key);
         }
     }
-    found
+    released
 }
 
 impl Turn {
@@ -387,18 +389,5 @@ impl Turn {
             Some(key) => self.blocked.extend([key]),
             None => self.is_closed = true,
         }
-    }
-}
-
-impl Conflicts {
-    #[inline]
-    fn add(&mut self, key: Key) {
-        self.has_ungrouped |= key.is_none();
-        self.keys.extend(key);
-    }
-
-    #[inline]
-    fn has(&self, key: Key) -> bool {
-        self.has_ungrouped || key.map_or(!self.keys.is_empty(), |key| self.keys.contains(&key))
     }
 }

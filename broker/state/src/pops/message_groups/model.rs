@@ -96,10 +96,7 @@ impl World {
     /// Does what the broker does with a plan, and returns the offsets of the response.
     fn pop(&mut self, request: Request) -> Vec<i64> {
         let Request { now_ms, attempt, .. } = request;
-        let Plan { offer, repeated, .. } = self.plan(request);
-        if !repeated.is_empty() {
-            self.record(Event::PoppedByGroup(Popped::retaken(&self.ledger, repeated, now_ms, 0)));
-        }
+        let Plan { offer, .. } = self.plan(request);
         let again = Runs::from_iter(offer.again.iter().map(|(run, _)| *run));
         let mut taken = Vec::from_iter(again.iter().flat_map(|run| run.offsets()));
         let count = taken.len() + offer.fresh;
@@ -114,7 +111,7 @@ impl World {
                 Admission::Pass => passed.push(next),
                 Admission::Stop => break,
             }
-            self.groups.add(next, key, if admission == Admission::Take { attempt } else { 0 });
+            self.groups.add(next, key, (admission == Admission::Take).then_some(attempt));
             next += 1;
         }
         self.check(&taken, request, offer.retaken);
@@ -122,7 +119,8 @@ impl World {
             return taken;
         }
 
-        self.groups.delivered_again(&again, attempt);
+        let repeated = self.groups.deliver_again(&self.ledger, &again, attempt);
+        self.record(Event::PoppedByGroup(Popped::retaken(&self.ledger, repeated, now_ms, 0)));
         self.record(Event::PoppedByGroup(Popped {
             at_ms: now_ms,
             invisible_ms: INVISIBLE_MS,
