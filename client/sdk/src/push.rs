@@ -221,7 +221,7 @@ impl Builder {
     /// Connects, and returns the consumer with a stream of its messages. Call [`Pending::ack`] for
     /// each processed message. The cache limits how many messages the application can hold;
     /// [`Builder::concurrency`] has no effect. In an ordered group, the stream yields the next
-    /// message of a queue or lite topic after the previous one is finished.
+    /// message of a message group or lite topic after the previous one is finished.
     pub async fn start_stream(self) -> Result<(PushConsumer, Messages<Pending>), Error> {
         self.connect(|receiving, end| {
             let (offers, messages) = stream::channel(receiving, end);

@@ -87,9 +87,9 @@ impl ConsumeService {
             return;
         }
 
-        // A stream can end at any message, and a broker redelivers everything in a queue after the
+        // A stream can end at any message, and RocketMQ redelivers everything in a queue after the
         // first returned message, even if it was acknowledged. A stream therefore follows the order
-        // of the queue.
+        // of the response.
         let sequences = match self.handler {
             Handler::Stream(_) if !negotiated.lite => vec![messages],
             _ => sequences(messages, negotiated.lite),

@@ -179,22 +179,24 @@ async fn a_released_message_keeps_its_attempts() -> Result<()> {
 
 /// Otherwise a shutdown could release a message that precedes acknowledged ones, and those would be redelivered.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_ordered_stream_follows_the_order_of_each_queue() -> Result<()> {
+async fn an_ordered_stream_follows_the_order_of_each_message_group() -> Result<()> {
     let ground = Ground::shared()?;
     let topic = ground.topic("queue", Kind::Fifo)?;
     let group = ground.group("queue", true, 16)?;
     let producer = Producer::builder(ground.options()?).start().await?;
     for number in 0..16 {
-        let message = Message::builder(&topic, "x").message_group(format!("order-{}", number / 2));
+        let message = Message::builder(&topic, (number / 4).to_string());
+        let message = message.message_group(format!("order-{}", number % 4));
         producer.send(&message.build()?).await?;
     }
     let builder = PushConsumer::builder(ground.options()?, &group).subscribe(&topic, Filter::All);
     let (_consumer, mut messages) = builder.start_stream().await?;
-    let mut offsets = BTreeMap::new();
+    let mut counts = BTreeMap::new();
     for _ in 0..16 {
         let message = next(&mut messages).await?;
-        let previous = offsets.insert(message.queue_id, message.queue_offset);
-        assert_eq!(message.queue_offset, previous.map_or(0, |offset| offset + 1));
+        let count = counts.entry(message.message_group.clone()).or_insert(0);
+        assert_eq!(message.body[..], *count.to_string().as_bytes());
+        *count += 1;
         message.ack();
     }
     Ok(())

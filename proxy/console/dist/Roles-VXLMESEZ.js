@@ -1,1 +1,0 @@
-import{i as a,j as b,k as c,l as d}from"./chunk-P7SJQVEO.js";import"./chunk-WSKK2T6N.js";import"./chunk-SYEFQEAU.js";import"./chunk-WOT6VMZA.js";export{c as Names,b as NotEnforced,d as default,a as roleHref};

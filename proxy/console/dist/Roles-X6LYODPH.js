@@ -1,0 +1,1 @@
+import{i as a,j as b,k as c,l as d}from"./chunk-AVRB7HG6.js";import"./chunk-HNNLROHO.js";import"./chunk-XDMOAFPK.js";import"./chunk-WOT6VMZA.js";export{c as Names,b as NotEnforced,d as default,a as roleHref};

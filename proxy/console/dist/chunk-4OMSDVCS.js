@@ -1,0 +1,1 @@
+import{E as r}from"./chunk-XDMOAFPK.js";var g=(t,s)=>r(["catalog"],{tab:t,...s}),c=t=>t.startsWith("topic:")?a(t.slice(6)):r(["catalog",t]),a=t=>r(["topics",t,"about"]),n=(t,s,o,e)=>r(["catalog",t,"types",s],{tab:o,...e}),p=t=>r(["catalog","services",t]),f=t=>r(["catalog","teams",t]),l=(t,s)=>r(["graph"],{focus:t,type:s});export{g as a,c as b,a as c,n as d,p as e,f,l as g};

@@ -1,0 +1,1 @@
+import{o as i,r as e}from"./chunk-XDMOAFPK.js";async function a(n,s){let c=t=>t instanceof e&&t.status===404?void 0:Promise.reject(t),o=n&&await s().catch(c),r=n?{version:i(o??n)?.tag}:{isNew:!0};return{current:o,condition:r}}var d=n=>n instanceof e&&n.code==="alreadyExists";export{a,d as b};

@@ -1,1 +1,0 @@
-import{j as e}from"./chunk-P33UOQFI.js";import{$c as o,Vc as f,Ya as t,Yb as r,bd as i}from"./chunk-SYEFQEAU.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};

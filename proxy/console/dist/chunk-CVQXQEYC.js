@@ -1,0 +1,1 @@
+import{j as e}from"./chunk-A6TE6GAU.js";import{$c as o,Vc as f,Ya as t,Yb as r,bd as i}from"./chunk-XDMOAFPK.js";function n({title:m}){return r(o,{title:m,children:r(i,{children:r(f,{icon:t,children:e.bridgeOff})})})}export{n as a};

@@ -1,1 +1,0 @@
-import{E as s}from"./chunk-SYEFQEAU.js";var o={buses:"buses",webhooks:"buses",archives:"archives",replays:"archives",connections:"connections",destinations:"connections"},t=(e,n)=>s([o[e]],{tab:o[e]===e?void 0:e,...n});export{t as a};
