@@ -74,7 +74,9 @@ impl World {
 
     /// Whether the definition lets a response begin with this message.
     fn is_available(&self, offset: i64) -> bool {
-        let blocks = |other| self.is_invisible(other) || other < offset && self.is_open(other);
+        // An early message can still be repeated.
+        let is_before = |other| other < offset && !self.ledger.is_acked(other);
+        let blocks = |other| self.is_invisible(other) || is_before(other);
         let mut others = (0..MESSAGES as i64).filter(|other| self.conflicts(offset, *other));
         self.is_open(offset) && !others.any(blocks)
     }
@@ -170,7 +172,10 @@ impl World {
     fn ack(&mut self, (offset, popped_ms): (i64, i64)) {
         let acked = self.ledger.check_ack(Run { first: offset, bits: 1 }, popped_ms).runs;
         let available = |world: &Self| (0..MESSAGES as i64).any(|at| world.is_available(at));
-        let was_available = available(self);
+        // The pop that an earlier acknowledgement has woken may not have released these yet.
+        let is_releasing =
+            self.groups.held(&self.ledger).is_ok_and(|held| !released(&held).is_empty());
+        let was_available = is_releasing || available(self);
 
         let Acknowledged { done, early, may_unblock } =
             self.groups.acknowledge(&self.ledger, &acked, self.now_ms);
