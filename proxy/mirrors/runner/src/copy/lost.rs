@@ -68,7 +68,7 @@ pub(super) async fn refuse_second_copy(
 
 /// Whether the target does not let the mirror read, as opposed to a transient refusal, such as that
 /// of a busy broker.
-fn is_unreadable(failed: &Failed) -> bool {
+pub(super) fn is_unreadable(failed: &Failed) -> bool {
     site::is_refusal(failed) || failed.has_code(ReplyCode::SubscriptionGroupNotExist)
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mirror::checkpoint::Checkpoint;
 use worker::topics;
 
-use super::lost::{PULL_BYTES, newest_copy};
+use super::lost::{PULL_BYTES, is_unreadable, newest_copy};
 use super::source::Source;
 use crate::checkpoints::{Slot, contended};
 use crate::context::{Context, Link};
@@ -42,9 +42,11 @@ async fn is_same_queue(
     (old, new): (&Link, &Link),
     checkpoint: &Checkpoint,
 ) -> worker::Result<bool> {
-    let copy = newest_copy(context, old, &checkpoint.earlier_sources).await;
-    let Some(copy) = copy.map_err(|failed| context.target.describe(&failed))? else {
-        return Ok(false);
+    let copy = match newest_copy(context, old, &checkpoint.earlier_sources).await {
+        Ok(Some(copy)) => copy,
+        Err(failed) if !is_unreadable(&failed) => return Err(context.target.describe(&failed)),
+        // A target that cannot be read can still receive copies.
+        Ok(None) | Err(_) => return Ok(false),
     };
 
     let source = Source::new(context, new);
