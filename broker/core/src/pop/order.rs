@@ -85,7 +85,8 @@ fn read_groups(
     unknown: &[Run],
 ) -> Result<bool, Refusal> {
     let readable = pop.readable(pop_queue.kind, pop_queue.queue);
-    // The ledger has only the attempt id of its last delivery.
+    // The ledger has only the last attempt id. Deliveries of message groups can share a pop time, so
+    // that id is certain only for messages without a group.
     let last_ms = ledger.last_popped_ms();
     let attempt_of = |offset| {
         let hold = ledger.hold_of(offset).filter(|it| it.popped_ms == last_ms && it.attempts > 0);
@@ -104,7 +105,8 @@ fn read_groups(
                 return Ok(false);
             }
             for (offset, record) in read.records() {
-                groups.restore(offset, key_of(record), attempt_of(offset));
+                let key = key_of(record);
+                groups.restore(offset, key, if key.is_none() { attempt_of(offset) } else { 0 });
             }
             next = read.next_offset.max(next + 1);
         }

@@ -77,6 +77,7 @@ impl Pop {
         }
 
         let now_ms = clock::now_ms();
+        let is_by_group = self.is_by_group() && !selection::requests_differ(self, now_ms);
         let mut due_ms: Option<i64> = None;
         let own = Some(self.topic.clone());
         for (kind, topic) in [(Kind::Topic, own), (Kind::Retry, self.retry_topic())] {
@@ -109,14 +110,14 @@ impl Pop {
             for (pop_queue, is_readable) in pop_queues {
                 let end = self.broker.store.max_offset(pop_queue.queue);
                 let ledger = pop_queue.ledger.lock();
-                let (offer, ledger_due_ms) = if self.is_by_group() {
-                    match order::step(self, &pop_queue, &ledger, now_ms, 1) {
-                        Step::Deliver(plan) => (plan.offer, ledger.next_visible_ms(now_ms)),
-                        // Only a pop can find out.
-                        Step::Read(_) | Step::Release(_) => return Ok(Availability::Now),
+                let step = is_by_group.then(|| order::step(self, &pop_queue, &ledger, now_ms, 1));
+                let (offer, ledger_due_ms) = match step {
+                    Some(Step::Deliver(plan)) => (plan.offer, ledger.next_visible_ms(now_ms)),
+                    Some(Step::Release(_)) => return Ok(Availability::Now),
+                    // Only a pop reads the message groups.
+                    Some(Step::Read(_)) | None => {
+                        (self.offer(&ledger, now_ms, 1), ledger.due_ms(now_ms))
                     }
-                } else {
-                    (self.offer(&ledger, now_ms, 1), ledger.due_ms(now_ms))
                 };
                 let is_readable = is_readable && self.room_in(&pop_queue, &ledger) > 0;
                 let fresh = is_readable && offer.fresh > 0 && ledger.next() < end;
