@@ -154,7 +154,7 @@ fn text(
             format!("No consumer of the group reads {topic}. Start one if the messages are needed.")
         }
         CauseCode::FailingMessage => format!(
-            "{message} has been delivered {attempts} times and blocks the messages behind it. Look for its error in the consumer's log."
+            "{message} has been delivered {attempts} times and blocks the later messages of its message group, or of its queue if it has none. Look for its error in the consumer's log."
         ),
         CauseCode::UnacknowledgedMessage => format!(
             "{message} was delivered and has not been acknowledged. Check whether the consumer is busy, hangs or fails on it. If a network failure has lost the delivery, the message returns after its invisible time."

@@ -170,7 +170,7 @@ pub struct LagCause {
     /// that is not acknowledged.
     pub queue: Option<GroupQueue>,
     /// A consumer is known to fail or hang on the head of `queue`, and ordered delivery holds up the messages behind it.
-    /// Only then does it help to skip the message, by a reset of the queue to `head.offset + 1`.
+    /// Only then does it help to skip the message, by rejecting it, or in a group that pulls by a reset of the queue to `head.offset + 1`.
     pub blocks: bool,
     /// With `offsetsReset`, the time since the reset.
     pub since_reset_ms: Option<i64>,
