@@ -209,6 +209,18 @@ async fn a_repeated_forward_makes_one_dead_letter(stage: Stage) {
             stage.ask("ForwardMessageToDeadLetterQueue", request.clone()).await;
         assert_eq!(codes([answer.status]), [OK]);
     }
+
+    // The consumer still holds a message that is no longer in flight.
+    stage.send(vec![message("t", "settled")]).await;
+    let got = stage.gather("t", "g", 1).await;
+    let answer: AckMessageResponse = stage.ask("AckMessage", ack("t", "g", &got)).await;
+    assert_eq!(codes([answer.status]), [OK]);
+    let late =
+        ForwardMessageToDeadLetterQueueRequest { receipt_handle: handle(&got[0]), ..request };
+    let answer: ForwardMessageToDeadLetterQueueResponse =
+        stage.ask("ForwardMessageToDeadLetterQueue", late).await;
+    assert_eq!(codes([answer.status]), [OK]);
+
     let store = &stage.broker_process.broker.store;
     assert_eq!(store.max_offset(store.find_queue("%DLQ%g", 0).unwrap()), 1);
     stage.end().await;

@@ -2,6 +2,7 @@
 
 use protocol::header::dead_letter::RejectMessage;
 use protocol::name;
+use protocol::reply::ReplyCode;
 
 use crate::error::Error;
 use crate::handle::Admin;
@@ -13,6 +14,24 @@ impl Admin {
         name::check_group(group).map_err(|error| Error::Invalid(error.to_string()))?;
         self.group(group).await?;
 
+        let mut outcome = self.reject_copy(group, located, dry_run).await;
+        // A redriven or resent message is in flight as a copy in the retry topic.
+        if let Err(Error::Invalid(_)) = outcome
+            && let Ok(copy) =
+                Box::pin(self.locate_message(&name::retry_topic(group), &located.message.id()))
+                    .await
+        {
+            outcome = self.reject_copy(group, &copy, dry_run).await;
+        }
+        outcome
+    }
+
+    async fn reject_copy(
+        &self,
+        group: &str,
+        located: &Located,
+        dry_run: bool,
+    ) -> Result<(), Error> {
         let Located { broker, message } = located;
         let request = RejectMessage {
             consumer_group: group.to_owned(),
@@ -22,6 +41,13 @@ impl Admin {
             dry_run,
         };
         let answer = self.cluster.ask(&broker.address, &request).await;
-        answer.map(drop).map_err(|error| error.with_upgrade_advice("reject a message"))
+        answer.map(drop).map_err(|error| match error {
+            Error::Refused { code, remark, .. }
+                if code == ReplyCode::InvalidParameter.to_wire() =>
+            {
+                Error::Invalid(remark)
+            }
+            error => error.with_upgrade_advice("reject a message"),
+        })
     }
 }

@@ -24,6 +24,7 @@ use crate::access::permit::Permit;
 use crate::access::quotas::sends;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
+use crate::pop::reject;
 use crate::produce::destination::delayed;
 use crate::transaction::copy;
 
@@ -63,6 +64,11 @@ fn retry_or_dead_letter(context: &Context<'_>) -> Outcome {
         return Err(missing());
     }
     Permit::of(context).check(broker, &message)?;
+    // A consumer that retries in its own memory does not notice that its message was rejected.
+    let is_popped = context.request.fields.get("popped").is_some();
+    if is_popped && reject::is_settled(broker, group, &message) {
+        return Ok(Command::reply(&Empty {}));
+    }
 
     let max = request.max_reconsume_times.filter(|_| context.request.version >= version::V3_4_9);
     let max = max.unwrap_or(config.retry_max_times);

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use broker_state::pops::event::Event;
 use broker_state::pops::ledger::{Hold, Ledger};
 use broker_state::pops::{PopQueue, PopSubscription};
+use parking_lot::Mutex;
 use protocol::header::dead_letter::RejectMessage;
+use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
 
@@ -15,6 +17,9 @@ use super::{ack, order};
 use crate::answer::{Context, Outcome, done};
 use crate::broker::Broker;
 
+/// The ledger is unlocked while the dead letter is stored, so a second request would store another.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
 /// Code 300059. It blocks.
 pub fn reject(context: &Context<'_>) -> Outcome {
     let broker = context.broker;
@@ -23,9 +28,12 @@ pub fn reject(context: &Context<'_>) -> Outcome {
     let group = broker.state.groups.get(&request.consumer_group);
     let is_ordered = group.is_some_and(|group| group.consume_message_orderly);
 
-    for (subscription, pop_queue) in ledgers(broker, &request) {
+    let _turn = ONE_AT_A_TIME.lock();
+    let found = ledgers(broker, &request.consumer_group, &request.topic, request.queue_id);
+    for (subscription, pop_queue) in found {
         let mut ledger = pop_queue.ledger.lock();
-        let Some(&hold) = ledger.hold_of(offset).filter(|hold| !hold.early) else { continue };
+        let hold = ledger.hold_of(offset).filter(|hold| !hold.early && hold.attempts > 0);
+        let Some(&hold) = hold else { continue };
         if request.dry_run {
             return Ok(done());
         }
@@ -56,11 +64,22 @@ pub fn reject(context: &Context<'_>) -> Outcome {
     Err(Refusal::new(ReplyCode::InvalidParameter, remark))
 }
 
+/// Whether the group has popped the message, and it was acknowledged or became a dead letter.
+pub(crate) fn is_settled(broker: &Broker, group: &str, message: &Record<'_>) -> bool {
+    let found = ledgers(broker, group, message.topic, message.queue_id);
+    !found.is_empty() && found.iter().all(|(_, it)| it.ledger.lock().is_acked(message.queue_offset))
+}
+
 /// The group's ledgers of the queue. A retry queue has one for each topic of the group.
-fn ledgers(broker: &Broker, request: &RejectMessage) -> Vec<(Arc<PopSubscription>, Arc<PopQueue>)> {
-    let queue = broker.store.find_queue(&request.topic, request.queue_id);
+fn ledgers(
+    broker: &Broker,
+    group: &str,
+    topic: &str,
+    queue_id: i32,
+) -> Vec<(Arc<PopSubscription>, Arc<PopQueue>)> {
+    let queue = broker.store.find_queue(topic, queue_id);
     let mut found = Vec::new();
-    for subscription in broker.state.pops.of_group(&request.consumer_group) {
+    for subscription in broker.state.pops.of_group(group) {
         let own = subscription.pop_queues().into_iter().filter(|it| Some(it.queue) == queue);
         found.extend(own.map(|pop_queue| (subscription.clone(), pop_queue)));
     }

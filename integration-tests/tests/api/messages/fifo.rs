@@ -1,8 +1,9 @@
 //! Dead letters and redrives of groups that consume in order.
 
 use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
 
-use ferromq_client::{Filter, Options, Outcome, PushConsumer};
+use ferromq_client::{Filter, Options, Outcome, PushConsumer, SimpleConsumer};
 use integration_tests::cluster::{PATIENCE, Standalone, wait_until};
 use serde_json::json;
 use tokio::runtime::Runtime;
@@ -148,4 +149,44 @@ fn a_failing_message_holds_only_its_message_group_until_it_is_rejected() {
     wait_until("the offset", || api.get("/v1/groups/shipping").ok()["lag"] == 0);
     assert!(reject("", &ids[0]).error(400, "invalid").to_string().contains("not in flight"));
     redrive(&api);
+}
+
+#[test]
+fn a_rejected_message_becomes_one_dead_letter() {
+    let data = tempfile::tempdir().unwrap();
+    let (server, api) = start(data.path(), &[]);
+    run(server.nameserver, "topic create steps --kind fifo --queues 1", "");
+    run(server.nameserver, "group create shipping --ordered true", "");
+    let messages = ["first", "second"].map(|body| json!({"body": body, "orderBy": "order-7"}));
+    let ids = send(&api, "steps", messages);
+    let reject = |id: &str| {
+        api.send("POST", "/v1/groups/shipping/reject", &json!({"topic": "steps", "id": id}))
+    };
+    let dead_letters = || api.get("/v1/groups/shipping/dead-letters").ok()["total"].clone();
+
+    let runtime = Runtime::new().unwrap();
+    let options = Options::new(&server.proxy.to_string()).unwrap().plaintext();
+    let consumer = SimpleConsumer::builder(options, "shipping").subscribe("steps", Filter::All);
+    let consumer =
+        runtime.block_on(consumer.await_duration(Duration::from_secs(1)).start()).unwrap();
+    let receive = || runtime.block_on(consumer.receive(1, Duration::from_secs(600))).unwrap();
+    let next = || (0..60).find_map(|_| receive().pop()).unwrap();
+
+    let first = next();
+    assert!(receive().is_empty());
+    reject(&ids[1]).error(400, "invalid");
+
+    let accepted = std::thread::scope(|scope| {
+        let requests = Vec::from_iter((0..8).map(|_| scope.spawn(|| reject(&ids[0]).status)));
+        requests.into_iter().map(|it| it.join().unwrap()).filter(|it| *it == 200).count()
+    });
+    assert_eq!(accepted, 1);
+    assert_eq!(dead_letters(), 1);
+
+    let second = next();
+    runtime.block_on(consumer.ack(&second)).unwrap();
+    redrive(&api);
+    assert_eq!(next().body, first.body);
+    reject(&ids[0]).ok();
+    assert_eq!(dead_letters(), 1);
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use backend::handle::Handle;
+use protocol::frame::Command;
 use protocol::grpc::{
     Code, ForwardMessageToDeadLetterQueueRequest, ForwardMessageToDeadLetterQueueResponse,
 };
 use protocol::header::send::ConsumerSendMsgBack;
+use protocol::request::RequestCode;
 
 use super::ack_message::parse_handle;
 use super::check;
@@ -83,7 +85,10 @@ async fn copy(
         unit_mode: false,
         max_reconsume_times: Some(0),
     };
-    gateway.backend.ask(handle.broker, &request, Vec::new()).await?;
+    let mut command = Command::request(RequestCode::ConsumerSendMsgBack.to_wire(), &request);
+    // FerroMQ's brokers then make no copy of a message that is no longer in flight.
+    command.fields = command.fields.with("popped", "true");
+    gateway.backend.command(handle.broker, command).await?;
     Ok(())
 }
 
