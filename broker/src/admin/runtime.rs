@@ -5,6 +5,8 @@
 //! no counterpart is what an idle stock broker says.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use auth::Sight;
@@ -94,6 +96,9 @@ fn put(table: &mut Table, name: &str, value: impl ToString) {
 
 fn about(broker: &Broker, table: &mut Table, now_ms: i64) {
     put(table, "bootTimestamp", broker.started_ms);
+    // Brokers of two clusters can have the same name, address and start time.
+    static BOOT_ID: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
+    put(table, "bootId", *BOOT_ID);
     let up = (now_ms - broker.started_ms).max(0) / 1000;
     let days = up / 86_400;
     let hours = up / 3600 % 24;

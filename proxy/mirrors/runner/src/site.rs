@@ -310,7 +310,7 @@ impl Site {
             .into()
     }
 
-    /// The start time of a broker, if this user may read it, and its address, unless a proxy hides it.
+    /// The identity of a broker's process, if this user may read it, and its address, unless a proxy hides it.
     async fn fingerprint(&self, broker: &str) -> (Option<String>, Option<String>) {
         let command = Command::request(RequestCode::GetBrokerRuntimeInfo.to_wire(), &Empty {});
         let reply = self.call(broker, command, TIMEOUT).await.and_then(successful);
@@ -319,7 +319,9 @@ impl Site {
             Ok(backend) if self.side.proxy.is_none() => backend.address(broker).await.ok(),
             _ => None,
         };
-        (info.and_then(|mut info| info.table.remove("bootTimestamp")), address)
+        // RocketMQ's brokers report only their start time.
+        let keys = ["bootId", "bootTimestamp"];
+        (info.and_then(|mut info| keys.iter().find_map(|key| info.table.remove(*key))), address)
     }
 
     /// The current broker of a queue, if its topic is static.
