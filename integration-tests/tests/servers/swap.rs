@@ -510,7 +510,11 @@ fn send_batch(wire: &mut Wire) -> i64 {
 /// The first offset of each batch.
 fn batches(wire: &mut Wire) -> Vec<i64> {
     let consumed = ("both-readers".to_owned(), WHOLE.to_owned(), 0);
-    let reply = wire.call(ask::request(&ask::pull(&consumed, 0))).unwrap();
+    // With these fields, the pull is that of a Java client, which opens batches itself.
+    let mut pull = ask::pull(&consumed, 0);
+    pull.expression_type = Some("TAG".to_owned());
+    pull.max_msg_bytes = Some(i32::MAX);
+    let reply = wire.call(ask::request(&pull)).unwrap();
     let mut found = Vec::new();
     let mut rest = reply.body.as_ref();
     while !rest.is_empty() {
