@@ -5,7 +5,6 @@ pub mod clients;
 pub mod cold;
 pub mod config;
 pub mod groups;
-pub mod held;
 pub mod hidden;
 pub mod layout;
 pub mod listing;
@@ -28,7 +27,7 @@ mod unused;
 pub mod users;
 mod views;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use broker_core::broker::Broker;
 use broker_state::error::{invalid, unreadable};
@@ -55,4 +54,10 @@ pub(crate) fn stored_at(broker: &Broker, queue: QueueRef, offset: i64) -> Result
         return Ok(0);
     }
     Ok(broker.store.store_time_at(queue, offset).map_err(unreadable)?.unwrap_or(0))
+}
+
+/// Refuses the attributes of a topic or a group that the previous release would ignore, while it may share the cluster.
+fn require_level(broker: &Broker, attributes: &BTreeMap<String, String>) -> Result<(), Refusal> {
+    let level = broker.store.level();
+    protocol::attributes::features(attributes).try_for_each(|it| level.require(it)).map_err(invalid)
 }

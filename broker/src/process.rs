@@ -396,6 +396,9 @@ fn spawn_master_tasks(broker: &Arc<Broker>, serving: &mut JoinSet<()>) {
     serving.spawn(crate::kafka_groups::run(broker.clone()).boxed());
     serving.spawn(broker_core::compaction::trim::run(broker.clone()).boxed());
     serving.spawn(broker_core::producers::run(broker.clone()).boxed());
+    serving.spawn(broker_core::dedup::run(broker.clone()).boxed());
+    serving.spawn(broker_core::delivery_log::run(broker.clone()).boxed());
+    serving.spawn(broker_core::pop::broadcast::run(broker.clone()).boxed());
     serving.spawn(broker_core::placement::run(broker.clone()).boxed());
     serving.spawn(crate::known_groups::run(broker.clone()).boxed());
     serving.spawn(crate::sessions::run(broker.clone()).boxed());
@@ -490,6 +493,9 @@ impl Running {
         spawn_blocking(move || {
             if let Err(error) = broker.state.pops.write(&broker.store, clock::now_ms(), true) {
                 warn!(%error, "cannot write the latest pop state to the log; the next start recovers that state from the tail file on disk");
+            }
+            if let Err(error) = broker_core::delivery_log::flush(&broker) {
+                warn!(%error, "cannot record the latest deliveries");
             }
             if let Err(error) = broker.timers.close(&broker.store, &broker.state.timers) {
                 warn!(%error, "cannot save the timer index; the next start rebuilds it from the log");

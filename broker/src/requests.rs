@@ -15,11 +15,11 @@ use broker_core::consume::{
 };
 use broker_core::discovery::requests as discovery;
 use broker_core::moved::{handover, outbox, sync};
-use broker_core::pop::{many, reject, requests as pop};
+use broker_core::pop::{broadcast, many, reject, requests as pop};
 use broker_core::produce::{batches, group as append, read_key, reply, staging};
 use broker_core::request::{Request, Run};
 use broker_core::session::Sessions;
-use broker_core::{lite, transaction};
+use broker_core::{delivery_log, held, lite, transaction};
 use protocol::request::RequestCode::{self, self as Code};
 
 use crate::admin::pop_transfer;
@@ -170,6 +170,10 @@ pub const TABLE: &[Request] = &[
     both(SUB_OR_UPDATE, Code::MergePopState, BlockingCommitted(pop_transfer::merge))
         .writes_progress()
         .routine(),
+    consume(Code::JoinBroadcast, Blocking(broadcast::join)).writes_progress(),
+    group(SUB, Code::LeaveBroadcast, AtOnce(broadcast::leave)).writes_progress(),
+    group(GET, Code::ListInstances, Blocking(broadcast::list)).master_only(),
+    topic(SUB_OR_GET, Code::GetDeliveries, Blocking(delivery_log::read::list)).master_only(),
     consume(Code::QueryAssignment, Own(assignment::query)).names(Body(resources::group_of_topic)),
     // Consuming lite topics
     consume(Code::PopLiteMessage, Own(lite::requests::pop)).writes_progress().not_on_fast_port(),
@@ -213,6 +217,10 @@ pub const TABLE: &[Request] = &[
     // Draining, adding and retiring broker groups
     cluster(GET, Code::GetGroupStatus, AtOnce(scaling::status)).for_teams(),
     cluster(GET, Code::GetDependents, Blocking(scaling::dependents::list)).master_only(),
+    cluster(GET, Code::ExportTopicRecords, Blocking(scaling::topic_records::export)).master_only(),
+    cluster(UPDATE, Code::ImportTopicRecords, BlockingCommitted(scaling::topic_records::import))
+        .writes()
+        .routine(),
     cluster(UPDATE, Code::ApplyScalingChange, Announced(scaling::change)).writes(),
     cluster(UPDATE, Code::ReleaseTimers, BlockingCommitted(scaling::release_timers)).writes(),
     cluster(UPDATE, Code::AdoptRecords, BlockingCommitted(scaling::adopt::records)).writes(),
@@ -237,7 +245,9 @@ pub const TABLE: &[Request] = &[
     cluster(GET, Code::ListTransactions, Blocking(admin::transactions::list)).for_teams(),
     cluster(UPDATE, Code::CheckTransactionNow, BlockingCommitted(admin::transactions::check_now))
         .writes(),
-    topic(SUB_OR_GET, Code::GetHeldMessages, Blocking(admin::held::list)).master_only(),
+    topic(SUB_OR_GET, Code::GetHeldMessages, Blocking(held::list))
+        .names(OptionalHeader)
+        .master_only(),
     // Topics
     topic(CREATE, Code::UpdateTopic, Announced(topics::update)).writes().after(layout::precheck),
     topic(CREATE, Code::UpdateTopicList, Announced(topics::update_list))

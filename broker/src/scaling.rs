@@ -4,6 +4,7 @@ pub mod adopt;
 pub mod dependents;
 pub mod import;
 pub mod mirrors;
+pub mod topic_records;
 
 use broker_core::access::permit::{sight, takes_super};
 use broker_core::answer::{Context, Outcome, body};

@@ -159,6 +159,8 @@ impl Stage {
     /// Returns a message that was pulled. With a negative delay level, it becomes a dead letter.
     pub(crate) async fn send_back(&self, message: &Record<'_>, delay_level: i32) -> i32 {
         let back = ConsumerSendMsgBack {
+            delivery_attempts: None,
+            revive_qid: None,
             offset: message.physical_offset,
             group: GROUP.to_owned(),
             delay_level,

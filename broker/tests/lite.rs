@@ -100,6 +100,7 @@ impl Stage {
 
     async fn pop_lite(&self, poll_time: i64, invisible_time: i64) -> Vec<Got> {
         let pop = PopLiteMessage {
+            client_user: None,
             client_id: "c1".to_owned(),
             consumer_group: GROUP.to_owned(),
             topic: PARENT.to_owned(),

@@ -4,9 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::enforcement;
 use crate::kafka::group_settings::{self, Start};
+use crate::lanes::{self, Lanes};
+use crate::level::Feature;
 use crate::retention::{Retention, Time};
+use crate::{broadcast, dedup, enforcement};
 
 /// One attribute.
 #[derive(Debug)]
@@ -27,6 +29,7 @@ enum Values {
     /// The value of [`enforcement::TOPICS_ATTRIBUTE`].
     Topics,
     Start,
+    Lanes,
 }
 
 /// Bytes of a value that is free text.
@@ -82,6 +85,43 @@ pub const COMPACTION_RETENTION_MS: &str = "compaction.retention.ms";
 /// With `true`, another spelling of -1 for [`RETENTION_MS`].
 pub const RETENTION_UNLIMITED: &str = "retention.unlimited";
 
+/// With `true`, the brokers record each delivery of the topic's messages.
+pub const RECORD_DELIVERIES: &str = "record.deliveries";
+
+/// Whether a flag is set.
+pub fn is_true(attributes: &BTreeMap<String, String>, name: &str) -> bool {
+    attributes.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
+/// The features that a topic or a group with these attributes needs.
+pub fn features(attributes: &BTreeMap<String, String>) -> impl Iterator<Item = Feature> {
+    let needs = [
+        (dedup::WINDOW_MS, Feature::Deduplication),
+        (RECORD_DELIVERIES, Feature::RecordedDeliveries),
+        (broadcast::MODEL, Feature::Broadcasting),
+        (lanes::ATTRIBUTE, Feature::Lanes),
+    ];
+    needs.into_iter().filter(|(name, _)| attributes.contains_key(*name)).map(|(_, feature)| feature)
+}
+
+/// Whether a group's attributes make the brokers choose the consumer of each message.
+#[inline]
+pub fn directs_messages(attributes: &BTreeMap<String, String>) -> bool {
+    !attributes.is_empty()
+        && (broadcast::is_on(attributes) || attributes.contains_key(lanes::ATTRIBUTE))
+}
+
+/// Refuses the attributes of a group that exclude each other.
+pub fn check_group(attributes: &BTreeMap<String, String>) -> Result<(), String> {
+    if broadcast::is_on(attributes) && attributes.contains_key(lanes::ATTRIBUTE) {
+        return Err("a broadcasting group cannot have lanes; use two groups".to_owned());
+    }
+    if directs_messages(attributes) && attributes.contains_key("lite.bind.topic") {
+        return Err("a group for lite topics cannot broadcast or have lanes".to_owned());
+    }
+    Ok(())
+}
+
 /// The value of a numeric attribute.
 pub fn number(attributes: &BTreeMap<String, String>, name: &str) -> Option<i64> {
     attributes.get(name)?.parse().ok()
@@ -127,7 +167,7 @@ pub fn check_partitioner(
 }
 
 /// Attributes of topics.
-pub static TOPIC: [Attribute; 18] = [
+pub static TOPIC: [Attribute; 21] = [
     fixed(QUEUE_TYPE, Values::OneOf(&["SimpleCQ", "BatchCQ"])),
     // Brokers let this and `KEY_PARTITIONER` change only before the first message of a topic.
     attribute(CLEANUP_POLICY, Values::OneOf(&["DELETE", "COMPACTION"])),
@@ -159,10 +199,13 @@ pub static TOPIC: [Attribute; 18] = [
     attribute(MIN_INSYNC_REPLICAS, Values::Range(1, i32::MAX as i64)),
     attribute(MAX_MESSAGE_BYTES, Values::Range(0, i32::MAX as i64)),
     attribute(enforcement::TOPICS_ATTRIBUTE, Values::Topics),
+    attribute(dedup::WINDOW_MS, Values::Range(dedup::WINDOW_MS_MIN, dedup::WINDOW_MS_MAX)),
+    attribute(dedup::KEY, Values::Text),
+    attribute(RECORD_DELIVERIES, Values::Flag),
 ];
 
 /// Attributes of groups.
-pub static GROUP: [Attribute; 18] = [
+pub static GROUP: [Attribute; 21] = [
     attribute("priority.factor", Values::Range(0, 100)),
     attribute("lite.bind.topic", Values::Text),
     attribute("lite.sub.model", Values::OneOf(&["Shared", "Exclusive"])),
@@ -184,6 +227,12 @@ pub static GROUP: [Attribute; 18] = [
     attribute(group_settings::SHARE_HEARTBEAT_MS, HEARTBEAT_MS),
     attribute(group_settings::CONSUMER_SESSION_MS, SESSION_MS),
     attribute(group_settings::CONSUMER_HEARTBEAT_MS, HEARTBEAT_MS),
+    attribute(broadcast::MODEL, Values::OneOf(&[broadcast::CLUSTERING, broadcast::BROADCASTING])),
+    attribute(
+        broadcast::EXPIRY_MS,
+        Values::Range(*broadcast::EXPIRY_MS_RANGE.start(), *broadcast::EXPIRY_MS_RANGE.end()),
+    ),
+    attribute(lanes::ATTRIBUTE, Values::Lanes),
 ];
 
 const SESSION_MS: Values = Values::Range(6000, 1_800_000);
@@ -282,6 +331,7 @@ impl Attribute {
                 return Ok(());
             }
             Values::Start => format!("must be {}", Start::VALUES),
+            Values::Lanes => return Lanes::parse(value).map(drop),
         };
         Err(format!("the value of {} {wanted}", self.name))
     }

@@ -60,6 +60,14 @@ pub enum Feature {
     KafkaConsumerReports,
     /// An ordered pop passes the messages of blocked message groups.
     OrderByMessageGroup,
+    /// Each instance of a group has its own pop ledgers.
+    Broadcasting,
+    /// A group has lanes.
+    Lanes,
+    /// A topic stores a repeated send once.
+    Deduplication,
+    /// A topic records its deliveries.
+    RecordedDeliveries,
 }
 
 impl Feature {
@@ -74,6 +82,10 @@ impl Feature {
             | Self::WholeBatches
             | Self::KafkaConsumerReports
             | Self::OrderByMessageGroup
+            | Self::Broadcasting
+            | Self::Lanes
+            | Self::Deduplication
+            | Self::RecordedDeliveries
             | Self::PackedStates
             | Self::RepairOfKeptFiles
             | Self::NewSavedSettings
@@ -93,6 +105,10 @@ impl Feature {
             Self::PackedStates => "the binary form of Kafka transactions",
             Self::KafkaConsumerReports => "reporting the groups of Kafka consumers",
             Self::OrderByMessageGroup => "passing the messages of a blocked message group",
+            Self::Broadcasting => "the message model of a group",
+            Self::Lanes => "a group with lanes",
+            Self::Deduplication => "a deduplication window",
+            Self::RecordedDeliveries => "recording the deliveries of a topic",
             Self::SecondSecret => "keeping the old password of a user",
             Self::RepairOfKeptFiles => "the repair of a kept file from another replica",
             Self::SealedDefinitions => "sealing the secrets of definitions",

@@ -22,6 +22,11 @@ pub const RECORDS_MAX: u32 = 10_000;
 #[serde(rename_all = "camelCase", default)]
 pub struct PopQueues {
     pub group: String,
+    /// The client id and the user of the consumer, for topics that record their deliveries.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub client: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub user: String,
     /// The invisible time of the messages that are taken or renewed.
     pub invisible_ms: i64,
     /// How long the broker waits while no queue has a message for the group.

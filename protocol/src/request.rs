@@ -316,6 +316,12 @@ requests! {
     300270  AppendBatches:                     Empty                            => Empty,                     Broker;
     300271  ChangeStaging:                     Empty                            => Empty,                     Broker;
     300272  ReadStaged:                        Empty                            => Empty,                     Broker;
+    300280  JoinBroadcast:                     JoinBroadcast                    => Empty,                     Broker;
+    300281  LeaveBroadcast:                    LeaveBroadcast                   => Empty,                     Broker;
+    300282  ListInstances:                     ListInstances                    => Empty,                     Broker;
+    300283  GetDeliveries:                     GetDeliveries                    => Empty,                     Broker;
+    300284  ExportTopicRecords:                ExportTopicRecords               => ExportTopicRecordsReply,   Broker;
+    300285  ImportTopicRecords:                ImportTopicRecords               => Empty,                     Broker;
 }
 
 impl RequestCode {

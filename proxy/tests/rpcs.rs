@@ -232,6 +232,8 @@ async fn what_pulling_members_gave_back_is_acknowledged_where_it_lies(stage: Sta
     // As a member does that pulls: a copy waits in `%RETRY%g`, at the place that the message has in `t`.
     let position = handle(&first[0]).split(' ').next_back().unwrap().parse().unwrap();
     let back = ConsumerSendMsgBack {
+        delivery_attempts: None,
+        revive_qid: None,
         offset: position,
         group: "g".to_owned(),
         delay_level: 1,

@@ -49,9 +49,11 @@ use crate::capacity;
 use crate::commit::flush_waiters::FlushWaiters;
 use crate::consume::cold::meters::Meters;
 use crate::consume::long_polling::WaitingPulls;
+use crate::dedup::windows::Windows;
 use crate::delay::Timers;
 use crate::deleted_unread::counts::Counts;
 use crate::deletions::Deletions;
+use crate::delivery_log::buffer::DeliveryLog;
 use crate::discovery::memory::Discovery;
 use crate::forward::in_flight::InFlight;
 use crate::group_usage;
@@ -86,6 +88,8 @@ pub struct Broker {
     pub state: State,
     pub transactions: Transactions,
     pub producers: Producers,
+    pub windows: Windows,
+    pub delivery_log: DeliveryLog,
     pub clients: Clients,
     pub grpc_consumers: GrpcConsumers,
     /// The server of the Kafka clients on this broker's port, if it has one.
@@ -179,6 +183,8 @@ impl Broker {
         let has_producers = state.topics.made(&producers_topic(&config.name)).is_some();
         let broker = Self {
             producers: Producers::new(&store, has_producers && !config.follows),
+            windows: Windows::default(),
+            delivery_log: DeliveryLog::default(),
             transactions: Transactions::new(&store),
             store,
             state,

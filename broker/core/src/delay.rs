@@ -6,6 +6,7 @@
 
 pub mod deliver;
 mod due;
+pub mod lookup;
 pub mod recall;
 pub mod save_index;
 pub mod usage;

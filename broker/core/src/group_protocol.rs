@@ -5,7 +5,10 @@
 //! keep it. The members of a share group pop, so they can share a group with other consumers.
 
 use broker_state::pops::PopSubscription;
+use protocol::attributes::directs_messages;
+use protocol::body::{MessageModel, SubscriptionGroupConfig};
 use protocol::reply::{Refusal, ReplyCode};
+use protocol::{broadcast, name};
 use remoting::clock;
 
 use crate::broker::Broker;
@@ -26,6 +29,7 @@ pub fn admit_rocketmq(broker: &Broker, group: &str) -> Result<(), Refusal> {
 
 /// Refuses a join or a commit of Kafka's consumers.
 pub fn admit_kafka(broker: &Broker, group: &str) -> Result<(), Refusal> {
+    refuse_directed(broker, group)?;
     let now_ms = clock::now_ms();
     let is_free = broker.grpc_consumers.has_partition_owners(group)
         || broker.clients.member_connections(group).is_empty()
@@ -40,6 +44,43 @@ pub fn admit_kafka(broker: &Broker, group: &str) -> Result<(), Refusal> {
          messages are acknowledged or visible again, or use another group.id"
     );
     Err(Refusal::new(ReplyCode::IllegalOperation, remark))
+}
+
+/// Refuses Kafka's consumers in a group that broadcasts or has lanes, because they would ignore that.
+pub(crate) fn refuse_directed(broker: &Broker, group: &str) -> Result<(), Refusal> {
+    if !broker.state.groups.get(group).is_some_and(|config| directs_messages(&config.attributes)) {
+        return Ok(());
+    }
+    let remark = format!(
+        "the group `{group}` broadcasts or has lanes, which Kafka's consumers do not support; use \
+         another group.id"
+    );
+    Err(Refusal::new(ReplyCode::IllegalOperation, remark))
+}
+
+/// Refuses a pull that would ignore the lanes or the model of its group.
+#[cold]
+pub(crate) fn admit_pull(
+    broker: &Broker,
+    config: &SubscriptionGroupConfig,
+    topic: &str,
+) -> Result<(), Refusal> {
+    let group = &config.group_name;
+    let model = broker.clients.subscription(group, topic).map(|(model, _)| model);
+    // Clients pull their retries even if they pop everything else.
+    let remark = if name::retry_group(topic).is_some() {
+        return Ok(());
+    } else if !broadcast::is_on(&config.attributes) {
+        format!(
+            "the group `{group}` has lanes, which need consumers that pop; use a gRPC client, or \
+             `mqadmin setConsumeMode -m POP`"
+        )
+    } else if model != Some(MessageModel::Broadcasting) {
+        format!("the group `{group}` broadcasts; give this client the message model BROADCASTING")
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::new(ReplyCode::NoPermission, remark))
 }
 
 fn is_popping(subscription: &PopSubscription, now_ms: i64) -> bool {

@@ -1,6 +1,7 @@
-//! Keeps each compacted topic on one broker group, because a broker compares only the keys that it stores itself.
+//! Keeps each compacted topic on one broker group, because a broker compares only the keys that it stores itself. For
+//! the same reason, a topic with a deduplication window is writable on one group.
 //!
-//! A master claims its compacted topics in the key-value configuration of the nameservers, and reads the claims before it
+//! A master claims these topics in the key-value configuration of the nameservers, and reads the claims before it
 //! creates any topic. Routes are not enough: they do not show attributes, and they omit a broker that is down.
 
 pub mod claims;
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker_state::error::invalid;
+use broker_state::topics::Topic;
 use protocol::body::{KVTable, TopicRouteData};
 use protocol::header::route::{DeleteKvConfig, GetKvListByNamespace, GetRouteInfo, PutKvConfig};
 use protocol::reply::{Refusal, ReplyCode};
@@ -40,11 +42,21 @@ pub type Check = Pin<Box<dyn Future<Output = Result<(), Refusal>> + Send>>;
 pub struct NewTopics {
     pub plain: Vec<String>,
     pub compacted: Vec<String>,
+    /// The topics that become writable with a deduplication window.
+    pub deduplicated: Vec<String>,
+}
+
+/// Whether this broker group is the only one that may accept the messages of a topic.
+pub fn is_home(broker: &Broker, topic: &Topic) -> bool {
+    topic.is_compacted
+        || topic.dedup.is_some()
+            && perm::may_write(topic.config.perm)
+            && !broker.state.scaling.is_retiring()
 }
 
 /// Refuses topics that would put a compacted topic on a second broker group, and claims the compacted ones.
 pub fn before_creation(broker: &Arc<Broker>, new: NewTopics) -> Option<Check> {
-    let is_empty = new.plain.is_empty() && new.compacted.is_empty();
+    let is_empty = new.plain.is_empty() && new.compacted.is_empty() && new.deduplicated.is_empty();
     if is_empty || broker.config.load().nameservers.is_empty() {
         return None;
     }
@@ -54,7 +66,9 @@ pub fn before_creation(broker: &Arc<Broker>, new: NewTopics) -> Option<Check> {
 
 /// Withdraws the claims of compacted topics, so that another broker can create them as soon as they are deleted.
 pub fn before_deletion(broker: &Arc<Broker>, mut topics: BTreeSet<String>) -> Option<Check> {
-    topics.retain(|topic| broker.state.topics.made(topic).is_some_and(|known| known.is_compacted));
+    topics.retain(|topic| {
+        broker.state.topics.made(topic).is_some_and(|known| is_home(broker, &known))
+    });
     if topics.is_empty() {
         return None;
     }
@@ -72,16 +86,17 @@ async fn check(broker: &Broker, new: &NewTopics) -> Result<(), Refusal> {
     // The client's connection waits meanwhile, so a nameserver that hangs is asked only once.
     let (claims, responsive) = read_claims(broker, nameservers(broker)).await;
     let responsive = if responsive.is_empty() { nameservers(broker) } else { responsive };
-    for topic in &new.compacted {
-        check_route(broker, &responsive, topic, own).await?;
+    let claimed = [&new.compacted[..], &new.deduplicated].concat();
+    for topic in &claimed {
+        check_route(broker, &responsive, topic, own, new.compacted.contains(topic)).await?;
     }
     refuse_claimed(&claims, &new.plain, own)?;
-    if new.compacted.is_empty() {
+    if claimed.is_empty() {
         return Ok(());
     }
-    refuse_claimed(&claims, &new.compacted, own)?;
+    refuse_claimed(&claims, &claimed, own)?;
     for nameserver in &responsive {
-        for topic in &new.compacted {
+        for topic in &claimed {
             if let Err(error) = claim(broker, nameserver, topic).await {
                 warn!(nameserver, topic, %error, "cannot register a compacted topic; retrying later");
                 break;
@@ -89,9 +104,9 @@ async fn check(broker: &Broker, new: &NewTopics) -> Result<(), Refusal> {
         }
     }
     // Another broker may have claimed one of them in the meantime.
-    let outcome = refuse_claimed(&read_claims(broker, responsive).await.0, &new.compacted, own);
+    let outcome = refuse_claimed(&read_claims(broker, responsive).await.0, &claimed, own);
     if outcome.is_err() {
-        for topic in &new.compacted {
+        for topic in &claimed {
             withdraw(broker, topic, own).await;
         }
     }
@@ -102,8 +117,8 @@ fn refuse_claimed(claims: &Claims, topics: &[String], own: &str) -> Result<(), R
     for topic in topics {
         if let Some(other) = claims.others(topic, own).first() {
             return Err(invalid(format_args!(
-                "topic {topic} is a compacted topic on broker {other} and cannot also be created on {own}, \
-                 because a key could then have a different last value on each. Send the request to {other} only. \
+                "topic {topic} is a compacted topic on broker {other}, or has a deduplication window there, and \
+                 cannot also be created on {own}, because each broker compares only its own messages. Send the request to {other} only. \
                  If {other} has been removed, run `ferromq tools admin deleteKvConfig -s {NAMESPACE} -k {}`",
                 claims::key(topic, other)
             )));
@@ -112,12 +127,13 @@ fn refuse_claimed(claims: &Claims, topics: &[String], own: &str) -> Result<(), R
     Ok(())
 }
 
-/// Refuses a compacted topic whose name another broker group serves.
+/// Refuses a compacted topic whose name another broker group serves, and another topic that is writable there.
 async fn check_route(
     broker: &Broker,
     nameservers: &[String],
     topic: &str,
     own: &str,
+    is_compacted: bool,
 ) -> Result<(), Refusal> {
     let request = GetRouteInfo { topic: topic.to_owned(), accept_standard_json_only: Some(true) };
     let mut addresses = nameservers.to_vec();
@@ -129,8 +145,16 @@ async fn check_route(
         let route = fetch::<TopicRouteData>(broker, &nameserver, &request, WRITE_TIMEOUT).await;
         let Ok(route) = route else { continue };
         is_answered = true;
-        if let Some(other) = route.queue_datas.iter().find(|it| it.broker_name != own) {
+        let mut others = route.queue_datas.iter().filter(|it| it.broker_name != own);
+        if let Some(other) = others.find(|it| is_compacted || perm::may_write(it.perm)) {
             let other = &other.broker_name;
+            if !is_compacted {
+                return Err(invalid(format_args!(
+                    "topic {topic} is also writable on broker {other}, where a repeated send would be stored again. \
+                     Set the window with `ferromq topic update {topic} --dedup-window`, which keeps one broker group \
+                     writable"
+                )));
+            }
             return Err(invalid(format_args!(
                 "topic {topic} exists on broker {other} and cannot also be created on {own}, because a compacted \
                  topic must be on one broker. Send the request to {other} only, or choose another name"
@@ -141,7 +165,7 @@ async fn check_route(
         return Ok(());
     }
     let remark = format!(
-        "cannot create the compacted topic {topic}: no nameserver responded, so it is unknown whether another broker \
+        "cannot place the topic {topic}: no nameserver responded, so it is unknown whether another broker \
          already has the topic. Try again"
     );
     Err(Refusal::new(ReplyCode::ServiceNotAvailable, remark))
@@ -246,18 +270,21 @@ impl Reconciler {
         let for_listing = broker.clone();
         let listing = spawn_blocking(move || {
             let all = for_listing.state.topics.special();
-            all.iter().filter(|it| it.is_compacted).map(|it| it.name.clone()).collect::<Vec<_>>()
+            all.iter()
+                .filter(|it| is_home(&for_listing, it))
+                .map(|it| it.name.clone())
+                .collect::<Vec<_>>()
         });
-        let Ok(compacted) = listing.await else { return false };
-        let is_compacted =
-            |topic: &str| broker.state.topics.made(topic).is_some_and(|it| it.is_compacted);
+        let Ok(claimed) = listing.await else { return false };
+        let is_own =
+            |topic: &str| broker.state.topics.made(topic).is_some_and(|it| is_home(broker, &it));
         let addresses = nameservers(broker);
         let mut is_done = !addresses.is_empty();
         for nameserver in addresses {
             let publishing = async {
                 let known = claims_at(broker, &nameserver).await?;
-                for topic in &compacted {
-                    if !known.0.contains(&claims::key(topic, own)) && is_compacted(topic) {
+                for topic in &claimed {
+                    if !known.0.contains(&claims::key(topic, own)) && is_own(topic) {
                         claim(broker, &nameserver, topic).await?;
                     }
                 }
@@ -271,7 +298,9 @@ impl Reconciler {
         for (topic, holder) in pairs {
             // A topic that moves between two groups is not writable on both.
             let known = broker.state.topics.made(topic);
-            if holder != own && known.is_some_and(|it| perm::may_write(it.config.perm)) {
+            if holder != own
+                && known.is_some_and(|it| it.dedup.is_none() && perm::may_write(it.config.perm))
+            {
                 if self.spread.insert(topic.to_owned()) && !before.spread.contains(topic) {
                     warn!(
                         topic,
@@ -279,7 +308,7 @@ impl Reconciler {
                         "a compacted topic is on two brokers, so a key can have two last values; delete it on one of them"
                     );
                 }
-            } else if holder == own && !is_compacted(topic) {
+            } else if holder == own && !is_own(topic) {
                 if before.unused.contains(topic) {
                     withdraw(broker, topic, own).await;
                 } else {

@@ -4,10 +4,12 @@
 
 pub mod ack;
 pub(crate) mod batch;
+pub mod broadcast;
 mod deliver;
 pub mod handle;
 pub mod lite;
 pub mod many;
+mod member;
 mod order;
 mod queues;
 pub mod reject;

@@ -256,16 +256,30 @@ impl Session {
     }
 
     /// Adds a message, or holds it until the nameservers have confirmed that its topic may be
-    /// created here.
+    /// created here, or until its deduplication window can judge it.
     fn add(
         &mut self,
         request: &Command<'_>,
         user: Option<&Principal>,
         out: &mut Outbox,
     ) -> Result<Added, Refusal> {
-        let is_checked = self.is_checked()?;
+        self.add_checked(request, user, self.is_checked()?, out)
+    }
+
+    fn add_checked(
+        &mut self,
+        request: &Command<'_>,
+        user: Option<&Principal>,
+        is_checked: bool,
+        out: &mut Outbox,
+    ) -> Result<Added, Refusal> {
         let added = self.sends.add(&self.broker, &self.peer, request, user, is_checked, out)?;
         if added == Added::Yes {
+            return Ok(added);
+        }
+        if let Some(check) = self.sends.wait_for_window(&self.broker) {
+            self.sends.commit(&self.broker, out);
+            self.hold_for(check, request, out);
             return Ok(added);
         }
 
@@ -273,7 +287,7 @@ impl Session {
         let new = NewTopics { plain: vec![topic.to_owned()], ..NewTopics::default() };
         let check = placement::before_creation(&self.broker, new);
         let Some(check) = exchange::before_change(&self.broker, [topic].into_iter(), check) else {
-            return self.sends.add(&self.broker, &self.peer, request, user, true, out);
+            return self.add_checked(request, user, true, out);
         };
 
         self.sends.commit(&self.broker, out);

@@ -6,7 +6,8 @@ use store::{CopyError, Store, Unit};
 use crate::frame::{Evidence, Mark};
 
 /// The topics after [`OWN_PREFIX`] in which a broker records its own state. Every master writes to them.
-const STATE_TOPICS: [&str; 5] = ["state", "pop", "store", "history", "catalog"];
+const STATE_TOPICS: [&str; 7] =
+    ["state", "pop", "store", "history", "catalog", "receipts", "deliveries"];
 /// The part of a record that its checksum covers. It includes the position, the store time and the body's checksum.
 const HEAD_BYTES: usize = 256;
 /// How many entries at the end of a queue are searched for one that is not a hole.

@@ -138,6 +138,7 @@ fn connection(member: &Member) -> Connection {
         kafka_partitions: None,
         language: member.language.name().to_owned(),
         own_subscriptions: None,
+        user: None,
         version: member.version,
     }
 }

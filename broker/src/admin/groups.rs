@@ -88,6 +88,8 @@ fn change(broker: &Broker, wanted: Vec<SubscriptionGroupConfig>, is_for_kafka: b
         let attributes = attributes::alter(&attributes::GROUP, current, &wanted.attributes);
         let config = SubscriptionGroupConfig { attributes: attributes.map_err(failed)?, ..wanted };
         coordinator::Timing::check(&config.attributes).map_err(invalid)?;
+        attributes::check_group(&config.attributes).map_err(invalid)?;
+        super::require_level(broker, &config.attributes)?;
         if !named.insert(group) {
             return Err(invalid(format_args!(
                 "group {} appears twice in the list; remove the duplicate",

@@ -9,6 +9,7 @@ use broker_core::consume::subscribed;
 use broker_core::moved::progress::Progress;
 use broker_core::moved::reads::WholeQueue;
 use broker_core::moved::sync;
+use broker_core::pop::broadcast;
 use broker_state::error::{failed, invalid, unreadable};
 use broker_state::pops::Kind;
 use broker_state::segments;
@@ -95,6 +96,7 @@ fn here(broker: &Broker, request: &ResetOffset) -> Outcome {
     let mut events = Vec::new();
     for (queue_id, offset) in offsets.iter().map(|(queue_id, offset)| (*queue_id, *offset)) {
         record(broker, group, topic, queue_id, offset);
+        broadcast::reset(broker, group, topic, queue_id, offset)?;
         let progress = Progress { broker, topic: &known, queue_id, group };
         if known.has_moved(queue_id) && known.leads(queue_id) {
             sync::reset(progress, offset)?;

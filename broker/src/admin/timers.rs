@@ -6,6 +6,7 @@ use auth::Sight;
 use broker_core::access::permit::sight;
 use broker_core::answer::{Context, Outcome};
 use broker_core::broker::Broker;
+use broker_core::delay::lookup::{recalls_of, waiting};
 use broker_core::delay::recall::{Recalled, SEND_NUMBER, Sent};
 use broker_core::delay::{entry, retry_hashes, wait_until};
 use broker_core::deletions::retried_topic;
@@ -23,15 +24,13 @@ use protocol::recall::RecallHandle;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
-use store::{Access, Batch, KeyKind, KeyQuery, NewMessage};
+use store::{Access, Batch, KeyKind, NewMessage};
 use timer::Entry;
 
 /// The maximum number of messages in one response.
 const LISTED_MAX: i32 = 1000;
 /// The maximum number of index entries that one request scans. The scan blocks deliveries.
 const SCANNED_MAX: usize = 64 * 1024;
-/// The maximum number of records with one key that a recall reads, and that a cancellation reads at a time.
-const CANCELLED_MAX: usize = 64;
 /// The maximum number of records that a list reads to leave the recalled messages out of its total.
 const RECOUNTED_MAX: usize = 4096;
 /// The tag of a recall record, as a stock broker writes it.
@@ -131,85 +130,6 @@ pub(super) fn cancel_unless_due(
         Err(refusal) if refusal.code == ReplyCode::IllegalOperation => Ok(false),
         Err(refusal) => Err(refusal),
     }
-}
-
-/// Some records of the timer queue that have one topic and key.
-#[derive(Debug, Default)]
-struct Page {
-    /// The messages that are not delivered, the newest first. They may have been recalled.
-    sends: Vec<Sent>,
-    /// The index entry of each of `sends`.
-    entries: Vec<Entry>,
-    recalls: HashSet<Sent>,
-    /// The log position at which to continue, if there may be more.
-    rest: Option<u64>,
-}
-
-impl Page {
-    /// Frees the space of a send that has been recalled.
-    fn discard(&self, broker: &Broker, sent: &Sent) {
-        if let Some(at) = self.sends.iter().position(|it| it == sent) {
-            broker.timers.discard(&broker.store, &self.entries[at]);
-        }
-    }
-}
-
-pub(super) fn recalls_of(broker: &Broker, topic: &str, id: &str) -> Result<HashSet<Sent>, Refusal> {
-    let mut recalls = HashSet::new();
-    let mut rest = Some(u64::MAX);
-    while let Some(before) = rest {
-        let page = waiting(broker, topic, id, KeyKind::Unique, before)?;
-        recalls.extend(page.recalls);
-        rest = page.rest;
-    }
-    Ok(recalls)
-}
-
-/// Reads the newest records of a topic with this key before a log position.
-fn waiting(
-    broker: &Broker,
-    topic: &str,
-    key: &str,
-    kind: KeyKind,
-    before: u64,
-) -> Result<Page, Refusal> {
-    let query = KeyQuery {
-        topic: name::TIMER_TOPIC,
-        key,
-        kind,
-        begin_ms: 0,
-        end_ms: i64::MAX,
-        max: CANCELLED_MAX,
-    };
-    let (records, rest) = broker.store.query_before(&query, before).map_err(unreadable)?;
-    let progress = broker.state.timers.lock().clone();
-    let now_ms = broker.timers.now_ms();
-    let mut page = Page { rest, ..Page::default() };
-    for bytes in &records {
-        let Ok((record, _)) = Record::decode(bytes) else { continue };
-        let position = record.physical_offset.cast_unsigned();
-        let Some(entry) = entry(&record, position, bytes.len() as u32) else { continue };
-        let is_of_topic =
-            properties::get_str(record.properties, property::REAL_TOPIC) == Some(topic);
-        if !is_of_topic || broker.deletions.cancels(&record) {
-            continue;
-        }
-
-        let is_pending = !progress.is_done(&entry);
-        if entry.is_recall() {
-            // A recall that has left the index before its due time does not stop a message that returns to it.
-            if is_pending || entry.due_ms <= now_ms {
-                page.recalls.insert(Sent::recalled_by(&record, entry.due_ms));
-            }
-            continue;
-        }
-        let sent = Sent::of(&record, entry.due_ms);
-        if is_pending && !page.sends.contains(&sent) {
-            page.sends.push(sent);
-            page.entries.push(entry);
-        }
-    }
-    Ok(page)
 }
 
 /// Appends a recall record to the timer queue. The record has the message's due time, so the index
@@ -470,7 +390,7 @@ fn with_key(broker: &Broker, key: &str) -> Result<Option<Vec<Entry>>, Refusal> {
     let mut keys = vec![(key.to_owned(), KeyKind::Any)];
     while let Some((key, kind)) = keys.pop() {
         let topic = name::TIMER_TOPIC;
-        let query = KeyQuery { topic, key: &key, kind, begin_ms: 0, end_ms: i64::MAX, max };
+        let query = store::KeyQuery { topic, key: &key, kind, begin_ms: 0, end_ms: i64::MAX, max };
         let records = broker.store.query(&query).map_err(unreadable)?;
         if records.len() >= max {
             return Ok(None);

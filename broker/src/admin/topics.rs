@@ -23,7 +23,7 @@ use protocol::header::topic::{
 use protocol::name;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
-use protocol::{attributes, retention};
+use protocol::{attributes, dedup, internal, retention};
 use remoting::clock;
 use tracing::{info, warn};
 
@@ -173,7 +173,17 @@ fn check_served(broker: &Broker, config: &TopicConfig) -> Result<(), Refusal> {
     if config.is_compacted() && config.keeps_batches_whole() {
         return Err(invalid("a compacted topic cannot have queue.type=BatchCQ"));
     }
-    Ok(())
+    dedup::check(&config.attributes).map_err(invalid)?;
+    let is_static =
+        broker.state.topics.made(&config.topic_name).is_some_and(|it| it.mapping.is_some());
+    if dedup::has_window(&config.attributes)
+        && (is_static || internal::contents(&config.topic_name).is_some())
+    {
+        return Err(invalid(
+            "a static or internal topic cannot have a deduplication window; use an ordinary topic",
+        ));
+    }
+    super::require_level(broker, &config.attributes)
 }
 
 /// Code 215: the topic, its stored and waiting messages, what groups had read of it, and its retry topics of pops.

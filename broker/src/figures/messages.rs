@@ -8,7 +8,7 @@ use broker_core::consume::readable::Readable;
 use broker_state::error::failed;
 use broker_state::figures::Budget;
 use broker_state::pops::ledger::Hold;
-use broker_state::pops::{Kind, merge};
+use broker_state::pops::{Kind, PopSubscription, merge};
 use protocol::body::{InFlightList, InFlightRequest, LISTED_MAX, Passage, PendingMessage};
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -33,7 +33,8 @@ pub fn in_flight(context: &Context<'_>) -> Outcome {
     let retry_topic = name::retry_topic(&request.group);
     let mut list = InFlightList::default();
     let mut holds = Vec::new();
-    for subscription in broker.state.pops.of_group(&request.group) {
+    let of_group = broker.state.pops.of_group(&request.group);
+    for subscription in of_group.into_iter().flat_map(PopSubscription::with_instances) {
         for pop_queue in subscription.pop_queues() {
             let is_retry = pop_queue.kind == Kind::Retry;
             let topic = if is_retry { &retry_topic } else { &*subscription.topic };

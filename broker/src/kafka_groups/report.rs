@@ -157,6 +157,7 @@ fn members(broker: &Broker, group: Description) -> ConsumerConnection {
         let modern = modern.map(|(name, ids)| (stored(&name), Vec::from_iter(ids)));
 
         all.connection_set.push(Connection {
+            user: None,
             client_addr: member.host,
             client_id: id,
             kafka_partitions: Some(classic.chain(modern).collect()),

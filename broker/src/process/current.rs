@@ -93,6 +93,9 @@ impl Owner for CurrentBroker {
         if broker.store.is_expiry_suspended() || broker.state.settings.has_pending() {
             return Some(i64::MAX);
         }
+        if topic == broker_core::dedup::stored::TOPIC {
+            return broker_core::dedup::stored::reserved_ms(&broker);
+        }
         let topic = broker.state.topics.made(topic)?;
         let retention = topic.retention;
         match retention.time {

@@ -24,6 +24,7 @@ pub const CLIENT_ID_BYTES_MAX: usize = 1024;
 /// Bytes of a producer group, and of each name in a lock.
 pub const NAME_BYTES_MAX: usize = 255;
 
+use crate::consumer::Consumer;
 use crate::filters::{Selector, stored_form};
 use crate::small_map::SmallMap;
 
@@ -438,6 +439,13 @@ impl Clients {
     /// When the member on a connection joined a group.
     pub fn joined_ms(&self, group: &str, peer_id: u64) -> Option<i64> {
         Some(self.table.lock().consumers.get(group)?.members.get(&peer_id)?.joined_ms)
+    }
+
+    /// The client id and the user of the member on a connection.
+    pub fn identity(&self, group: &str, peer_id: u64) -> Option<Consumer> {
+        let table = self.table.lock();
+        let member = table.consumers.get(group)?.members.get(&peer_id)?;
+        Some(Consumer::new(&member.client_id, member.principal.as_ref().map(Principal::name)))
     }
 
     /// The filters of a group's members for a topic.

@@ -12,6 +12,8 @@ use protocol::record::Record;
 use protocol::sql::Sql;
 use serde::{Deserialize, Serialize};
 
+use crate::lanes::LaneView;
+
 /// Limit (Consuming): Different filters with which one group pops one topic. A further one replaces
 /// the filter that would expire first.
 const FILTERS_MAX: usize = 32;
@@ -81,7 +83,8 @@ impl Selector {
         }
     }
 
-    fn selects(&self, properties: &[u8]) -> bool {
+    #[inline]
+    pub(crate) fn selects(&self, properties: &[u8]) -> bool {
         match self {
             Self::All => true,
             Self::Tags(tags) => properties::get_str(properties, property::TAGS)
@@ -106,27 +109,42 @@ pub enum SelectedBy {
 pub struct Selection {
     own: Arc<Selector>,
     others: Vec<Arc<Selector>>,
+    /// Set if the group has lanes.
+    pub lanes: Option<LaneView>,
 }
 
 impl Selection {
     pub fn new(own: Arc<Selector>, all: impl IntoIterator<Item = Arc<Selector>>) -> Self {
         let others = all.into_iter().filter(|other| !own.covers(other)).collect();
-        Self { own, others }
+        Self { own, others, lanes: None }
     }
 
     pub fn own(&self) -> &Selector {
         &self.own
     }
 
+    /// Whether a message may be for other members.
     pub fn has_others(&self) -> bool {
-        !self.others.is_empty()
+        !self.others.is_empty() || self.lanes.is_some()
+    }
+
+    pub fn filters_differ(&self) -> bool {
+        !self.others.is_empty() || self.lanes.as_ref().is_some_and(LaneView::filters_differ)
     }
 
     /// A record that cannot be decoded goes to the requester, which reports it.
+    #[inline]
     pub fn selected_by(&self, record: &[u8]) -> SelectedBy {
-        let Ok((Record { properties, .. }, _)) = Record::decode(record) else {
-            return SelectedBy::Requester;
-        };
+        let Ok((record, _)) = Record::decode(record) else { return SelectedBy::Requester };
+        let is_left = || self.lanes.as_ref().is_some_and(|lanes| lanes.leaves(&record));
+        match self.by_filters(record.properties) {
+            SelectedBy::Requester if is_left() => SelectedBy::Others,
+            selected_by => selected_by,
+        }
+    }
+
+    #[inline]
+    fn by_filters(&self, properties: &[u8]) -> SelectedBy {
         if self.own.selects(properties) {
             SelectedBy::Requester
         } else if self.others.iter().any(|other| other.selects(properties)) {
@@ -148,7 +166,9 @@ impl store::Filter for &Selection {
     }
 
     fn by_record(&mut self, record: &[u8]) -> bool {
-        self.selected_by(record) != SelectedBy::NoMember
+        let is_skipped =
+            |record: Record<'_>| self.by_filters(record.properties) == SelectedBy::NoMember;
+        !Record::decode(record).is_ok_and(|(record, _)| is_skipped(record))
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use protocol::body::{DataVersion, SubscriptionGroupConfig};
+use protocol::broadcast;
 
 use crate::names::Names;
 
@@ -22,6 +23,8 @@ pub struct Groups {
     version: Mutex<DataVersion>,
     /// The groups that clients have created by using them since the start, and whose settings no one has chosen.
     automatic: Mutex<HashSet<String>>,
+    /// The broadcasting groups, each with the time at which this broker has learnt that.
+    broadcasting: Mutex<HashMap<Arc<str>, i64>>,
 }
 
 impl Groups {
@@ -62,8 +65,21 @@ impl Groups {
         }
     }
 
+    pub fn broadcasting(&self) -> Vec<Arc<str>> {
+        self.broadcasting.lock().keys().cloned().collect()
+    }
+
+    pub fn broadcasts_since_ms(&self, name: &str) -> Option<i64> {
+        self.broadcasting.lock().get(name).copied()
+    }
+
     pub fn insert(&self, config: SubscriptionGroupConfig, now_ms: i64) {
         let name: Arc<str> = config.group_name.as_str().into();
+        if broadcast::is_on(&config.attributes) {
+            self.broadcasting.lock().entry(name.clone()).or_insert(now_ms);
+        } else {
+            self.broadcasting.lock().remove(&name);
+        }
         self.by_name.write().insert(name.clone(), Arc::new(config.normalized()));
         self.names.insert(name);
         self.version.lock().next_version(0, now_ms);
@@ -72,6 +88,7 @@ impl Groups {
     pub fn remove(&self, name: &str, now_ms: i64) {
         if self.by_name.write().remove(name).is_some() {
             self.set_automatic(name, false);
+            self.broadcasting.lock().remove(name);
             self.names.remove(name);
             self.forbidden.write().remove(name);
             self.version.lock().next_version(0, now_ms);

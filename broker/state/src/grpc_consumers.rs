@@ -1,13 +1,15 @@
 //! The gRPC consumers that proxies report, and the Kafka members that their coordinator reports. They take no part in
 //! rebalancing. Tools show them, and notices about a consumer go to the proxies that report it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use protocol::body::{ConsumerConnection, SubscriptionData};
 use remoting::peer::Peer;
+
+use crate::consumer::Consumer;
 
 /// Limit (Reports of clients): All reports of gRPC consumers that one broker keeps.
 pub const REPORT_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -104,6 +106,14 @@ impl GrpcConsumers {
         let table = self.table.lock();
         let reports = table.reports.values().filter_map(|of_proxy| of_proxy.get(group));
         reports.map(|report| report.members.clone()).collect()
+    }
+
+    /// The gRPC consumers of a group.
+    pub fn consumers(&self, group: &str) -> HashSet<Consumer> {
+        let table = self.table.lock();
+        let reports = table.reports.values().filter_map(|of_proxy| of_proxy.get(group));
+        let members = reports.flat_map(|report| &report.members.connection_set);
+        members.map(|member| Consumer::new(&member.client_id, member.user.as_deref())).collect()
     }
 
     /// The different filters of a group's members for a topic, each with its kind.

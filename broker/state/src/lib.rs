@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod clients;
 pub mod compaction;
 pub mod config;
+pub mod consumer;
 pub mod dead_letters;
 pub mod deliveries;
 pub mod error;
@@ -20,6 +21,7 @@ pub mod grpc_consumers;
 pub mod history;
 pub mod journal;
 pub mod kafka_groups;
+pub mod lanes;
 pub mod locks;
 pub mod metrics;
 mod migration;
@@ -452,6 +454,15 @@ impl State {
         })
     }
 
+    fn put_group(&self, config: &protocol::body::SubscriptionGroupConfig, now_ms: i64) {
+        self.expiring_groups.remove(&config.group_name);
+        let old = self.groups.get(&config.group_name);
+        self.groups.insert(config.clone(), now_ms);
+        if old.is_some_and(|old| old.attributes != config.attributes) {
+            self.pops.group_changed(config, now_ms);
+        }
+    }
+
     /// One change, as the log tells it.
     pub fn apply(&self, event: &Event, now_ms: i64) {
         match event {
@@ -471,10 +482,7 @@ impl State {
             Event::Purged { topic, queue_id, offset } => {
                 purges::set(&self.store, topic, *queue_id, *offset);
             }
-            Event::Group(config) => {
-                self.expiring_groups.remove(&config.group_name);
-                self.groups.insert(config.clone(), now_ms);
-            }
+            Event::Group(config) => self.put_group(config, now_ms),
             Event::GroupExpires(group) => self.expiring_groups.insert(group),
             Event::GroupIdle { group, idle_ms } => self.expiring_groups.set_idle(group, *idle_ms),
             Event::GroupKept(group) => self.expiring_groups.remove(group),

@@ -46,6 +46,7 @@
 
 pub mod cancellations;
 pub mod event;
+pub mod instances;
 pub mod journal;
 pub mod last_request;
 pub mod ledger;
@@ -61,12 +62,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering, fence};
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
+use protocol::body::SubscriptionGroupConfig;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{light, name};
+use protocol::{broadcast, light, name};
 use store::{QueueRef, Store};
 use tracing::warn;
 
@@ -74,8 +76,10 @@ use crate::deliveries::Deliveries;
 use crate::error::unwritten;
 use crate::filters::PopFilters;
 use crate::journal::JournalError;
+use crate::lanes::{LaneMembers, Passed};
 use cancellations::Cancellations;
-use event::{Event, put};
+use event::{Event, put, put_signed};
+use instances::{Instance, Instances};
 use journal::Journal;
 use last_request::LastRequest;
 use ledger::Ledger;
@@ -125,6 +129,14 @@ pub struct PopSubscription {
     pub wait_queues: WaitQueues,
     pub last_request: Mutex<LastRequest>,
     pub filters: Mutex<PopFilters>,
+    /// Set if this is the state of one instance of a broadcasting group.
+    pub instance: Option<Box<Instance>>,
+    /// The instances, once the group has had any.
+    instances: OnceLock<Box<Instances>>,
+    pub lanes: OnceLock<Box<Mutex<LaneMembers>>>,
+    generation: AtomicU32,
+    /// The topic records its deliveries. Each pop sets it, so that an acknowledgement need not look up the topic.
+    pub is_recorded: AtomicBool,
 }
 
 /// The pop state of one group for one queue.
@@ -139,6 +151,8 @@ pub struct PopQueue {
     revision: AtomicU64,
     /// Only the queues of ordered groups have it. Lock it after the ledger.
     pub message_groups: Mutex<Option<Box<MessageGroups>>>,
+    /// Only the queues of unordered groups with lanes have it. Lock it after the ledger.
+    pub passed: Mutex<Option<Box<Passed>>>,
     pub deliveries: Mutex<Deliveries>,
     /// The holds that belong to members that pull instead.
     pulled: Mutex<Pulled>,
@@ -157,6 +171,7 @@ pub enum Kind {
 const CONTROL: u64 = 0;
 const DECLARED: u8 = 1;
 const FORGOTTEN: u8 = 2;
+const DECLARED_FOR_INSTANCE: u8 = 3;
 
 impl Pops {
     pub fn open(store: &Store, root: &Path, host: SocketAddr) -> Result<Self, JournalError> {
@@ -183,8 +198,7 @@ impl Pops {
         if let Some(known) = self.find(group, topic) {
             return known;
         }
-        let random = RandomState::new().build_hasher().finish();
-        self.insert(group, topic, nonce(random as u32))
+        self.insert(group, topic, nonce(random()))
     }
 
     fn insert(&self, group: &str, topic: &str, nonce: i32) -> Arc<PopSubscription> {
@@ -194,17 +208,7 @@ impl Pops {
             return known.clone();
         }
 
-        let subscription = Arc::new(PopSubscription {
-            group: group.into(),
-            topic: topic.into(),
-            nonce,
-            pop_queues: RwLock::default(),
-            gone: AtomicBool::new(false),
-            turn: AtomicU32::new(0),
-            wait_queues: WaitQueues::default(),
-            last_request: Mutex::default(),
-            filters: Mutex::default(),
-        });
+        let subscription = Arc::new(PopSubscription::new(group, topic, nonce, None));
         topics.insert(topic.into(), subscription.clone());
 
         let mut by_topic = self.by_topic.write();
@@ -271,14 +275,23 @@ impl Pops {
         }
         self.journal.add(now_ms, |out, base_ms| {
             put(out, CONTROL);
-            out.push(DECLARED);
+            out.push(if subscription.instance.is_some() {
+                DECLARED_FOR_INSTANCE
+            } else {
+                DECLARED
+            });
             put(out, pop_queue.id.into());
             out.push(u8::from(pop_queue.kind == Kind::Retry));
             put(out, u64::from(pop_queue.queue_id.unsigned_abs()));
             put(out, u64::from(subscription.nonce.unsigned_abs()));
-            for name in [&subscription.group, &subscription.topic] {
+            let instance = subscription.instance.as_deref();
+            let names = [&subscription.group, &subscription.topic];
+            for name in names.into_iter().chain(instance.map(|instance| &instance.name)) {
                 put(out, name.len() as u64);
                 out.extend_from_slice(name.as_bytes());
+            }
+            if let Some(instance) = instance {
+                put_signed(out, instance.since_ms);
             }
             put(out, pop_queue.id.into());
             Event::State(Box::new(ledger.clone())).write(out, ledger, base_ms);
@@ -325,6 +338,35 @@ impl Pops {
         self.groups.read().values().flat_map(HashMap::values).cloned().collect()
     }
 
+    fn all_with_instances(&self) -> Vec<Arc<PopSubscription>> {
+        self.all().into_iter().flat_map(PopSubscription::with_instances).collect()
+    }
+
+    /// Ends the waiting pops of a group whose attributes have changed, and drops its instances unless it broadcasts.
+    pub fn group_changed(&self, config: &SubscriptionGroupConfig, now_ms: i64) {
+        for subscription in self.of_group(&config.group_name) {
+            subscription.generation.fetch_add(1, Ordering::SeqCst);
+            subscription.wait_queues.wake_all();
+            if !broadcast::is_on(&config.attributes) {
+                self.forget_instances(&subscription, now_ms, |_| true);
+            }
+        }
+    }
+
+    /// Deletes the pop state of the instances that `is_meant` selects.
+    pub fn forget_instances(
+        &self,
+        subscription: &PopSubscription,
+        now_ms: i64,
+        is_meant: impl Fn(&Instance) -> bool,
+    ) {
+        for of_instance in
+            subscription.instances.get().into_iter().flat_map(|all| all.remove(&is_meant))
+        {
+            self.forget_subscription(&of_instance, now_ms);
+        }
+    }
+
     /// Appends the pending events to the log if they are due, or with `all` at once. Writes a sweep
     /// if one is due.
     pub fn write(&self, store: &Store, now_ms: i64, all: bool) -> Result<(), JournalError> {
@@ -337,7 +379,7 @@ impl Pops {
         if self.journal.wants_sweep(store, now_ms) {
             let bytes = || self.bytes_of_a_sweep();
             self.journal.sweep(store, now_ms, bytes, || {
-                for subscription in self.all() {
+                for subscription in self.all_with_instances() {
                     for pop_queue in subscription.pop_queues() {
                         self.declare(&subscription, &pop_queue, &pop_queue.ledger.lock(), now_ms)?;
                         if self.journal.wants_flush(now_ms) {
@@ -363,8 +405,9 @@ impl Pops {
         const HOLD_BYTES: usize = 20;
 
         let mut bytes = 0;
-        for subscription in self.all() {
-            let names = subscription.group.len() + subscription.topic.len();
+        for subscription in self.all_with_instances() {
+            let instance = subscription.instance.as_ref().map_or(0, |instance| instance.name.len());
+            let names = subscription.group.len() + subscription.topic.len() + instance;
             for pop_queue in subscription.pop_queues() {
                 let holds = pop_queue.ledger.lock().holds().len();
                 bytes += LEDGER_BYTES + names + holds * HOLD_BYTES;
@@ -392,6 +435,9 @@ impl Pops {
             for subscription in by_topic.get(topic).into_iter().flatten() {
                 let kind = if *subscription.topic == *topic { Kind::Topic } else { Kind::Retry };
                 subscription.wait_queues.wake(kind, queue_id);
+                if let Some(instances) = subscription.instances.get() {
+                    instances.wake(kind, queue_id);
+                }
             }
         }
     }
@@ -428,15 +474,20 @@ impl Pops {
         let any = !gone.is_empty() | topic.is_some_and(|topic| self.forget_retries(topic, now_ms));
 
         for subscription in gone {
-            let pop_queues = subscription.pop_queues.write();
-            subscription.gone.store(true, Ordering::Relaxed);
-            for pop_queue in pop_queues.values() {
-                self.forget_queue(pop_queue, now_ms);
-            }
-            drop(pop_queues);
-            subscription.wait_queues.wake_all();
+            self.forget_subscription(&subscription, now_ms);
+            self.forget_instances(&subscription, now_ms, |_| true);
         }
         any
+    }
+
+    fn forget_subscription(&self, subscription: &PopSubscription, now_ms: i64) {
+        let pop_queues = subscription.pop_queues.write();
+        subscription.gone.store(true, Ordering::SeqCst);
+        for pop_queue in pop_queues.values() {
+            self.forget_queue(pop_queue, now_ms);
+        }
+        drop(pop_queues);
+        subscription.wait_queues.wake_all();
     }
 
     /// Removes subscriptions from the tables, without visiting those of other topics or groups.
@@ -517,9 +568,10 @@ impl Pops {
     /// If `topic` is the retry topic of a group, deletes the ledgers of its queues.
     fn forget_retries(&self, topic: &str, now_ms: i64) -> bool {
         let Some(group) = name::retry_group(topic) else { return false };
-        let topics = self.groups.read().get(group).cloned().unwrap_or_default();
         let mut any = false;
-        for subscription in topics.values() {
+        for subscription in
+            self.of_group(group).into_iter().flat_map(PopSubscription::with_instances)
+        {
             let mut pop_queues = subscription.pop_queues.write();
             pop_queues.retain(|(kind, _), pop_queue| {
                 if *kind == Kind::Retry {
@@ -553,10 +605,14 @@ impl Pops {
 
     /// Wakes all waiting pops, at shutdown.
     pub fn wake_all(&self) {
-        for subscription in &self.all() {
+        for subscription in &self.all_with_instances() {
             subscription.wait_queues.wake_all();
         }
     }
+}
+
+fn random() -> u32 {
+    RandomState::new().build_hasher().finish() as u32
 }
 
 /// The number drawn for a group and a topic. Clients send it back as the revive queue of a receipt
@@ -570,7 +626,7 @@ impl PopQueue {
     fn new(id: u32, (kind, queue_id): (Kind, i32), queue: QueueRef, ledger: Ledger) -> Self {
         let ledger = Mutex::new(ledger);
         let gone = AtomicBool::new(false);
-        let (revision, message_groups, deliveries, pulled) = Default::default();
+        let (revision, message_groups, passed, deliveries, pulled) = Default::default();
         Self {
             id,
             kind,
@@ -579,6 +635,7 @@ impl PopQueue {
             ledger,
             revision,
             message_groups,
+            passed,
             deliveries,
             pulled,
             gone,
@@ -597,6 +654,31 @@ impl PopQueue {
 }
 
 impl PopSubscription {
+    fn new(group: &str, topic: &str, nonce: i32, instance: Option<Instance>) -> Self {
+        Self {
+            group: group.into(),
+            topic: topic.into(),
+            nonce,
+            pop_queues: RwLock::default(),
+            gone: AtomicBool::new(false),
+            turn: AtomicU32::new(0),
+            wait_queues: WaitQueues::default(),
+            last_request: Mutex::default(),
+            filters: Mutex::default(),
+            instance: instance.map(Box::new),
+            instances: OnceLock::new(),
+            lanes: OnceLock::new(),
+            generation: AtomicU32::new(0),
+            is_recorded: AtomicBool::new(false),
+        }
+    }
+
+    /// Counts the changes of the group's attributes. A pop that waits across one ends without messages.
+    #[inline]
+    pub fn generation(&self) -> u32 {
+        self.generation.load(Ordering::SeqCst)
+    }
+
     #[inline]
     pub fn pop_queue(&self, key: (Kind, i32)) -> Option<Arc<PopQueue>> {
         self.pop_queues.read().get(&key).cloned()

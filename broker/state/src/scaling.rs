@@ -31,6 +31,10 @@ impl Scaling {
         self.status.read().phase
     }
 
+    pub fn is_retiring(&self) -> bool {
+        self.status.read().retirement.is_some()
+    }
+
     /// Whether the queues of a topic continue on another group.
     pub fn is_closed(&self, topic: &str) -> bool {
         self.status.read().closed_topics.contains_key(topic)

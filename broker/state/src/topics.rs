@@ -6,12 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use protocol::attributes::{self, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS};
+use protocol::attributes::{
+    self, MAX_MESSAGE_BYTES, MESSAGE_TYPE, MIN_INSYNC_REPLICAS, RECORD_DELIVERIES,
+};
 use protocol::body::{DataVersion, LogicQueueMappingItem, TopicConfig, TopicQueueMappingDetail};
 use protocol::perm::{self, READ_WRITE};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::retention::Retention;
-use protocol::{enforcement, light, name, properties};
+use protocol::{dedup, enforcement, light, name, properties};
 use store::{QueueRef, Store};
 
 use crate::config::Config;
@@ -43,6 +45,8 @@ pub struct Topic {
     pub retention: Retention,
     /// `None` if a send has to meet only the conditions of the broker.
     pub send_limits: Option<SendLimits>,
+    pub dedup: Option<Box<dedup::Rule>>,
+    pub records_deliveries: bool,
     /// See [`protocol::internal::is_configuration`].
     pub is_configuration: bool,
     /// A message's priority is its queue.
@@ -90,6 +94,8 @@ impl Topic {
             is_compacted: config.is_compacted(),
             retention: Retention::of(&config.attributes),
             send_limits: SendLimits::of(&config),
+            dedup: dedup::Rule::of(&config.attributes).map(Box::new),
+            records_deliveries: attributes::is_true(&config.attributes, RECORD_DELIVERIES),
             is_configuration: protocol::internal::is_configuration(&name),
             by_priority: is(&config, MESSAGE_TYPE, "PRIORITY"),
             mapping,
@@ -278,7 +284,7 @@ fn is(config: &TopicConfig, attribute: &str, value: &str) -> bool {
 #[derive(Debug, Default)]
 pub struct Topics {
     by_name: RwLock<HashMap<Arc<str>, Arc<Topic>>>,
-    /// The compacted, unlimited, lite and static topics again, so that their background tasks need not visit all topics.
+    /// The topics that background tasks look after, so that these need not visit all topics.
     special: Mutex<HashMap<Arc<str>, Arc<Topic>>>,
     pub names: Names,
     /// What every light queue is taken for, where there are some.
@@ -351,6 +357,8 @@ impl Topics {
         (name.len() <= light::NAME_BYTES_MAX).then(|| {
             Arc::new(Topic {
                 name: name.into(),
+                dedup: None,
+                records_deliveries: false,
                 life: life.clone(),
                 config: TopicConfig { topic_name: name.to_owned(), ..config.clone() },
                 put: put.clone(),
@@ -450,6 +458,8 @@ impl Topics {
             || topic.retention.is_named()
             || topic.is_lite()
             || topic.mapping.is_some()
+            || topic.dedup.is_some()
+            || topic.records_deliveries
         {
             self.special.lock().insert(name.clone(), topic.clone());
         } else {

@@ -290,7 +290,7 @@ pub(crate) fn group_config(
         consume_enable: it.enabled,
         retry_max_times: it.retries,
         consume_message_orderly: it.ordered,
-        consume_broadcast_enable: it.broadcast,
+        consume_broadcast_enable: it.allow_remoting_broadcast,
         consume_timeout_minute: it.timeout_minutes,
         retry_queue_nums: it.retry_queues.unwrap_or(old.retry_queue_nums),
         group_retry_policy: it.retry_policy.clone().unwrap_or_default(),

@@ -1,13 +1,13 @@
 //! Consumes a topic as a member of a group: pops messages, and acknowledges, retries or releases them.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use protocol::body::{GroupRetryPolicy, GroupRetryPolicyType, SubscriptionGroupConfig};
-use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::pop::{
-    AckMessage, ChangeInvisibleTime, Notification, NotificationReply, PopMessage, PopMessageReply,
+    AckMessage, ChangeInvisibleTime, JoinBroadcast, LeaveBroadcast, Notification,
+    NotificationReply, PopMessage, PopMessageReply,
 };
 use protocol::header::send::ConsumerSendMsgBack;
 use protocol::ordering;
@@ -15,7 +15,8 @@ use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::reply::ReplyCode;
 use protocol::request::RequestCode;
-use protocol::{name, perm};
+use protocol::{broadcast, name, perm};
+use remoting::clock;
 
 use crate::cluster::{Cluster, Master, address_of};
 use crate::error::Error;
@@ -34,6 +35,8 @@ pub struct Consumer {
     tags: String,
     invisible_ms: i64,
     group: SubscriptionGroupConfig,
+    client_id: String,
+    started: Instant,
 }
 
 /// The result of a pop.
@@ -98,13 +101,17 @@ impl Admin {
                 "the group `{group}` consumes lite topics, which requires a lite consumer of an SDK"
             )));
         }
-        Ok(Consumer {
+        let consumer = Consumer {
+            client_id: format!("ferromq@{}@{}", std::process::id(), clock::now_ms()),
+            started: clock::instant(),
             cluster: self.cluster().clone(),
             topic: topic.to_owned(),
             tags: tags.to_owned(),
             invisible_ms: i64::try_from(invisible.as_millis()).unwrap_or(i64::MAX),
             group: config,
-        })
+        };
+        Box::pin(consumer.join()).await?;
+        Ok(consumer)
     }
 }
 
@@ -158,6 +165,37 @@ impl Consumer {
         brokers(&self.cluster, &self.topic).await
     }
 
+    /// Gives an instance of a broadcasting group its positions. A broker that is away learns of it with the first pop.
+    async fn join(&self) -> Result<(), Error> {
+        if broadcast::is_on(&self.group.attributes) {
+            for broker in self.brokers().await? {
+                let request = JoinBroadcast {
+                    consumer_group: self.group.group_name.clone(),
+                    topic: self.topic.clone(),
+                    client_id: self.client_id.clone(),
+                    client_age_ms: self.age_ms(),
+                };
+                let _repeated_by_pops = self.cluster.ask(&broker.address, &request).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the positions of an instance of a broadcasting group. Otherwise they expire.
+    pub async fn leave(&self) {
+        if broadcast::is_on(&self.group.attributes) {
+            let consumer_group = self.group.group_name.clone();
+            let request = LeaveBroadcast { consumer_group, client_id: self.client_id.clone() };
+            for broker in self.brokers().await.unwrap_or_default() {
+                let _expires = self.cluster.ask(&broker.address, &request).await;
+            }
+        }
+    }
+
+    fn age_ms(&self) -> i64 {
+        self.started.elapsed().as_millis() as i64
+    }
+
     /// Waits until a broker may have a message for the group, or `wait` has passed. It takes no message, so it can be
     /// cancelled.
     pub async fn wait(&self, broker: &Master, wait: Duration) -> Result<NotificationReply, Error> {
@@ -173,7 +211,7 @@ impl Consumer {
             exp_type: None,
             exp: None,
             is_lite_consumer: None,
-            client_id: None,
+            client_id: Some(self.client_id.clone()),
         };
         let cluster = self.cluster.with_timeout(self.cluster.timeout + wait);
         Ok(cluster.ask(&broker.address, &request).await?.0)
@@ -187,6 +225,8 @@ impl Consumer {
             exp_type: Some("TAG".to_owned()),
             exp: Some(self.tags.clone()),
             order: Some(self.is_ordered()),
+            client_id: Some(self.client_id.clone()),
+            client_age_ms: Some(self.age_ms()),
             ..PopMessage::plain(&*self.group.group_name, &*self.topic)
         };
         let address = &broker.address;
@@ -300,17 +340,15 @@ impl Consumer {
             origin_topic: Some(self.topic.clone()),
             unit_mode: false,
             max_reconsume_times: None,
+            revive_qid: delivery.handle.split(' ').nth(3).and_then(|id| id.parse().ok()),
+            // RocketMQ ignores this field, and counts one attempt.
+            delivery_attempts: Some(delivery.attempt),
         };
         // A broker ignores this request for a group without retry queues, so the message must stay unacknowledged.
         if self.group.retry_queue_nums <= 0 {
             return self.hide(delivery, 1, false).await.map(|()| Failed::DeadLetter);
         }
-        // RocketMQ ignores this field, and counts one attempt.
-        let attempts = delivery.attempt.to_string();
-        let fields = Fields::of(&request).with("deliveryAttempts", &attempts);
-        let address = &delivery.broker.address;
-        let code = RequestCode::ConsumerSendMsgBack;
-        self.cluster.with_fields(address, code, fields, Vec::new()).await?;
+        self.cluster.ask(&delivery.broker.address, &request).await?;
         self.acknowledge(delivery).await.map(|()| Failed::DeadLetter)
     }
 

@@ -16,7 +16,7 @@ mod topic;
 pub(crate) mod volume;
 
 pub use details::*;
-pub use find::MessageMatches;
+pub use find::{Effort, MessageMatches};
 pub use group::InFlight;
 pub use merge::is_system_topic;
 pub use rows::*;

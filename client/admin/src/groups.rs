@@ -4,10 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use protocol::attributes::KAFKA_NAME;
+use protocol::attributes::{self, KAFKA_NAME};
 use protocol::body::SubscriptionGroupConfig;
+use protocol::broadcast;
 use protocol::header::group::DeleteSubscriptionGroup;
 use protocol::kafka::group_settings::CONSUMER_HEARTBEAT_MS;
+use protocol::lanes::{self, Lanes};
 use protocol::name;
 use protocol::naming::Name;
 use protocol::reply::ReplyCode;
@@ -16,7 +18,9 @@ use serde::Serialize;
 
 use crate::absent::Object;
 use crate::cluster::{Master, Outcome};
+use crate::delivery::{GroupDelivery, Lane, Model, Span};
 use crate::error::Error;
+use crate::figures::GroupState;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
 use crate::kafka_transactions::Change;
@@ -50,20 +54,30 @@ pub struct GroupSettings {
     pub enabled: bool,
     pub ordered: bool,
     pub retries: i32,
-    pub broadcast: bool,
+    pub model: Model,
+    /// The time for which an absent instance of a broadcasting group keeps its position.
+    pub instance_expiry: Span,
+    pub lanes: Vec<Lane>,
+    /// Whether remoting clients may broadcast by themselves, with offsets in their own files.
+    pub allow_remoting_broadcast: bool,
     pub retry_queues: i32,
     pub timeout_minutes: i32,
     pub attributes: BTreeMap<String, String>,
 }
 
 impl From<SubscriptionGroupConfig> for GroupSettings {
-    fn from(config: SubscriptionGroupConfig) -> Self {
+    fn from(mut config: SubscriptionGroupConfig) -> Self {
+        let GroupDelivery { model, instance_expiry, lanes } = GroupDelivery::of(&config.attributes);
+        config.attributes.retain(|name, _| !GroupDelivery::KEYS.contains(&name.as_str()));
         Self {
             name: config.group_name,
             enabled: config.consume_enable,
             ordered: config.consume_message_orderly,
             retries: config.retry_max_times,
-            broadcast: config.consume_broadcast_enable,
+            model: model.unwrap_or(Model::Clustering),
+            instance_expiry: instance_expiry.unwrap_or(Span(broadcast::EXPIRY_MS_DEFAULT)),
+            lanes: lanes.unwrap_or_default(),
+            allow_remoting_broadcast: config.consume_broadcast_enable,
             retry_queues: config.retry_queue_nums,
             timeout_minutes: config.consume_timeout_minute,
             attributes: config.attributes,
@@ -78,6 +92,9 @@ pub struct Member {
     pub address: String,
     pub language: String,
     pub version: String,
+    pub user: Option<String>,
+    /// The member's lane, if the group has lanes.
+    pub lane: Option<String>,
     /// The member's own subscriptions, each as `topic:expression`.
     pub subscriptions: Vec<String>,
     /// The assignment of a Kafka member, each partition as `topic:number`.
@@ -92,6 +109,7 @@ pub struct GroupSpec {
     pub retries: Option<i32>,
     pub ordered: Option<bool>,
     pub enabled: Option<bool>,
+    pub delivery: GroupDelivery,
     /// The attributes to set. An empty value removes the attribute.
     pub attributes: Vec<(String, String)>,
 }
@@ -152,6 +170,8 @@ impl Admin {
             }
             result => result?,
         };
+        let config = self.find_group(group).await.ok().flatten();
+        let lanes = config.and_then(|config| Lanes::of(&config.attributes));
         let members = connection.connection_set.iter().map(|it| {
             let own = connection.subscriptions_of(it).into_iter();
             let subscriptions = own.map(|it| format!("{}:{}", it.topic, it.expression)).collect();
@@ -165,6 +185,8 @@ impl Admin {
                 address: it.client_addr.clone(),
                 language,
                 version,
+                user: it.user.clone(),
+                lane: lane_of(lanes.as_ref(), it),
                 subscriptions,
                 partitions,
             }
@@ -225,7 +247,7 @@ impl Admin {
         &self,
         spec: &GroupSpec,
         mut config: SubscriptionGroupConfig,
-        hazards: Vec<Hazard>,
+        mut hazards: Vec<Hazard>,
     ) -> Result<GroupPlan, Error> {
         let mut notice_time = Duration::ZERO;
         if config.consume_enable && spec.enabled == Some(false) {
@@ -235,12 +257,72 @@ impl Admin {
             }
         }
 
-        config.attributes = attribute_edits(&spec.attributes);
+        let old = std::mem::take(&mut config.attributes);
+        config.attributes = spec.delivery.edits(&old);
+        config.attributes.extend(attribute_edits(&spec.attributes));
+        if let Ok(new) = attributes::alter(&attributes::GROUP, Some(&old), &config.attributes) {
+            hazards.extend(Box::pin(self.delivery_hazards(&config.group_name, &old, &new)).await);
+        }
         config.retry_max_times = spec.retries.unwrap_or(config.retry_max_times);
         config.consume_message_orderly = spec.ordered.unwrap_or(config.consume_message_orderly);
         config.consume_enable = spec.enabled.unwrap_or(config.consume_enable);
         let masters = self.cluster.masters().await?;
         Ok(GroupPlan { config, masters, hazards, notice_time, admin: self.clone() })
+    }
+
+    /// The hazards of changing the attributes of a group from `old` to `new`.
+    pub(crate) async fn delivery_hazards(
+        &self,
+        group: &str,
+        old: &BTreeMap<String, String>,
+        new: &BTreeMap<String, String>,
+    ) -> Vec<Hazard> {
+        let mut hazards = Vec::new();
+        if broadcast::is_on(new) && !broadcast::is_on(old) {
+            let progress = self.cluster.progress(group, None).await.unwrap_or_default();
+            let count = progress.offset_table.values().map(backlog).sum();
+            hazards.extend(
+                (count > 0).then(|| Hazard::SkippedBacklog { group: group.to_owned(), count }),
+            );
+        }
+        if attributes::directs_messages(new)
+            && !attributes::directs_messages(old)
+            && let Ok(detail) = Box::pin(self.group_detail(group)).await
+            && detail.row.lag.state != GroupState::Broadcasting
+        {
+            let refused = detail
+                .member_list
+                .into_iter()
+                .filter(|it| it.queues.is_some() || it.language == "KAFKA");
+            let clients = refused.map(|member| member.client);
+            hazards.extend(Hazard::if_any(clients, |clients| Hazard::RefusedConsumers { clients }));
+        }
+        hazards
+    }
+
+    /// Plans to add or replace the lane with this name, or to delete it if `lane` is `None`.
+    pub async fn plan_change_lane(
+        &self,
+        group: &str,
+        name: &str,
+        lane: Option<Lane>,
+    ) -> Result<GroupPlan, Error> {
+        let mut all = self.group(group).await?.lanes;
+        match (all.iter().position(|other| other.name == name), lane) {
+            (Some(at), Some(lane)) => all[at] = lane,
+            (None, Some(lane)) => all.push(lane),
+            (Some(at), None) => drop(all.remove(at)),
+            (None, None) => {
+                return Err(Error::NotFound(format!("the group `{group}` has no lane `{name}`")));
+            }
+        }
+        let delivery = GroupDelivery { lanes: Some(all), ..GroupDelivery::default() };
+        self.plan_update_group(&GroupSpec {
+            name: group.to_owned(),
+            delivery,
+            ..GroupSpec::default()
+        })
+        .await
     }
 
     async fn existing_group(&self, group: &str) -> Result<SubscriptionGroupConfig, Error> {
@@ -278,7 +360,17 @@ fn time_to_notice_pause(config: &SubscriptionGroupConfig) -> Duration {
 fn check(spec: &GroupSpec) -> Result<Name, Error> {
     let name = Name::group(&spec.name)?;
     Error::check_range("retries", spec.retries, RETRIES)?;
+    let all = spec.delivery.lanes.iter().flatten().cloned().map(lanes::Lane::from);
+    Lanes::new(all.collect()).map_err(Error::Invalid)?;
     Ok(name)
+}
+
+pub(crate) fn lane_of(
+    lanes: Option<&Lanes>,
+    member: &protocol::body::Connection,
+) -> Option<String> {
+    let user = member.user.as_deref().unwrap_or_default();
+    lanes.map(|lanes| lanes.name(lanes.of_consumer(&member.client_id, user)).to_owned())
 }
 
 /// A planned creation or change of a group.

@@ -175,6 +175,24 @@ pub enum Hazard {
     DroppedEvents {
         losses: Vec<String>,
     },
+    /// A topic gains a deduplication window, and becomes read-only on these broker groups.
+    ConfinedTopic {
+        topic: String,
+        brokers: Vec<String>,
+    },
+    /// A retirement moves the deduplication windows of these topics.
+    PausedSends {
+        topics: Vec<String>,
+    },
+    /// A group with a backlog begins to broadcast.
+    SkippedBacklog {
+        group: String,
+        count: i64,
+    },
+    /// A group with these members begins to broadcast, or gets lanes.
+    RefusedConsumers {
+        clients: Vec<String>,
+    },
     /// A FerroMQ broker gets a value for a key that only RocketMQ uses.
     IgnoredSetting {
         key: String,
@@ -284,6 +302,14 @@ impl Hazard {
                 format!("discard {} of the group {group}", counted(count, "dead letter"))),
             Self::DroppedEvents { losses } => ("dropsWaitingEvents", Confirmation,
                 format!("drop {}", listed(losses, ", "))),
+            Self::ConfinedTopic { topic, brokers } => ("confinesTopic", Confirmation,
+                format!("make {topic} read-only on {}, because one broker group must see all sends of a deduplication window", listed(brokers, ", "))),
+            Self::PausedSends { topics } => ("pausesSends", Confirmation,
+                format!("refuse sends to {} until their deduplication windows have moved and each producer has refreshed its route", listed(topics, ", "))),
+            Self::SkippedBacklog { group, count } => ("skipsBacklog", Confirmation,
+                format!("skip {} of the group {group}, because an instance gets only the messages that follow its start", counted(count, "unread message"))),
+            Self::RefusedConsumers { clients } => ("refusesConsumers", Confirmation,
+                format!("refuse the consumers that pull or use Kafka's protocol ({}), because they choose their messages themselves", listed(clients, ", "))),
             Self::IgnoredSetting { key } => ("hasNoEffect", Warning,
                 format!("have no effect, because FerroMQ ignores the setting `{key}`")),
         };

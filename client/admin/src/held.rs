@@ -6,8 +6,10 @@ use protocol::duration;
 use protocol::header::timer::GetHeldMessages;
 use remoting::clock;
 
-use crate::cluster::{Cluster, address_of, body};
+use crate::cluster::{Cluster, Master, address_of, body};
+use crate::handle::Admin;
 use crate::masters::QUERY_TIMEOUT;
+use protocol::internal::is_of_group;
 
 impl Cluster {
     /// The messages of a topic with this id or key that have waited outside it, the newest first.
@@ -16,7 +18,7 @@ impl Cluster {
     pub async fn held_messages(&self, topic: &str, key: &str) -> Vec<HeldMessage> {
         let cluster = self.with_timeout(QUERY_TIMEOUT.min(self.timeout));
         let route = cluster.route(topic).await.unwrap_or_default();
-        let request = GetHeldMessages { topic: topic.to_owned(), key: key.to_owned() };
+        let request = GetHeldMessages { topic: Some(topic.to_owned()), key: key.to_owned() };
 
         let mut requests = Vec::new();
         for address in route.broker_datas.iter().filter_map(address_of) {
@@ -34,6 +36,25 @@ impl Cluster {
     pub async fn held_message(&self, topic: &str, id: &str) -> Option<HeldMessage> {
         let sends = self.held_messages(topic, id).await.into_iter().filter(|send| send.id == id);
         sends.min_by_key(|send| !matches!(send.state, HeldState::Delayed | HeldState::Open))
+    }
+}
+
+impl Admin {
+    /// Like [`Cluster::held_messages`] for all topics, without the messages that have entered theirs.
+    pub async fn all_held_messages(&self, key: &str) -> Vec<HeldMessage> {
+        let request = &GetHeldMessages { topic: None, key: key.to_owned() };
+        let ask = |cluster: Cluster, master: Master| async move {
+            let reply = cluster.ask(&master.address, request).await;
+            Ok(reply.and_then(|(_, reply)| body::<Vec<HeldMessage>>(&reply)).unwrap_or_default())
+        };
+        let found = self.ask_masters(ask).await.map(|answers| answers.found).unwrap_or_default();
+
+        let mut messages = Vec::from_iter(found.into_iter().flat_map(|(_, messages)| messages));
+        messages.retain(|message| {
+            message.state != HeldState::Delivered && !is_of_group(&message.topic)
+        });
+        messages.sort_by_key(|message| std::cmp::Reverse(message.stored_ms));
+        messages
     }
 }
 

@@ -3,6 +3,7 @@
 mod kept_users;
 mod quotas;
 mod retention;
+mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,6 +11,7 @@ use std::time::Duration;
 
 use protocol::attributes::is_compacted;
 use protocol::body::{SubscriptionGroupConfig, TopicConfig};
+use protocol::dedup::has_window;
 use protocol::internal::{has_dead_letters, is_of_proxies};
 use serde::Serialize;
 
@@ -36,7 +38,8 @@ const IMPORT_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct ImportOptions {
     /// Whether the import deletes everything that the imported setup does not contain.
     pub prune: bool,
-    /// Create topics and groups on the masters that lack them. Compacted topics stay on their broker.
+    /// Create topics and groups on the masters that lack them. Compacted topics and those with a deduplication window stay
+    /// on their broker.
     pub every_broker: bool,
 }
 
@@ -72,6 +75,9 @@ pub struct ImportPlan {
     pub current: Setup,
     #[serde(skip)]
     retention: RetentionEdits,
+    /// The topics with a deduplication window on the masters where they are to be read-only.
+    #[serde(skip)]
+    read_only: Vec<(Master, TopicConfig)>,
     #[serde(skip)]
     cluster: Cluster,
 }
@@ -108,6 +114,7 @@ impl Admin {
             desired,
             current,
             retention,
+            read_only: Vec::new(),
             cluster,
         };
         plan.add_differing_retention();
@@ -115,6 +122,14 @@ impl Admin {
         plan.review_roles(&masters).await?;
         plan.validate(&masters).await?;
         plan.hazards = plan.place_topics(&masters, options.every_broker).await?.hazards(self).await;
+        Box::pin(plan.confine_windows(self)).await?;
+        for Change { name, .. } in
+            plan.changes.iter().filter(|it| (it.kind, it.action) == (Kind::Group, Action::Change))
+        {
+            let [old, new] =
+                [&plan.current, &plan.desired].map(|setup| &setup.groups[name].attributes);
+            plan.hazards.extend(Box::pin(self.delivery_hazards(name, old, new)).await);
+        }
         plan.review_queues();
         Box::pin(plan.check_quotas(&masters)).await?;
         let info = plan.cluster.known_info().await?;
@@ -159,6 +174,13 @@ fn without_effect(desired: &Setup) -> Vec<String> {
     let names = topics.chain(desired.groups.keys()).filter(|it| is_of_proxies(it));
     let mut warnings =
         Vec::from_iter(names.map(|it| format!("`{it}` is ignored, because the proxies manage it")));
+    if desired.groups.values().any(|group| group.broadcast == Some(true)) {
+        warnings.push(
+            "`broadcast: true` does not make a group broadcast; remove it, and write `model: broadcasting` \
+             if every instance must get every message"
+                .to_owned(),
+        );
+    }
     for (name, user) in &desired.users {
         for entry in &user.permissions {
             if entry.decision.is_none() {
@@ -257,6 +279,13 @@ impl ImportPlan {
             let is_copy = self.retention.copies.contains(name);
             Box::pin(static_topics::put(&self.cluster, name, new, old, &edits, is_copy)).await?;
             count(masters.len());
+        }
+        if kind == Kind::Topic && action != Action::Delete {
+            for (master, config) in &self.read_only {
+                outcome.warnings.extend(
+                    crate::update::put_topic(&self.cluster, &master.address, config).await?,
+                );
+            }
         }
         for master in masters {
             let names: Vec<&str> = changes
@@ -403,7 +432,7 @@ impl ImportPlan {
                 if !setups
                     .iter()
                     .filter_map(|it| it.topics.get(name))
-                    .any(|it| is_compacted(&it.attributes) || !it.static_queues.is_empty())
+                    .any(|it| needs_one_group(it) || !it.static_queues.is_empty())
                 {
                     missing.entry((Kind::Topic, name)).or_default().push(master.clone());
                 }
@@ -517,7 +546,7 @@ impl ImportPlan {
             match (change.action, self.current.topics.get(&change.name)) {
                 (Action::Delete, _) => {}
                 (_, Some(current)) => existing.push((change, current)),
-                _ if is_compacted(&self.desired.topics[&change.name].attributes) => {
+                _ if needs_one_group(&self.desired.topics[&change.name]) => {
                     change.masters = masters[..1].to_vec();
                 }
                 _ => {}
@@ -536,7 +565,10 @@ impl ImportPlan {
                 let new = &self.desired.topics[&change.name];
                 let is_static = !new.static_queues.is_empty();
                 let is_spread = every_broker || has_dead_letters(&change.name);
-                let spreads = is_spread && !is_compacted(&current.attributes) && !is_static;
+                let spreads = is_spread
+                    && !is_compacted(&current.attributes)
+                    && !has_window(&new.attributes)
+                    && !is_static;
                 if change.action == Action::Change && (old.is_some() || spreads) {
                     change.masters.push(master.clone());
                 }
@@ -559,6 +591,10 @@ impl ImportPlan {
             None => Ok(review),
         }
     }
+}
+
+fn needs_one_group(topic: &setup::Topic) -> bool {
+    is_compacted(&topic.attributes) || has_window(&topic.attributes)
 }
 
 /// The changes that turn `current` into `desired`, in the order in which they must be applied.

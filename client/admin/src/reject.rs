@@ -4,7 +4,7 @@ use protocol::header::dead_letter::RejectMessage;
 use protocol::name;
 use protocol::reply::ReplyCode;
 
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 use crate::handle::Admin;
 use crate::locate::Located;
 
@@ -16,12 +16,13 @@ impl Admin {
 
         let mut outcome = self.reject_copy(group, located, dry_run).await;
         // A redriven or resent message is in flight as a copy in the retry topic.
-        if let Err(Error::Invalid(_)) = outcome
-            && let Ok(copy) =
-                Box::pin(self.locate_message(&name::retry_topic(group), &located.message.id()))
-                    .await
-        {
-            outcome = self.reject_copy(group, &copy, dry_run).await;
+        if let Err(Error::Invalid(_)) = outcome {
+            match Box::pin(self.locate_message(&name::retry_topic(group), &located.message.id()))
+                .await
+            {
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                copy => outcome = self.reject_copy(group, &copy?, dry_run).await,
+            }
         }
         outcome
     }

@@ -26,6 +26,7 @@ mod retained;
 mod retire;
 mod spread;
 mod static_topics;
+mod topic_records;
 
 pub use add::{AddOptions, AddPlan};
 pub use protocol::body::scaling::Phase;

@@ -1,5 +1,6 @@
 //! The configuration of a cluster as one value, for export and import.
 
+mod delivery;
 mod names;
 mod retention;
 
@@ -17,6 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::access::PolicyEntry;
 use crate::cluster::{Cluster, Master};
+use crate::delivery::{DedupWindow, Lane, Model, Span};
 use crate::error::Error;
 use crate::handle::{Admin, Partial};
 use crate::masters::{self, MissingBroker};
@@ -61,6 +63,16 @@ pub struct Topic {
     pub retention: Option<RetentionTime>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retention_bytes: Option<RetentionBytes>,
+    /// The time for which a repeated send is stored only once. If this field, `dedupKey` or `recordDeliveries` is
+    /// missing, an import keeps the topic's current value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup_window: Option<DedupWindow>,
+    /// The property that identifies a send, such as `KEYS`. An empty text selects the message id.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dedup_key: Option<String>,
+    /// Whether brokers record each delivery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub record_deliveries: Option<bool>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<String, String>,
 }
@@ -85,6 +97,9 @@ impl Default for Topic {
             static_queues: Vec::new(),
             retention: None,
             retention_bytes: None,
+            dedup_window: None,
+            dedup_key: None,
+            record_deliveries: None,
             attributes: BTreeMap::new(),
         }
     }
@@ -97,7 +112,20 @@ pub struct Group {
     pub retries: i32,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ordered: bool,
-    pub broadcast: bool,
+    /// If this field, `instanceExpiry` or `lanes` is missing, an import keeps the group's current value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub model: Option<Model>,
+    /// The time for which an absent instance of a broadcasting group keeps its position.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance_expiry: Option<Span>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lanes: Option<Vec<Lane>>,
+    /// Whether remoting clients may broadcast by themselves, with offsets in their own files.
+    #[serde(skip_serializing_if = "Clone::clone")]
+    pub allow_remoting_broadcast: bool,
+    /// Another name of `allowRemotingBroadcast`. It does not make a group broadcast; `model` does.
+    #[serde(skip_serializing)]
+    pub broadcast: Option<bool>,
     pub timeout_minutes: i32,
     /// The number of retry queues. If this field or `retry_policy` is `None`, an import keeps the group's current value.
     pub retry_queues: Option<i32>,
@@ -162,6 +190,7 @@ impl Setup {
     /// static topic stay where they are. Of a dead-letter topic, a file sets only the retention and the attributes.
     pub(crate) fn completed_by(mut self, current: &Self) -> Self {
         for (name, topic) in &mut self.topics {
+            topic.fold_delivery(current.topics.get(name));
             if has_dead_letters(name) {
                 let old = current.topics.get(name);
                 topic.read_queues = old.map_or(1, |old| old.read_queues);
@@ -178,6 +207,7 @@ impl Setup {
             });
         }
         for (name, group) in &mut self.groups {
+            group.fold_delivery(current.groups.get(name));
             if let Some(policy) = &mut group.retry_policy {
                 policy.infer_type();
             }
@@ -237,7 +267,11 @@ impl From<&SubscriptionGroupConfig> for Group {
             enabled: it.consume_enable,
             retries: it.retry_max_times,
             ordered: it.consume_message_orderly,
-            broadcast: it.consume_broadcast_enable,
+            model: None,
+            instance_expiry: None,
+            lanes: None,
+            allow_remoting_broadcast: it.consume_broadcast_enable,
+            broadcast: None,
             timeout_minutes: it.consume_timeout_minute,
             retry_queues: Some(it.retry_queue_nums),
             retry_policy: Some(it.group_retry_policy.clone()),
@@ -251,6 +285,7 @@ impl Admin {
     /// destinations and rules are not included, because proxies hold them.
     pub async fn export(&self) -> Result<Partial<Setup>, Error> {
         let mut export = read(&self.cluster).await?;
+        export.value = export.value.with_delivery_fields();
         export.value.topics.retain(|name, topic| !has_dead_letters(name) || topic.has_retention());
         for missing in masters::split(&self.cluster.known_info().await?).1 {
             let MissingBroker { broker, error } = &missing;
@@ -282,6 +317,12 @@ pub(crate) async fn read(cluster: &Cluster) -> Result<Partial<Setup>, Error> {
             config.attributes.remove(protocol::attributes::KAFKA_ID);
             // Each broker and cluster has an internal topic with its own name.
             if name != broker && !info.cluster_addr_table.contains_key(&name) {
+                // A topic with a deduplication window is read-only except on its home.
+                if protocol::dedup::has_window(&config.attributes)
+                    && protocol::perm::may_write(config.perm)
+                {
+                    export.value.topics.remove(&name);
+                }
                 export.value.topics.entry(name).or_insert_with(|| Topic::from(&config));
             }
         }

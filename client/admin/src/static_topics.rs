@@ -304,7 +304,13 @@ impl Admin {
     }
 }
 
+pub(crate) const NO_WINDOW: &str =
+    "a static topic cannot have a deduplication window; use an ordinary topic";
+
 fn check_movable(attributes: &BTreeMap<String, String>) -> Result<(), Error> {
+    if protocol::dedup::has_window(attributes) {
+        return Err(Error::Invalid(NO_WINDOW.to_owned()));
+    }
     let kind = attributes.get("message.type").map(String::as_str);
     if protocol::attributes::is_compacted(attributes) || matches!(kind, Some("LITE" | "PRIORITY")) {
         let text = "the queues of compacted, lite and priority topics cannot move";

@@ -9,6 +9,7 @@ pub mod receivers;
 pub(crate) mod review;
 pub mod unused;
 pub mod waiting;
+pub(crate) mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -19,11 +20,13 @@ use protocol::header::topic::DeleteTopic;
 use protocol::internal::has_dead_letters;
 use protocol::naming::Name;
 use protocol::reply::ReplyCode;
+use protocol::{dedup, perm};
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::absent::Object;
 use crate::cluster::{Cluster, Master, Outcome};
+use crate::delivery::TopicDelivery;
 use crate::error::Error;
 use crate::handle::Admin;
 use crate::hazard::Hazard;
@@ -169,7 +172,8 @@ impl Admin {
         Ok(consumers)
     }
 
-    /// Plans the creation of a topic on all masters. A compacted topic is placed only on the first master in service.
+    /// Plans the creation of a topic on all masters. A topic that is compacted or has a deduplication window is placed
+    /// only on the first master in service.
     pub async fn plan_create_topic(&self, spec: &TopicSpec) -> Result<TopicPlan, Error> {
         self.cluster.require_one_cluster(None).await?;
         let name = Name::topic(&spec.name)?;
@@ -188,7 +192,7 @@ impl Admin {
         let hazards = self.topic_hazards(&spec).await?;
         let mut masters = self.cluster.masters().await?;
         let config = spec.applied_to(None);
-        if config.is_compacted() {
+        if config.needs_one_group() {
             masters = self.in_service(masters).await;
             masters.truncate(1);
         }
@@ -226,6 +230,9 @@ impl Admin {
         let first = first.ok_or_else(|| self.cluster.no_master())?;
         let is_static =
             crate::cluster::static_leaders(&self.cluster.route(&spec.name).await?).is_some();
+        if is_static && spec.delivery.dedup_window.is_some_and(|window| window.0.is_some()) {
+            return Err(Error::Invalid(crate::static_topics::NO_WINDOW.to_owned()));
+        }
         if is_static && spec.queues.is_some() {
             let text = "add queues to a static topic with `ferromq tools admin updateStaticTopic`";
             return Err(Error::Invalid(text.to_owned()));
@@ -239,10 +246,23 @@ impl Admin {
             unused = Some(found);
         }
 
+        let has_window = dedup::has_window(&spec.applied_to_copy(&first).attributes);
+        let mut home = None;
+        if has_window {
+            let holders =
+                current.iter().filter_map(|(old, master)| Some((master.clone(), old.clone()?)));
+            let (master, hazard) = Box::pin(window::home(self, &Vec::from_iter(holders))).await?;
+            hazards.extend(hazard);
+            // The home refuses the window while another group accepts messages.
+            current.sort_by_key(|(_, other)| *other == master);
+            home = Some(master);
+        }
+
         let mut open = Vec::new();
         if spec.every_broker {
-            if is_static || first.is_compacted() || unused.is_some() {
-                let text = "a static or compacted topic cannot be added to other broker groups";
+            if is_static || first.is_compacted() || unused.is_some() || has_window {
+                let text = "a topic that is static, is compacted or has a deduplication window cannot be \
+                            added to other broker groups";
                 return Err(Error::Invalid(text.to_owned()));
             }
             open = self.in_service(current.iter().map(|(_, it)| it.clone()).collect()).await;
@@ -251,10 +271,13 @@ impl Admin {
         let mut brokers = Vec::new();
         let mut review = Review::default();
         for (old, master) in current {
-            let config = match &old {
+            let mut config = match &old {
                 Some(old) => spec.applied_to(Some(old.clone())),
                 None => spec.applied_to_copy(&first),
             };
+            if home.as_ref().is_some_and(|home| *home != master) {
+                config.perm &= !perm::WRITE;
+            }
             review.add(&self.cluster, &master, old.as_ref(), Some(&config)).await?;
             brokers.push(Placement { master, config, is_copy: old.is_none() });
         }
@@ -359,6 +382,7 @@ pub struct TopicSpec {
     pub attributes: Vec<(String, String)>,
     /// A change of only the retention creates a dead-letter topic on the broker groups in service that lack it.
     pub retention: RetentionChange,
+    pub delivery: TopicDelivery,
     /// Whether a change also creates the topic on the broker groups in service that lack it.
     pub every_broker: bool,
 }
@@ -370,6 +394,7 @@ impl TopicSpec {
         has_dead_letters(&self.name)
             && !(self.retention.is_empty() && self.attributes.is_empty())
             && self.attributes.iter().all(is_limit)
+            && self.delivery == TopicDelivery::default()
             && self.queues.is_none()
             && self.kind.is_none()
             && self.access.is_none()
@@ -401,7 +426,9 @@ impl TopicSpec {
             ..TopicConfig::default()
         });
 
+        let of_delivery = self.delivery.edits(&config.attributes);
         config.attributes = self.retention.edits(&config.attributes);
+        config.attributes.extend(of_delivery);
         config.attributes.extend(attribute_edits(&self.attributes));
         if let Some(queues) = self.queues {
             (config.read_queue_nums, config.write_queue_nums) = (queues, queues);

@@ -5,16 +5,18 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use protocol::body::{
-    ConsumeType, FiguresPage, FiguresRequest, GroupFigures, GroupList, InFlightList,
-    InFlightRequest, MessageModel, Passage, REDRIVEN_FROM, dead_letter_index,
+    ConsumeType, DeliveryOutcome, FiguresPage, FiguresRequest, GroupFigures, GroupList,
+    InFlightList, InFlightRequest, MessageModel, Passage, REDRIVEN_FROM, RecordedDelivery,
+    dead_letter_index,
 };
 use protocol::header::offset::QueryConsumerOffset;
+use protocol::header::pop::GetDeliveries;
 use protocol::header::topic::QueryTopicConsumeByWho;
 use protocol::json::{self, Dialect};
-use protocol::name;
 use protocol::properties::name as property;
 use protocol::request::RequestCode;
 use protocol::sql::Sql;
+use protocol::{broadcast, light, name};
 
 use crate::cluster::{Cluster, Master, body};
 use crate::dead_letters;
@@ -82,6 +84,8 @@ pub struct GroupTrace {
     pub ahead: Option<i64>,
     pub next_attempt_ms: Option<i64>,
     pub steps: Vec<Step>,
+    /// The deliveries, the oldest first, if the topic records them.
+    pub deliveries: Vec<RecordedDelivery>,
 }
 
 impl GroupTrace {
@@ -164,6 +168,8 @@ impl Admin {
                 body::<GroupList>(&cluster.ask(&broker.address, &request).await?.1)?.group_list
             }
         };
+        let deliveries = deliveries(&cluster, located).await?;
+        groups.extend(deliveries.iter().map(|delivery| delivery.group.clone()));
         groups.retain(|group| wanted(group));
         if groups.len() > GROUPS_MAX {
             result.warnings.push(format!("only {GROUPS_MAX} of {} groups are shown", groups.len()));
@@ -175,6 +181,7 @@ impl Admin {
             knows_retries: !id.is_empty(),
             brokers: Vec::new(),
             timers: Vec::new(),
+            deliveries,
         };
         // A consumer stores a retry before it moves on. Reading in the opposite order cannot mistake a failure for a success.
         let mut reads = Vec::new();
@@ -218,12 +225,22 @@ struct Tracer<'a> {
     brokers: Vec<Master>,
     /// The copies of the message that were stored for a later delivery to any group.
     timers: Vec<Located>,
+    /// The recorded deliveries of the original to all groups.
+    deliveries: Vec<RecordedDelivery>,
 }
 
 impl Tracer<'_> {
     async fn of_original(&self, group: String) -> GroupTrace {
-        let mut trace = GroupTrace { group, ..GroupTrace::default() };
+        let deliveries =
+            self.deliveries.iter().filter(|delivery| delivery.group == group).cloned().collect();
+        let mut trace = GroupTrace { group, deliveries, ..GroupTrace::default() };
         let state = Box::pin(self.state_of_original(&mut trace)).await;
+
+        let is_acknowledged =
+            trace.deliveries.iter().any(|it| it.outcome == DeliveryOutcome::Acknowledged);
+        if is_acknowledged && matches!(state, Ok(State::Passed)) {
+            return GroupTrace { state: State::Consumed, detail: None, ..trace };
+        }
         trace.with(state)
     }
 
@@ -244,6 +261,16 @@ impl Tracer<'_> {
         };
         (trace.detail, trace.ahead, trace.next_attempt_ms) = (None, None, None);
         trace.steps = copies.iter().map(|copy| step(&copy.message)).collect();
+        let is_other =
+            |copy: &&Located| copy.message.physical_offset != self.located.message.physical_offset;
+        for copy in copies
+            .iter()
+            .filter(is_other)
+            .filter(|copy| name::retry_group(&copy.message.topic).is_some())
+        {
+            trace.deliveries.extend(deliveries(self.cluster, copy).await?);
+        }
+        trace.deliveries.sort_by_key(|delivery| delivery.at_ms);
         // A delayed retry is stored again when it would outlive its log file.
         trace.steps.dedup_by_key(|step| (step.kind, step.attempt));
         Ok(match step(message).kind {
@@ -296,7 +323,10 @@ impl Tracer<'_> {
                 Err(Error::Refused { .. }) => None,
                 members => Some(members?),
             };
-        if members.as_ref().is_some_and(|it| it.message_model == MessageModel::Broadcasting) {
+        let config = self.cluster.group_if_any(&broker.address, &trace.group).await.ok().flatten();
+        if config.is_some_and(|config| broadcast::is_on(&config.attributes))
+            || members.as_ref().is_some_and(|it| it.message_model == MessageModel::Broadcasting)
+        {
             return Ok(State::Broadcast);
         }
         let figures = self.figures(&trace.group).await?;
@@ -386,6 +416,32 @@ impl Tracer<'_> {
             answer => Ok(Some(answer?.0.offset).filter(|offset| *offset >= 0)),
         }
     }
+}
+
+/// The recorded deliveries of a stored message, from its queue and from its lite topic. RocketMQ has none.
+async fn deliveries(
+    cluster: &Cluster,
+    Located { broker, message }: &Located,
+) -> Result<Vec<RecordedDelivery>, Error> {
+    let [names, offsets] = [property::INNER_MULTI_DISPATCH, property::INNER_MULTI_QUEUE_OFFSET]
+        .map(|name| message.property(name).unwrap_or_default().as_bytes());
+    let mut places = vec![(&*message.topic, message.queue_id, message.queue_offset)];
+    places.extend(light::entered(names, offsets).map(|(queue, offset)| (queue, 0, offset)));
+
+    let mut all = Vec::new();
+    for (topic, queue_id, offset) in places {
+        let request = GetDeliveries {
+            topic: topic.to_owned(),
+            queue_id,
+            offset,
+            stored_ms: message.store_timestamp,
+        };
+        match cluster.ask(&broker.address, &request).await {
+            Err(Error::Refused { .. }) => {}
+            reply => all.extend(body::<Vec<RecordedDelivery>>(&reply?.1)?),
+        }
+    }
+    Ok(all)
 }
 
 /// The filter of a group that pops without being connected, as over HTTP, and whether it is SQL92.

@@ -31,6 +31,7 @@ pub(crate) fn topic(new: &TopicConfig, current: Option<&Attributes>) -> Result<(
     }
     let after = attributes::alter(&attributes::TOPIC, current, &new.attributes)?;
     protocol::retention::check(&after)?;
+    protocol::dedup::check(&after)?;
     protocol::attributes::check_partitioner(current, &after)?;
     if is_compacted(&after) && after.get(attributes::QUEUE_TYPE).is_some_and(|it| it == "BatchCQ") {
         return Err("a compacted topic cannot have queue.type=BatchCQ".to_owned());
@@ -49,7 +50,7 @@ pub(crate) fn group(
         let retries = new.retry_max_times;
         return Err(format!("retries is {retries}; it must be 0 or more, and is 16 if omitted"));
     }
-    attributes::alter(&attributes::GROUP, current, &new.attributes).map(drop)
+    attributes::check_group(&attributes::alter(&attributes::GROUP, current, &new.attributes)?)
 }
 
 pub(crate) fn permission(entry: &PolicyEntry) -> Result<(), String> {

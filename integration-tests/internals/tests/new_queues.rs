@@ -317,6 +317,7 @@ fn a_group_reads_all_of_a_lite_topic_that_began_while_it_was_away() {
     for (group, expected) in [("old", &["1", "2", "3"][..]), ("new", &["3"])] {
         subscribe(&mut wire, group);
         let request = PopLiteMessage {
+            client_user: None,
             client_id: "c".to_owned(),
             consumer_group: group.to_owned(),
             topic: "t".to_owned(),

@@ -89,6 +89,8 @@ fn dead_letter(wire: &mut Wire, group: &str, topic: &str, offset_id: &Value) {
 /// Returns the message at a log position: with the level -1 as a dead letter, and otherwise for a retry.
 fn send_back(wire: &mut Wire, group: &str, topic: &str, offset: i64, delay_level: i32) {
     let request = ConsumerSendMsgBack {
+        delivery_attempts: None,
+        revive_qid: None,
         offset,
         group: group.to_owned(),
         delay_level,

@@ -144,9 +144,8 @@ pub fn of_grpc<'a>(
     let date_time = date_time.ok_or(Wrong::Malformed("x-mq-date-time is missing"))?;
     let (method, rest) =
         authorization.split_once(' ').ok_or(Wrong::Malformed("the signing method is missing"))?;
-    let credential = part(rest, "Credential").ok_or(NO_CREDENTIAL)?;
+    let user = user_of_grpc(authorization).ok_or(NO_CREDENTIAL)?;
     let code = part(rest, "Signature").ok_or(NO_SIGNATURE)?;
-    let user = credential.split('/').next().unwrap_or_default();
     let algorithm = if method.ends_with("SHA256") { Algorithm::Sha256 } else { Algorithm::Sha1 };
     let signed_ms = milliseconds(date_time).ok_or(Wrong::Malformed("the timestamp is invalid"))?;
     if (now_ms - signed_ms).abs() > WINDOW_MS {
@@ -155,6 +154,11 @@ pub fn of_grpc<'a>(
     let code = code_of(code).ok_or(Wrong::Malformed("it is not hexadecimal"))?;
     let content = Content::Text(date_time.as_bytes().to_vec());
     Ok(Claim { user, content, code, algorithm, scope: "" })
+}
+
+/// The user that the header `authorization` of a gRPC call names.
+pub fn user_of_grpc(authorization: &str) -> Option<&str> {
+    part(authorization.split_once(' ')?.1, "Credential")?.split('/').next()
 }
 
 /// An HTTP request with a body, sent to `/` as Amazon's JSON APIs are.

@@ -23,6 +23,9 @@ pub struct Connection {
     /// A field of FerroMQ: the member's subscriptions, ordered by topic, if they are not those of its group's table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub own_subscriptions: Option<Vec<SimpleSubscriptionData>>,
+    /// A field of FerroMQ: the user of a member, if it has named one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     pub version: i32,
 }
 

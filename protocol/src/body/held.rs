@@ -6,7 +6,12 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HeldMessage {
+    #[serde(default)]
+    pub topic: String,
     pub id: String,
+    /// The address of the producer.
+    #[serde(default)]
+    pub sender: String,
     pub state: HeldState,
     /// The store time of its newest record.
     pub stored_ms: i64,

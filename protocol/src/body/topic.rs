@@ -26,6 +26,11 @@ impl TopicConfig {
         crate::attributes::is_compacted(&self.attributes)
     }
 
+    /// Whether only one broker group may accept the topic's messages, because a broker compares only its own.
+    pub fn needs_one_group(&self) -> bool {
+        self.is_compacted() || crate::dedup::has_window(&self.attributes)
+    }
+
     /// Whether Kafka clients rely on the offsets of this topic.
     pub fn has_kafka_clients(&self) -> bool {
         use crate::attributes::{KAFKA_ID, KEY_PARTITIONER};

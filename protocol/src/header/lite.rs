@@ -50,6 +50,8 @@ header! {
         pub poll_time: i64,
         pub born_time: i64,
         pub attempt_id: Option<String>,
+        /// FerroMQ's field: the user of the consumer for which a proxy pops.
+        pub client_user: Option<String>,
     }
 }
 

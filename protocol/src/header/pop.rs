@@ -12,6 +12,25 @@ pub const CLIENT_TIME_FIELD: &str = "ferromqClientTime";
 /// FerroMQ's field of a pop: the number by which [`CancelPop`] names it.
 pub const POLL_ID_FIELD: &str = "ferromqPollId";
 
+/// The revive queue of ordered deliveries. Clients expect this number.
+pub const ORDER_REVIVE_QUEUE: i32 = 999;
+/// In a broadcasting group, the revive queue identifies the instance. It is in this range, and odd for an ordered
+/// delivery.
+pub const INSTANCE_REVIVE_QUEUES: std::ops::Range<i32> = 0x2000_0000..0x4000_0000;
+
+/// The number of the instance that has a handle with this revive queue; 0 if its group does not broadcast.
+#[inline]
+pub fn instance_nonce(revive_queue: i32) -> i32 {
+    if INSTANCE_REVIVE_QUEUES.contains(&revive_queue) { revive_queue & !1 } else { 0 }
+}
+
+/// Whether a receipt handle with this revive queue is of an ordered delivery.
+#[inline]
+pub fn is_ordered(revive_queue: i32) -> bool {
+    revive_queue == ORDER_REVIVE_QUEUE
+        || INSTANCE_REVIVE_QUEUES.contains(&revive_queue) && revive_queue & 1 == 1
+}
+
 header! {
     pub struct AckMessage {
         pub consumer_group: String,
@@ -104,6 +123,11 @@ header! {
         pub exp: Option<String>,
         pub order: Option<bool>,
         pub attempt_id: Option<String>,
+        /// FerroMQ's fields: the client id and the user of the consumer for which a proxy pops.
+        pub client_id: Option<String>,
+        pub client_user: Option<String>,
+        /// FerroMQ's field: the time since an instance of a broadcasting group has connected.
+        pub client_age_ms: Option<i64>,
     }
 }
 
@@ -123,6 +147,9 @@ impl PopMessage {
             exp: None,
             order: None,
             attempt_id: None,
+            client_id: None,
+            client_user: None,
+            client_age_ms: None,
         }
     }
 }
@@ -173,5 +200,40 @@ header! {
         pub changed: bool = false,
         /// The messages that are acknowledged in the ledger, and not in the body.
         pub ahead: i64 = 0,
+    }
+}
+
+header! {
+    /// Gives an instance of a broadcasting group its position in a topic, or keeps that position from expiring.
+    pub struct JoinBroadcast {
+        pub consumer_group: String,
+        pub topic: String,
+        pub client_id: String,
+        /// The time since the instance has connected.
+        pub client_age_ms: i64,
+    }
+}
+
+header! {
+    pub struct LeaveBroadcast {
+        pub consumer_group: String,
+        pub client_id: String,
+    }
+}
+
+header! {
+    pub struct ListInstances {
+        pub consumer_group: String,
+    }
+}
+
+header! {
+    /// Requests the recorded deliveries of one message.
+    pub struct GetDeliveries {
+        pub topic: String,
+        pub queue_id: i32,
+        pub offset: i64,
+        /// The store time of the message. Earlier records are of a deleted topic with the same name.
+        pub stored_ms: i64,
     }
 }

@@ -47,3 +47,30 @@ header! {
         pub topic: Option<String>,
     }
 }
+
+header! {
+    /// Reads the records that a broker keeps beside the messages of a topic, a page at a time.
+    pub struct ExportTopicRecords {
+        pub topic: String,
+        /// The recorded deliveries, instead of the receipts of the deduplication window.
+        pub of_deliveries: bool,
+        pub offset: i64,
+    }
+}
+
+header! {
+    pub struct ExportTopicRecordsReply {
+        /// Absent after the last page.
+        pub next_offset: Option<i64>,
+    }
+}
+
+header! {
+    /// Stores a page of [`ExportTopicRecords`] from another broker group.
+    pub struct ImportTopicRecords {
+        pub topic: String,
+        pub of_deliveries: bool,
+        /// The queue of this broker group that continues queue 0 of the other one.
+        pub first_queue_id: i32,
+    }
+}

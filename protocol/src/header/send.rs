@@ -143,6 +143,11 @@ header! {
         pub origin_topic: Option<String>,
         pub unit_mode: bool = false,
         pub max_reconsume_times: Option<i32>,
+        /// FerroMQ's field for a popped message: the revive queue of its handle. A message that is no longer in flight
+        /// is then not copied.
+        pub revive_qid: Option<i32>,
+        /// FerroMQ's field: the deliveries so far, which a pop does not count in the stored message.
+        pub delivery_attempts: Option<i32>,
     }
 }
 

@@ -43,9 +43,10 @@ header! {
 }
 
 header! {
-    /// Asks what has become of the delayed and transactional messages of a topic that have this message id or key.
+    /// Asks what has become of the delayed and transactional messages that have this message id or key.
     pub struct GetHeldMessages {
-        pub topic: String,
+        /// Without it, the answer covers all topics that the caller may read.
+        pub topic: Option<String>,
         pub key: String,
     }
 }

@@ -40,6 +40,8 @@ pub struct SendResult {
     /// The message's position in the broker's commit log.
     pub position: i64,
     pub recall_handle: Option<String>,
+    /// The id of the earlier send that this one repeats, in a topic with a deduplication window.
+    pub first_id: Option<String>,
 }
 
 /// The messages that a pop returned.

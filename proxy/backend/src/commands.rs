@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use protocol::body::catalog::CLIENT_FIELD;
 use protocol::body::{BatchAckEntry, BatchAckMessageRequestBody};
+use protocol::dedup::{FIRST_IDS_FIELD, ID_SEPARATOR};
 use protocol::fields::{Header, Sink as _, Value};
 use protocol::frame::{Command, Encoding};
 use protocol::header::lite::PopLiteMessageReply;
@@ -132,6 +133,7 @@ pub(super) fn stored(reply: &Command<'static>, count: usize) -> Result<Vec<SendR
     // Offsets are consecutive, unless the response lists them.
     let mut listed = reply.fields.get(QUEUE_OFFSETS).map(|offsets| offsets.split(','));
     let recall_handle = reply.fields.get("recallHandle").filter(|_| count == 1);
+    let mut first_ids = reply.fields.get(FIRST_IDS_FIELD).map(|ids| ids.split(ID_SEPARATOR));
 
     let mut results = Vec::with_capacity(count);
     for (id, next) in ids.split(',').zip(first..=i64::MAX) {
@@ -143,6 +145,11 @@ pub(super) fn stored(reply: &Command<'static>, count: usize) -> Result<Vec<SendR
                 .unwrap_or(next),
             position: id::position(id).unwrap_or(-1),
             recall_handle: recall_handle.map(str::to_owned),
+            first_id: first_ids
+                .as_mut()
+                .and_then(Iterator::next)
+                .filter(|id| !id.is_empty())
+                .map(str::to_owned),
         });
     }
 

@@ -29,10 +29,6 @@ pub struct Handle<'a> {
     pub lite_topic: Option<&'a str>,
 }
 
-/// The special revive queue id in the receipt handles of ordered pops, which include all pops from
-/// lite topics.
-const ORDER_REVIVE_QUEUE: i32 = 999;
-
 /// The kind of topic that a message was popped from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Retry {
@@ -143,8 +139,9 @@ impl<'a> Handle<'a> {
         Self { lite_topic: self.lite_topic.or(named), ..self }
     }
 
+    /// Whether the pop was ordered, as all pops from lite topics are.
     pub fn is_ordered(&self) -> bool {
-        self.revive_queue_id == ORDER_REVIVE_QUEUE
+        protocol::header::pop::is_ordered(self.revive_queue_id)
     }
 
     /// The time at which the message becomes visible to other consumers again, by the broker's

@@ -40,6 +40,9 @@ pub struct Client {
     pub language: String,
     pub version: String,
     pub remote: String,
+    /// See [`Context::consumer_user`].
+    pub consumer_user: Option<String>,
+    pub first_seen: Instant,
     pub seen: Instant,
     /// The latest silence of at least [`SILENCE_MIN`] that has ended.
     silence: Option<Range<Instant>>,
@@ -130,6 +133,8 @@ impl Table {
                 language: context.language.clone(),
                 version: context.version.clone(),
                 remote: String::new(),
+                consumer_user: None,
+                first_seen: now,
                 seen: now,
                 silence: None,
                 connection: Weak::new(),
@@ -216,6 +221,7 @@ impl Clients {
         let stream = table.streams;
         let client = table.entry(context, now)?;
         client.stream = Some((stream, commands));
+        client.consumer_user.clone_from(&context.consumer_user);
         client.user = principal.map(|principal| (principal, context.connection.remote.ip()));
         if client.publishes() {
             self.published_changed.notify_one();
@@ -249,6 +255,15 @@ impl Clients {
 
     pub fn settings(&self, client_id: &str) -> Option<Arc<Settings>> {
         self.table.lock().clients.get(client_id)?.settings.clone()
+    }
+
+    /// Like [`Self::kind`], with the time at which the client has first called this proxy.
+    pub fn kind_and_start(&self, client_id: &str) -> (ClientType, Option<Instant>) {
+        let table = self.table.lock();
+        let known = table.clients.get(client_id);
+        known.map_or((ClientType::Unspecified, None), |client| {
+            (client.kind, Some(client.first_seen))
+        })
     }
 
     /// What kind of client this is, as far as it has said so.

@@ -24,6 +24,7 @@ use remoting::unsigned::Unsigned;
 use tokio::sync::Notify;
 use tracing::debug;
 
+use crate::broadcast::Instances;
 use crate::broker_clocks::BrokerClocks;
 use crate::clients::Clients;
 use crate::config::Config;
@@ -48,6 +49,7 @@ pub struct Gateway {
     pub faults: FaultTracker,
     pub broker_clocks: BrokerClocks,
     pub receives: Receives,
+    pub instances: Instances,
     pub receipts: Mutex<Receipts>,
     pub half_messages: HalfMessages,
     /// Notified when a renewal has ended.
@@ -161,6 +163,7 @@ impl Gateway {
             faults: FaultTracker::default(),
             broker_clocks: BrokerClocks::default(),
             receives: Receives::default(),
+            instances: Instances::default(),
             receipts: Mutex::default(),
             half_messages: HalfMessages::default(),
             renewed: Notify::new(),

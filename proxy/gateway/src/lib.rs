@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 
+pub mod broadcast;
 pub mod broker_clocks;
 pub mod broker_requests;
 pub mod clients;

@@ -82,6 +82,10 @@ fn add(group: &mut ConsumerConnection, id: &str, client: &Client) {
         kafka_partitions: None,
         language: language(&client.language).name().to_owned(),
         own_subscriptions: Some(own.values().map(SimpleSubscriptionData::from).collect()),
+        user: client
+            .consumer_user
+            .as_deref()
+            .map(|user| shortened(user, CLIENT_ID_BYTES_MAX).to_owned()),
         // RocketMQ's proxy also shows its own release if it does not know the client's.
         version: version::ordinal(&client.version).unwrap_or(version::OURS),
     });

@@ -54,9 +54,10 @@ fn is_at(record: &Record<'_>, topic: &str, queue_id: i32, offset: i64) -> bool {
 
 /// Whether the broker itself writes what it still needs of a topic to the end of the log before a file is deleted.
 pub(super) fn is_held(topic: &str) -> bool {
-    const WITHOUT_HOLD: [&str; 2] = ["rmq_sys_ferromq_history", "rmq_sys_ferromq_catalog"];
+    const WITHOUT_HOLD: [&str; 4] = ["history", "catalog", "receipts", "deliveries"];
 
-    is_read_by_broker(topic) && !WITHOUT_HOLD.contains(&topic)
+    let own = topic.strip_prefix(protocol::name::OWN_PREFIX);
+    is_read_by_broker(topic) && !own.is_some_and(|name| WITHOUT_HOLD.contains(&name))
 }
 
 impl Core {

@@ -9,6 +9,8 @@ pub(crate) mod dead_letters;
 mod definitions;
 mod found;
 pub mod group;
+mod history;
+mod lane;
 pub mod level;
 pub mod message;
 mod permissions;

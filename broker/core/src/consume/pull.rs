@@ -42,7 +42,7 @@ use crate::deleted_unread::met_by_pull;
 use crate::moved::progress::Progress;
 use crate::moved::reads;
 use crate::threads::{READ_BYTES, Threads};
-use crate::traces;
+use crate::{delivery_log, traces};
 
 /// The most queue entries that are scanned for one pull with a filter.
 const SCAN_MAX: usize = 4096;
@@ -617,6 +617,9 @@ impl Pull {
             let PullMessage { consumer_group: group, topic, .. } = &self.request;
             self.broker.stats.given(group, topic, read.entries.len(), read.bytes);
             traces::received(group, &read.slices);
+            if self.topic.records_deliveries {
+                delivery_log::of_pull(&self.broker, &self.request, self.peer_id, read);
+            }
             deliveries::given(&self.broker, group, topic, read.entries.len(), read.bytes);
         }
     }

@@ -24,6 +24,7 @@ use crate::access::permit::Permit;
 use crate::access::quotas::sends;
 use crate::answer::{self, Context, Outcome};
 use crate::broker::Broker;
+use crate::delivery_log;
 use crate::pop::reject;
 use crate::produce::destination::delayed;
 use crate::transaction::copy;
@@ -65,8 +66,7 @@ fn retry_or_dead_letter(context: &Context<'_>) -> Outcome {
     }
     Permit::of(context).check(broker, &message)?;
     // A consumer that retries in its own memory does not notice that its message was rejected.
-    let is_popped = context.request.fields.get("popped").is_some();
-    if is_popped && reject::is_settled(broker, group, &message) {
+    if request.revive_qid.is_some_and(|qid| reject::is_settled(broker, group, qid, &message)) {
         return Ok(Command::reply(&Empty {}));
     }
 
@@ -97,12 +97,10 @@ fn retry_or_dead_letter(context: &Context<'_>) -> Outcome {
         queue_id = 0;
     }
 
-    // A pop does not count deliveries in the stored message, so `ferromq sub` reports their number.
-    let attempts =
-        context.request.fields.get("deliveryAttempts").and_then(|text| text.parse().ok());
-    let times =
-        message.reconsume_times.saturating_add(1).max(attempts.filter(|_| dead).unwrap_or(0));
+    let attempts = request.delivery_attempts.filter(|_| dead).unwrap_or(0);
+    let times = message.reconsume_times.saturating_add(1).max(attempts);
     store_copy(broker, &topic, queue_id, &message, &properties, times)?;
+    delivery_log::of_send_back(broker, &request, &message, dead);
     if !dead {
         broker.timers.arrived();
     }

@@ -13,6 +13,7 @@ use protocol::fields::Header;
 use protocol::frame::{Command, Head};
 use protocol::header::Empty;
 use protocol::header::lite::{NotifyUnsubscribeLite, PopLiteMessage};
+use protocol::header::pop::ORDER_REVIVE_QUEUE;
 use protocol::header::pop::{AckMessage, ChangeInvisibleTime};
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::request::RequestCode;
@@ -31,14 +32,14 @@ use crate::broker::Broker;
 use crate::consume::conversion::Reader;
 use crate::consume::subscribed;
 use crate::pop::ack::{self, Ack};
-use crate::pop::handle::{Handle, ORDER_REVIVE_QUEUE, client_ahead_ms};
+use crate::pop::handle::{Handle, client_ahead_ms};
 use crate::pop::lite::LitePop;
 use crate::pop::requests::{cancelled, requested_change};
 
 /// Code 200070: the next messages of any lite topic that a client subscribes to.
 pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     let to = context.to;
-    let pop = context.header().and_then(|it: PopLiteMessage| LitePop::check(context.broker, &it));
+    let pop = context.header().and_then(|it: PopLiteMessage| LitePop::check(context, &it));
     let pop = match pop {
         Ok(pop) => pop,
         Err(refusal) => return out.now.refuse(to, &refusal),

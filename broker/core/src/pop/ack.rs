@@ -7,7 +7,9 @@ use broker_state::pops::event::Event;
 use broker_state::pops::ledger::{Change, IN_FLIGHT_MAX, Ledger, Run, Runs};
 use broker_state::pops::message_groups::Acknowledged;
 use broker_state::pops::{Kind, PopQueue, PopSubscription};
-use protocol::header::pop::ChangeInvisibleTimeReply;
+use protocol::header::pop::{
+    ChangeInvisibleTimeReply, ORDER_REVIVE_QUEUE, instance_nonce, is_ordered,
+};
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
@@ -15,10 +17,12 @@ use store::{Access, Limits};
 use tracing::{info, warn};
 
 use super::batch::Dead;
-use super::handle::{Handle, ORDER_REVIVE_QUEUE, queue_kind};
+use super::deliver::commit_offset;
+use super::handle::{Handle, queue_kind};
 use crate::broker::Broker;
 use crate::consume::readable::Readable;
 use crate::consume::send_back;
+use crate::delivery_log::{self, entry::Act};
 use crate::traces;
 
 /// The pause before the broker tries again to store a dead letter.
@@ -63,9 +67,11 @@ pub(super) fn find(
     key: (Kind, i32),
     revive_queue: i32,
 ) -> Option<(Arc<PopSubscription>, Arc<PopQueue>)> {
-    let subscription = broker.state.pops.find(group, topic)?;
-    let known = revive_queue == subscription.nonce || revive_queue == ORDER_REVIVE_QUEUE;
-    let pop_queue = subscription.pop_queue(key).filter(|_| known)?;
+    let mut subscription = broker.state.pops.find(group, topic)?;
+    if revive_queue != subscription.nonce && revive_queue != ORDER_REVIVE_QUEUE {
+        subscription = subscription.instance_with_nonce(instance_nonce(revive_queue))?;
+    }
+    let pop_queue = subscription.pop_queue(key)?;
     Some((subscription, pop_queue))
 }
 
@@ -95,18 +101,18 @@ pub fn ack(broker: &Broker, ack: &Ack<'_>) -> Result<u32, Refusal> {
     if !runs.is_empty() {
         let before = ledger.committed();
         let was_full = ledger.in_flight() >= IN_FLIGHT_MAX;
-        let order = *revive_queue == ORDER_REVIVE_QUEUE;
-        let may_unblock = if order {
+        let may_unblock = if is_ordered(*revive_queue) {
             ack_in_order(broker, &pop_queue, &mut ledger, runs, now_ms)?
         } else {
             broker.state.pops.record(&pop_queue, &mut ledger, &Event::Acked(runs), now_ms)?;
             false
         };
 
-        let committed = ledger.committed();
+        let offsets = acked.iter().flat_map(|run| run.offsets());
+        delivery_log::of_outcome(broker, &subscription, &pop_queue, Act::Acknowledged, offsets);
         match kind {
-            Kind::Topic if committed != before => {
-                broker.state.offsets.popped(group, topic, *queue_id, committed);
+            Kind::Topic if ledger.committed() != before => {
+                commit_offset(broker, &subscription, &pop_queue, &ledger);
             }
             Kind::Topic => {}
             Kind::Retry => {
@@ -183,9 +189,10 @@ pub fn change_invisible_time(
         return Err(gone());
     }
 
+    let is_ordered = is_ordered(handle.revive_queue);
     let change = Change {
         invisible_ms: change.invisible_ms.max(1),
-        keeps_handle: change.keeps_handle || handle.revive_queue == ORDER_REVIVE_QUEUE,
+        keeps_handle: change.keeps_handle || is_ordered,
         ..change
     };
     let event = ledger.change_invisible_time(offset, handle.popped_ms, now_ms, change);
@@ -201,12 +208,15 @@ pub fn change_invisible_time(
     let until_ms = at_ms.saturating_add(invisible_ms);
 
     broker.state.pops.record(&pop_queue, &mut ledger, &event, now_ms)?;
-    if !is_from_proxy && handle.revive_queue == ORDER_REVIVE_QUEUE {
+    if !is_from_proxy && is_ordered {
         ledger.mark_returned(offset);
+    }
+    if !is_from_proxy || change.suspended {
+        let act = if change.suspended { Act::Released } else { Act::Returned };
+        delivery_log::of_outcome(broker, &subscription, &pop_queue, act, [offset]);
     }
 
     // In an ordered queue, messages can be due and still have to wait.
-    let is_ordered = handle.revive_queue == ORDER_REVIVE_QUEUE;
     let first_ms = if is_ordered { ledger.next_visible_ms(now_ms) } else { ledger.next_due_ms() };
     let is_due_first = first_ms == Some(until_ms);
     drop(ledger);
@@ -232,7 +242,7 @@ pub fn suspend(
         Refusal::new(ReplyCode::NoMessage, remark)
     };
     let found = find(broker, group, topic, (Kind::Topic, handle.queue_id), handle.revive_queue);
-    let (_, pop_queue) = found.ok_or_else(gone)?;
+    let (subscription, pop_queue) = found.ok_or_else(gone)?;
 
     let now_ms = clock::now_ms();
     let popped_ms = handle.popped_ms;
@@ -246,6 +256,13 @@ pub fn suspend(
 
     // The pop time is kept, so that the handle stays valid.
     let invisible_ms = now_ms.saturating_add(change.invisible_ms.max(1)).saturating_sub(popped_ms);
+    delivery_log::of_outcome(
+        broker,
+        &subscription,
+        &pop_queue,
+        Act::Released,
+        held.iter().copied(),
+    );
     for offset in held {
         let event =
             Event::InvisibleTimeChanged { offset, at_ms: popped_ms, invisible_ms, suspended: true };
@@ -293,10 +310,11 @@ pub(super) fn dead_letter(
     let recorded = event
         .map_or(Ok(()), |event| broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms));
 
+    if stored.is_ok() {
+        delivery_log::of_outcome(broker, subscription, pop_queue, Act::Dead, [*offset]);
+    }
     match pop_queue.kind {
-        Kind::Topic => {
-            broker.state.offsets.popped(group, topic, pop_queue.queue_id, ledger.committed())
-        }
+        Kind::Topic => commit_offset(broker, subscription, pop_queue, &ledger),
         Kind::Retry => {
             broker.state.pops.acked_retries.lock().insert(group.clone());
         }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use broker_state::filters::Selection;
+use broker_state::lanes::LaneView;
 use broker_state::pops::event::{Event, Popped};
 use broker_state::pops::ledger::Runs;
 use broker_state::pops::{Kind, PopQueue};
@@ -137,6 +138,11 @@ impl Taken {
         self.messages.len()
     }
 
+    /// The offset of each message, and the number of this delivery.
+    pub(super) fn attempts(&self) -> impl Iterator<Item = (i64, i32)> {
+        self.messages.iter().map(|message| (message.offset, message.times.saturating_add(1)))
+    }
+
     pub(super) fn push(&mut self, offset: i64, record: Bytes, before: i32) {
         self.bytes += record.len();
         self.messages.push(TakenMessage { offset, bytes: record.len() as u32, times: before });
@@ -185,6 +191,14 @@ impl PopBatch {
         batch.messages_max = portion.messages;
         batch.bytes_max = batch.bytes_max.min(portion.bytes);
         batch
+    }
+
+    pub(super) fn lanes(&self) -> Option<&LaneView> {
+        self.selection.as_ref()?.lanes.as_ref()
+    }
+
+    pub(super) fn filters_differ(&self) -> bool {
+        self.selection.as_ref().is_some_and(Selection::filters_differ)
     }
 
     /// The number of messages that a request for `max` can still take.

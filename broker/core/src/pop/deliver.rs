@@ -22,9 +22,11 @@ use super::batch::{ColdRead, Dead, Exhausted, Part, PopBatch, Taken, delivered_a
 use super::order;
 use super::selection::{self, Due, LEFT_MAX};
 use super::take::{Pop, SCAN_MAX};
+use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
 use crate::consume::readable;
 use crate::deleted_unread::met_by_pop;
+use crate::delivery_log::{self, entry::Act};
 
 /// The invisible time of a message while the broker moves it to the dead-letter queue.
 pub(super) const DEAD_LETTER_INVISIBLE_MS: i64 = 60_000;
@@ -55,41 +57,50 @@ pub(super) fn take(
         pop.broker.state.pops.record(pop_queue, &mut ledger, &event, now_ms)?;
     }
 
-    if batch.is_by_group {
-        let result = take_by_group(pop, batch, pop_queue, &mut ledger, max_offset, is_readable);
-        if ledger.committed() != committed {
-            commit_offset(pop, pop_queue, &ledger);
-        }
-        return result;
+    let result = if batch.is_by_group {
+        take_by_group(pop, batch, pop_queue, &mut ledger, max_offset, is_readable)
+    } else {
+        take_offered(pop, batch, pop_queue, &mut ledger, max_offset, is_readable)
+    };
+    if ledger.committed() != committed {
+        commit_offset(&pop.broker, &pop.subscription, pop_queue, &ledger);
     }
+    result
+}
 
-    let mut want = batch.room(pop.max);
-    if want > 0 && batch.selection.is_some() {
-        // The first messages that are due may be for other members.
-        want += LEFT_MAX;
-    }
+/// Takes the messages that the ledger offers.
+#[inline]
+fn take_offered(
+    pop: &Pop,
+    batch: &mut PopBatch,
+    pop_queue: &Arc<PopQueue>,
+    ledger: &mut Ledger,
+    max_offset: i64,
+    is_readable: bool,
+) -> Result<(), Refusal> {
+    let now_ms = batch.now_ms;
+    let room = batch.room(pop.max);
+    // The first messages that are due may be for other members.
+    let want = if room > 0 && batch.selection.is_some() { room + LEFT_MAX } else { room };
     let mut offer = match batch.part {
         Part::Fresh => ledger.offer_fresh(now_ms, want),
-        Part::All | Part::Again => pop.offer(&ledger, now_ms, want),
+        Part::All | Part::Again => {
+            selection::offer(pop, batch.lanes(), pop_queue, ledger, now_ms, want)
+        }
     };
-    if batch.part == Part::Again {
-        offer.fresh = 0;
-    }
-    if !is_readable || pop.room_in(pop_queue, &ledger) == 0 {
+    if batch.part == Part::Again || !is_readable || pop.room_in(pop_queue, ledger) == 0 {
         offer.fresh = 0;
     }
 
     // A pop visits every queue, and most of them have nothing for it.
     if !offer.again.is_empty() || offer.fresh > 0 && ledger.next() < max_offset {
-        deliver(pop, batch, pop_queue, &mut ledger, &offer, max_offset)?;
+        deliver(pop, batch, pop_queue, ledger, &offer, max_offset)?;
+        batch.rest += i64::from(pop.lane.is_some() && offer.again.len() > room);
     }
 
     batch.look_again(ledger.due_ms(now_ms));
     if is_readable && !(pop.order && ledger.is_blocked(now_ms, 0)) {
         batch.rest += (max_offset - ledger.next()).max(0);
-    }
-    if ledger.committed() != committed {
-        commit_offset(pop, pop_queue, &ledger);
     }
     Ok(())
 }
@@ -130,6 +141,10 @@ fn take_by_group(
         batch.look_again(ledger.next_visible_ms(batch.now_ms));
         if !has_found && !offer.again.is_empty() {
             batch.look_again(Some(batch.now_ms));
+        }
+        // The messages of a lane fall back to the main lane without a wake-up.
+        if pop.lane.is_some() && ledger.committed() < max_offset {
+            batch.look_again(Some(batch.now_ms + selection::RECHECK_MS));
         }
         break;
     }
@@ -189,7 +204,7 @@ fn deliver(
         pop.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
         let passage = match pop_queue.kind {
             Kind::Retry => &Passage::All,
-            Kind::Topic if taken.left.is_empty() || batch.is_by_group => &pop.passage,
+            Kind::Topic if taken.left.is_empty() || !batch.filters_differ() => &pop.passage,
             Kind::Topic => &Passage::OtherSubscription,
         };
         pop_queue.deliveries.lock().record(from..next, passage);
@@ -199,6 +214,14 @@ fn deliver(
         let event =
             Event::InvisibleTimeChanged { offset, at_ms: now_ms, invisible_ms: 0, suspended: true };
         pop.broker.state.pops.record(pop_queue, ledger, &event, now_ms)?;
+    }
+
+    if pop.lane.is_some() && !taken.left.is_empty() {
+        pop.subscription.wait_queues.wake(pop_queue.kind, pop_queue.queue_id);
+    }
+    if let Some(consumer) = &pop.recorded {
+        let act = Act::Delivered(&**consumer);
+        delivery_log::of_pop(&pop.broker, &pop.subscription, pop_queue, act, taken.attempts());
     }
 
     hold_dead_letters(pop, batch, pop_queue, ledger, std::mem::take(&mut taken.dead))?;
@@ -232,10 +255,15 @@ fn report_gap(pop: &Pop, pop_queue: &PopQueue, ledger: &Ledger) {
 }
 
 /// Publishes the ledger's committed offset as the offset of the group.
-pub(super) fn commit_offset(pop: &Pop, pop_queue: &PopQueue, ledger: &Ledger) {
-    if pop_queue.kind == Kind::Topic && !pop_queue.is_gone() {
-        let PopSubscription { group, topic, .. } = &*pop.subscription;
-        pop.broker.state.offsets.popped(group, topic, pop_queue.queue_id, ledger.committed());
+pub(super) fn commit_offset(
+    broker: &Broker,
+    subscription: &PopSubscription,
+    pop_queue: &PopQueue,
+    ledger: &Ledger,
+) {
+    if pop_queue.kind == Kind::Topic && !pop_queue.is_gone() && subscription.instance.is_none() {
+        let PopSubscription { group, topic, .. } = subscription;
+        broker.state.offsets.popped(group, topic, pop_queue.queue_id, ledger.committed());
     }
 }
 
@@ -319,6 +347,7 @@ fn redeliver(
         match selected_by.map(|by| selection::decide_due(pop, by, pop_queue.kind, attempts)) {
             None | Some(Due::Deliver) => {}
             Some(Due::Leave) => {
+                selection::note_passed(batch.lanes(), pop_queue, offset, record);
                 taken.is_closed = pop.order;
                 continue;
             }
@@ -360,13 +389,12 @@ fn read_new(
     let bytes = batch.bytes_max - (batch.bytes + taken.bytes).min(batch.bytes_max);
     let broker = &pop.broker;
     let group = &pop.subscription.group;
-    let shared = batch.selection.as_ref().filter(|it| it.has_others()).cloned();
-    let room = if batch.is_by_group {
-        order::room(ledger, count, batch.reads)
-    } else if shared.is_some() && !pop.order {
-        LEFT_MAX.saturating_sub(ledger.ready(batch.now_ms))
-    } else {
-        0
+    let shared =
+        batch.selection.as_ref().filter(|it| it.has_others() && !batch.is_by_group).cloned();
+    let (room, read_ahead) = match &shared {
+        None if batch.is_by_group => (0, order::room(ledger, count, batch.reads)),
+        Some(shared) if !pop.order => selection::room(shared, ledger, count, batch.now_ms),
+        _ => (0, 0),
     };
 
     // The read is repeated if retention has deleted the messages at the ledger's offset.
@@ -387,7 +415,7 @@ fn read_new(
         }
 
         let end = pop.end_in_order(pop_queue.kind, pop_queue.queue_id, ledger.next());
-        let limits = Limits { messages: count + room, bytes: bytes.max(1), scan };
+        let limits = Limits { messages: count + read_ahead, bytes: bytes.max(1), scan };
         let from = ledger.next();
         let mut read = match (pop_queue.kind, shared.as_ref()) {
             (Kind::Topic, None) => {
@@ -409,12 +437,14 @@ fn read_new(
                     cold::popped(broker, group, pop_queue.queue, &read);
                 }
                 if let Some(shared) = &shared {
-                    let kind = pop_queue.kind;
-                    let next = selection::divide(shared, &read, kind, (count, room), batch, taken);
+                    let next =
+                        selection::divide(shared, &read, pop_queue, (count, room), batch, taken);
                     return Ok(next.min(end));
                 }
                 if batch.is_by_group {
-                    return Ok(order::divide(pop, pop_queue, read, count, taken).min(end));
+                    return Ok(
+                        order::divide(pop, batch.lanes(), pop_queue, read, count, taken).min(end)
+                    );
                 }
                 let next = read.next_offset.min(end);
                 taken.fresh = runs(read.entries.iter().map(|entry| entry.queue_offset));

@@ -3,7 +3,7 @@
 //!
 //! Two fields make a handle valid. The pop time identifies one delivery of the message. The revive
 //! queue carries a number that was drawn when the group first popped the topic, and again if the
-//! topic was recreated.
+//! topic was recreated. In a broadcasting group, each instance has its own number.
 
 use broker_state::pops::Kind;
 use protocol::fields::Fields;
@@ -11,9 +11,6 @@ use protocol::header::pop::CLIENT_TIME_FIELD;
 use protocol::name::RETRY_PREFIX;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::peer_clock::DIFFERENCE_MAX_MS;
-
-/// The revive queue of ordered deliveries. Clients expect this number.
-pub const ORDER_REVIVE_QUEUE: i32 = 999;
 
 /// A receipt handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

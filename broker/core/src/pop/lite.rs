@@ -10,6 +10,7 @@ use bytes::Bytes;
 use protocol::body::Passage;
 use protocol::header::lite::{PopLiteMessage, PopLiteMessageReply};
 use protocol::header::pop::NotificationReply;
+use protocol::header::pop::ORDER_REVIVE_QUEUE;
 use protocol::light;
 use protocol::perm;
 use protocol::reply::{Refusal, ReplyCode};
@@ -19,16 +20,18 @@ use store::Access;
 use tracing::warn;
 
 use super::batch::{Cold, PopBatch};
-use super::handle::ORDER_REVIVE_QUEUE;
+use super::member::user_of;
 use super::take::{ANSWER_EARLIER_MS, INVISIBLE_MS, MESSAGES_MAX, Pop, WAIT_MS_MAX, count};
 use super::wait::{Availability, COLD_MAX, RETRY_PAUSE, until_due, wait_for_quota, warm};
 use crate::access::waiting::{Waiter, disabled};
+use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::filter::{MessageFilter, Tags};
 use crate::lite::Rules;
 use crate::lite::bound::{group, readable_parent};
 use crate::lite::inbox::Inbox;
 use crate::traces;
+use broker_state::consumer::Consumer;
 
 /// A lite pop request that has passed validation.
 #[derive(Debug)]
@@ -42,6 +45,7 @@ pub struct LitePop {
     wait_ms: i64,
     attempt: u32,
     retry_max: i32,
+    recorded: Option<Arc<Consumer>>,
 }
 
 /// The response to a lite pop.
@@ -60,7 +64,8 @@ enum Attempt {
 
 impl LitePop {
     /// Applies the stock broker's rules, in its order.
-    pub fn check(broker: &Arc<Broker>, request: &PopLiteMessage) -> Result<Self, Refusal> {
+    pub fn check(context: &Context<'_>, request: &PopLiteMessage) -> Result<Self, Refusal> {
+        let broker = context.broker;
         let config = broker.config.load();
         let ip = config.advertised_ip;
         let PopLiteMessage { client_id, consumer_group, topic, .. } = request;
@@ -75,6 +80,9 @@ impl LitePop {
         }
 
         readable_parent(broker, topic)?;
+        let is_recorded = broker.state.topics.made(topic).is_some_and(|it| it.records_deliveries);
+        let consumer =
+            || Consumer::new(client_id, user_of(context, request.client_user.as_deref()));
         let group_config = group(broker, consumer_group)?;
         if !group_config.consume_enable {
             return Err(disabled(consumer_group));
@@ -96,6 +104,7 @@ impl LitePop {
             wait_ms: request.poll_time.min(WAIT_MS_MAX).saturating_sub(ANSWER_EARLIER_MS),
             attempt: attempt.map_or(0, |attempt| crc32fast::hash(attempt.as_bytes()).max(1)),
             retry_max: group_config.retry_max_times,
+            recorded: is_recorded.then(|| Arc::new(consumer())),
         })
     }
 
@@ -116,8 +125,14 @@ impl LitePop {
     /// The same request for one queue.
     fn pop_of(&self, queue: &str) -> Result<Pop, Refusal> {
         let broker = &self.broker;
+        let subscription = broker.state.pops.subscription(&self.group, queue);
+        subscription.is_recorded.store(self.recorded.is_some(), Ordering::Relaxed);
         Ok(Pop {
-            subscription: broker.state.pops.subscription(&self.group, queue),
+            generation: subscription.generation(),
+            subscription,
+            directing: None,
+            lane: None,
+            recorded: self.recorded.clone(),
             topic: broker.topic(queue)?,
             broker: broker.clone(),
             filter: MessageFilter::Tags(Tags::All),

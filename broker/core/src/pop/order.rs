@@ -2,6 +2,7 @@
 //! rules. The caller holds the lock of the ledger.
 
 use broker_state::error::unreadable;
+use broker_state::lanes::{LaneSet, LaneView};
 use broker_state::pops::PopQueue;
 use broker_state::pops::event::{Event, Popped};
 use broker_state::pops::ledger::{Ledger, Run, runs};
@@ -10,6 +11,7 @@ use broker_state::pops::message_groups::{
 };
 use bytes::Bytes;
 use parking_lot::{MappedMutexGuard, MutexGuard};
+use protocol::lanes::{Index, MAIN};
 use protocol::reply::Refusal;
 use store::{Limits, Read, Status};
 
@@ -28,14 +30,27 @@ pub(super) fn groups(pop_queue: &PopQueue) -> MappedMutexGuard<'_, MessageGroups
 /// The next step for a pop of up to `max` messages.
 pub(super) fn step(
     pop: &Pop,
+    lanes: Option<&LaneView>,
     pop_queue: &PopQueue,
     ledger: &Ledger,
     now_ms: i64,
     max: usize,
 ) -> Step {
-    // Only push consumers name their queue.
-    let request = Request { now_ms, max, attempt: pop.attempt, takes_one_group: pop.queue_id >= 0 };
-    groups(pop_queue).plan(ledger, pop_queue.revision(), request)
+    let request = Request {
+        now_ms,
+        max,
+        attempt: pop.attempt,
+        // Only push consumers name their queue.
+        takes_one_group: pop.queue_id >= 0,
+        lanes: lanes.map_or(LaneSet::ALL, LaneView::taken),
+    };
+    let mut groups = groups(pop_queue);
+    groups.use_lanes(lanes.map(LaneView::generation));
+    groups.plan(ledger, pop_queue.revision(), request)
+}
+
+fn lane_of(lanes: Option<&LaneView>, record: &[u8]) -> Index {
+    lanes.map_or(MAIN, |lanes| lanes.lane_of(record))
 }
 
 /// Chooses the messages of the ledger. It offers none while their records are not in memory.
@@ -48,7 +63,7 @@ pub(super) fn plan(
     let pops = &pop.broker.state.pops;
     let now_ms = batch.now_ms;
     loop {
-        match step(pop, pop_queue, ledger, now_ms, batch.room(pop.max)) {
+        match step(pop, batch.lanes(), pop_queue, ledger, now_ms, batch.room(pop.max)) {
             Step::Read(unknown) => {
                 if !read_groups(pop, batch, pop_queue, ledger, &unknown)? {
                     return Ok(Plan::default());
@@ -106,12 +121,13 @@ fn read_groups(
             }
             for (offset, record) in read.records() {
                 let key = key_of(record);
-                groups.restore(offset, key, if key.is_none() { attempt_of(offset) } else { 0 });
+                let attempt = if key.is_none() { attempt_of(offset) } else { 0 };
+                groups.restore(offset, key, lane_of(batch.lanes(), record), attempt);
             }
             next = read.next_offset.max(next + 1);
         }
         // The redelivery removes the messages that the queue no longer has.
-        run.offsets().for_each(|offset| groups.restore(offset, None, 0));
+        run.offsets().for_each(|offset| groups.restore(offset, None, MAIN, 0));
     }
     Ok(true)
 }
@@ -125,6 +141,7 @@ pub(super) fn room(ledger: &Ledger, count: usize, reads: u32) -> usize {
 /// that follows them.
 pub(super) fn divide(
     pop: &Pop,
+    lanes: Option<&LaneView>,
     pop_queue: &PopQueue,
     read: Read,
     count: usize,
@@ -135,13 +152,14 @@ pub(super) fn divide(
     let mut next = read.next_offset;
     for (offset, record) in read.records() {
         let key = key_of(record);
-        match if own.len() < count { groups.admit(key) } else { Admission::Stop } {
+        let lane = lane_of(lanes, record);
+        match if own.len() < count { groups.admit(key, lane) } else { Admission::Stop } {
             Admission::Take => {
-                groups.add(offset, key, Some(pop.attempt));
+                groups.add(offset, key, lane, Some(pop.attempt));
                 own.push((offset, record));
             }
             Admission::Pass => {
-                groups.add(offset, key, None);
+                groups.add(offset, key, lane, None);
                 taken.left.push(offset);
             }
             Admission::Stop => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use broker_state::pops::pulled::HELD_MS;
-use broker_state::pops::{Kind, PopSubscription};
+use broker_state::pops::{Kind, PopQueue, PopSubscription};
 use broker_state::topics::Topic;
 use protocol::reply::Refusal;
 use remoting::blocking::spawn_blocking;
@@ -12,7 +12,7 @@ use store::{Access, QueueRef};
 
 use super::batch::{ColdRead, Dead, Part, PopBatch};
 use super::take::{Attempt, Pop};
-use super::{deliver, selection};
+use super::{broadcast, deliver, selection};
 use crate::consume::start::Starter;
 use crate::consume::subscribed;
 use crate::moved::progress::Progress;
@@ -23,10 +23,14 @@ impl Pop {
     pub fn try_take(&self, access: Access) -> Result<Attempt, Refusal> {
         let PopSubscription { group, topic, .. } = &*self.subscription;
         let mut batch = PopBatch::within_quota(&self.broker, group, topic, access);
+        if self.is_outdated() {
+            return Ok(Attempt::Nothing { due_in_ms: None, more: false, reply: self.reply(batch) });
+        }
+
         batch.selection = selection::of(self, batch.now_ms);
         // While members have different filters, a queue is delivered in sequence.
         batch.is_by_group =
-            self.is_by_group() && batch.selection.as_ref().is_none_or(|it| !it.has_others());
+            self.is_by_group() && batch.selection.as_ref().is_none_or(|it| !it.filters_differ());
         let turn = self.subscription.turn.fetch_add(1, Ordering::Relaxed);
         // One attempt in five starts with the retries, so that neither kind of message starves.
         let retries_first = turn.is_multiple_of(5);
@@ -152,50 +156,57 @@ impl Pop {
         topic: &Arc<Topic>,
         queue_id: i32,
     ) -> Result<(), Refusal> {
-        let broker = &self.broker;
         let pop_queue = match self.subscription.pop_queue((kind, queue_id)) {
-            Some(pop_queue) => pop_queue,
+            Some(pop_queue) => Some(pop_queue),
             // A request for all queues gets only those that this broker holds.
             None if !topic.holds(queue_id) => return Ok(()),
-            None => {
-                let queue = topic.queue(&broker.store, queue_id)?;
-                let Some(from) = self.begin(topic, kind, queue_id, queue, batch.access)? else {
-                    // There is nothing to read ahead, but the request moves to a thread that may
-                    // block.
-                    batch.cold.push(ColdRead {
-                        queue,
-                        offset: broker.store.max_offset(queue),
-                        count: 1,
-                    });
-                    return Ok(());
-                };
-
-                let known = || broker.state.topics.get(&topic.name);
-                let is_gone = || known().is_none_or(|known| !Arc::ptr_eq(&known.life, &topic.life));
-                let pop_queue = broker.state.pops.pop_queue(
-                    &self.subscription,
-                    (kind, queue_id),
-                    queue,
-                    batch.now_ms,
-                    from,
-                    is_gone,
-                )?;
-
-                let mut ledger = pop_queue.ledger.lock();
-                if kind == Kind::Topic
-                    && let Some(next) = self.recently_pulled_to(queue_id, batch.now_ms)
-                {
-                    broker.state.pops.hold(&pop_queue, &mut ledger, next, batch.now_ms);
-                }
-                // Offset queries, and members that switch to pulling, see the position from the
-                // first pop on.
-                deliver::commit_offset(self, &pop_queue, &ledger);
-                drop(ledger);
-                pop_queue
-            }
+            None => self.open(kind, topic, queue_id, batch.access, batch.now_ms)?,
         };
+        if let Some(pop_queue) = pop_queue {
+            return deliver::take(self, batch, &pop_queue, true);
+        }
 
-        deliver::take(self, batch, &pop_queue, true)
+        // There is nothing to read ahead, but the request moves to a thread that may block.
+        let store = &self.broker.store;
+        let queue = topic.queue(store, queue_id)?;
+        batch.cold.push(ColdRead { queue, offset: store.max_offset(queue), count: 1 });
+        Ok(())
+    }
+
+    /// Finds or creates the ledger of a queue. Returns `None` if that needs a thread that may block.
+    pub(super) fn open(
+        &self,
+        kind: Kind,
+        topic: &Arc<Topic>,
+        queue_id: i32,
+        access: Access,
+        now_ms: i64,
+    ) -> Result<Option<Arc<PopQueue>>, Refusal> {
+        let broker = &self.broker;
+        let key = (kind, queue_id);
+        if let Some(known) = self.subscription.pop_queue(key) {
+            return Ok(Some(known));
+        }
+        let queue = topic.queue(&broker.store, queue_id)?;
+        let Some(from) = self.begin(topic, kind, queue_id, queue, access)? else { return Ok(None) };
+
+        let known = || broker.state.topics.get(&topic.name);
+        let is_gone = || known().is_none_or(|known| !Arc::ptr_eq(&known.life, &topic.life));
+        let pop_queue =
+            broker.state.pops.pop_queue(&self.subscription, key, queue, now_ms, from, is_gone)?;
+
+        let mut ledger = pop_queue.ledger.lock();
+        if kind == Kind::Topic
+            && self.subscription.instance.is_none()
+            && let Some(next) = self.recently_pulled_to(queue_id, now_ms)
+        {
+            broker.state.pops.hold(&pop_queue, &mut ledger, next, now_ms);
+        }
+        // Offset queries, and members that switch to pulling, see the position from the first pop
+        // on.
+        deliver::commit_offset(broker, &self.subscription, &pop_queue, &ledger);
+        drop(ledger);
+        Ok(Some(pop_queue))
     }
 
     /// The offset up to which members of the group have recently pulled this queue. They may still
@@ -218,7 +229,7 @@ impl Pop {
         let broker = &*self.broker;
         let group = &*self.subscription.group;
         subscribed::record_start(broker, group, &topic.name);
-        if topic.mapping.is_some() {
+        if topic.mapping.is_some() && self.subscription.instance.is_none() {
             // The queue may have moved while this request waited.
             let topic = &*broker.topic(&topic.name)?;
             let progress = Progress { broker, topic, queue_id, group };
@@ -244,6 +255,11 @@ impl Pop {
         access: Access,
     ) -> Result<Option<i64>, Refusal> {
         let broker = &*self.broker;
+        if let Some(instance) = &self.subscription.instance {
+            let end = broker.store.max_offset(queue);
+            return broadcast::start(self.readable(kind, queue), end, instance, access);
+        }
+
         let group = &*self.subscription.group;
         // Consumers over gRPC cannot ask for the start, and a compacted topic is useful only with
         // all its keys.

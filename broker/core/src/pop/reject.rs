@@ -7,6 +7,7 @@ use broker_state::pops::ledger::{Hold, Ledger};
 use broker_state::pops::{PopQueue, PopSubscription};
 use parking_lot::Mutex;
 use protocol::header::dead_letter::RejectMessage;
+use protocol::header::pop::instance_nonce;
 use protocol::record::Record;
 use protocol::reply::{Refusal, ReplyCode};
 use remoting::clock;
@@ -65,12 +66,19 @@ pub fn reject(context: &Context<'_>) -> Outcome {
 }
 
 /// Whether the group has popped the message, and it was acknowledged or became a dead letter.
-pub(crate) fn is_settled(broker: &Broker, group: &str, message: &Record<'_>) -> bool {
-    let found = ledgers(broker, group, message.topic, message.queue_id);
+pub(crate) fn is_settled(
+    broker: &Broker,
+    group: &str,
+    revive_queue: i32,
+    message: &Record<'_>,
+) -> bool {
+    let mut found = ledgers(broker, group, message.topic, message.queue_id);
+    let nonce = instance_nonce(revive_queue);
+    found.retain(|(it, _)| it.instance.as_ref().map_or(nonce == 0, |_| it.nonce == nonce));
     !found.is_empty() && found.iter().all(|(_, it)| it.ledger.lock().is_acked(message.queue_offset))
 }
 
-/// The group's ledgers of the queue. A retry queue has one for each topic of the group.
+/// The group's ledgers of the queue. A retry queue has one for each topic of the group, and each instance has its own.
 fn ledgers(
     broker: &Broker,
     group: &str,
@@ -79,7 +87,9 @@ fn ledgers(
 ) -> Vec<(Arc<PopSubscription>, Arc<PopQueue>)> {
     let queue = broker.store.find_queue(topic, queue_id);
     let mut found = Vec::new();
-    for subscription in broker.state.pops.of_group(group) {
+    for subscription in
+        broker.state.pops.of_group(group).into_iter().flat_map(PopSubscription::with_instances)
+    {
         let own = subscription.pop_queues().into_iter().filter(|it| Some(it.queue) == queue);
         found.extend(own.map(|pop_queue| (subscription.clone(), pop_queue)));
     }

@@ -35,7 +35,7 @@ use crate::threads::Threads;
 pub fn pop(context: &Context<'_>, out: &mut Outbox) {
     let to = context.to;
     let pop = context.header().and_then(|request: PopMessage| {
-        Ok((copy_check(context, &request.topic)?, Pop::check(context.broker, &request)?))
+        Ok((copy_check(context, &request.topic)?, Pop::check_from(context, &request)?))
     });
     let (copies, pop) = match pop {
         Ok(pop) => pop,
@@ -300,9 +300,10 @@ pub fn notification(context: &Context<'_>, out: &mut Outbox) {
             poll_time: request.poll_time,
             order: request.order,
             attempt_id: request.attempt_id,
+            client_id: request.client_id,
             ..pop_of(consumer_group, topic, queue_id)
         };
-        Pop::validate(context.broker, &pop)
+        Pop::validate(context.broker, &pop)?.for_member(&pop, Some(context))
     });
 
     match pop {
@@ -325,8 +326,9 @@ fn lite_notification(context: &Context<'_>, request: Notification, out: &mut Out
         poll_time: request.poll_time,
         born_time: request.born_time,
         attempt_id: request.attempt_id,
+        client_user: None,
     };
-    match LitePop::check(context.broker, &pop) {
+    match LitePop::check(context, &pop) {
         Ok(pop) => {
             let context = Context { to: context.to.polling(), ..*context };
             answer::later(&context, out, async move { Ok(Command::reply(&pop.watch().await?)) });

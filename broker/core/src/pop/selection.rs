@@ -1,14 +1,18 @@
-//! Pops in a group whose members have different filters; see [`broker_state::filters`].
+//! Pops in a group whose members have different [filters](broker_state::filters) or
+//! [lanes](broker_state::lanes).
 //!
 //! A pop passes a message that only other members select, and leaves it in the ledger as due, with
 //! no attempt used. An ordered pop stops at such a message instead.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use broker_state::filters::{self, SelectedBy, Selection, Selector};
-use broker_state::pops::ledger::runs;
-use broker_state::pops::{Kind, PopSubscription};
+use broker_state::lanes::LaneView;
+use broker_state::pops::ledger::{Ledger, Offer, runs};
+use broker_state::pops::{Kind, PopQueue, PopSubscription};
 use bytes::Bytes;
+use protocol::lanes::MAIN;
 use store::Read;
 
 use super::batch::{PopBatch, Taken};
@@ -18,13 +22,37 @@ use crate::consume::subscribed::awaits_members;
 /// Limit (Consuming): Messages of one queue that a pop leaves for members with other filters. The
 /// queue then waits for these members.
 pub(super) const LEFT_MAX: usize = 256;
+/// Limit (Consuming): Messages of one queue that wait for the consumers of their lane. The other
+/// lanes then wait too.
+const LEFT_TO_LANES_MAX: usize = 4096;
 /// A pop that has stopped at a message of other members looks again after this time.
-const RECHECK_MS: i64 = 1000;
+pub(super) const RECHECK_MS: i64 = 1000;
+/// Proxies report their consumers to a new master within this time.
+const REPORTS_TIME: Duration = Duration::from_secs(5);
 /// Proxies shorten longer filters in their reports.
 const REPORTED_BYTES_MAX: usize = 1000;
 
-/// The filters that decide the messages of a pop; `None` if it takes all messages.
+/// The filters and lanes that decide the messages of a pop; `None` if it takes all messages.
+#[inline]
 pub(super) fn of(pop: &Pop, now_ms: i64) -> Option<Selection> {
+    let by_filters = by_filters(pop, now_ms);
+    let Some(lanes) = lanes(pop, now_ms) else { return by_filters };
+    let mut selection = by_filters.unwrap_or_default();
+    selection.lanes = Some(lanes);
+    Some(selection)
+}
+
+#[inline]
+pub(super) fn lanes(pop: &Pop, now_ms: i64) -> Option<LaneView> {
+    let own = pop.lane?;
+    let PopSubscription { group, lanes, .. } = &*pop.subscription;
+    let awaits_reports = pop.broker.running() < REPORTS_TIME;
+    let reported = || pop.broker.grpc_consumers.consumers(group);
+    Some(lanes.get()?.lock().view(own, now_ms, awaits_reports, reported))
+}
+
+#[inline]
+fn by_filters(pop: &Pop, now_ms: i64) -> Option<Selection> {
     let own = pop.selector.as_ref().filter(|own| !own.is_all())?;
     let mut filters = pop.subscription.filters.lock();
     if filters.lacks_connected(now_ms) {
@@ -46,6 +74,58 @@ fn connected(pop: &Pop) -> Vec<Arc<Selector>> {
 /// of another.
 pub(super) fn requests_differ(pop: &Pop, now_ms: i64) -> bool {
     pop.subscription.filters.lock().requested(now_ms).nth(1).is_some()
+}
+
+/// The messages that a ledger can deliver to a pop that does not go by message groups.
+#[inline]
+pub(super) fn offer(
+    pop: &Pop,
+    lanes: Option<&LaneView>,
+    pop_queue: &PopQueue,
+    ledger: &Ledger,
+    now_ms: i64,
+    want: usize,
+) -> Offer {
+    match lanes {
+        _ if pop.order => ledger.offer_in_order(now_ms, want, pop.attempt),
+        Some(lanes) if !lanes.filters_differ() => {
+            let mut passed = pop_queue.passed.lock();
+            let passed = passed.get_or_insert_default();
+            passed.update(lanes, ledger);
+            let taken = lanes.taken();
+            ledger.offer_except(now_ms, want, |offset| passed.is_outside(offset, taken))
+        }
+        _ => ledger.offer(now_ms, want),
+    }
+}
+
+/// Notes the lane of a message that a pop leaves in the ledger.
+pub(super) fn note_passed(
+    lanes: Option<&LaneView>,
+    pop_queue: &PopQueue,
+    offset: i64,
+    record: &[u8],
+) {
+    if let Some(lanes) = lanes
+        && let Some(passed) = &mut *pop_queue.passed.lock()
+    {
+        passed.insert(lanes, offset, record);
+    }
+}
+
+/// The number of further messages that an unordered pop may leave, and the number that it reads beyond its own `count`.
+pub(super) fn room(
+    selection: &Selection,
+    ledger: &Ledger,
+    count: usize,
+    now_ms: i64,
+) -> (usize, usize) {
+    let lanes = selection.lanes.as_ref().filter(|_| !selection.filters_differ());
+    let max = if lanes.is_some() { LEFT_TO_LANES_MAX } else { LEFT_MAX };
+    let room = max.saturating_sub(ledger.ready(now_ms));
+    // The main lane usually has most messages.
+    let is_main = lanes.is_some_and(|lanes| lanes.own == MAIN);
+    (room, room.min(if is_main { count } else { LEFT_MAX }))
 }
 
 /// The action of a pop for a due message.
@@ -71,7 +151,7 @@ pub(super) fn decide_due(pop: &Pop, selected_by: SelectedBy, kind: Kind, attempt
 pub(super) fn divide(
     selection: &Selection,
     read: &Read,
-    kind: Kind,
+    pop_queue: &PopQueue,
     (count, room): (usize, usize),
     batch: &mut PopBatch,
     taken: &mut Taken,
@@ -91,8 +171,11 @@ pub(super) fn divide(
                 next = offset;
                 break;
             }
-            SelectedBy::Others => taken.left.push(offset),
-            SelectedBy::NoMember if kind == Kind::Topic => continue,
+            SelectedBy::Others => {
+                note_passed(selection.lanes.as_ref(), pop_queue, offset, record);
+                taken.left.push(offset);
+            }
+            SelectedBy::NoMember if pop_queue.kind == Kind::Topic => continue,
             SelectedBy::Requester | SelectedBy::NoMember => {
                 own += 1;
                 taken.push(offset, Bytes::copy_from_slice(record), 0);

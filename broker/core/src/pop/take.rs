@@ -5,27 +5,28 @@
 
 use std::sync::Arc;
 
+use broker_state::consumer::Consumer;
 use broker_state::deliveries;
 use broker_state::error::{invalid, unreadable};
 use broker_state::filters::{LIVE_MS, Selector};
-use broker_state::pops::ledger::{Ledger, Offer};
 use broker_state::pops::wait_queues::WaitQueue;
 use broker_state::pops::{Kind, PopSubscription};
 use broker_state::topics::Topic;
 use bytes::Bytes;
-use protocol::body::Passage;
-use protocol::header::pop::{PopMessage, PopMessageReply};
+use protocol::body::{Passage, SubscriptionGroupConfig};
+use protocol::header::pop::{ORDER_REVIVE_QUEUE, PopMessage, PopMessageReply};
+use protocol::lanes::{self, MAIN};
 use protocol::level::Feature;
 use protocol::ordering::is_fifo;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{light, name, perm};
+use protocol::{attributes, light, name, perm};
 use remoting::clock;
 use store::{Access, Limits, QueueRef, Status};
 
 use super::batch::{Cold, Message, OffsetInfo, PopBatch};
-use super::handle::ORDER_REVIVE_QUEUE;
 use crate::access::quotas;
 use crate::access::waiting::disabled;
+use crate::answer::Context;
 use crate::broker::Broker;
 use crate::consume::filter::MessageFilter;
 use crate::consume::readable::Readable;
@@ -51,7 +52,15 @@ const LIVE_MS_MAX: i64 = 300_000;
 #[derive(Debug)]
 pub struct Pop {
     pub(super) broker: Arc<Broker>,
+    /// In a broadcasting group, that of the instance.
     pub(super) subscription: Arc<PopSubscription>,
+    /// The generation of `subscription` for which the request was validated.
+    pub(super) generation: u32,
+    /// The settings of the group, if it broadcasts or has lanes.
+    pub(super) directing: Option<Arc<SubscriptionGroupConfig>>,
+    pub(super) lane: Option<lanes::Index>,
+    /// The consumer, if the topic records its deliveries.
+    pub(super) recorded: Option<Arc<Consumer>>,
     pub(super) topic: Arc<Topic>,
     pub(super) filter: MessageFilter,
     /// The same filter, for the comparison with other members. A request that takes no messages has none.
@@ -103,9 +112,23 @@ pub enum Attempt {
 impl Pop {
     /// Validates a pop request, and records it for the group's statistics and its other members.
     pub fn check(broker: &Arc<Broker>, request: &PopMessage) -> Result<Self, Refusal> {
+        Self::admit(broker, request)?.for_member(request, None)
+    }
+
+    /// Like [`Self::check`], for a request from the network.
+    pub(super) fn check_from(context: &Context<'_>, request: &PopMessage) -> Result<Self, Refusal> {
+        Self::admit(context.broker, request)?.for_member(request, Some(context))
+    }
+
+    fn admit(broker: &Arc<Broker>, request: &PopMessage) -> Result<Self, Refusal> {
         let mut pop = Self::validate(broker, request)?;
         admit_rocketmq(broker, &request.consumer_group)?;
         let now_ms = clock::now_ms();
+        if pop.broadcasts() {
+            // Instances share no messages, so their filters may differ.
+            pop.subscription.last_request.lock().at_ms = now_ms;
+            return Ok(pop);
+        }
         pop.subscription.last_request.lock().record(request, now_ms);
 
         let (kind, text) = filter_of(request);
@@ -184,8 +207,12 @@ impl Pop {
         let factor = factor.and_then(|factor| factor.parse().ok()).unwrap_or(100);
         let priority_percent = if by_priority { factor } else { 0 };
 
+        let subscription = broker.state.pops.subscription(group, topic_name);
         Ok(Self {
-            subscription: broker.state.pops.subscription(group, topic_name),
+            generation: subscription.generation(),
+            subscription,
+            lane: None,
+            recorded: None,
             broker: broker.clone(),
             topic,
             filter,
@@ -201,6 +228,8 @@ impl Pop {
             retry_max: group_config.retry_max_times,
             priority_percent,
             wants_replaced: false,
+            directing: attributes::directs_messages(&group_config.attributes)
+                .then_some(group_config),
         })
     }
 
@@ -229,7 +258,11 @@ impl Pop {
         let header = PopMessageReply {
             pop_time: batch.now_ms,
             invisible_time: self.invisible_ms,
-            revive_qid: if self.order { ORDER_REVIVE_QUEUE } else { self.subscription.nonce },
+            revive_qid: match self.subscription.instance {
+                Some(_) => self.subscription.nonce | i32::from(self.order),
+                None if self.order => ORDER_REVIVE_QUEUE,
+                None => self.subscription.nonce,
+            },
             rest_num: batch.rest,
             start_offset_info: Some(info.starts),
             msg_offset_info: Some(info.offsets),
@@ -250,9 +283,13 @@ impl Pop {
         self.wait_ms > 0
     }
 
-    /// The wait queue of the requests with the same queue id and ordering.
+    /// The wait queue of the requests with the same queue id, ordering and lane.
     pub(super) fn wait_queue(&self) -> Arc<WaitQueue> {
-        self.subscription.wait_queues.wait_queue(self.queue_id, self.order)
+        self.subscription.wait_queues.wait_queue(
+            self.queue_id,
+            self.order,
+            self.lane.unwrap_or(MAIN),
+        )
     }
 
     /// Whether the pop may pass the messages of blocked message groups. A lite topic is one sequence.
@@ -262,13 +299,9 @@ impl Pop {
             && self.broker.store.level().allows(Feature::OrderByMessageGroup)
     }
 
-    /// The messages that a ledger can deliver to this request.
-    pub(super) fn offer(&self, ledger: &Ledger, now_ms: i64, want: usize) -> Offer {
-        if self.order {
-            ledger.offer_in_order(now_ms, want, self.attempt)
-        } else {
-            ledger.offer(now_ms, want)
-        }
+    /// Whether the group's attributes have changed since the request was validated.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.subscription.generation() != self.generation
     }
 
     /// Wakes another waiting request if messages are left.

@@ -50,7 +50,11 @@ impl Pop {
     /// queue stops at a segment of another broker, until `moved::sync` reports that the group has
     /// finished that segment.
     fn range_in_order(&self, kind: Kind, queue_id: i32, next: i64) -> Option<Range<i64>> {
-        let is_static = self.order && kind == Kind::Topic && self.topic.mapping.is_some();
+        // The reports are about the group, so an instance cannot wait for them.
+        let is_static = self.order
+            && kind == Kind::Topic
+            && self.topic.mapping.is_some()
+            && self.subscription.instance.is_none();
         let topic = is_static.then(|| self.broker.state.topics.made(&self.topic.name))??;
         let own =
             segments::find(topic.segments(queue_id), next).filter(|segment| topic.is_own(segment));
@@ -78,6 +82,8 @@ impl Pop {
 
         let now_ms = clock::now_ms();
         let is_by_group = self.is_by_group() && !selection::requests_differ(self, now_ms);
+        let lanes = selection::lanes(self, now_ms);
+        let lanes = lanes.as_ref();
         let mut due_ms: Option<i64> = None;
         let own = Some(self.topic.clone());
         for (kind, topic) in [(Kind::Topic, own), (Kind::Retry, self.retry_topic())] {
@@ -110,13 +116,15 @@ impl Pop {
             for (pop_queue, is_readable) in pop_queues {
                 let end = self.broker.store.max_offset(pop_queue.queue);
                 let ledger = pop_queue.ledger.lock();
-                let step = is_by_group.then(|| order::step(self, &pop_queue, &ledger, now_ms, 1));
+                let step =
+                    is_by_group.then(|| order::step(self, lanes, &pop_queue, &ledger, now_ms, 1));
                 let (offer, ledger_due_ms) = match step {
                     Some(Step::Deliver(plan)) => (plan.offer, ledger.next_visible_ms(now_ms)),
                     Some(Step::Release(_)) => return Ok(Availability::Now),
                     // Only a pop reads the message groups.
                     Some(Step::Read(_)) | None => {
-                        (self.offer(&ledger, now_ms, 1), ledger.due_ms(now_ms))
+                        let offer = selection::offer(self, lanes, &pop_queue, &ledger, now_ms, 1);
+                        (offer, ledger.due_ms(now_ms))
                     }
                 };
                 let is_readable = is_readable && self.room_in(&pop_queue, &ledger) > 0;
@@ -137,6 +145,13 @@ impl Pop {
         Ok(Availability::Later { due_in_ms: due_ms.map(|due_ms| due_ms - now_ms) })
     }
 
+    fn stops_waiting(&self) -> bool {
+        self.wait_ms <= 0
+            || self.broker.shutdown.is_cancelled()
+            || self.subscription.is_gone()
+            || self.is_outdated()
+    }
+
     /// Whether a message is available, now or before the time is up.
     pub async fn watch(self) -> Result<NotificationReply, Refusal> {
         let wait_queue = self.wait_queue();
@@ -152,8 +167,7 @@ impl Pop {
                 Availability::Now => (true, None),
                 Availability::Later { due_in_ms } => (false, due_in_ms),
             };
-            let ends = self.wait_ms <= 0 || shutdown.is_cancelled() || self.subscription.is_gone();
-            if has_msg || ends {
+            if has_msg || self.stops_waiting() {
                 return Ok(NotificationReply { has_msg, polling_full: false });
             }
 
@@ -248,7 +262,7 @@ impl Pop {
                 reply.code = ReplyCode::PollingFull;
                 return Ok(reply);
             }
-            if self.wait_ms <= 0 || shutdown.is_cancelled() || self.subscription.is_gone() {
+            if self.stops_waiting() {
                 return Ok(reply);
             }
 

@@ -40,6 +40,13 @@ pub(super) fn writable(
     may_send_to(broker, config, &found)?;
     if !is_of_mirror {
         is_not_standby(&found)?;
+        if let Some(key) = found.dedup.as_ref().and_then(|rule| rule.key.as_ref()) {
+            let remark = format!(
+                "topic {topic} deduplicates by {key}, which Kafka's producers, flows and group \
+                 appends do not support; send over gRPC, HTTP or remoting"
+            );
+            return Err(Refusal::new(ReplyCode::NoPermission, remark));
+        }
         if !is_checked && broker.state.topics.is_enforced(topic) {
             return Err(enforcement::unchecked(topic));
         }
@@ -75,6 +82,19 @@ pub(super) fn may_send_to(broker: &Broker, config: &Config, topic: &Topic) -> Re
         return Err(Refusal::new(ReplyCode::NoPermission, remark));
     }
     Ok(())
+}
+
+/// Refuses a send that the topic's deduplication window on another broker group would not see.
+pub(super) fn has_window_here(broker: &Broker, topic: &Topic) -> Result<(), Refusal> {
+    if topic.dedup.is_none() || crate::placement::is_home(broker, topic) {
+        return Ok(());
+    }
+    let remark = format!(
+        "topic {} has a deduplication window, and this broker group does not accept its messages; \
+         fetch its route again",
+        topic.name
+    );
+    Err(Refusal::new(ReplyCode::NoPermission, remark))
 }
 
 /// Refuses a topic that a mirror keeps read-only. Copies need not pass this check.

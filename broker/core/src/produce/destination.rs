@@ -46,8 +46,8 @@ pub(super) struct Destination<'a> {
 }
 
 /// The values by which a recall handle identifies a delayed message.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Recall {
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Recall {
     pub due_ms: i64,
     pub send_number: u64,
 }

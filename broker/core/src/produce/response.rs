@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use protocol::dedup::FIRST_IDS_FIELD;
 use protocol::fields::Sink;
 use protocol::frame::Head;
 use protocol::id;
@@ -25,6 +26,8 @@ pub(super) struct Pending {
     /// The request is a batch that is stored as one record. Its client must know this, because it
     /// counts the ids.
     pub(super) whole: bool,
+    /// The request repeats an earlier message, which `messages` does not count.
+    pub(super) repeats: bool,
 }
 
 /// A range of the buffer that holds the unique keys and recall handles of the pending requests.
@@ -41,6 +44,8 @@ pub(super) struct Answer {
     pub(super) first: Stored,
     /// The other messages of a batch.
     pub(super) more: Vec<Stored>,
+    /// See [`FIRST_IDS_FIELD`].
+    pub(super) first_ids: Option<Box<str>>,
 }
 
 impl Answer {
@@ -68,7 +73,8 @@ impl Answer {
             ids.push(',');
             ids.push_str(&id::encode_offset_id(host, position.cast_signed()));
         }
-        let is_spread = self.more.iter().any(|stored| stored.queue != self.first.queue);
+        let is_spread = self.first_ids.is_some()
+            || self.more.iter().any(|stored| stored.queue != self.first.queue);
         let offsets = is_spread.then(|| {
             let all = std::iter::once(&self.first).chain(&self.more);
             all.map(|stored| stored.queue_offset.to_string()).collect::<Vec<_>>().join(",")
@@ -83,6 +89,9 @@ impl Answer {
             sink.put_bytes(b"queueOffset", digits.format(self.first.queue_offset).as_bytes());
             if let Some(offsets) = &offsets {
                 sink.put(protocol::header::send::QUEUE_OFFSETS, offsets.as_bytes());
+            }
+            if let Some(ids) = &self.first_ids {
+                sink.put(FIRST_IDS_FIELD, ids.as_bytes());
             }
             if key.start < key.end {
                 sink.put_bytes(b"transactionId", &keys[key.start..key.end]);

@@ -3,6 +3,7 @@
 //! `encode` checks and encodes each request, outside of any lock.
 
 mod encode;
+mod repeats;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,7 +34,9 @@ use crate::broker::Broker;
 use crate::commit;
 use crate::commit::flush_waiters::FlushWaiters;
 use crate::discovery::tally::{self, Producer, Tally};
+use crate::placement::Check;
 use crate::traces::{self, Steps};
+use repeats::Repeats;
 
 /// How long a request that writes waits for a disk that is behind.
 pub(crate) const BEHIND_MAX: Duration = Duration::from_secs(1);
@@ -71,6 +74,7 @@ pub struct SendBatch {
     waiters: Arc<FlushWaiters>,
     /// The condition under which the only pending message is stored.
     condition: Option<Condition>,
+    repeats: Repeats,
     suffix: Arc<Suffix>,
     /// The types and producers of the pending messages.
     types: tally::Pending,
@@ -83,6 +87,8 @@ pub enum Added {
     Yes,
     /// The send would create its topic, which may be a compacted topic of another broker.
     NewTopic,
+    /// The send may repeat an earlier one. Add it again after [`SendBatch::wait_for_window`].
+    Undecided,
 }
 
 fn new_batch(config: &Config) -> Batch {
@@ -107,6 +113,7 @@ impl SendBatch {
             current: None,
             waiters: broker.flush_waiters.here(),
             condition: None,
+            repeats: Repeats::default(),
             types: tally::Pending::new(peer.remote.ip()),
             tally: broker.discovery.tallies.here(),
             suffix: Arc::new(Suffix::new(&config)),
@@ -143,7 +150,15 @@ impl SendBatch {
         let host = client.filter(|_| may_name_client(broker, peer, user)).unwrap_or(peer.remote);
         let added = self.add_to(&mut current, &config, broker, host, request, &send, producer, out);
         self.current = Some(current);
-        added.map(|()| Added::Yes)
+        if added.is_err() {
+            self.repeats.release_from(self.batch.len());
+        }
+        added.map(|()| if self.repeats.is_waiting() { Added::Undecided } else { Added::Yes })
+    }
+
+    /// The work that precedes the next attempt to add an [`Added::Undecided`] request.
+    pub fn wait_for_window(&mut self, broker: &Arc<Broker>) -> Option<Check> {
+        self.repeats.wait(broker)
     }
 
     /// Finds the topic of a send, or creates it. Returns `None` if it would be created and
@@ -177,6 +192,7 @@ impl SendBatch {
 
         checks::may_send_to(broker, config, &topic)?;
         checks::is_not_standby(&topic)?;
+        checks::has_window_here(broker, &topic)?;
 
         if topic.copies() != self.copies {
             // The messages of other topics must not wait for the replicas of this one.
@@ -215,6 +231,9 @@ impl SendBatch {
             Err(refusal) => return self.abandon(&refusal, out),
         };
 
+        if self.repeats.is_used() {
+            self.repeats.note(broker, &self.batch, now_ms);
+        }
         broker.arrived(&self.batch);
         broker.discovery.stored(&self.tally, &self.types, now_ms);
         if std::mem::take(&mut self.has_delayed) {
@@ -247,8 +266,7 @@ impl SendBatch {
     /// Tries to join a round with the sends of other connections, and returns whether it did.
     /// [`SendBatch::commit`] follows when these connections have run.
     pub fn join_others(&mut self, broker: &Broker) -> bool {
-        if !self.pending.is_empty() && self.condition.is_none() && commit::may_begin(broker).is_ok()
-        {
+        if !self.batch.is_empty() && self.condition.is_none() && commit::may_begin(broker).is_ok() {
             self.member = self.rounds.join(&broker.store, &self.batch);
         }
         self.member.is_some()
@@ -263,6 +281,11 @@ impl SendBatch {
         out: &mut Outbox,
     ) -> Result<Option<u64>, Refusal> {
         commit::may_begin(broker)?;
+        if self.batch.is_empty() {
+            // The requests repeat earlier messages, which may not be committed yet.
+            return Ok(Some(broker.store.appended_position()));
+        }
+
         let appended = if let Some(condition) = &self.condition {
             broker.state.compaction.append(&broker.store, &mut self.batch, condition, now_ms)?
         } else if out.alone
@@ -319,15 +342,24 @@ impl SendBatch {
 
         let mut waiting = Vec::with_capacity(committed.as_ref().map_or(0, |_| self.pending.len()));
         let mut entries = self.batch.entries();
+        let mut repeating = self.repeats.take_requests();
         for pending in &self.pending {
             let mut stored_entries = entries.by_ref().take(pending.messages);
-            let Some(first) = stored_entries.next() else { break };
-            let more: Vec<Stored> = stored_entries.collect();
+            let (first, more, first_ids) = if pending.repeats {
+                stored_entries.for_each(drop);
+                let Some((mut all, ids)) = repeating.next().map(|it| it.locate(&self.batch)) else {
+                    break;
+                };
+                (all.remove(0), all, Some(ids.into()))
+            } else {
+                let Some(first) = stored_entries.next() else { break };
+                (first, Vec::<Stored>::from_iter(stored_entries), None)
+            };
             if pending.to.oneway {
                 out.now.unanswered(pending.to, ReplyCode::Success);
                 continue;
             }
-            let answer = Answer { pending: *pending, first, more };
+            let answer = Answer { pending: *pending, first, more, first_ids };
             if (committed.is_some() && pending.wait) || announced.is_some() {
                 waiting.push(answer);
             } else {
@@ -395,7 +427,7 @@ impl SendBatch {
 
     /// Frees the buffer of the batch, unless it has messages.
     pub fn shrink(&mut self, broker: &Broker) {
-        if self.batch.is_empty() {
+        if self.pending.is_empty() {
             self.batch = new_batch(&broker.config.load());
         }
     }
@@ -409,5 +441,8 @@ impl SendBatch {
         self.types.clear();
         self.keys.clear();
         self.condition = None;
+        if self.repeats.is_used() {
+            self.repeats.clear();
+        }
     }
 }

@@ -8,14 +8,13 @@ use protocol::kafka::producer_state::{Sequence, State, partition_of_flag};
 use protocol::kafka::short_id;
 use protocol::kafka::stored_batch::Head;
 use protocol::record::{Record, sys_flag};
-use store::{Access, CopyError};
+use store::Access;
 use tracing::warn;
 
 use super::stored;
 use super::table::Key;
 use crate::broker::Broker;
-
-const READ_BYTES: usize = 4 << 20;
+use crate::log_scan;
 
 /// For each key, the batches behind the last record of its state. `serial` counts them.
 type Unsaved = HashMap<Key, State>;
@@ -40,34 +39,10 @@ pub(super) fn restore(broker: &Broker, position: u64) -> io::Result<()> {
     Ok(())
 }
 
-fn read_headers(broker: &Broker, mut position: u64) -> io::Result<Unsaved> {
-    let store = &broker.store;
+fn read_headers(broker: &Broker, position: u64) -> io::Result<Unsaved> {
     let states_topic = stored::topic_name(broker);
-    let end = store.appended_position();
     let mut unsaved = Unsaved::new();
-
-    while position < end {
-        if broker.shutdown.is_cancelled() {
-            return Err(io::ErrorKind::Interrupted.into());
-        }
-        position = match store.log(position, READ_BYTES, Access::Blocking) {
-            Ok(None) => break,
-            Ok(Some(range)) => {
-                let mut rest = &range.bytes[..];
-                while let Ok((record, size)) = Record::decode(rest) {
-                    see(&mut unsaved, &states_topic, &record);
-                    rest = &rest[size..];
-                }
-                range.end()
-            }
-            Err(CopyError::Gone { min, .. }) if min > position => min,
-            Err(error @ CopyError::Damaged { .. }) => {
-                warn!(%error, "the states of Kafka's producers may lack the rest of this log file");
-                (position + 1).next_multiple_of(store.file_bytes())
-            }
-            Err(error) => return Err(io::Error::other(error)),
-        };
-    }
+    log_scan::each_from(broker, position, &mut |record| see(&mut unsaved, &states_topic, record))?;
     Ok(unsaved)
 }
 

@@ -288,6 +288,12 @@ impl Ledger {
     /// new ones.
     #[inline]
     pub fn offer(&self, now_ms: i64, max: usize) -> Offer {
+        self.offer_except(now_ms, max, |_| false)
+    }
+
+    /// Like [`Self::offer`], but without the due messages for which `is_skipped` is true.
+    #[inline]
+    pub fn offer_except(&self, now_ms: i64, max: usize, is_skipped: impl Fn(i64) -> bool) -> Offer {
         let mut offer = Offer::default();
         if self.is_paused(now_ms) {
             return offer;
@@ -298,7 +304,9 @@ impl Ledger {
             if room == 0 {
                 break;
             }
-            if let (Some(run), _) = hold.run.split(room) {
+            if !hold.run.offsets().all(&is_skipped)
+                && let (Some(run), _) = hold.run.split(room)
+            {
                 room -= run.count();
                 offer.again.push((run, hold.attempts));
             }

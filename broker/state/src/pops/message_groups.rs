@@ -7,6 +7,8 @@
 //! A message is delivered only if no conflicting message is invisible, and if each earlier
 //! conflicting message is done or precedes it in the same response.
 //!
+//! A message of [another lane](crate::lanes) is passed like a blocked one, and blocks its group.
+//!
 //! # States
 //!
 //! The [`Ledger`] has all states. A pop that passes a blocked message leaves it there as due, with no
@@ -20,10 +22,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::num::NonZeroU64;
 
+use protocol::lanes::Index;
 use protocol::properties::{self, name::SHARDING_KEY};
 use protocol::record::Record;
 
 use super::ledger::{Hold, Ledger, Offer, Run, Runs, runs};
+use crate::lanes::LaneSet;
 
 #[cfg(test)]
 mod model;
@@ -45,11 +49,14 @@ pub struct MessageGroups {
     turn: Turn,
     /// The revision of the ledger in which no message was due, and the end of that condition.
     idle: Option<(u64, i64)>,
+    /// The generation of the lanes in `known`.
+    generation: Option<u32>,
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Known {
     key: Key,
+    lane: Index,
     /// The attempt id of the last delivery, which can be 0; `None` before the first delivery.
     attempt: Option<u32>,
 }
@@ -62,6 +69,7 @@ struct Turn {
     is_closed: bool,
     /// The attempt ids of the invisible messages.
     attempts: HashSet<u32>,
+    lanes: LaneSet,
     takes_one_group: bool,
     /// The group of the first message of the response.
     first: Option<Key>,
@@ -77,6 +85,8 @@ pub struct Request {
     pub attempt: u32,
     /// The consumer processes a response in sequence, so a second message group would wait for the first.
     pub takes_one_group: bool,
+    /// The lanes whose messages it takes.
+    pub lanes: LaneSet,
 }
 
 /// The next step of a pop.
@@ -127,10 +137,21 @@ fn conflict(one: Key, other: Key) -> bool {
 }
 
 impl MessageGroups {
+    /// Makes the next pop read all messages again if the definitions of the lanes have changed.
+    #[inline]
+    pub fn use_lanes(&mut self, generation: Option<u32>) {
+        if self.generation != generation {
+            *self = Self { generation, ..Self::default() };
+        }
+    }
+
     /// Begins the turn of a pop. `revision` changes whenever the ledger does.
     #[inline]
     pub fn plan(&mut self, ledger: &Ledger, revision: u64, request: Request) -> Step {
-        let Request { now_ms, attempt, takes_one_group, .. } = request;
+        let Request { now_ms, attempt, takes_one_group, lanes, .. } = request;
+        if std::mem::replace(&mut self.turn.lanes, lanes) != lanes {
+            self.idle = None;
+        }
         self.turn.takes_one_group = takes_one_group;
         self.turn.first = None;
         self.turn.takes_ungrouped = false;
@@ -161,12 +182,16 @@ impl MessageGroups {
 
     /// Decides about the next message of this turn, in the order of the queue.
     #[inline]
-    pub fn admit(&mut self, key: Key) -> Admission {
+    pub fn admit(&mut self, key: Key, lane: Index) -> Admission {
         let turn = &mut self.turn;
         match key {
             _ if turn.is_closed => return Admission::Stop,
             Some(key) if turn.blocked.contains(&key) => return Admission::Pass,
-            None if !turn.blocked.is_empty() => {
+            Some(_) if !turn.lanes.contains(lane) => {
+                turn.block(key);
+                return Admission::Pass;
+            }
+            None if !turn.blocked.is_empty() || !turn.lanes.contains(lane) => {
                 turn.is_closed = true;
                 return Admission::Stop;
             }
@@ -188,13 +213,13 @@ impl MessageGroups {
 
     /// Notes a new message. `attempt` is `None` if the pop passes it.
     #[inline]
-    pub fn add(&mut self, offset: i64, key: Key, attempt: Option<u32>) {
-        self.known.insert(offset, Known { key, attempt });
+    pub fn add(&mut self, offset: i64, key: Key, lane: Index, attempt: Option<u32>) {
+        self.known.insert(offset, Known { key, lane, attempt });
     }
 
     /// Notes a message that the ledger already has.
-    pub fn restore(&mut self, offset: i64, key: Key, attempt: u32) {
-        self.known.entry(offset).or_insert(Known { key, attempt: Some(attempt) });
+    pub fn restore(&mut self, offset: i64, key: Key, lane: Index, attempt: u32) {
+        self.known.entry(offset).or_insert(Known { key, lane, attempt: Some(attempt) });
     }
 
     /// Notes a delivery of messages that the ledger has. Returns the later conflicting messages that
@@ -308,6 +333,11 @@ impl MessageGroups {
             }
         }
 
+        if plan.offer.retaken {
+            // The attempt keeps its messages, even if they have another lane now.
+            self.turn.lanes = LaneSet::ALL;
+        }
+
         let mut chosen = Vec::new();
         for message in held {
             let key = message.known.key;
@@ -319,7 +349,7 @@ impl MessageGroups {
                 continue;
             }
 
-            match self.admit(key) {
+            match self.admit(key, message.known.lane) {
                 Admission::Take if chosen.len() < max => chosen.push(message),
                 Admission::Pass => {}
                 Admission::Take | Admission::Stop => {

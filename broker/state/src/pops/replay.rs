@@ -4,14 +4,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use protocol::name;
+use protocol::{light, name};
 use store::{QueueRef, Store};
 use tracing::{error, info, warn};
 
-use super::event::{Event, get};
+use super::event::{Event, get, get_signed};
+use super::instances::Instance;
 use super::journal::Part;
 use super::ledger::Ledger;
-use super::{CONTROL, FORGOTTEN, Kind, PopQueue};
+use super::{CONTROL, DECLARED_FOR_INSTANCE, FORGOTTEN, Kind, PopQueue};
 use crate::State;
 use crate::journal::JournalError;
 use crate::topics::Topic;
@@ -24,6 +25,7 @@ pub(super) struct Known {
     kind: Kind,
     queue_id: i32,
     nonce: i32,
+    instance: Option<Instance>,
     pub(super) ledger: Ledger,
     /// Some of its events may be lost. It keeps its earlier state, so later deliveries are
     /// repeated.
@@ -89,10 +91,14 @@ impl Replay {
         };
         let group = text()?;
         let topic = text()?;
+        let instance = match *kind {
+            DECLARED_FOR_INSTANCE => Some(Instance::new(&text()?, get_signed(input)?, 0)),
+            _ => None,
+        };
 
         let kind = if *retry == 1 { Kind::Retry } else { Kind::Topic };
         let ledger = Ledger::default();
-        let known = Known { group, topic, kind, queue_id, nonce, ledger, frozen: false };
+        let known = Known { group, topic, kind, queue_id, nonce, instance, ledger, frozen: false };
         self.known.insert(id, known);
         self.last_id = self.last_id.max(id);
         Some(())
@@ -119,12 +125,16 @@ pub fn load(
     let pops = &state.pops;
     pops.last_id.store(u32::try_from(replay.last_id).unwrap_or(u32::MAX), Ordering::Relaxed);
     let mut count = 0;
-    for (id, known) in replay.known {
-        let Known { group, topic, kind, queue_id, nonce, mut ledger, frozen } = known;
+    // The ledgers of a group come before those of its instances, because they have its nonce.
+    let mut all = Vec::from_iter(replay.known);
+    all.sort_by_key(|(_, known)| known.instance.is_some());
+    for (id, known) in all {
+        let Known { group, topic, kind, queue_id, nonce, instance, mut ledger, frozen } = known;
         let retries = name::retry_topic(&group);
         let queue_topic = if kind == Kind::Retry { &retries } else { &topic };
         let queue = state.topics.get(queue_topic).and_then(|topic| find(store, &topic, queue_id));
-        let Some(queue) = queue.filter(|_| state.topics.get(&topic).is_some()) else {
+        let is_wanted = instance.is_none() || state.groups.broadcasts_since_ms(&group).is_some();
+        let Some(queue) = queue.filter(|_| is_wanted && state.topics.get(&topic).is_some()) else {
             // A new topic with the same name must not inherit this ledger.
             pops.forget_ledger(id, now_ms);
             continue;
@@ -153,7 +163,7 @@ pub fn load(
             changed = true;
         }
 
-        if kind == Kind::Topic {
+        if kind == Kind::Topic && instance.is_none() {
             let known = state.offsets.committed(&group, &topic, queue_id);
             match known.filter(|known| replaced_offsets && *known != ledger.committed()) {
                 // A stock broker has run on this store meanwhile, so its offset is newer.
@@ -166,7 +176,16 @@ pub fn load(
         }
 
         ledger.not_after(now_ms);
-        let subscription = pops.insert(&group, &topic, nonce);
+        let subscription = match instance {
+            None => pops.insert(&group, &topic, nonce),
+            Some(instance) => {
+                let added = pops.subscription(&group, &topic).add_instance(instance, Some(nonce));
+                added.map_err(|refusal| std::io::Error::other(refusal.to_string()))?
+            }
+        };
+        let parent = light::lite_topic(&topic).map_or(&*topic, |(parent, _)| parent);
+        let is_recorded = state.topics.made(parent).is_some_and(|topic| topic.records_deliveries);
+        subscription.is_recorded.store(is_recorded, Ordering::Relaxed);
         let id = u32::try_from(id).unwrap_or(u32::MAX);
         let pop_queue = PopQueue::new(id, (kind, queue_id), queue, ledger);
         if changed {

@@ -1,19 +1,21 @@
 //! Pops that wait for messages of a topic, by queue.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering, fence};
 
 use parking_lot::RwLock;
+use protocol::lanes::{Index, MAIN};
 use tokio::sync::Notify;
 
 use super::{Kind, PopSubscription, WAITING_MAX};
 
-/// The wait queues of a subscription, by queue id and by whether the pops are ordered.
+/// The wait queues of a subscription, by queue id, by whether the pops are ordered, and by lane.
 #[derive(Debug, Default)]
 pub struct WaitQueues {
     waiting: AtomicUsize,
-    by_queue: RwLock<BTreeMap<(i32, bool), Arc<WaitQueue>>>,
+    by_queue: RwLock<BTreeMap<(i32, bool, Index), Arc<WaitQueue>>>,
 }
 
 /// The pops that wait for one queue, or for any.
@@ -32,8 +34,9 @@ const ANY_QUEUE: i32 = -1;
 
 impl WaitQueues {
     /// Where requests wait for a queue, or for any if its number is below zero.
-    pub fn wait_queue(&self, queue_id: i32, order: bool) -> Arc<WaitQueue> {
-        let key = (queue_id.max(ANY_QUEUE), order);
+    #[inline]
+    pub fn wait_queue(&self, queue_id: i32, order: bool, lane: Index) -> Arc<WaitQueue> {
+        let key = (queue_id.max(ANY_QUEUE), order, lane);
         if let Some(wait_queue) = self.by_queue.read().get(&key) {
             return wait_queue.clone();
         }
@@ -41,6 +44,7 @@ impl WaitQueues {
     }
 
     /// Wakes a request in each wait queue that accepts messages of this queue.
+    #[inline]
     pub fn wake(&self, kind: Kind, queue_id: i32) {
         if self.waiting.load(Ordering::SeqCst) == 0 {
             return;
@@ -48,10 +52,8 @@ impl WaitQueues {
         let wait_queues = self.by_queue.read();
         match kind {
             Kind::Topic => {
-                for key in
-                    [queue_id, ANY_QUEUE].into_iter().flat_map(|id| [(id, false), (id, true)])
-                {
-                    if let Some(wait_queue) = wait_queues.get(&key) {
+                for queue_id in [queue_id, ANY_QUEUE] {
+                    for (_, wait_queue) in wait_queues.range(keys_of(queue_id)) {
                         wait_queue.wake();
                     }
                 }
@@ -79,12 +81,14 @@ impl WaitQueues {
     /// How many wait for one queue, or for any.
     pub fn waiting_for(&self, queue_id: i32) -> usize {
         let wait_queues = self.by_queue.read();
-        let here = [false, true].map(|order| wait_queues.get(&(queue_id.max(ANY_QUEUE), order)));
-        here.into_iter()
-            .flatten()
-            .map(|wait_queue| wait_queue.waiting.load(Ordering::Relaxed))
-            .sum()
+        let here = wait_queues.range(keys_of(queue_id.max(ANY_QUEUE)));
+        here.map(|(_, wait_queue)| wait_queue.waiting.load(Ordering::Relaxed)).sum()
     }
+}
+
+#[inline]
+fn keys_of(queue_id: i32) -> RangeInclusive<(i32, bool, Index)> {
+    (queue_id, false, MAIN)..=(queue_id, true, Index::MAX)
 }
 
 impl WaitQueue {
@@ -164,25 +168,13 @@ impl Drop for Ticket {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicBool, AtomicU32};
-
     use super::*;
 
     #[test]
     fn who_gives_up_wakes_another_and_who_is_served_does_not() {
-        let subscription = Arc::new(PopSubscription {
-            group: "g".into(),
-            topic: "t".into(),
-            nonce: 0,
-            pop_queues: RwLock::default(),
-            gone: AtomicBool::default(),
-            turn: AtomicU32::default(),
-            wait_queues: WaitQueues::default(),
-            last_request: Default::default(),
-            filters: Default::default(),
-        });
+        let subscription = Arc::new(PopSubscription::new("g", "t", 0, None));
         let all = Arc::default();
-        let wait_queue = subscription.wait_queues.wait_queue(0, false);
+        let wait_queue = subscription.wait_queues.wait_queue(0, false, MAIN);
         let take = || Ticket::take(&all, 3, &subscription, &wait_queue, false).unwrap();
         let [served, gives_up, _stays] = [take(), take(), take()];
         let mut woken = std::pin::pin!(wait_queue.arrived.notified());
@@ -199,7 +191,8 @@ mod tests {
         let all = WaitQueues::default();
         let wait_queues = [(0, false), (0, true), (1, true), (-1, false)];
         let woken = |kind, queue_id| {
-            let wait_queues = wait_queues.map(|(queue_id, order)| all.wait_queue(queue_id, order));
+            let wait_queues =
+                wait_queues.map(|(queue_id, order)| all.wait_queue(queue_id, order, MAIN));
             all.waiting.store(8, Ordering::SeqCst);
             wait_queues.iter().for_each(|wait_queue| wait_queue.waiting.store(2, Ordering::SeqCst));
             let mut waiters = wait_queues.each_ref().map(|wait_queue| {
@@ -220,7 +213,7 @@ mod tests {
         assert_eq!(woken(Kind::Topic, 0), [1, 1, 0, 1]);
         assert_eq!(woken(Kind::Topic, 1), [0, 0, 1, 1]);
         assert_eq!(woken(Kind::Retry, 1), [1, 1, 1, 1]);
-        all.wait_queue(1, true).particular.store(1, Ordering::SeqCst);
+        all.wait_queue(1, true, MAIN).particular.store(1, Ordering::SeqCst);
         assert_eq!(woken(Kind::Topic, 1), [0, 0, 2, 1], "not everybody there can take it");
     }
 }

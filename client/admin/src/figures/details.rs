@@ -150,6 +150,10 @@ pub struct GroupMember {
     pub address: String,
     pub language: String,
     pub version: String,
+    /// The user, if the member has named one.
+    pub user: Option<String>,
+    /// The member's lane, if the group has lanes.
+    pub lane: Option<String>,
     /// The number of queues that are assigned to the member. It is absent if the member pops or did not answer.
     pub queues: Option<usize>,
     /// The filter for each topic: the member's own if it answered, or else the group's if all members have the same.
@@ -264,6 +268,8 @@ pub struct MessageMatch {
     pub tag: Option<String>,
     pub keys: Option<String>,
     pub stored_ms: i64,
+    /// The address of the producer.
+    pub sender: String,
     /// The topic from which a dead letter was consumed.
     #[serde(skip)]
     pub original_topic: Option<String>,

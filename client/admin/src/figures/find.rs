@@ -18,16 +18,30 @@ use crate::handle::Admin;
 use crate::masters::{Answers, MissingBroker};
 use crate::message::{Message, decode_some};
 
-/// A broker's key index is per topic, so each topic takes one request. No request is started after this time.
-const TIME_MAX: Duration = Duration::from_millis(1000);
-/// The time for which a broker scans Kafka's batches in one topic.
-const SCAN_TIME_MS: &str = "50";
 const CONCURRENT_TOPICS: usize = 8;
 /// Limit (Figures): Messages that a search for names, keys and ids finds in each topic on each
 /// broker.
 ///
 /// The broker's answer contains their bodies.
 const PER_TOPIC_MAX: i32 = 5;
+
+/// How far a search goes. A broker's key index is per topic, so each topic takes one request.
+#[derive(Debug, Clone, Copy)]
+pub struct Effort {
+    /// No request is started after this time.
+    time_max: Duration,
+    /// The time for which a broker scans Kafka's batches in one topic.
+    scan_ms: &'static str,
+    per_topic_max: i32,
+}
+
+impl Effort {
+    /// For a search while the user types.
+    pub const QUICK: Self =
+        Self { time_max: Duration::from_secs(1), scan_ms: "50", per_topic_max: PER_TOPIC_MAX };
+    pub const THOROUGH: Self =
+        Self { time_max: Duration::MAX, scan_ms: "1000", per_topic_max: crate::locate::FOUND_MAX };
+}
 
 /// The messages with an id or key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -36,7 +50,7 @@ pub struct MessageMatches {
     pub messages: Vec<MessageMatch>,
     /// The number of topics, at the end of the given list, that were not searched in time.
     pub topics_not_searched: usize,
-    /// The other topics whose Kafka batches were searched only in part.
+    /// The other topics that the user may not read, or whose Kafka batches were searched only in part.
     pub topics_partly_searched: BTreeSet<String>,
     pub missing: Vec<MissingBroker>,
 }
@@ -49,13 +63,13 @@ impl Admin {
         &self,
         text: &str,
         topics: &[&str],
-        limit: usize,
+        (limit, effort): (usize, Effort),
         skipped: &[MissingBroker],
     ) -> Result<MessageMatches, Error> {
         let is_skipped = |name: &str| skipped.iter().any(|it| it.broker == name);
         let ask = |cluster, master: Master| match is_skipped(&master.name) {
             true => std::future::ready(Ok(MessageMatches::default())).boxed(),
-            false => search(cluster, master, text, topics, limit).boxed(),
+            false => search(cluster, master, text, topics, (limit, effort)).boxed(),
         };
         let Answers { found, mut missing } = self.ask_masters(ask).await?;
         missing.retain(|it| !is_skipped(&it.broker));
@@ -81,7 +95,7 @@ async fn search(
     master: Master,
     text: &str,
     topics: &[&str],
-    limit: usize,
+    (limit, effort): (usize, Effort),
 ) -> Result<MessageMatches, Error> {
     let cluster = &cluster;
     let master = &master;
@@ -102,10 +116,10 @@ async fn search(
     let mut found = MessageMatches::default();
     while found.messages.len() < limit {
         while running.len() < CONCURRENT_TOPICS
-            && started.elapsed() < TIME_MAX
+            && started.elapsed() < effort.time_max
             && let Some(topic) = rest.next()
         {
-            running.push(by_key(cluster, master, topic, text));
+            running.push(by_key(cluster, master, topic, text, effort));
         }
         let Some(matches) = running.next().await else {
             return Ok(MessageMatches { topics_not_searched: rest.len(), ..found });
@@ -122,19 +136,26 @@ async fn by_key(
     master: &Master,
     topic: &str,
     text: &str,
+    effort: Effort,
 ) -> Result<MessageMatches, Error> {
     let request = QueryMessage {
         topic: topic.to_owned(),
         key: text.to_owned(),
-        max_num: PER_TOPIC_MAX,
+        max_num: effort.per_topic_max,
         begin_timestamp: 0,
         end_timestamp: i64::MAX,
         index_type: None,
         last_key: None,
     };
-    let fields = Fields::of(&request).with(SCAN_MS, SCAN_TIME_MS);
+    let fields = Fields::of(&request).with(SCAN_MS, effort.scan_ms);
     let reply = cluster.with_fields(&master.address, RequestCode::QueryMessage, fields, Vec::new());
     let reply = reply.await;
+    if reply.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+        return Ok(MessageMatches {
+            topics_partly_searched: [topic.to_owned()].into(),
+            ..MessageMatches::default()
+        });
+    }
     let is_partial = reply.as_ref().is_ok_and(|it| Unsearched::of(&it.fields).is_some());
 
     let mut found = messages(reply.map(|it| it.body))?;
@@ -174,6 +195,7 @@ fn describe(master: &Master, message: &Message) -> MessageMatch {
         tag: message.tags().map(str::to_owned),
         keys: message.keys().map(str::to_owned),
         stored_ms: message.store_timestamp,
+        sender: message.born_host.to_string(),
         original_topic: message
             .property(protocol::properties::name::RETRY_TOPIC)
             .map(str::to_owned),

@@ -12,6 +12,7 @@ use protocol::body::{
 };
 use protocol::header::client::GetConsumerRunningInfo;
 use protocol::kafka::COORDINATOR_TOPIC;
+use protocol::lanes::Lanes;
 use protocol::name;
 use protocol::properties::name::SHARDING_KEY;
 use protocol::request::RequestCode;
@@ -23,6 +24,7 @@ use super::rows::GroupRow;
 use super::{kafka, stock, table};
 use crate::cluster::{BrokerQueue, Cluster, Master, body};
 use crate::error::Error;
+use crate::groups::lane_of;
 use crate::handle::Admin;
 use crate::masters::{Answers, MissingBroker, ask_each};
 use crate::pull::Pull;
@@ -78,8 +80,9 @@ impl Admin {
         let names = Box::pin(self.kafka_names_for(&named)).await;
         kafka::add_names(&mut row, &names);
 
+        let config = &found[0].1.config;
         let (member_list, tried) =
-            members(&cluster, asked_at, group, all, knows_own, &mut queue_list).await;
+            members(&cluster, asked_at, config, all, knows_own, &mut queue_list).await;
         row.members = Some(i32::try_from(member_list.len()).unwrap_or(i32::MAX));
         let is_tried =
             |it: &GroupQueue| tried.contains(&MessageQueue::new(&*it.topic, &*it.broker, it.queue));
@@ -92,7 +95,7 @@ impl Admin {
         }
         let limited = found.iter().filter(|(_, it)| it.source.is_limited);
         let limited = limited.map(|(master, _)| master.name.clone()).collect();
-        let settings = found[0].1.config.clone().into();
+        let settings = config.clone().into();
         Ok(GroupDetail { row, settings, cause, queue_list, member_list, missing, limited })
     }
 
@@ -209,7 +212,7 @@ fn queues(master: &Master, part: &Part) -> Vec<GroupQueue> {
 async fn members(
     cluster: &Cluster,
     address: Option<&str>,
-    group: &str,
+    config: &SubscriptionGroupConfig,
     all: ConsumerConnection,
     knows_own: bool,
     queues: &mut [GroupQueue],
@@ -218,7 +221,7 @@ async fn members(
     let address = address.filter(|_| all.consume_type != ConsumeType::Pop);
     let mut requests = Vec::new();
     for member in all.connection_set.iter().take(ASKED_MEMBERS_MAX) {
-        let consumer_group = group.to_owned();
+        let consumer_group = config.group_name.clone();
         let client_id = member.client_id.clone();
         let request = GetConsumerRunningInfo { consumer_group, client_id, jstack_enable: false };
         requests.push(async move {
@@ -229,6 +232,7 @@ async fn members(
     let mut members = Vec::new();
     let mut owners = BTreeMap::new();
     let has_owners = all.has_partition_owners();
+    let lanes = Lanes::of(&config.attributes);
     for member in all.connection_set.iter().cloned() {
         let info = answers.next().flatten();
         let subscriptions = match &info {
@@ -242,12 +246,15 @@ async fn members(
             owners.insert(queue, (member.client_id.clone(), tried_offset(&state)));
         }
         let (language, version) = member.software();
+        let lane = lane_of(lanes.as_ref(), &member);
         let partitions = member.kafka_partitions.map(|it| it.values().map(Vec::len).sum());
         members.push(GroupMember {
             client: member.client_id,
             address: member.client_addr,
             language,
             version,
+            user: member.user,
+            lane,
             queues: count.or_else(|| partitions.filter(|_| has_owners)),
             subscriptions,
         });

@@ -37,6 +37,8 @@ pub struct AddPlan {
     /// They stay on their groups, because their keys must not move.
     pub fifo_topics: Vec<String>,
     pub compacted_topics: Vec<String>,
+    /// They have a deduplication window.
+    pub deduplicated_topics: Vec<String>,
     pub static_topics: Vec<String>,
     pub warnings: Vec<String>,
     pub hazards: Vec<Hazard>,
@@ -64,6 +66,9 @@ impl Admin {
             )));
         }
         let mut spread = Spread::plan(&info, &from, &to).await?;
+        let with_window =
+            spread.topics.extract_if(.., |_, it| protocol::dedup::has_window(&it.attributes));
+        let deduplicated_topics = Vec::from_iter(with_window.map(|(topic, _)| topic));
         let fifo = spread.topics.iter().filter(|(_, it)| is_fifo(&it.attributes));
         let fifo_topics = Vec::from_iter(fifo.map(|(topic, _)| topic.clone()));
         spread.topics.retain(|_, it| !is_fifo(&it.attributes));
@@ -92,6 +97,7 @@ impl Admin {
             users: spread.users.keys().cloned().collect(),
             ordered_topics: ordered.into_iter().collect(),
             fifo_topics,
+            deduplicated_topics,
             compacted_topics: of_users(spread.compacted.keys()),
             static_topics: spread.static_topics.iter().cloned().collect(),
             warnings,

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::attributes::{self, RECORD_DELIVERIES};
 use protocol::body::scaling::{GroupStatus, ScalingChange, StoredRange, Successor};
 use protocol::body::{ClusterInfo, TopicConfig};
-use protocol::header::scaling::{AdoptRecords, AdoptionProgress};
+use protocol::header::scaling::{AdoptRecords, AdoptionProgress, ImportTopicRecords};
 use protocol::internal::is_of_proxies;
 use protocol::retention::Retention;
 use remoting::clock;
@@ -16,7 +17,7 @@ use remoting::clock;
 use super::copy::Mover;
 use super::group::{Group, records};
 use super::mirror_readers::Readers;
-use super::{archives, partitions};
+use super::{archives, partitions, topic_records};
 use crate::error::Error;
 use crate::hazard::Hazard;
 use crate::pull::Pull;
@@ -116,6 +117,12 @@ pub(super) async fn move_all(
         let ranges = ranges(source, &topic).await?;
         if let Some(successor) = status.closed_topics.get(&topic) {
             heirs.extend(Box::pin(copy_queues(mover, info, &config, successor, &ranges)).await?);
+            if attributes::is_true(&config.attributes, RECORD_DELIVERIES) {
+                let heir = Group::of(&source.cluster, info, &successor.broker)?;
+                let first_queue_id = successor.first.unwrap_or(0);
+                let import = ImportTopicRecords { topic, of_deliveries: true, first_queue_id };
+                Box::pin(topic_records::copy(source, &heir, import)).await?;
+            }
         } else {
             let mappings = Mappings::read(&source.cluster, &topic).await?;
             heirs.extend(Box::pin(copy_segments(source, info, &config, &mappings)).await?);

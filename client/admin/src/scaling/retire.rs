@@ -20,7 +20,7 @@ use super::report::{DependentKind, Handling, RetireReport, Rows};
 use super::spread::Spread;
 use super::{
     Progress, absent, archives, compacted, followers, kafka, left_behind, mirror_state, partitions,
-    producers, relocations, retained, static_topics,
+    producers, relocations, retained, static_topics, topic_records,
 };
 use crate::cluster::Cluster;
 use crate::error::Error;
@@ -119,6 +119,7 @@ impl Admin {
             Box::pin(mirrors::refuse_users(&info, (&from, &to))).await?;
             hazards = Box::pin(kafka::hazards(&from, &to)).await?;
             hazards.extend(Box::pin(retained::hazard(&from, &to)).await?);
+            hazards.extend(Box::pin(topic_records::hazard(&from)).await?);
         }
         // The start of a retirement and its cancellation change the queues that producers use.
         if options.cancel == earlier.is_some() {
@@ -259,6 +260,7 @@ impl RetirePlan {
         status: &mut GroupStatus,
         progress: Progress<'_>,
     ) -> Result<(), Error> {
+        Box::pin(topic_records::copy_windows(mover)).await?;
         let from = std::slice::from_ref(&mover.source);
         let mut spread = Spread::plan(info, from, &mover.target).await?;
         let mut early = partitions::topics(&mover.source).await?;
@@ -272,6 +274,7 @@ impl RetirePlan {
         if !status.retirement.as_ref().is_some_and(|it| it.moving.contains_key(CONFIG_TOPIC)) {
             partitions::move_all(mover, status, &|it| early.contains_key(it)).await?;
         }
+        Box::pin(topic_records::close_windows(mover)).await?;
         static_topics::move_all(&self.admin, mover).await?;
         Box::pin(compacted::move_all(mover, status, &spread.compacted)).await
     }
@@ -356,6 +359,9 @@ impl RetirePlan {
         mirror_state::reopen(&source).await?;
         Configuration::read(&self.cluster, &info).await?.forget(&self.broker).await?;
         let mover = self.connect().await;
+        if let Ok((_, mover, _)) = &mover {
+            let _unreachable = Box::pin(topic_records::close_windows(mover)).await;
+        }
         source.set_status(GroupStatus::default()).await?;
         // A retirement can be cancelled while its target is down. Readers ignore an unfinished copy, and it expires.
         if let Ok((_, mover, _)) = mover {

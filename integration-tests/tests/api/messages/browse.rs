@@ -226,6 +226,8 @@ fn a_record_inside_a_body_is_not_a_message() {
     });
     assert!(view(&mut wire, inner).is_err());
     let back = |offset| ConsumerSendMsgBack {
+        delivery_attempts: None,
+        revive_qid: None,
         offset,
         group: "g".to_owned(),
         delay_level: 0,

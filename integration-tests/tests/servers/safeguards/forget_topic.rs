@@ -19,6 +19,8 @@ pub(super) fn retry(wire: &mut Wire, topic: &str, id: &str, delay_level: i32) {
     let sent = send(wire, (topic, 0), &[("UNIQ_KEY", id)], id);
     let (_, offset) = decode_offset_id(sent.fields.get("msgId").unwrap()).unwrap();
     let request = ConsumerSendMsgBack {
+        delivery_attempts: None,
+        revive_qid: None,
         offset,
         group: "g".to_owned(),
         delay_level,

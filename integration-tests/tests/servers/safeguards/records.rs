@@ -121,6 +121,8 @@ fn a_batch_in_one_record_is_pulled_popped_and_retried_as_its_messages() {
 
     let second = &all(&first)[1];
     let back = ConsumerSendMsgBack {
+        delivery_attempts: None,
+        revive_qid: None,
         offset: second.physical_offset,
         group: "poppers".to_owned(),
         delay_level: -1,

@@ -29,6 +29,8 @@ fn in_an_hour() -> i64 {
 /// Returns the first message of queue 0 for a retry after this level.
 fn send_back(site: &Site, topic: &str, delay_level: i32) {
     let request = ConsumerSendMsgBack {
+        delivery_attempts: None,
+        revive_qid: None,
         offset: site.read(topic)[0][0].physical_offset,
         group: "billing".to_owned(),
         delay_level,

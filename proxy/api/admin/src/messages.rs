@@ -15,6 +15,8 @@ mod trace;
 mod types;
 mod view;
 
+pub(crate) use types::messages::HeldState;
+
 use std::sync::Arc;
 
 use ::rules::Bridge;

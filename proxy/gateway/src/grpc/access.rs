@@ -46,11 +46,12 @@ pub(super) async fn admit(
     request: &impl Asked,
 ) -> Result<(), Failure> {
     let asks = gateway.backend.asks();
+    let waits = request.waits();
     if asks == Asks::Nothing {
+        context.consumer_user = waits.then(|| claimed_user(metadata)).flatten();
         return Ok(());
     }
     let source = context.connection.remote.ip();
-    let waits = request.waits();
     let may = |access: &Access, principal: &Principal| -> Result<(), Failure> {
         if request.sends() {
             context.user = Some(principal.name().to_owned());
@@ -58,6 +59,7 @@ pub(super) async fn admit(
         if waits {
             let session = access.begin(principal.clone(), clock::now_ms());
             context.consumer = Some(Consumer { session, source });
+            context.consumer_user = Some(principal.name().to_owned());
         }
         if asks < Asks::Whether || principal.is_super() {
             return Ok(());
@@ -85,6 +87,12 @@ pub(super) async fn admit(
         gateway.stats.unsigned.served(source, &group, &name_of(request));
         Ok(())
     })
+}
+
+/// The user that a client names, without a check of its signature.
+pub(super) fn claimed_user(metadata: &HeaderMap) -> Option<String> {
+    let authorization = metadata.get(http::header::AUTHORIZATION)?.to_str().ok()?;
+    signature::user_of_grpc(authorization).filter(|user| !user.is_empty()).map(str::to_owned)
 }
 
 /// What to sign with for a user who has shown a certificate, if there is such a user.

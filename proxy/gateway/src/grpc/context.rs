@@ -40,6 +40,10 @@ pub struct Context {
     pub namespace: String,
     /// The authenticated user of a send.
     pub user: Option<String>,
+    /// The user of a consumer. If the cluster does not authenticate, it is the one that the client names.
+    pub consumer_user: Option<String>,
+    /// The name under which a consumer without a client id pops.
+    pub instance: Option<String>,
     /// The authenticated user of a call that waits for messages.
     pub consumer: Option<Consumer>,
     /// The check for the messages that the call returns.
@@ -67,6 +71,8 @@ impl Context {
             version: String::new(),
             namespace: String::new(),
             user: None,
+            consumer_user: None,
+            instance: None,
             consumer: None,
             timeout: None,
             copies: auth::CopyCheck::default(),

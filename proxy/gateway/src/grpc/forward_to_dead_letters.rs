@@ -84,10 +84,10 @@ async fn copy(
         origin_topic: Some(handle.real_topic(topic, group).into_owned()),
         unit_mode: false,
         max_reconsume_times: Some(0),
+        revive_qid: Some(handle.revive_queue_id),
+        delivery_attempts: None,
     };
-    let mut command = Command::request(RequestCode::ConsumerSendMsgBack.to_wire(), &request);
-    // FerroMQ's brokers then make no copy of a message that is no longer in flight.
-    command.fields = command.fields.with("popped", "true");
+    let command = Command::request(RequestCode::ConsumerSendMsgBack.to_wire(), &request);
     gateway.backend.command(handle.broker, command).await?;
     Ok(())
 }

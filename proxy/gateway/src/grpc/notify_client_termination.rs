@@ -9,7 +9,7 @@ use super::context::Context;
 use super::status::{Failure, ok};
 use super::{check, sync_lite_subscription};
 use crate::gateway::{Gateway, Return};
-use crate::members;
+use crate::{broadcast, members};
 
 pub(super) async fn notify(
     gateway: &Arc<Gateway>,
@@ -21,7 +21,10 @@ pub(super) async fn notify(
         let gateway = gateway.clone();
         let group = group.to_owned();
         let client_id = context.client_id.clone();
-        tokio::spawn(async move { members::report_termination(&gateway, group, &client_id).await });
+        tokio::spawn(async move {
+            members::report_termination(&gateway, group.clone(), &client_id).await;
+            broadcast::leave(&gateway, &group, &client_id).await;
+        });
     }
 
     let _ = terminate(gateway, context.client_id.clone()).await;

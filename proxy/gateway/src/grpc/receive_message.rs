@@ -33,7 +33,7 @@ use crate::http2::Arrival;
 use crate::http2::stream::Gone;
 use crate::popped::{self, Taken};
 use crate::receipts::{Attempt, Delivery, Left};
-use crate::{lite, renewal};
+use crate::{broadcast, lite, renewal};
 
 /// How long after the end of its poll a broker may still answer.
 const GRACE: Duration = Duration::from_secs(10);
@@ -43,32 +43,19 @@ const REPEATED_POLLING: Duration = Duration::from_millis(100);
 /// A validated request, with everything that its pop needs.
 struct ReceiveRequest {
     client: String,
-    group: String,
+    pop: PopMessage,
     topic: protocol::grpc::Resource,
     broker: String,
-    queue_id: i32,
-    batch: i32,
-    filter: Filter,
-    in_order: bool,
     /// Whether the messages come from the lite topics that the client subscribes to.
     lite: bool,
     attempts_max: i32,
-    invisible_ms: i64,
     /// Whether the proxy renews the receipts.
     renew: bool,
-    attempt_id: Option<String>,
     /// Present if the call has an attempt id and its receipts are renewed.
     attempt: Option<Attempt>,
     consumer: Option<Consumer>,
     copies: auth::CopyCheck,
     wants_stored_properties: bool,
-}
-
-/// A filter in the form that brokers expect.
-struct Filter {
-    /// `TAG` or `SQL92`.
-    kind: &'static str,
-    expression: String,
 }
 
 pub(crate) async fn receive_message(
@@ -82,13 +69,14 @@ pub(crate) async fn receive_message(
         .begin(&context.client_id, context.receive_id.as_deref().unwrap_or_default());
 
     let polling = polling(gateway, context, &request);
-    let request = match validate(gateway, context, request).await {
+    let mut request = match validate(gateway, context, request).await {
         Ok(request) => request,
         Err(failure) => return failed(failure),
     };
 
     // The lookups have used some of the time.
     let polling = polling.saturating_sub(started.elapsed());
+    request.pop.poll_time = polling_ms(polling);
     let lacks_memory = AtomicBool::new(false);
     let pending = pop_within_budget(gateway, Arc::new(request), polling, &lacks_memory);
     let limit = context.timeout.map(|timeout| timeout.saturating_sub(started.elapsed()));
@@ -195,7 +183,7 @@ async fn validate(
     let attempt = renew.then(|| begin_attempt(gateway, context, &request)).flatten();
 
     let group_config = gateway.backend.reader_of(topic, group).await?;
-    let client_kind = gateway.clients.kind(&context.client_id);
+    let (client_kind, first_seen) = gateway.clients.kind_and_start(&context.client_id);
     let lite = lite::reads(client_kind, group, &group_config)?;
     if lite {
         lite::check_topic(topic, group, &group_config)?;
@@ -230,20 +218,41 @@ async fn validate(
             kind => kind == ClientType::PushConsumer,
         };
 
+    let name = context.instance.as_ref().unwrap_or(&context.client_id);
+    let client_age_ms = if protocol::broadcast::is_on(&group_config.attributes) {
+        Some(Box::pin(broadcast::join(gateway, &group_config, topic, name)).await)
+    } else {
+        // The group may have begun to broadcast a moment ago.
+        first_seen.map(broadcast::age_ms)
+    };
+
+    let pop = PopMessage {
+        consumer_group: group.to_owned(),
+        topic: topic.to_owned(),
+        queue_id: if one_queue { id } else { -1 },
+        max_msg_nums: batch,
+        invisible_time: invisible_ms,
+        poll_time: 0,
+        // RocketMQ counts `poll_time` from this time, and replaces 0 with its own.
+        born_time: 0,
+        // A new group starts at the end of the queue.
+        init_mode: 1,
+        exp_type: Some(kind.to_owned()),
+        exp: Some(expression.to_owned()),
+        order: Some(in_order),
+        attempt_id: request.attempt_id,
+        client_id: Some(name.clone()),
+        client_user: context.consumer_user.clone(),
+        client_age_ms,
+    };
     Ok(ReceiveRequest {
         client: context.client_id.clone(),
-        group: group.to_owned(),
+        pop,
         broker: holder.broker.clone(),
-        queue_id: if one_queue { id } else { -1 },
-        batch,
-        filter: Filter { kind, expression: expression.to_owned() },
-        in_order,
         lite,
         attempts_max: settings::attempts(&group_config),
-        invisible_ms,
         renew,
-        topic: queue.and_then(|queue| queue.topic.clone()).unwrap_or_default(),
-        attempt_id: request.attempt_id,
+        topic: request.message_queue.and_then(|queue| queue.topic).unwrap_or_default(),
         attempt,
         consumer: context.consumer.clone(),
         copies: context.copies.clone(),
@@ -343,7 +352,8 @@ fn give_back(
     request: &ReceiveRequest,
     handles: impl Iterator<Item = String>,
 ) -> tokio::task::JoinHandle<()> {
-    let ReceiveRequest { client, group, topic, .. } = request;
+    let ReceiveRequest { client, pop: PopMessage { consumer_group: group, .. }, topic, .. } =
+        request;
     let mut receipts = gateway.receipts.lock();
     let left: Vec<Left> = handles
         .map(|handle| {
@@ -392,7 +402,7 @@ async fn pop_and_filter(
             &popped,
             &request.broker,
             &request.topic,
-            request.in_order,
+            request.pop.order == Some(true),
             request.wants_stored_properties,
         )
     };
@@ -400,7 +410,9 @@ async fn pop_and_filter(
     let copies = request.copies.records(&popped.records);
     let mut allowed = copies.map_err(|refusal| Failure::new(Code::Forbidden, refusal.remark));
     if let Some(consumer) = request.consumer.as_ref().filter(|_| allowed.is_ok()) {
-        allowed = consumer.check(&gateway.backend, &request.group, &request.topic.name).await;
+        allowed = consumer
+            .check(&gateway.backend, &request.pop.consumer_group, &request.topic.name)
+            .await;
     }
     if let Err(failure) = allowed {
         give_back(&gateway, &request, taken.into_iter().map(|taken| taken.handle));
@@ -410,7 +422,7 @@ async fn pop_and_filter(
     let mut wrong_tag = Vec::new();
     let mut dead = Vec::new();
     taken.retain(|taken| {
-        let rejected = if !matches_tag(&request.filter, &taken.message) {
+        let rejected = if !matches_tag(&request.pop, &taken.message) {
             &mut wrong_tag
         } else if taken.attempt > request.attempts_max {
             &mut dead
@@ -434,45 +446,40 @@ async fn pop(
     polling: Duration,
     gone: &Shutdown,
 ) -> Result<backend::PopResult, Failed> {
-    let poll_time = i64::try_from(polling.as_millis()).unwrap_or(i64::MAX);
-    // RocketMQ counts `poll_time` from this time, and replaces 0 with its own.
-    let born_time = 0;
+    let poll_time = polling_ms(polling);
+    let pop = &request.pop;
     if request.lite {
         let header = PopLiteMessage {
             client_id: request.client.clone(),
-            consumer_group: request.group.clone(),
-            topic: request.topic.name.clone(),
-            max_msg_num: request.batch,
-            invisible_time: request.invisible_ms,
+            consumer_group: pop.consumer_group.clone(),
+            topic: pop.topic.clone(),
+            max_msg_num: pop.max_msg_nums,
+            invisible_time: pop.invisible_time,
             poll_time,
-            born_time,
-            attempt_id: request.attempt_id.clone(),
+            born_time: pop.born_time,
+            attempt_id: pop.attempt_id.clone(),
+            client_user: pop.client_user.clone(),
         };
         let pop = gateway.backend.pop_lite(&request.broker, &header, polling + GRACE, gone);
         return Box::pin(pop).await;
     }
 
-    let header = PopMessage {
-        consumer_group: request.group.clone(),
-        topic: request.topic.name.clone(),
-        queue_id: request.queue_id,
-        max_msg_nums: request.batch,
-        invisible_time: request.invisible_ms,
-        poll_time,
-        born_time,
-        // A new group starts at the end of the queue.
-        init_mode: 1,
-        exp_type: Some(request.filter.kind.to_owned()),
-        exp: Some(request.filter.expression.clone()),
-        order: Some(request.in_order),
-        attempt_id: request.attempt_id.clone(),
-    };
-    gateway.backend.pop(&request.broker, &header, polling + GRACE, gone).await
+    let shortened =
+        (poll_time != pop.poll_time).then(|| Box::new(PopMessage { poll_time, ..pop.clone() }));
+    gateway
+        .backend
+        .pop(&request.broker, shortened.as_deref().unwrap_or(pop), polling + GRACE, gone)
+        .await
+}
+
+fn polling_ms(polling: Duration) -> i64 {
+    i64::try_from(polling.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Compares the tag itself, because brokers compare only its hash.
-fn matches_tag(Filter { kind, expression }: &Filter, message: &Message) -> bool {
-    if *kind != "TAG" || expression == "*" {
+fn matches_tag(pop: &PopMessage, message: &Message) -> bool {
+    let expression = pop.exp.as_deref().unwrap_or("*");
+    if expression == "*" || pop.exp_type.as_deref() != Some("TAG") {
         return true;
     }
     let tag = message.system_properties.as_ref().and_then(|system| system.tag.as_deref());
@@ -494,7 +501,7 @@ fn dispose_of_unwanted(
     let gateway = gateway.clone();
     let request = request.clone();
     tokio::spawn(async move {
-        let group = &request.group;
+        let group = &request.pop.consumer_group;
         let topic = &request.topic.name;
         let wrong_tag: Vec<_> =
             wrong_tag.iter().filter_map(|taken| Handle::parse(&taken.handle).ok()).collect();
@@ -558,10 +565,10 @@ pub(super) fn failed(failure: Failure) -> Answers {
 /// it would never acknowledge them.
 fn register_receipts(gateway: &Gateway, batch: &PoppedBatch, arrival: &Arc<Arrival>) -> bool {
     let PoppedBatch { taken, request, .. } = batch;
-    let ReceiveRequest { client, group, .. } = &**request;
+    let ReceiveRequest { client, pop: PopMessage { consumer_group: group, .. }, .. } = &**request;
     let topic = &request.topic.name;
     let now_ms = gateway.running_ms();
-    let visible_at_ms = now_ms.saturating_add(request.invisible_ms);
+    let visible_at_ms = now_ms.saturating_add(request.pop.invisible_time);
     let delivery = Delivery { client, group, topic, visible_at_ms, arrival };
 
     let mut receipts = gateway.receipts.lock();

@@ -480,7 +480,8 @@ fn result_entry(message: &Message, broker: &str, stored: &SendResult) -> SendRes
         return SendResultEntry { status: Some(status), ..SendResultEntry::default() };
     }
 
-    let message_id = message.system_properties.as_ref().map_or("", |system| &system.message_id);
+    let own_id = message.system_properties.as_ref().map_or("", |system| &system.message_id);
+    let message_id = stored.first_id.as_deref().unwrap_or(own_id);
     let transaction_id = match check::kind(message) {
         MessageType::Transaction => TransactionId {
             message_id,

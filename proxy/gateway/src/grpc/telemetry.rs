@@ -27,11 +27,13 @@ use super::context::{Connection, Context};
 use super::settings::{merged, metric};
 use super::status::{Failure, ok};
 use super::{access, check, namespaces, sessions};
+use crate::broadcast;
 use crate::clients::{CLIENTS_MAX, COMMANDS_MAX, Commands, Told};
 use crate::codec::Lean;
 use crate::gateway::Gateway;
 use crate::lite;
 use crate::reading::Counted;
+use futures_util::future::join_all;
 
 /// Admits a client, and returns the response that carries the proxy's commands.
 pub(crate) async fn open(
@@ -39,12 +41,18 @@ pub(crate) async fn open(
     connection: &Arc<Connection>,
     request: http::Request<Counted>,
 ) -> Result<http::Response<Body>, Status> {
-    let context = Context::read(request.headers(), connection)
+    let mut context = Context::read(request.headers(), connection)
         .map_err(|failure| Status::invalid_argument(failure.to_string()))?;
     // Permissions are checked later: at each receive call, and before the client gets a transaction check.
     let principal = access::authenticate(gateway, request.headers())
         .await
         .map_err(|failure| Status::permission_denied(failure.to_string()))?;
+    context.consumer_user = match &principal {
+        None if gateway.backend.asks() == auth::Asks::Nothing => {
+            access::claimed_user(request.headers())
+        }
+        principal => principal.as_ref().map(|principal| principal.name().to_owned()),
+    };
     let mut codec = Lean::<TelemetryCommand, TelemetryCommand>::default();
     let limit = Some(gateway.config.request_bytes_max);
     let commands = Streaming::new_request(codec.decoder(), request.into_body(), None, limit);
@@ -130,7 +138,7 @@ fn elsewhere() -> TelemetryCommand {
 
 /// Keeps what a client says of itself and answers what it shall do.
 async fn described(
-    gateway: &Gateway,
+    gateway: &Arc<Gateway>,
     context: &Context,
     settings: Settings,
 ) -> Result<TelemetryCommand, Status> {
@@ -165,6 +173,15 @@ async fn described(
     let merged = Settings { metric, ..merged(&gateway.config, settings, group.as_deref()) };
     if !gateway.clients.describe(context, Arc::new(stored(merged.clone())), clock::instant()) {
         return Err(refused(too_many_clients()));
+    }
+    if let (Some(group), Some(PubSub::Subscription(said))) = (&group, &wanted.pub_sub)
+        && protocol::broadcast::is_on(&group.attributes)
+    {
+        // The client starts when it has this answer, and must miss nothing from then on.
+        let topics = said.subscriptions.iter().filter_map(|entry| entry.topic.as_ref());
+        let joins =
+            topics.map(|topic| broadcast::join(gateway, group, &topic.name, &context.client_id));
+        join_all(joins).await;
     }
     Ok(TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(merged)) })
 }

@@ -37,6 +37,9 @@ pub(super) struct Brokers {
     pub(super) server: Arc<Server>,
     /// The stored name.
     pub(super) group: String,
+    /// The client id and the user of the member.
+    pub(super) client: String,
+    pub(super) user: String,
 }
 
 /// A request that is on its way.
@@ -130,7 +133,8 @@ impl Brokers {
     }
 
     async fn ask(&self, broker: &str, request: PopQueues) -> Result<PopQueuesReply, Refusal> {
-        let request = PopQueues { group: self.group.clone(), ..request };
+        let Self { group, client, user, .. } = self.clone();
+        let request = PopQueues { group, client, user, ..request };
         self.server.outages.check(broker)?;
         let reply = self.send(broker, &request).await;
         let reply = reply.inspect_err(|failed| self.server.outages.report(broker, failed))?;
@@ -174,6 +178,9 @@ pub(super) fn by_broker(decided: Vec<Decided>) -> BTreeMap<String, Vec<Decided>>
 pub(crate) async fn close_sessions(server: &Arc<Server>, sessions: &Mutex<Sessions>) {
     let sessions = sessions.lock().remove_all();
     for (member, session) in sessions {
-        Brokers { server: server.clone(), group: member.group }.release_all(&session).await;
+        let (client, user) = Default::default();
+        Brokers { server: server.clone(), group: member.group, client, user }
+            .release_all(&session)
+            .await;
     }
 }

@@ -87,7 +87,16 @@ async fn answer(context: &Context, request: Request) -> Result<Response, Refusal
     let settings = settings::of(context, &group).await?;
     let mut exchange = Exchange {
         context,
-        brokers: Brokers { server: context.server.clone(), group },
+        brokers: Brokers {
+            server: context.server.clone(),
+            group,
+            client: context.client_id.clone(),
+            user: context
+                .caller
+                .as_ref()
+                .map(|(_, user)| user.name().to_owned())
+                .unwrap_or_default(),
+        },
         session,
         settings,
         plan: Plan::default(),

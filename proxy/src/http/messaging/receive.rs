@@ -9,6 +9,7 @@ use admin::record::{Contents, Parts};
 use api::{Call, Error, Json, Result};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use protocol::broadcast::{self, NAME_BYTES_MAX};
 use protocol::compression::{PLAIN_BYTES_MAX, decompress};
 use protocol::grpc::receive_message_response::Content;
 use protocol::grpc::{
@@ -59,6 +60,9 @@ pub(super) struct ReceiveQuery {
     /// The time after which an unacknowledged message is delivered again. The default is 60,000, and the range is 10,000
     /// to 43,200,000, unless the proxy sets others.
     invisible_ms: Option<u32>,
+    /// The name of this consumer, with at most 256 bytes. A broadcasting group needs it, and keeps a position for each
+    /// name. Lanes and recorded deliveries use it as the client id, which is otherwise the caller's address.
+    instance: Option<String>,
     /// A body that has a schema is replaced by its JSON, and the key of a record is decoded to `decodedKey`.
     decode: Option<bool>,
 }
@@ -188,6 +192,10 @@ impl ReceiveQuery {
         let invisible_ms =
             self.invisible_ms.map_or_else(|| config.invisible_default_ms.max(min), i64::from);
         check_range("invisibleMs", invisible_ms, min, max)?;
+        if self.instance.as_ref().is_some_and(|name| !(1..=NAME_BYTES_MAX).contains(&name.len())) {
+            let message = format!("the parameter `instance` must have 1 to {NAME_BYTES_MAX} bytes");
+            return Err(Error::invalid_parameter("instance", message));
+        }
         let is_sql = self.filter_type == Some(ReceiveFilterType::Sql);
         if !is_sql && self.filter.as_ref().is_some_and(|it| it.contains(',') && !it.contains("||"))
         {
@@ -237,7 +245,14 @@ async fn poll(
     let route = proxy.gateway.route(topic).await?;
     new_groups.prepare(&proxy.gateway.backend, call.written("group")).await;
     // Lite topics need a subscription, which only a gRPC client can hold.
-    lite::reads(ClientType::SimpleConsumer, group, &*proxy.gateway.backend.group(group).await?)?;
+    let config = proxy.gateway.backend.group(group).await?;
+    lite::reads(ClientType::SimpleConsumer, group, &config)?;
+    if call.query.instance.is_none() && broadcast::is_on(&config.attributes) {
+        let message = format!(
+            "the group `{group}` broadcasts; name this consumer with the parameter `instance`"
+        );
+        return Err(Failure::new(Code::BadRequest, message));
+    }
     let mut brokers: Vec<_> = route.brokers.iter().filter(|it| it.readable).collect();
     let count = brokers.len();
     if count == 0 {
@@ -285,6 +300,8 @@ async fn pop(
     let mut context = context(&call.request, Some(wait + GRACE));
     let source = call.caller.source();
     context.consumer = call.caller.session().cloned().map(|session| Consumer { session, source });
+    context.consumer_user = call.caller.session().map(|session| session.name().to_owned());
+    context.instance = Some(call.query.instance.clone().unwrap_or_else(|| source.to_string()));
     context.copies = call.caller.copy_check(&call.query.topic);
     context.wants_stored_properties = true;
     let mut answers = receive_message(&proxy.gateway, &context, request).await;

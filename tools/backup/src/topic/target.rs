@@ -97,7 +97,8 @@ impl<'a> Target<'a> {
             begun.push(earlier_run(connection, &candidates, source, options)?);
         }
         let other_messages = other_messages(connection, &candidates, sources, &begun, options)?;
-        let is_single = sources.iter().any(|it| it.is_compacted() || it.state.mapping.is_some());
+        let is_single =
+            sources.iter().any(|it| it.config.needs_one_group() || it.state.mapping.is_some());
         // More groups would change the queues of the keys that producers use.
         let has_topic = candidates.iter().any(|it| it.config.is_some());
         let stays = other_messages > 0 || is_single && has_topic;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 
 use admin::Admin;
+use admin::delivery::{self, GroupDelivery, Span};
 use admin::groups::{GroupPlan, GroupSettings, GroupSpec, RETRIES};
 use admin::offsets::QueueLag;
 use admin::text::counted;
@@ -13,8 +14,8 @@ use protocol::kafka::group_settings::SHARE_LIMIT_GIVEN;
 use protocol::name::retry_group;
 
 use super::common::{Args, Attributes, Common, Output};
-use super::dead_letters;
 use super::reset;
+use super::{dead_letters, lane};
 use crate::failure::Failure;
 use crate::output::Table;
 use crate::terminal::report;
@@ -41,6 +42,11 @@ pub enum Command {
     },
     /// List the connected consumers of a group
     Members(GroupName),
+    /// List the instances of a broadcasting group with their lag
+    Instances(GroupName),
+    /// Give a part of a group's messages to chosen consumers, such as a new version
+    #[command(subcommand)]
+    Lane(lane::Command),
     /// Create a group on all brokers
     Create(Settings),
     /// Change the settings of a group
@@ -69,6 +75,8 @@ impl Command {
             Self::List { .. }
             | Self::Show(_)
             | Self::Members(_)
+            | Self::Instances(_)
+            | Self::Lane(_)
             | Self::Create(_)
             | Self::Update(_)
             | Self::Delete(_) => None,
@@ -80,7 +88,7 @@ impl Command {
 pub struct GroupName {
     /// Consumer group name
     #[arg(value_parser = names::group, add = ArgValueCompleter::new(complete::groups))]
-    group: String,
+    pub(super) group: String,
 }
 
 #[derive(Debug, clap::Args)]
@@ -96,15 +104,39 @@ pub struct Settings {
     /// Whether the group is allowed to consume
     #[arg(long)]
     enabled: Option<bool>,
+    /// Whether the consumers divide the messages, or each of them gets all
+    #[arg(long, value_enum)]
+    model: Option<Model>,
+    /// How long an absent instance of a broadcasting group keeps its position [default: 10m]
+    #[arg(long, value_name = "DURATION")]
+    instance_expiry: Option<Span>,
     #[command(flatten)]
     more: Attributes,
 }
 
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Model {
+    Clustering,
+    Broadcasting,
+}
+
 impl Settings {
     fn spec(&self) -> GroupSpec {
-        let Self { retries, ordered, enabled, .. } = *self;
+        let Self { retries, ordered, enabled, instance_expiry, .. } = *self;
+        let model = self.model.map(|model| match model {
+            Model::Clustering => delivery::Model::Clustering,
+            Model::Broadcasting => delivery::Model::Broadcasting,
+        });
+        let delivery = GroupDelivery { model, instance_expiry, lanes: None };
         let name = names::typed_group(&self.name.group);
-        GroupSpec { name, retries, ordered, enabled, attributes: self.more.attributes.clone() }
+        GroupSpec {
+            name,
+            retries,
+            ordered,
+            enabled,
+            delivery,
+            attributes: self.more.attributes.clone(),
+        }
     }
 }
 
@@ -125,6 +157,8 @@ pub async fn run(
             Ok(Output::Table(lag_table(&common, lags), Vec::new()))
         }
         Command::Members(GroupName { group }) => members(admin, group).await,
+        Command::Instances(GroupName { group }) => Box::pin(instances(admin, group)).await,
+        Command::Lane(command) => Box::pin(lane::run(admin, &common, command)).await,
         Command::Create(it) => {
             save(&common, admin.plan_create_group(&it.spec()).await?, "created").await
         }
@@ -151,9 +185,9 @@ async fn show(admin: &Admin, common: &Common, group: &str) -> Result<Output, Fai
     }
 
     let columns = if kafka_type.is_none() && kafka_settings.is_empty() && members.is_empty() {
-        "name enabled ordered retries broadcast | retryQueues timeoutMinutes attributes"
+        "name enabled ordered retries model | instanceExpiry lanes allowRemotingBroadcast retryQueues timeoutMinutes attributes"
     } else {
-        "name enabled ordered retries broadcast kafkaType kafkaSettings kafkaMembers | retryQueues \
+        "name enabled ordered retries model kafkaType kafkaSettings kafkaMembers | instanceExpiry lanes allowRemotingBroadcast retryQueues \
          timeoutMinutes attributes"
     };
     let mut row = serde_json::json!(settings);
@@ -162,6 +196,9 @@ async fn show(admin: &Admin, common: &Common, group: &str) -> Result<Output, Fai
     row["kafkaMembers"] = members.into_iter().map(|member| member.client).collect();
 
     let mut table = Table::of(columns, &[row]);
+    if common.output.is_for_people() && !settings.lanes.is_empty() {
+        table = table.above(Box::pin(lane::table(admin, &settings)).await?);
+    }
     if common.output.is_for_people() && has_kafka_groups {
         // The settings are shown even if the user may not read the offsets.
         let mut lags = Box::pin(admin.group_lag(group, None)).await.unwrap_or_default();
@@ -217,14 +254,36 @@ async fn members(admin: &Admin, group: &str) -> Result<Output, Failure> {
     if members.is_empty() {
         return Err(Failure::NotFound(format!("no member of `{group}` is connected")));
     }
-    let columns = match members.iter().any(|it| !it.partitions.is_empty()) {
-        true => "client address language version partitions | subscriptions",
-        false => "client address language version | subscriptions",
+    let columns = if members.iter().any(|it| !it.partitions.is_empty()) {
+        "client address language version partitions | subscriptions"
+    } else if members.iter().any(|it| it.lane.is_some()) {
+        "client address language version user lane | subscriptions"
+    } else {
+        "client address language version | subscriptions user"
     };
     Ok(Output::table(columns, &members))
 }
 
-async fn save(common: &Common, plan: GroupPlan, verb: &str) -> Result<Output, Failure> {
+async fn instances(admin: &Admin, group: &str) -> Result<Output, Failure> {
+    if admin.group(group).await?.model != delivery::Model::Broadcasting {
+        return Err(Failure::NotFound(format!(
+            "the group `{group}` does not broadcast; `ferromq group members` lists its consumers"
+        )));
+    }
+    let (instances, missing) = admin.group_instances(group).await?;
+    let rows = instances.iter().map(|instance| {
+        let mut row = serde_json::json!(instance);
+        row["absentSeconds"] = (instance.absent_ms / 1000).into();
+        row
+    });
+    Ok(Output::partial(
+        "instance topic lag inFlight absentSeconds",
+        &Vec::from_iter(rows),
+        &missing,
+    ))
+}
+
+pub(super) async fn save(common: &Common, plan: GroupPlan, verb: &str) -> Result<Output, Failure> {
     let brokers: Vec<_> = plan.masters.iter().map(|it| it.name.as_str()).collect();
     let change = format!("{verb} {} on {}", plan.config.group_name, brokers.join(", "));
     if !common.guard(None, &plan.hazards)? {

@@ -2,26 +2,24 @@
 
 use std::io::Write;
 
+use admin::Admin;
 use admin::scan::Scope;
 use admin::search::Selector;
 use admin::text_search::Phrase;
-use admin::trace::{GroupTrace, State};
-use admin::{Admin, Partial};
 use clap_complete::engine::ArgValueCompleter;
-use serde_json::json;
 
 use super::common::{Args, Common, Output, phrase};
 use super::found::{show, show_matches};
+use super::history::{self, track};
 use super::transaction;
 use crate::failure::Failure;
-use crate::output::Table;
 use crate::terminal::notice;
 use crate::time::{self, Moment};
 use crate::{complete, names, viewer};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Find messages by text, key, id or offset
+    /// Find messages by text, key, id or offset; without a topic, show where a key's messages are and who consumed them
     Find(Find),
     /// Show the current value of a key in a compacted topic
     Value {
@@ -69,9 +67,9 @@ pub struct OfGroup {
 
 #[derive(Debug, clap::Args)]
 pub struct Find {
-    /// Topic to search
-    #[arg(add = ArgValueCompleter::new(complete::topics))]
-    topic: String,
+    /// Topic to search; --key and --id search all topics without it
+    #[arg(add = ArgValueCompleter::new(complete::topics), required_unless_present_any = ["key", "id"])]
+    topic: Option<String>,
     #[command(flatten)]
     by: Criterion,
     /// Search only the messages since a time such as 2026-07-30T12:00:00, or an age such as 10m
@@ -113,7 +111,7 @@ pub async fn run(command: Command, out: &mut dyn Write) -> anyhow::Result<()> {
     match command {
         Command::Transaction(args) => Ok(transaction::run(args, out).await?),
         Command::Find(mut args) => {
-            let admin = args.common.admin_for(Some(&mut args.topic)).await?;
+            let admin = args.common.admin_for(args.topic.as_mut()).await?;
             Ok(args.common.run_on(&admin, out, async |admin| find(admin, &args).await).await?)
         }
         Command::Value { mut topic, key, common, decoding } => {
@@ -143,9 +141,13 @@ pub async fn run(command: Command, out: &mut dyn Write) -> anyhow::Result<()> {
 }
 
 async fn find(admin: &Admin, args: &Find) -> Result<Output, Failure> {
+    let Some(topic) = &args.topic else {
+        let key = args.by.key.as_deref().or(args.by.id.as_deref()).unwrap_or_default();
+        return history::of_key(admin, key, args.limit).await;
+    };
     if let Some(phrase) = &args.by.text {
         let [from_ms, to_ms] = time::period(args.since, args.until)?;
-        let topic = args.topic.clone();
+        let topic = topic.clone();
         let scope = Scope { topic, queue: args.queue, from_ms, to_ms, ..Scope::default() };
         return show_matches(admin, &args.common, &args.decoding, scope, phrase, args.limit).await;
     }
@@ -157,7 +159,7 @@ async fn find(admin: &Admin, args: &Find) -> Result<Output, Failure> {
             Selector::Offset { queue: args.queue.unwrap_or(0), offset: offset.unwrap_or_default() }
         }
     };
-    show(admin, &args.common, &args.decoding, &args.topic, selector, args.limit).await
+    show(admin, &args.common, &args.decoding, topic, selector, args.limit).await
 }
 
 async fn resend(
@@ -196,26 +198,4 @@ async fn reject(
         return Ok(Output::dry_run(&format!("move {change}"), &[]));
     }
     Ok(Output::Change(format!("moved {change}")))
-}
-
-async fn track(admin: &Admin, topic: &str, id: &str) -> Result<Output, Failure> {
-    let mut table = Table::new("group state | reason");
-    let Partial { value, warnings, .. } = Box::pin(admin.track_message(topic, id)).await?;
-    for GroupTrace { group, state, detail, .. } in value {
-        // Scripts rely on the names that RocketMQ has for the first four states.
-        let state = match state {
-            State::Consumed => "consumed",
-            State::Filtered => "consumed-but-filtered",
-            State::Waiting => "not-consume-yet",
-            State::Broadcast => "consume-broadcasting",
-            State::InFlight => "in-flight",
-            State::Passed => "passed",
-            State::Retrying => "retrying",
-            State::Dead => "dead",
-            State::Purged => "purged",
-            State::Unknown => "unknown",
-        };
-        table.row([json!(group), json!(state), json!(detail)]);
-    }
-    Ok(Output::Table(table, warnings))
 }

@@ -74,6 +74,7 @@ pub(super) async fn add(
     let skipped: &[String] = if args.skip_ordered { ordered } else { &[] };
     for (kind, names) in [
         ("compacted", &plan.compacted_topics[..]),
+        ("deduplicated", &plan.deduplicated_topics),
         ("static", &plan.static_topics),
         ("fifo", &plan.fifo_topics),
         ("ordered", skipped),

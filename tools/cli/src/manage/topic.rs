@@ -3,6 +3,7 @@
 use std::io::Write;
 
 use admin::Admin;
+use admin::delivery::{DedupWindow, TopicDelivery};
 use admin::retention::{RetentionBytes, RetentionChange, RetentionTime};
 use admin::text::counted;
 use admin::topics::{self, Placement, TopicPlan, TopicSpec};
@@ -33,7 +34,7 @@ pub enum Command {
     Show(TopicName),
     /// Show the groups that consume a topic, with their lag
     Groups(TopicName),
-    /// Create a topic on all brokers; a compacted topic is created on the first broker only
+    /// Create a topic on all brokers; a topic that is compacted or has a deduplication window is created on the first broker only
     Create {
         #[command(flatten)]
         settings: Settings,
@@ -99,6 +100,15 @@ pub struct Settings {
     /// Size of the newest messages that each queue keeps, as in Kafka, such as 500MB or 10GiB; or `unlimited`
     #[arg(long, value_name = "SIZE")]
     retention_bytes: Option<RetentionBytes>,
+    /// Store a send only once if it is repeated within this time, such as 10m; or `off`
+    #[arg(long, value_name = "DURATION")]
+    dedup_window: Option<DedupWindow>,
+    /// Property that identifies a send in that window, such as KEYS; an empty name selects the message id
+    #[arg(long, value_name = "PROPERTY")]
+    dedup_key: Option<String>,
+    /// Whether brokers record each delivery with its client, user, attempt and outcome
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    record_deliveries: Option<bool>,
     #[command(flatten)]
     more: Attributes,
 }
@@ -137,6 +147,11 @@ impl Settings {
             }),
             attributes: self.more.attributes.clone(),
             retention: RetentionChange { time: self.retention, bytes: self.retention_bytes },
+            delivery: TopicDelivery {
+                dedup_window: self.dedup_window,
+                dedup_key: self.dedup_key.clone(),
+                record_deliveries: self.record_deliveries,
+            },
             every_broker: false,
         }
     }
@@ -233,7 +248,10 @@ async fn save(
     verb: &str,
 ) -> Result<Output, Failure> {
     let describe = |it: &Placement| {
-        format!("{} ({})", it.master.name, counted(it.config.write_queue_nums, "queue"))
+        let is_closed = !protocol::perm::may_write(it.config.perm)
+            && plan.brokers.iter().any(|other| other.config.perm != it.config.perm);
+        let access = if is_closed { ", read-only" } else { "" };
+        format!("{} ({}{access})", it.master.name, counted(it.config.write_queue_nums, "queue"))
     };
     let brokers = plan.brokers.iter().map(describe).collect::<Vec<_>>().join(", ");
     if !common.guard(None, &plan.hazards)? {

@@ -86,6 +86,7 @@ pub(super) async fn run(
     };
     let result = member.consume(out).await;
     member.release().await;
+    consumer.leave().await;
     result
 }
 

@@ -2,6 +2,7 @@
 
 use broker_state::deliveries;
 use broker_state::groups::FORBIDDEN_READ;
+use protocol::attributes::directs_messages;
 use protocol::body::{MessageModel, Passage};
 use protocol::header::pull::{PullMessage, SNAPSHOT_END};
 use protocol::reply::{Refusal, ReplyCode};
@@ -14,7 +15,7 @@ use crate::access::waiting::{Waiter, disabled};
 use crate::answer::Context;
 use crate::consume::conversion::Reader;
 use crate::consume::filter::MessageFilter;
-use crate::group_protocol::admit_rocketmq;
+use crate::group_protocol::{admit_pull, admit_rocketmq};
 use crate::moved::reads;
 
 /// A client's first heartbeat is the only one for up to this long.
@@ -73,6 +74,9 @@ pub(super) fn check(context: &Context<'_>) -> Result<Pull, Refused> {
         return Err(Refused { refusal: disabled(group), forbidden_type: Some(forbidden::GROUP) });
     }
     admit_rocketmq(broker, group)?;
+    if directs_messages(&group_config.attributes) && !reads::is_forwarded(context.request) {
+        admit_pull(broker, &group_config, topic_name)?;
+    }
 
     let topic = broker.topic(topic_name)?;
     if !perm::may_read(topic.config.perm) {

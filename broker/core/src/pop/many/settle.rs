@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use broker_state::consumer::Consumer;
 use broker_state::error::{defect, invalid};
 use broker_state::pops::event::{Event, Popped};
 use broker_state::pops::ledger::{Change, Ledger, Run, Runs};
@@ -13,6 +14,7 @@ use remoting::blocking::spawn_blocking;
 use remoting::clock;
 
 use crate::broker::Broker;
+use crate::delivery_log::{self, entry::Act};
 use crate::pop::ack::{self, Ack};
 use crate::pop::batch::Dead;
 use crate::pop::deliver::DEAD_LETTER_INVISIBLE_MS;
@@ -126,7 +128,8 @@ impl Held<'_> {
     fn release(&mut self, messages: &[Run]) -> Result<(), Refusal> {
         let pop_queue = self.pop_queue.clone();
         // The new pop time makes the consumer's delivery stale.
-        self.hide(&mut pop_queue.ledger.lock(), messages, clock::now_ms(), 0)?;
+        let released = self.hide(&mut pop_queue.ledger.lock(), messages, clock::now_ms(), 0)?;
+        self.record(Act::Returned, released.iter().flat_map(|run| run.offsets()));
         self.wake();
         Ok(())
     }
@@ -144,6 +147,7 @@ impl Held<'_> {
             match ledger.change_invisible_time(offset, self.popped_ms, now_ms, change) {
                 Ok(event) => {
                     self.broker.state.pops.record(&self.pop_queue, &mut ledger, &event, now_ms)?;
+                    self.record(Act::Released, [offset]);
                 }
                 Err(_) => self.stale += 1,
             }
@@ -197,6 +201,10 @@ impl Held<'_> {
         let event = Event::Popped(Popped::retaken(ledger, held.clone(), at_ms, invisible_ms));
         self.broker.state.pops.record(&self.pop_queue, ledger, &event, now_ms)?;
         Ok(held)
+    }
+
+    fn record(&self, act: Act<&Consumer>, offsets: impl IntoIterator<Item = i64>) {
+        delivery_log::of_outcome(self.broker, &self.subscription, &self.pop_queue, act, offsets);
     }
 
     fn wake(&self) {

@@ -7,6 +7,7 @@ use broker_state::error::invalid;
 use broker_state::pops::wait_queues::{Ticket, WaitQueue};
 use broker_state::pops::{Kind, PopQueue, PopSubscription};
 use protocol::header::pop::PopMessage;
+use protocol::lanes::MAIN;
 use protocol::pop_queues::{Delivery, FailedQueue, Outcome, Part, PopQueues, TopicQueues};
 use protocol::reply::Refusal;
 use remoting::clock;
@@ -17,6 +18,7 @@ use crate::broker::Broker;
 use crate::consume::cold::{self, Allowance};
 use crate::consume::start::Starter;
 use crate::consume::subscribed;
+use crate::group_protocol::refuse_directed;
 use crate::moved::progress::Progress;
 use crate::pop::batch::{Cold, PopBatch};
 use crate::pop::deliver;
@@ -97,7 +99,7 @@ impl Attempt {
 }
 
 impl Sources {
-    pub(super) fn new(broker: &Arc<Broker>, request: PopQueues) -> Self {
+    pub(super) fn new(broker: &Arc<Broker>, mut request: PopQueues) -> Self {
         let mut sources = Self {
             broker: broker.clone(),
             invisible_ms: request.invisible_ms,
@@ -113,8 +115,8 @@ impl Sources {
 
         // The consumers of a paused group get no messages, and no error.
         if !is_disabled(broker, &request.group) {
-            for topic in request.topics {
-                sources.add(&request.group, topic);
+            for topic in std::mem::take(&mut request.topics) {
+                sources.add(&request, topic);
             }
         }
         if let Some(pop) = sources.pops.first().filter(|_| sources.records_max > 0) {
@@ -123,10 +125,15 @@ impl Sources {
         sources
     }
 
-    fn add(&mut self, group: &str, TopicQueues { topic, queue_ids }: TopicQueues) {
-        let request =
-            PopMessage { invisible_time: self.invisible_ms, ..PopMessage::plain(group, &*topic) };
-        let pop = Pop::check(&self.broker, &request);
+    fn add(&mut self, request: &PopQueues, TopicQueues { topic, queue_ids }: TopicQueues) {
+        let request = PopMessage {
+            invisible_time: self.invisible_ms,
+            client_id: Some(request.client.clone()),
+            client_user: Some(request.user.clone()),
+            ..PopMessage::plain(&*request.group, &*topic)
+        };
+        let pop = refuse_directed(&self.broker, &request.consumer_group)
+            .and_then(|()| Pop::check(&self.broker, &request));
 
         for queue_id in queue_ids {
             match &pop {
@@ -341,7 +348,7 @@ impl Sources {
         for place in &self.places {
             let all = if wait_queues.is_empty() { of_broker } else { &of_request };
             let subscription = &self.pops[place.pop].subscription;
-            let wait_queue = subscription.wait_queues.wait_queue(place.queue_id, false);
+            let wait_queue = subscription.wait_queues.wait_queue(place.queue_id, false, MAIN);
             tickets.extend(Ticket::take(all, here_max, subscription, &wait_queue, is_particular));
             wait_queues.push(wait_queue);
         }

@@ -20,8 +20,10 @@ use remoting::outbox::{Outbox, ReplyTo};
 use store::{NewMessage, QueueRef};
 
 use super::SendBatch;
+use super::repeats::{Judged, Origin, Sent};
 use crate::broker::Broker;
 use crate::commit;
+use crate::dedup::receipt::Receipt;
 use crate::discovery::tally::Producer;
 use crate::produce::counters::CurrentTopic;
 use crate::produce::destination::{self, Destination, Recall};
@@ -112,6 +114,20 @@ impl SendBatch {
             self.commit_all(broker, out)?;
         }
 
+        if let Some(rule) = &current.topic.dedup {
+            let sent = Sent { props: &props, body: &request.body };
+            match self.repeats.judge(broker, &current.topic, rule, &[sent], self.batch.len())? {
+                Judged::New => {}
+                Judged::Unknown => return Ok(()),
+                Judged::Repeated(origins) => {
+                    let queue = current.topic.queue(&broker.store, queue_id)?;
+                    self.add_repetition(config, request, &current.topic, sent, &origins);
+                    self.repeats.push(queue, &[sent], origins);
+                    return Ok(());
+                }
+            }
+        }
+
         let mut added = Vec::new();
         let key_at = self.keys.len();
         match props.unique_key {
@@ -172,12 +188,44 @@ impl SendBatch {
             handle: KeyRange { start: key_end, end: self.keys.len() },
             wait: !props.no_wait,
             whole: false,
+            repeats: false,
         });
 
         if self.condition.is_some() {
             self.commit(broker, out);
         }
         Ok(())
+    }
+
+    /// Adds a request that gets the receipt of its first send.
+    #[cold]
+    fn add_repetition(
+        &mut self,
+        config: &Config,
+        request: &Command<'_>,
+        topic: &Topic,
+        sent: Sent<'_>,
+        origins: &[Origin],
+    ) {
+        let [Origin::Earlier(receipt @ Receipt { queue_id, recall, .. })] = origins else {
+            unreachable!("a single message can only repeat an earlier request");
+        };
+        let id = receipt.id_or(sent.id()).as_bytes();
+        let handle = recall.map(|recall| recall_handle(config, topic, recall, id));
+
+        let key = KeyRange { start: self.keys.len(), end: self.keys.len() + id.len() };
+        self.keys.extend_from_slice(id);
+        self.keys.extend_from_slice(handle.unwrap_or_default().as_bytes());
+        self.pending.push(Pending {
+            to: ReplyTo::new(request),
+            queue_id: *queue_id,
+            messages: 0,
+            key,
+            handle: KeyRange { start: key.end, end: self.keys.len() },
+            wait: !sent.props.no_wait,
+            whole: false,
+            repeats: true,
+        });
     }
 
     /// Encodes either all messages of a batch or none, as one record each or together as one
@@ -196,17 +244,38 @@ impl SendBatch {
     ) -> Result<(), Refusal> {
         let topic = current.topic.as_ref();
         let outer = SendProperties::of(send.properties.unwrap_or_default().as_bytes());
-        let messages = batch::decode(topic, queue_id, &outer, &request.body)?;
+        let all = batch::decode(topic, queue_id, &outer, &request.body)?;
         check_enters_queue(send)?;
-        let whole = batch::stays_whole(config, topic, send, &outer, &messages)?;
+        let whole = batch::stays_whole(config, topic, send, &outer, &all)?;
 
         let mark = self.batch.len();
+        let mut sent = Vec::new();
+        let mut origins = Vec::new();
+        if let Some(rule) = &topic.dedup {
+            sent.extend(all.iter().map(|it| Sent { props: &it.props, body: it.entry.body }));
+            match self.repeats.judge(broker, &current.topic, rule, &sent, mark)? {
+                Judged::New => {}
+                Judged::Unknown => return Ok(()),
+                Judged::Repeated(found) => origins = found,
+            }
+        }
+        let is_new = |(index, _): &(usize, _)| {
+            origins.get(*index).is_none_or(|it| matches!(it, Origin::New(_)))
+        };
+        let messages = all.iter().enumerate().filter(is_new);
+        let count = if origins.is_empty() { all.len() } else { messages.clone().count() };
+        let told_queue_id = match origins.first() {
+            Some(Origin::Earlier(receipt)) => receipt.queue_id,
+            _ => all[0].queue_id,
+        };
+
+        let first_queue = topic.queue(&broker.store, all[0].queue_id)?;
         let bytes_before = self.batch.bytes();
         if whole {
             let queue = topic.queue(&broker.store, queue_id)?;
-            self.push_whole(broker, born_host, request, send, queue, messages.len())?;
+            self.push_whole(broker, born_host, request, send, queue, count)?;
         } else {
-            for (index, message) in messages.iter().enumerate() {
+            for (index, message) in messages.clone() {
                 let pushed =
                     self.push_entry(broker, config, born_host, request, send, topic, message);
                 if let Err(refusal) = pushed {
@@ -214,31 +283,37 @@ impl SendBatch {
                     return Err(batch::numbered(index, &refusal));
                 }
             }
-            self.batch.make_group(mark);
+            if count > 0 {
+                self.batch.make_group(mark);
+            }
         }
 
         if let Some(producer) = producer {
-            for batch::Message { entry, props, queue_id, .. } in &messages {
+            for (_, batch::Message { entry, props, queue_id, .. }) in messages {
                 self.types.add(send.topic, props.labels, producer, *queue_id, entry.body.len());
             }
         }
 
         self.flushes |= topic.is_configuration;
-        let in_order = outer.in_order || messages[0].props.in_order;
+        let in_order = outer.in_order || all[0].props.in_order;
         let kind = if in_order { MessageType::Fifo } else { MessageType::Normal };
-        current.add(messages.len(), kind, self.batch.bytes() - bytes_before);
+        current.add(count, kind, self.batch.bytes() - bytes_before);
 
         let key_at = self.keys.len();
         self.keys.extend_from_slice(outer.unique_key.unwrap_or_default());
         self.pending.push(Pending {
             to: ReplyTo::new(request),
-            queue_id: messages[0].queue_id,
-            messages: if whole { 1 } else { messages.len() },
+            queue_id: told_queue_id,
+            messages: if whole { 1 } else { count },
             key: KeyRange { start: key_at, end: self.keys.len() },
             handle: KeyRange::default(),
             wait: !outer.no_wait,
             whole,
+            repeats: !origins.is_empty(),
         });
+        if !origins.is_empty() {
+            self.repeats.push(first_queue, &sent, origins);
+        }
         Ok(())
     }
 

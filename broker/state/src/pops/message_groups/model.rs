@@ -1,4 +1,4 @@
-//! Seeded runs of consumers that fail, hang and repeat requests, against the definition of the order.
+//! Seeded runs of consumers that fail, hang and repeat requests, in lanes that change, against the definition of the order.
 //!
 //! `SEED=n` runs one seed.
 
@@ -15,6 +15,9 @@ struct World {
     random: StdRng,
     now_ms: i64,
     keys: Vec<Key>,
+    /// The lane of each message, and the number of changes of the lanes.
+    lanes: Vec<Index>,
+    generation: u32,
     ledger: Ledger,
     /// The same ledger, built from the encoded events.
     replayed: Ledger,
@@ -38,6 +41,8 @@ impl World {
         };
         Self {
             keys: (0..MESSAGES).map(key).collect(),
+            lanes: vec![0; MESSAGES],
+            generation: 0,
             random,
             now_ms: 1,
             ledger: Ledger::default(),
@@ -81,12 +86,29 @@ impl World {
         self.is_open(offset) && !others.any(blocks)
     }
 
+    /// Gives some message groups another lane, or some single messages, as a filter does.
+    fn change_lanes(&mut self) {
+        let share = self.random.random_range(0..10);
+        let by_filter = self.random.random_bool(0.3);
+        for (offset, (lane, key)) in (0..).zip(self.lanes.iter_mut().zip(&self.keys)) {
+            let bucket = key.filter(|_| !by_filter).map_or(offset, NonZeroU64::get);
+            *lane = Index::from(bucket % 10 < share);
+        }
+        self.generation += 1;
+    }
+
     fn plan(&mut self, request: Request) -> Plan {
+        self.groups.use_lanes(Some(self.generation));
         loop {
             match self.groups.plan(&self.ledger, self.revision, request) {
                 Step::Read(unknown) => {
                     for offset in unknown.iter().flat_map(|run| run.offsets()) {
-                        self.groups.restore(offset, self.keys[offset as usize], 0);
+                        self.groups.restore(
+                            offset,
+                            self.keys[offset as usize],
+                            self.lanes[offset as usize],
+                            0,
+                        );
                     }
                 }
                 Step::Release(done) => self.record(Event::Acked(done)),
@@ -107,13 +129,14 @@ impl World {
         let mut next = self.ledger.next();
         while taken.len() < count && next < MESSAGES as i64 {
             let key = self.keys[next as usize];
-            let admission = self.groups.admit(key);
+            let lane = self.lanes[next as usize];
+            let admission = self.groups.admit(key, lane);
             match admission {
                 Admission::Take => taken.push(next),
                 Admission::Pass => passed.push(next),
                 Admission::Stop => break,
             }
-            self.groups.add(next, key, (admission == Admission::Take).then_some(attempt));
+            self.groups.add(next, key, lane, (admission == Admission::Take).then_some(attempt));
             next += 1;
         }
         self.check(&taken, request, offer.retaken);
@@ -160,11 +183,13 @@ impl World {
                 let is_skipped = other < offset && self.is_open(other) && !taken.contains(&other);
                 assert!(!is_skipped, "{offset} overtakes {other}");
             }
+            assert!(retaken || request.lanes.contains(self.lanes[offset as usize]), "{offset}");
             let is_alone = self.keys[offset as usize] == self.keys[taken[0] as usize];
             assert!(is_alone || !request.takes_one_group, "{taken:?}");
         }
         if taken.is_empty() && !retaken {
-            let available = (0..MESSAGES as i64).find(|offset| self.is_available(*offset));
+            let is_own = |offset: &i64| request.lanes.contains(self.lanes[*offset as usize]);
+            let available = (0..MESSAGES as i64).filter(is_own).find(|at| self.is_available(*at));
             assert_eq!(available, None, "a message waits without a reason");
         }
     }
@@ -189,6 +214,7 @@ impl World {
         match self.random.random_range(0..100) {
             0 => self.groups = MessageGroups::default(),
             1..3 => self.now_ms += INVISIBLE_MS,
+            3 if self.generation > 0 => self.change_lanes(),
             3..35 => {
                 let request = Request {
                     now_ms: self.now_ms,
@@ -196,6 +222,11 @@ impl World {
                     // Some attempt ids come again.
                     attempt: self.random.random_range(0..40),
                     takes_one_group: self.random.random_bool(0.5),
+                    // The main lane also takes the messages of a lane without consumers.
+                    lanes: match self.random.random_range(0..5) {
+                        0 => LaneSet::ALL,
+                        choice => LaneSet::of([choice % 2]),
+                    },
                 };
                 self.pop(request);
             }
@@ -221,6 +252,9 @@ fn the_last_deliveries_of_a_message_group_are_in_order_and_no_other_message_wait
     for seed in seeds {
         println!("SEED={seed}");
         let mut world = World::new(seed);
+        if seed % 3 > 0 {
+            world.change_lanes();
+        }
         let has_ended = (0..100_000).any(|_| {
             world.step();
             world.ledger.committed() == MESSAGES as i64

@@ -280,6 +280,8 @@ impl Consumer<'_> {
     /// Returns whether the broker has taken the message. The level -1 makes a dead letter.
     fn send_back(&mut self, queue: &Queue, message: &Message, delay_level: i32) -> bool {
         let header = ConsumerSendMsgBack {
+            revive_qid: None,
+            delivery_attempts: None,
             offset: message.log_offset,
             group: self.path.name.to_owned(),
             delay_level,

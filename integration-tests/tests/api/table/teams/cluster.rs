@@ -135,6 +135,8 @@ fn fill(root: Shell, broker: SocketAddr, team: &str) -> Wire {
     let sent = wire.call(ask::plain_send(&topic, 0, team.as_bytes())).unwrap();
     let id = sent.fields.read::<SendMessageReply>().unwrap().msg_id;
     wire.ask(&protocol::header::send::ConsumerSendMsgBack {
+        delivery_attempts: None,
+        revive_qid: None,
         offset: protocol::id::decode_offset_id(&id).unwrap().1,
         group: group.clone(),
         delay_level: -1,

@@ -216,6 +216,8 @@ impl Site {
     #[track_caller]
     pub(crate) fn send_back(&self, group: &str, topic: &str, message: &Stored, delay_level: i32) {
         let request = ConsumerSendMsgBack {
+            delivery_attempts: None,
+            revive_qid: None,
             offset: message.physical_offset,
             group: group.to_owned(),
             delay_level,

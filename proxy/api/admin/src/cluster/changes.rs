@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin::Admin;
 use admin::cluster::{Cluster, Master, Outcome};
+use admin::delivery::{GroupDelivery, TopicDelivery};
 use admin::groups::GroupSpec;
 use admin::masters::Answers;
 use admin::reset::{OffsetMove, Target};
@@ -104,6 +105,11 @@ async fn put_topic(context: Arc<Context>, call: Call<(), TopicBody>) -> Result<J
         access: body.access,
         attributes,
         retention: RetentionChange { time: body.retention, bytes: body.retention_bytes },
+        delivery: TopicDelivery {
+            dedup_window: body.dedup_window,
+            dedup_key: body.dedup_key.clone(),
+            record_deliveries: body.record_deliveries,
+        },
         every_broker: false,
     };
     let plan = match created {
@@ -218,11 +224,12 @@ async fn save_group<B: Sync>(
 ) -> Result<Json<Saved>> {
     let group = call.param("group");
     let dry_run = call.dry_run;
-    let GroupBody { retries, ordered, enabled, .. } = *body;
+    let GroupBody { retries, ordered, enabled, model, instance_expiry, .. } = *body;
+    let delivery = GroupDelivery { model, instance_expiry, lanes: body.lanes.clone() };
     let attributes = edits(&attributes::GROUP, current, body.attributes.clone())?;
     let created = current.is_empty();
     let name = call.written("group").to_owned();
-    let spec = GroupSpec { name, retries, ordered, enabled, attributes };
+    let spec = GroupSpec { name, retries, ordered, enabled, delivery, attributes };
     let plan = match created {
         true => Box::pin(admin.plan_create_group(&spec)).await?,
         false => Box::pin(admin.plan_update_group(&spec)).await?,
@@ -230,8 +237,9 @@ async fn save_group<B: Sync>(
     let hazards = guard(&call.caller, &plan.hazards, call.query.force || dry_run)?;
     let warnings = hazards.iter().flat_map(warnings).collect();
     let brokers = plan.masters.iter().map(|it| it.name.clone()).collect();
-    if !dry_run {
-        finish(admin, plan.apply().await)?;
+    match dry_run {
+        true => plan.validate().await?,
+        false => finish(admin, plan.apply().await)?,
     }
     Ok(Json(Saved { name: group.to_owned(), dry_run, created, brokers, warnings, hazards }))
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use admin::figures::{GroupDetail, GroupMember, GroupQueue, GroupRow, UnackedMessage};
+use admin::instances::GroupInstance;
 use api::Permission::{AnyUser, On};
 use api::{Call, Context, GET, Json, Kind, LIST, ListQuery, Page, Result, Routes, Sort};
 
@@ -22,6 +23,8 @@ pub(crate) fn add_routes(routes: &mut Routes<Context>) {
         .versioned();
     routes.get("/v1/groups/{group}/queues", "List a group's progress in each queue", get(), queues);
     routes.get("/v1/groups/{group}/members", "List the members of a group", get(), members);
+    let summary = "List the instances of a broadcasting group with their lag";
+    routes.get("/v1/groups/{group}/instances", summary, get(), instances);
     routes.get(
         "/v1/groups/{group}/in-flight",
         "List a group's unacknowledged messages",
@@ -113,6 +116,26 @@ async fn members(context: Arc<Context>, call: Call<ListQuery>) -> Result<Json<Pa
     let page =
         page_by(&call.query, detail.member_list, name, &[("queues", |it| it.1.queues.into())])?;
     Ok(Json(page.with_missing(missing(&detail.missing))))
+}
+
+async fn instances(
+    context: Arc<Context>,
+    call: Call<ListQuery>,
+) -> Result<Json<Page<GroupInstance>>> {
+    let (mut all, absent) = context.admin()?.group_instances(call.param("group")).await?;
+    all.retain(|it| visible::may_get(&call.caller, &it.topic));
+    let name = |it: &GroupInstance| format!("{} {}", it.instance, it.topic);
+    let page = page_by(
+        &call.query,
+        all,
+        name,
+        &[
+            ("lag", |it| it.1.lag.into()),
+            ("inFlight", |it| it.1.in_flight.into()),
+            ("absentMs", |it| it.1.absent_ms.into()),
+        ],
+    )?;
+    Ok(Json(page.with_missing(missing(&absent))))
 }
 
 async fn in_flight(

@@ -3,15 +3,19 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use admin::figures::{Figures, TopicRow};
+use admin::figures::{Effort, Figures, TopicRow};
 use api::{
     Action, Call, Caller, Context, Error, GET, Json, Kind, LIST, ListQuery, Permission, READ,
     Result, Routes,
 };
+use futures_util::future::OptionFuture;
+use protocol::body::HeldMessage;
 use protocol::name;
 
 use crate::cluster::lists::{matching_name, on_blocking_thread};
-use crate::cluster::types::{KafkaNames, KafkaNamesQuery, SearchQuery, SearchResults, SearchScope};
+use crate::cluster::types::{
+    HeldMatch, KafkaNames, KafkaNamesQuery, SearchQuery, SearchResults, SearchScope,
+};
 use crate::cluster::visible;
 
 const LIMIT_DEFAULT: usize = 10;
@@ -91,7 +95,25 @@ async fn search(context: Arc<Context>, call: Call<SearchQuery>) -> Result<Json<S
     if let Some(topics) = topics {
         let topics: Vec<_> =
             topics.into_iter().map(|at| figures.topics[at].name.as_str()).collect();
-        let found = admin.match_messages(text, &topics, limit, &figures.missing).await?;
+        let (found, held) = tokio::join!(
+            admin.match_messages(text, &topics, (limit, Effort::QUICK), &figures.missing),
+            // A broker group that is away would delay the answer a second time.
+            OptionFuture::from(
+                figures.missing.is_empty().then(|| Box::pin(admin.all_held_messages(text)))
+            ),
+        );
+        let found = found?;
+        let held = held.into_iter().flatten().filter(|it| reader.may(Kind::Topic, &it.topic, READ));
+        for HeldMessage { topic, id, sender, state, stored_ms, due_ms } in held.take(limit) {
+            results.held.push(HeldMatch {
+                topic,
+                id,
+                sender,
+                state: state.into(),
+                stored_ms,
+                due_ms,
+            });
+        }
         (results.messages, results.missing) = (found.messages, found.missing);
         results.messages.retain(|it| visible::is_readable(&reader, it));
         let skipped = topics.iter().rev().take(found.topics_not_searched);

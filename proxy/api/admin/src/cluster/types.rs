@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use admin::delivery::{DedupWindow, Lane, Model, Span};
 use admin::figures::{GroupRow, GroupState, MessageMatch, TopicKind, TopicRow};
 use admin::hazard::Hazard;
 use admin::masters::MissingBroker;
@@ -55,6 +56,12 @@ pub(crate) struct TopicBody {
     pub compacted: Option<bool>,
     pub retention: Option<RetentionTime>,
     pub retention_bytes: Option<RetentionBytes>,
+    /// The time for which a repeated send is stored only once.
+    pub dedup_window: Option<DedupWindow>,
+    /// The property that identifies a send, such as `KEYS`. An empty text selects the message id.
+    pub dedup_key: Option<String>,
+    /// Whether brokers record each delivery with its client, user, attempt and outcome.
+    pub record_deliveries: Option<bool>,
     /// The attributes to set. An empty value removes the attribute.
     pub attributes: BTreeMap<String, String>,
     /// Fails with status 409 if the topic exists.
@@ -74,6 +81,11 @@ pub(crate) struct GroupBody {
     pub ordered: Option<bool>,
     /// `false` pauses the group.
     pub enabled: Option<bool>,
+    pub model: Option<Model>,
+    /// The time for which an absent instance of a broadcasting group keeps its position. The default is `10m`.
+    pub instance_expiry: Option<Span>,
+    /// All lanes of the group. An empty list ends them.
+    pub lanes: Option<Vec<Lane>>,
     /// The attributes to set. An empty value removes the attribute.
     pub attributes: BTreeMap<String, String>,
     /// Fails with status 409 if the group exists.
@@ -235,10 +247,26 @@ pub(crate) struct SearchResults {
     pub brokers: Vec<String>,
     /// Newest first.
     pub messages: Vec<MessageMatch>,
+    /// The delayed and transactional messages that have not entered their topics, newest first.
+    pub held: Vec<HeldMatch>,
     /// The number of topics with messages that were not searched in time. The most recently written are searched first.
     pub topics_not_searched: usize,
     /// The broker groups that did not answer.
     pub missing: Vec<MissingBroker>,
+}
+
+/// A message outside its topic that was found by its id or key.
+#[derive(Debug, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct HeldMatch {
+    pub topic: String,
+    pub id: String,
+    /// The address of the producer.
+    pub sender: String,
+    pub state: crate::messages::HeldState,
+    pub stored_ms: i64,
+    /// The delivery time of a delayed message.
+    pub due_ms: Option<i64>,
 }
 
 /// The query of `GET /v1/kafka-names`.

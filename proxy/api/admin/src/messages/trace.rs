@@ -8,7 +8,7 @@ use api::{Call, Caller, GET, Json, Kind, READ, Result, SUBSCRIBE};
 use bytes::Bytes;
 use flow_api::{FlowTrace, Flows};
 use futures_util::future::join_all;
-use protocol::body::HeldState;
+use protocol::body::{HeldState, RecordedDelivery};
 use protocol::properties::name::RETRY_TOPIC;
 use protocol::record::Record;
 use rules::{AttemptOutcome, Bridge, RuleTrace};
@@ -16,7 +16,8 @@ use tokio::time::timeout;
 
 use crate::messages::state::State;
 use crate::messages::types::trace::{
-    ConsumerKind, ConsumerName, MessageTrace, StepKind, TraceConsumer, TraceState, TraceStep,
+    ConsumerKind, ConsumerName, MessageTrace, StepKind, TraceConsumer, TraceDelivery, TraceState,
+    TraceStep,
 };
 use crate::messages::view::View;
 
@@ -137,7 +138,16 @@ impl Stored<'_> {
 
 fn step(at_ms: i64, kind: StepKind, consumer: Option<&ConsumerName>) -> TraceStep {
     let consumer = consumer.cloned();
-    TraceStep { at_ms, kind, consumer, attempt: None, took_ms: None, status: None, detail: None }
+    TraceStep {
+        at_ms,
+        kind,
+        consumer,
+        attempt: None,
+        took_ms: None,
+        status: None,
+        detail: None,
+        delivery: None,
+    }
 }
 
 fn entry(consumer: ConsumerName, state: TraceState) -> TraceConsumer {
@@ -173,10 +183,21 @@ impl MessageTrace {
 
     fn add_group(
         &mut self,
-        GroupTrace { group, state, detail, ahead, next_attempt_ms, steps }: GroupTrace,
+        GroupTrace { group, state, detail, ahead, next_attempt_ms, mut steps, deliveries }: GroupTrace,
     ) {
         let name = ConsumerName::new(ConsumerKind::Group, group);
         let mut attempts = None;
+        steps.retain(|step| step.kind != groups::StepKind::Received || deliveries.is_empty());
+        for RecordedDelivery { client, user, at_ms, attempt, outcome, outcome_ms, .. } in deliveries
+        {
+            attempts = attempts.max(Some(attempt.into()));
+            self.timeline.push(TraceStep {
+                attempt: Some(attempt.into()),
+                took_ms: outcome_ms.map(|outcome_ms| outcome_ms - at_ms),
+                delivery: Some(TraceDelivery { client, user, outcome: outcome.into() }),
+                ..step(at_ms, StepKind::Received, Some(&name))
+            });
+        }
         for groups::Step { at_ms, kind, attempt } in steps {
             let attempt = attempt.map(i64::from);
             let kind = match kind {

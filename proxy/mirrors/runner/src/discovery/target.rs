@@ -96,8 +96,8 @@ fn allowed(
     if is_closed {
         return Vec::new();
     }
-    // A compacted topic must be on one broker. There, the queues of a Kafka topic also keep their partition numbers.
-    if model.is_compacted() || source.is_static() && source.is_of_kafka() {
+    // On one broker, the queues of a Kafka topic also keep their partition numbers.
+    if model.needs_one_group() || source.is_static() && source.is_of_kafka() {
         let rank = |it: &String| {
             (found.holders.contains_key(it), flows::hash(&[topic.as_bytes(), it.as_bytes()]))
         };

@@ -5,12 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use admin::text::counted;
 use backend::Failed;
+use protocol::attributes::{self, RECORD_DELIVERIES};
 use protocol::body::{ConsumerOffsetFile, TimerList};
 use protocol::frame::Command;
 use protocol::header::Empty;
 use protocol::header::timer::ListTimers;
-use protocol::light;
 use protocol::request::RequestCode;
+use protocol::{broadcast, dedup, light};
 use remoting::pool::successful;
 
 use super::consumers::Broadcasting;
@@ -66,6 +67,7 @@ pub(super) async fn warnings(round: &Round<'_>) -> Result<Found, Failed> {
     let mut hidden = Vec::new();
     warnings.extend(light_queues(context, &brokers, &mut with_offsets).await?);
     let groups = catalog::all_names(context, &brokers).await?;
+    warnings.extend(Box::pin(of_settings(round, &groups)).await);
     let asks: Vec<_> =
         groups.iter().map(|it| consumers::broadcasting(context, &brokers, it)).collect();
     for (group, outcome) in groups.iter().zip(concurrently(asks).await) {
@@ -93,6 +95,44 @@ pub(super) async fn warnings(round: &Round<'_>) -> Result<Found, Failed> {
         )
     }));
     Ok(Found { warnings, idle })
+}
+
+/// Describes the state that belongs to settings of groups and topics. The settings themselves are copied.
+async fn of_settings(round: &Round<'_>, groups: &[String]) -> Vec<String> {
+    let broadcasts = |group: &&String| {
+        round.catalog.config(group).is_some_and(|it| broadcast::is_on(&it.attributes))
+    };
+    let broadcasting = Vec::from_iter(groups.iter().filter(broadcasts).cloned());
+
+    let mut deduplicated = Vec::new();
+    let mut recorded = Vec::new();
+    for topic in round.topics.values() {
+        // The target has the attributes of the source's topic, and shows them more often.
+        let (Some(link), Ok(target)) = (topic.links.first(), round.context.target.backend()) else {
+            continue;
+        };
+        let Ok(Some(config)) = target.topic(&link.target.topic).await else { continue };
+        deduplicated.extend(dedup::has_window(&config.attributes).then(|| topic.name.clone()));
+        recorded.extend(
+            attributes::is_true(&config.attributes, RECORD_DELIVERIES).then(|| topic.name.clone()),
+        );
+    }
+
+    let sentences = [
+        (
+            broadcasting,
+            "The positions of the instances of the broadcasting groups {} stay at the source. Each instance \
+                        gets the messages that follow its first connection to the target.",
+        ),
+        (
+            deduplicated,
+            "The deduplication windows of {} begin empty at the target, so a send that is repeated across \
+                        the switch is stored twice.",
+        ),
+        (recorded, "The recorded deliveries of {} stay at the source."),
+    ];
+    let relevant = sentences.into_iter().filter(|(names, _)| !names.is_empty());
+    relevant.map(|(names, sentence)| sentence.replace("{}", &list(&names))).collect()
 }
 
 /// Describes the positions in light queues, and adds the groups that have any offset to

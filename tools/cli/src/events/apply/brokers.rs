@@ -158,8 +158,8 @@ impl BrokerChanges {
     pub(super) fn described(&self) -> Value {
         let describe = |Change { kind, name, action, .. }: &Change| {
             let settings = |setup: &Setup| match kind {
-                setup::Kind::Topic => json!(setup.topics.get(name)),
-                setup::Kind::Group => json!(setup.groups.get(name)),
+                setup::Kind::Topic => json!(setup.topics.get(name).map(setup::Topic::as_written)),
+                setup::Kind::Group => json!(setup.groups.get(name).map(setup::Group::as_written)),
                 setup::Kind::User => json!(setup.users.get(name)),
                 setup::Kind::Role => json!(setup.roles.get(name)),
                 setup::Kind::Quota => json!(setup.quotas.get(name)),

@@ -13,7 +13,7 @@ pub(crate) struct MessageTrace {
     pub(crate) message: Message,
     /// The present state of the message in each group, rule target and flow.
     pub(crate) consumers: Vec<TraceConsumer>,
-    /// The recorded steps, oldest first. Brokers do not record when a group consumed a message.
+    /// The recorded steps, oldest first. Brokers record when a group consumed a message only if the topic has `recordDeliveries`.
     pub(crate) timeline: Vec<TraceStep>,
     /// The parts of the history that could not be read.
     pub(crate) warnings: Vec<String>,
@@ -86,7 +86,7 @@ pub(crate) enum TraceState {
     Dead,
     /// The message was a dead letter, and was purged.
     Purged,
-    /// The group is broadcasting, so the brokers do not know its offsets.
+    /// The group is broadcasting, so each of its instances has a state of its own.
     Broadcast,
     Unknown,
 }
@@ -105,6 +105,52 @@ pub(crate) struct TraceStep {
     pub(crate) status: Option<u16>,
     /// The address of the producer, the position of the stored message, or an error.
     pub(crate) detail: Option<String>,
+    /// The consumer and the outcome of a recorded delivery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) delivery: Option<TraceDelivery>,
+}
+
+/// A delivery that a topic with `recordDeliveries` has recorded.
+#[derive(Debug, Clone, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TraceDelivery {
+    pub(crate) client: String,
+    /// It is empty if the consumer has named no user.
+    pub(crate) user: String,
+    pub(crate) outcome: DeliveryOutcome,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum DeliveryOutcome {
+    /// The consumer has not answered yet.
+    Open,
+    /// The consumer pulls, so it acknowledges no single messages.
+    Pulled,
+    Acknowledged,
+    /// The consumer has asked for a later delivery.
+    Returned,
+    /// The message was given back untried.
+    Released,
+    /// The invisible time has ended without an answer.
+    Expired,
+    /// The message has become a dead letter.
+    Dead,
+}
+
+impl From<protocol::body::DeliveryOutcome> for DeliveryOutcome {
+    fn from(outcome: protocol::body::DeliveryOutcome) -> Self {
+        use protocol::body::DeliveryOutcome as Stored;
+        match outcome {
+            Stored::Open => Self::Open,
+            Stored::Pulled => Self::Pulled,
+            Stored::Acknowledged => Self::Acknowledged,
+            Stored::Returned => Self::Returned,
+            Stored::Released => Self::Released,
+            Stored::Expired => Self::Expired,
+            Stored::Dead => Self::Dead,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, JsonSchema)]
@@ -116,7 +162,7 @@ pub(crate) enum StepKind {
     Due,
     /// The message entered its topic.
     Stored,
-    /// A member of a group received the message, and has not acknowledged it.
+    /// A member of a group received the message. Without `delivery`, it has not acknowledged it.
     Received,
     /// A target accepted the message.
     Delivered,

@@ -2,12 +2,7 @@
 
 use std::collections::HashSet;
 
-use broker_core::answer::{Context, Outcome, body};
-use broker_core::broker::Broker;
-use broker_core::delay::entry;
-use broker_core::delay::recall::Sent;
-use broker_core::transaction::first_offset;
-use broker_core::transaction::ledger::{End, State};
+use auth::{Action, Kind, Named};
 use broker_state::error::unreadable;
 use bytes::Bytes;
 use protocol::body::{HeldMessage, HeldState};
@@ -18,48 +13,79 @@ use protocol::record::Record;
 use protocol::reply::Refusal;
 use store::{KeyKind, KeyQuery};
 
-use super::timers::recalls_of;
+use crate::access::permit::also_allows;
+use crate::answer::{Context, Outcome, body};
+use crate::broker::Broker;
+use crate::delay::entry;
+use crate::delay::lookup::recalls_of;
+use crate::delay::recall::Sent;
+use crate::transaction::first_offset;
+use crate::transaction::ledger::{End, State};
 
 /// The newest records with a key that are read in each system topic. Each check of a transaction
 /// writes one.
 const RECORDS_MAX: usize = 512;
 
-/// Code 300003. Lists each send once, the newest first.
+/// Code 300003.
 pub fn list(context: &Context<'_>) -> Outcome {
-    let broker = context.broker;
     let GetHeldMessages { topic, key } = context.header()?;
+    let mut found = sends(context.broker, topic.as_deref(), &key)?;
+    let may_read = |name: &str| {
+        also_allows(context, Named { kind: Kind::Topic, name }, &[Action::Sub, Action::Get])
+    };
+    found.retain(|message| topic.is_some() || may_read(&message.topic));
+    body(&found)
+}
+
+/// Lists each send with this key or id once, the newest first. It blocks.
+pub(crate) fn sends(
+    broker: &Broker,
+    only_topic: Option<&str>,
+    key: &str,
+) -> Result<Vec<HeldMessage>, Refusal> {
     let mut found = Vec::new();
     for holder in [TIMER_TOPIC, TRANSACTION_HALF_TOPIC, TRANSACTION_EXPIRED_TOPIC] {
-        found.extend(query(broker, holder, &key, KeyKind::Any)?);
+        found.extend(query(broker, holder, key, KeyKind::Any)?);
     }
 
     let mut records = Vec::from_iter(found.iter().filter_map(|bytes| Record::decode(bytes).ok()));
     records.retain(|(record, _)| {
-        properties::get_str(record.properties, property::REAL_TOPIC) == Some(&*topic)
-            && !properties::contains(record.properties, property::TIMER_DEL_UNIQKEY)
+        !properties::contains(record.properties, property::TIMER_DEL_UNIQKEY)
     });
     records.sort_by_key(|(record, _)| std::cmp::Reverse(record.physical_offset));
 
     let mut sends = HashSet::new();
     let mut messages = Vec::new();
     for (record, size) in &records {
+        let topic = properties::get_str(record.properties, property::REAL_TOPIC);
+        let Some(topic) = topic.filter(|topic| only_topic.is_none_or(|only| only == *topic)) else {
+            continue;
+        };
+
         // Brokers write a waiting message again, and only its newest record counts.
         let sent = Sent::of(record, 0);
         let id = sent.id.clone();
-        if !sends.insert(sent) {
+        if !sends.insert((topic, sent)) {
             continue;
         }
 
         let (state, due_ms) = if record.topic == TIMER_TOPIC {
             let position = record.physical_offset.cast_unsigned();
             let Some(entry) = entry(record, position, *size as u32) else { continue };
-            (of_timer(broker, &topic, record, &entry)?, Some(entry.due_ms))
+            (of_timer(broker, topic, record, &entry)?, Some(entry.due_ms))
         } else {
-            (of_transaction(broker, &topic, &id, record)?, None)
+            (of_transaction(broker, topic, &id, record)?, None)
         };
-        messages.push(HeldMessage { id, state, stored_ms: record.store_timestamp, due_ms });
+        messages.push(HeldMessage {
+            topic: topic.to_owned(),
+            id,
+            sender: record.born_host.to_string(),
+            state,
+            stored_ms: record.store_timestamp,
+            due_ms,
+        });
     }
-    body(&messages)
+    Ok(messages)
 }
 
 fn query(broker: &Broker, topic: &str, key: &str, kind: KeyKind) -> Result<Vec<Bytes>, Refusal> {
@@ -126,7 +152,8 @@ fn has_all_since(broker: &Broker, topic: &str, time_ms: i64) -> Result<bool, Ref
 
     for (_, queue) in broker.store.queues_of(topic) {
         let first = broker.store.min_offset(queue);
-        if first > 0 && !(1..time_ms).contains(&super::stored_at(broker, queue, first)?) {
+        let stored_ms = || broker.store.store_time_at(queue, first).map_err(unreadable);
+        if first > 0 && stored_ms()?.is_none_or(|stored_ms| stored_ms >= time_ms) {
             return Ok(false);
         }
     }
