@@ -9,6 +9,7 @@
 mod archives;
 mod bindings;
 mod catalog;
+mod delivery;
 mod earlier_release;
 mod events;
 mod flows;

@@ -1,0 +1,100 @@
+//! Broadcasting groups.
+
+use std::collections::BTreeSet;
+
+use integration_tests::cluster::wait_until;
+use tokio::runtime::Runtime;
+
+use super::{RETIRE, consume, drain, next};
+use crate::mirrors::harness::Site;
+
+fn lags(site: &Site) -> Vec<i64> {
+    let instances = site.json("group instances all");
+    instances.as_array().unwrap().iter().map(|instance| instance["lag"].as_i64().unwrap()).collect()
+}
+
+#[test]
+fn each_sdk_consumer_gets_all_messages_through_a_killed_proxy_and_master() {
+    let mut site = Site::replicated("a", 2);
+    let runtime = Runtime::new().unwrap();
+    site.ok("topic create t --queues 2", "");
+    site.ok("group create all --model broadcasting", "");
+    site.ok("pub t earlier", "");
+
+    let proxies = format!("{};{}", site.proxies[0].1, site.proxies[1].1);
+    let consumers = [(); 3].map(|()| consume(&runtime, &proxies, ("all", "t"), "web"));
+    wait_until("the instances", || lags(&site) == [0; 3]);
+
+    let mut sent = BTreeSet::new();
+    for round in 0..3 {
+        match round {
+            1 => site.replace_proxy(0),
+            2 => site.kill_master("broker-a"),
+            _ => {}
+        }
+        for number in 0..8 {
+            let body = format!("{round}.{number}");
+            super::post(site.proxy(), "/v1/topics/t/publish", &body.parse().unwrap());
+            sent.insert(body);
+        }
+    }
+
+    for (_, bodies) in &consumers {
+        let mut missing = sent.clone();
+        while !missing.is_empty() {
+            let body = next(bodies);
+            assert!(sent.contains(&body), "{body}");
+            missing.remove(&body);
+        }
+    }
+    for (consumer, _) in consumers {
+        runtime.block_on(consumer.shutdown());
+    }
+    wait_until("the end of the instances", || lags(&site).is_empty());
+}
+
+#[test]
+fn a_retirement_waits_for_the_slowest_instance_which_then_misses_nothing() {
+    let mut site = Site::separate("a", 1, 1, &[]);
+    site.ok("topic create t --queues 2", "");
+    site.ok("group create all --model broadcasting", "");
+    let receive = |site: &Site, instance: &str, count| {
+        drain(site.proxy(), "all", &format!("topic=t&instance={instance}"), count)
+    };
+    for instance in ["fast", "slow"] {
+        receive(&site, instance, 0);
+    }
+    site.ok("pub t", "1\n2\n3\n");
+    assert_eq!(receive(&site, "fast", 3), ["1", "2", "3"]);
+    assert_eq!(lags(&site), [0, 3]);
+
+    site.add_broker();
+    let report = crate::mirrors::harness::printed(
+        &site.run("cluster broker retire broker-a --grace 0s --yes", ""),
+    );
+    assert!(report.contains("unread"), "{report}");
+    wait_until("the new route", || site.run("pub t 4", "").status.success());
+    site.replace_proxy(0);
+    assert_eq!(receive(&site, "slow", 4), ["1", "2", "3", "4"]);
+
+    site.ok(RETIRE, "");
+    site.kill_broker(0);
+    assert_eq!(receive(&site, "fast", 1), ["4"]);
+}
+
+#[test]
+fn a_change_of_the_model_asks_before_it_skips_a_backlog() {
+    let site = Site::ours("a");
+    site.ok("topic create t --queues 1", "");
+    site.ok("pub t", "1\n2\n");
+    site.ok("sub t --group all -n 1", "");
+    site.fails("group instances all", "", &["does not broadcast"]);
+    site.fails("group update all --model broadcasting", "", &["skip 1 unread message"]);
+    site.ok("group update all --model broadcasting --yes", "");
+    site.fails("group lane set all canary --share 5 --for-user u", "", &["cannot have lanes"]);
+
+    assert!(drain(site.proxy(), "all", "topic=t&instance=a", 0).is_empty());
+    site.ok("pub t 3", "");
+    site.ok("group update all --model clustering", "");
+    assert_eq!(drain(site.proxy(), "all", "topic=t", 1), ["3"]);
+}
