@@ -256,11 +256,11 @@ impl Passed {
         }
     }
 
+    /// Returns whether the lane of this message was unknown.
     #[inline]
-    pub fn insert(&mut self, view: &LaneView, offset: i64, record: &[u8]) {
-        if self.generation == view.generation() {
-            self.lanes.insert(offset, view.lane_of(record));
-        }
+    pub fn insert(&mut self, view: &LaneView, offset: i64, record: &[u8]) -> bool {
+        self.generation == view.generation()
+            && self.lanes.insert(offset, view.lane_of(record)).is_none()
     }
 
     /// Whether a message is known to be in none of these lanes.

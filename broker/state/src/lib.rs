@@ -459,7 +459,17 @@ impl State {
         let old = self.groups.get(&config.group_name);
         self.groups.insert(config.clone(), now_ms);
         if old.is_some_and(|old| old.attributes != config.attributes) {
-            self.pops.group_changed(config, now_ms);
+            let broadcasts = protocol::broadcast::is_on(&config.attributes);
+            self.pops.group_changed(&config.group_name, broadcasts, now_ms);
+        }
+    }
+
+    /// The offsets of a group can outlive it, but not its instances and lanes.
+    fn remove_group(&self, group: &str, now_ms: i64) {
+        let old = self.groups.get(group);
+        self.groups.remove(group, now_ms);
+        if old.is_some_and(|old| protocol::attributes::directs_messages(&old.attributes)) {
+            self.pops.group_changed(group, false, now_ms);
         }
     }
 
@@ -488,7 +498,7 @@ impl State {
             Event::GroupKept(group) => self.expiring_groups.remove(group),
             Event::GroupDeleted(group) => {
                 self.expiring_groups.remove(group);
-                self.groups.remove(group, now_ms);
+                self.remove_group(group, now_ms);
                 self.request_modes.forget_group(group);
                 self.readers.forget_reader(group, None);
                 self.subscriptions.forget_group(group, Some(subscriptions::CREATION));

@@ -66,9 +66,8 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use protocol::body::SubscriptionGroupConfig;
 use protocol::reply::{Refusal, ReplyCode};
-use protocol::{broadcast, light, name};
+use protocol::{light, name};
 use store::{QueueRef, Store};
 use tracing::warn;
 
@@ -343,11 +342,11 @@ impl Pops {
     }
 
     /// Ends the waiting pops of a group whose attributes have changed, and drops its instances unless it broadcasts.
-    pub fn group_changed(&self, config: &SubscriptionGroupConfig, now_ms: i64) {
-        for subscription in self.of_group(&config.group_name) {
+    pub fn group_changed(&self, group: &str, broadcasts: bool, now_ms: i64) {
+        for subscription in self.of_group(group) {
             subscription.generation.fetch_add(1, Ordering::SeqCst);
             subscription.wait_queues.wake_all();
-            if !broadcast::is_on(&config.attributes) {
+            if !broadcasts {
                 self.forget_instances(&subscription, now_ms, |_| true);
             }
         }
@@ -727,6 +726,24 @@ mod tests {
         let mut groups: Vec<String> = replay.known.into_values().map(|known| known.group).collect();
         groups.sort();
         groups
+    }
+
+    #[test]
+    fn the_stored_form_of_an_instance_never_changes() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, pops) = open(dir.path());
+        let instance = Instance::new("i", 300, 0);
+        let added = pops.subscription("g", "t").add_instance(instance, Some(0x2000_0002)).unwrap();
+        let queue = store.queue("t", 2).unwrap();
+        pops.pop_queue(&added, (Kind::Topic, 2), queue, 0, 0, || false).unwrap();
+        assert_eq!(known(&store, &pops), ["g"]);
+
+        let mut bytes = Vec::<u8>::new();
+        let see = |part: Option<&Part>| bytes.extend_from_slice(&part.unwrap().events);
+        pops.journal.load(&store, 0, see).unwrap();
+        // The state of the ledger follows, as for a group.
+        let expected = b"\0\x03\x01\0\x02\x82\x80\x80\x80\x02\x01g\x01t\x01i\xd8\x04\x01";
+        assert_eq!(bytes[..expected.len()], *expected);
     }
 
     #[test]

@@ -96,6 +96,12 @@ pub(crate) async fn leave(gateway: &Gateway, group: &str, instance: &str) {
     if !gateway.backend.group(group).await.is_ok_and(|it| broadcast::is_on(&it.attributes)) {
         return;
     }
+    // A later client with this name must not begin where this one did.
+    gateway.instances.0.lock().retain(|key, _| {
+        let mut parts = key.splitn(3, ' ');
+        parts.next() != Some(group) || parts.nth(1) != Some(instance)
+    });
+
     let request =
         LeaveBroadcast { consumer_group: group.to_owned(), client_id: instance.to_owned() };
     let brokers = gateway.backend.brokers().await.unwrap_or_default();

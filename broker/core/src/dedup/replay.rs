@@ -11,8 +11,7 @@ use crate::broker::Broker;
 
 /// The receipts of the messages behind a log position, by topic. It blocks.
 ///
-/// Copies from another cluster, and the deliveries of delayed and committed messages, look like sends. Their receipts
-/// are true as well.
+/// Copies from another cluster look like sends. Their receipts are true as well.
 pub(super) fn receipts_from(
     broker: &Broker,
     position: u64,
@@ -33,11 +32,22 @@ pub(super) fn receipts_from(
     Ok(by_topic)
 }
 
-/// The topic to which a message was sent; `None` for a record that is not a message.
+/// The topic to which a message was sent; `None` for a record that is not a send.
+///
+/// The broker's copies of a delayed or transactional message would replace its receipt, and begin its window again.
 fn sent_to<'r>(record: &Record<'r>) -> Option<&'r str> {
+    let real_topic = properties::get_str(record.properties, property::REAL_TOPIC);
     if !is_holder(record.topic) {
-        return (!sys_flag::is_kafka_batch(record.sys_flag)).then_some(record.topic);
+        let was_held = real_topic == Some(record.topic) || record.prepared_transaction_offset != 0;
+        return (!was_held && !sys_flag::is_kafka_batch(record.sys_flag)).then_some(record.topic);
     }
-    let is_recall = properties::contains(record.properties, property::TIMER_DEL_UNIQKEY);
-    properties::get_str(record.properties, property::REAL_TOPIC).filter(|_| !is_recall)
+
+    let marks = [
+        property::TIMER_DEL_UNIQKEY,
+        property::TIMER_ROLL_TIMES,
+        property::TRANSACTION_PREPARED_QUEUE_OFFSET,
+    ];
+    let is_recall_or_copy =
+        marks.into_iter().any(|name| properties::contains(record.properties, name));
+    real_topic.filter(|_| !is_recall_or_copy)
 }

@@ -168,6 +168,10 @@ impl Window {
         let table = &mut self.tables[hash as usize % TABLES];
         if table.get(&Key::of(hash)) == Some(&number) {
             table.remove(&Key::of(hash));
+            // The next receipt must get another number, or a second caller would remove it too.
+            if number != CLAIMED && number + 1 == self.first + self.chunks.len() as u32 {
+                self.close();
+            }
         }
     }
 

@@ -200,6 +200,18 @@ mod tests {
         for length in 0..bytes.len() {
             assert_eq!(all(&bytes[..length]).next(), None);
         }
+
+        let others =
+            [Act::Pulled(&consumer), Act::Acknowledged, Act::Returned, Act::Released, Act::Dead];
+        for (kind, act) in (2u8..).zip(others) {
+            let mut bytes = Vec::new();
+            write(&mut bytes, &HEAD, act, std::iter::empty());
+            let names: &[u8] = if kind == 2 { b"\x01c\x01u" } else { b"" };
+            assert_eq!(
+                bytes,
+                [&[kind][..], b"\xac\x02\x01t\x02\x01g\x00", names, b"\x00"].concat()
+            );
+        }
     }
 
     #[test]

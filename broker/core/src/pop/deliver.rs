@@ -275,7 +275,8 @@ fn follow_pulls(
     max_offset: i64,
     now_ms: i64,
 ) -> Result<(), Refusal> {
-    if pop_queue.kind == Kind::Topic {
+    // The offset of a broadcasting group can be ahead of an instance that has just found the queue.
+    if pop_queue.kind == Kind::Topic || pop.subscription.instance.is_some() {
         return Ok(());
     }
 
@@ -347,7 +348,9 @@ fn redeliver(
         match selected_by.map(|by| selection::decide_due(pop, by, pop_queue.kind, attempts)) {
             None | Some(Due::Deliver) => {}
             Some(Due::Leave) => {
-                selection::note_passed(batch.lanes(), pop_queue, offset, record);
+                // The next attempt skips this message, and so reaches those behind it.
+                let is_new = selection::note_passed(batch.lanes(), pop_queue, offset, record);
+                batch.more |= is_new;
                 taken.is_closed = pop.order;
                 continue;
             }

@@ -50,7 +50,10 @@ impl Pop {
             }
         } else if let Some(group) = &self.directing {
             let mut members = self.subscription.lanes.get_or_init(Box::default).lock();
-            members.define(self.generation, || Lanes::of(&group.attributes).unwrap_or_default());
+            // `group` was read before the generation, so it may be older.
+            let present = || self.broker.state.groups.get(&group.group_name);
+            let lanes = || present().and_then(|it| Lanes::of(&it.attributes)).unwrap_or_default();
+            members.define(self.generation, lanes);
             let until_ms = clock::now_ms() + self.wait_ms.max(0);
             self.lane = Some(members.record(&consumer(), self.selector.as_ref(), until_ms));
         }

@@ -99,18 +99,15 @@ pub(super) fn offer(
     }
 }
 
-/// Notes the lane of a message that a pop leaves in the ledger.
+/// Notes the lane of a message that a pop leaves in the ledger. Returns whether it was unknown.
 pub(super) fn note_passed(
     lanes: Option<&LaneView>,
     pop_queue: &PopQueue,
     offset: i64,
     record: &[u8],
-) {
-    if let Some(lanes) = lanes
-        && let Some(passed) = &mut *pop_queue.passed.lock()
-    {
-        passed.insert(lanes, offset, record);
-    }
+) -> bool {
+    let Some(lanes) = lanes else { return false };
+    pop_queue.passed.lock().as_mut().is_some_and(|passed| passed.insert(lanes, offset, record))
 }
 
 /// The number of further messages that an unordered pop may leave, and the number that it reads beyond its own `count`.

@@ -30,7 +30,7 @@ pub(super) trait Asked {
         false
     }
 
-    /// Whether the call may wait for messages.
+    /// Whether the call checks its user again later, as one that waits for messages does.
     fn waits(&self) -> bool {
         false
     }
@@ -164,6 +164,33 @@ pub async fn authenticate(
     prove(gateway, metadata, |_, principal| principal.clone()).await
 }
 
+/// Like [`authenticate`], for a stream whose user is checked later.
+pub(super) async fn consumer(
+    gateway: &Gateway,
+    metadata: &HeaderMap,
+    source: IpAddr,
+) -> Result<Option<Consumer>, Failure> {
+    if gateway.backend.asks() == Asks::Nothing {
+        return Ok(None);
+    }
+    let begin = |access: &Access, principal: &Principal| Consumer {
+        session: access.begin(principal.clone(), clock::now_ms()),
+        source,
+    };
+    prove(gateway, metadata, begin).await
+}
+
+/// Fails unless the consumer of a call may subscribe to a group or a topic.
+pub(super) async fn check_consumer(
+    gateway: &Gateway,
+    consumer: Option<&Consumer>,
+    kind: Kind,
+    name: &str,
+) -> Result<(), Failure> {
+    let Some(consumer) = consumer else { return Ok(()) };
+    consumer.check_all(&gateway.backend, &[(kind, name)]).await
+}
+
 /// Whether a client may send to a topic that it says it publishes to.
 pub(crate) async fn may_publish(gateway: &Gateway, publisher: &Publisher) -> bool {
     let user = publisher.user.as_ref().filter(|_| gateway.backend.asks() == Asks::Whether);
@@ -265,7 +292,17 @@ asks! {
     SyncLiteSubscriptionRequest { Group group SUB, Topic topic SUB }
     EndTransactionRequest { Topic topic PUB }
     RecallMessageRequest { Topic topic PUB }
-    NotifyClientTerminationRequest {}
+}
+
+/// Every user may end its client. The position in a broadcasting group has its own check.
+impl Asked for NotifyClientTerminationRequest {
+    fn each(&self, _: &mut Check<'_>) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    fn waits(&self) -> bool {
+        true
+    }
 }
 
 const EITHER: &[Action] = &[Action::Pub, Action::Sub, Action::Get];

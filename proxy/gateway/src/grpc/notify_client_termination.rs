@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use auth::Kind;
 use protocol::grpc::{NotifyClientTerminationRequest, NotifyClientTerminationResponse};
 use tokio::task::JoinHandle;
 
 use super::context::Context;
 use super::status::{Failure, ok};
-use super::{check, sync_lite_subscription};
+use super::{access, check, sync_lite_subscription};
 use crate::gateway::{Gateway, Return};
 use crate::{broadcast, members};
 
@@ -21,9 +22,14 @@ pub(super) async fn notify(
         let gateway = gateway.clone();
         let group = group.to_owned();
         let client_id = context.client_id.clone();
+        let consumer = context.consumer.clone();
         tokio::spawn(async move {
             members::report_termination(&gateway, group.clone(), &client_id).await;
-            broadcast::leave(&gateway, &group, &client_id).await;
+            let allowed =
+                access::check_consumer(&gateway, consumer.as_ref(), Kind::Group, &group).await;
+            if allowed.is_ok() {
+                broadcast::leave(&gateway, &group, &client_id).await;
+            }
         });
     }
 

@@ -29,6 +29,15 @@ impl Consumer {
         group: &str,
         topic: &str,
     ) -> Result<(), Failure> {
+        self.check_all(backend, &[(Kind::Group, group), (Kind::Topic, topic)]).await
+    }
+
+    /// Fails unless this user may subscribe to all these groups and topics.
+    pub(super) async fn check_all(
+        &self,
+        backend: &Backend,
+        names: &[(Kind, &str)],
+    ) -> Result<(), Failure> {
         let authorizes = backend.asks() == Asks::Whether;
         let check = |access: &Access| -> Result<(), Failure> {
             let principal = access.resume(&self.session);
@@ -37,7 +46,7 @@ impl Consumer {
             if !authorizes {
                 return Ok(());
             }
-            for (kind, name) in [(Kind::Group, group), (Kind::Topic, topic)] {
+            for &(kind, name) in names {
                 let allowed =
                     access.authorize(&principal, Named { kind, name }, &[Action::Sub], self.source);
                 allowed.map_err(|denied| Failure::new(Code::Forbidden, denied.to_string()))?;

@@ -47,6 +47,9 @@ pub(crate) async fn open(
     let principal = access::authenticate(gateway, request.headers())
         .await
         .map_err(|failure| Status::permission_denied(failure.to_string()))?;
+    context.consumer = access::consumer(gateway, request.headers(), connection.remote.ip())
+        .await
+        .map_err(|failure| Status::permission_denied(failure.to_string()))?;
     context.consumer_user = match &principal {
         None if gateway.backend.asks() == auth::Asks::Nothing => {
             access::claimed_user(request.headers())
@@ -169,6 +172,15 @@ async fn described(
         _ => None,
     };
     reads_what_it_may(&wanted, group.as_deref()).map_err(refused)?;
+    let consumer = context.consumer.as_ref();
+    // A consumer that is only connected already has a lane or a position.
+    if let Some(group) = &group
+        && protocol::attributes::directs_messages(&group.attributes)
+    {
+        access::check_consumer(gateway, consumer, auth::Kind::Group, &group.group_name)
+            .await
+            .map_err(|failure| Status::permission_denied(failure.to_string()))?;
+    }
     let metric = Some(metric(&gateway.config, context, &settings));
     let merged = Settings { metric, ..merged(&gateway.config, settings, group.as_deref()) };
     if !gateway.clients.describe(context, Arc::new(stored(merged.clone())), clock::instant()) {
@@ -178,9 +190,15 @@ async fn described(
         && protocol::broadcast::is_on(&group.attributes)
     {
         // The client starts when it has this answer, and must miss nothing from then on.
-        let topics = said.subscriptions.iter().filter_map(|entry| entry.topic.as_ref());
-        let joins =
-            topics.map(|topic| broadcast::join(gateway, group, &topic.name, &context.client_id));
+        let mut joins = Vec::new();
+        for entry in &said.subscriptions {
+            let Some(topic) = &entry.topic else { continue };
+            let allowed =
+                access::check_consumer(gateway, consumer, auth::Kind::Topic, &topic.name).await;
+            if allowed.is_ok() {
+                joins.push(broadcast::join(gateway, group, &topic.name, &context.client_id));
+            }
+        }
         join_all(joins).await;
     }
     Ok(TelemetryCommand { status: Some(ok()), command: Some(Command::Settings(merged)) })

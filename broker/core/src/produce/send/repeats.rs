@@ -28,7 +28,7 @@ pub(super) struct Repeats {
     requests: Vec<Repeating>,
     /// The request that has to wait, and what its wait has found.
     waiting: Option<(Arc<Topic>, Vec<Attempt>)>,
-    prepared: Option<Arc<Mutex<Prepared>>>,
+    prepared: Option<(Arc<Topic>, Arc<Mutex<Prepared>>)>,
 }
 
 #[derive(Debug)]
@@ -100,6 +100,8 @@ impl Repeats {
         messages: &[Sent<'_>],
         entry: usize,
     ) -> Result<Judged, Refusal> {
+        // The request that has waited may have been refused before it came here again.
+        self.prepared.take_if(|(of, _)| !Arc::ptr_eq(of, topic));
         let judged = match self.enter(broker, topic) {
             Some(at) => self.judge_each(broker, at, rule, messages, entry),
             None => Ok(Judged::Unknown),
@@ -143,7 +145,7 @@ impl Repeats {
             let mut origin = Origin::New(entry);
             if let Some(hash) = message.hash(rule) {
                 let prepared =
-                    self.prepared.as_ref().and_then(|all| all.lock().get(&hash).cloned());
+                    self.prepared.as_ref().and_then(|(_, all)| all.lock().get(&hash).cloned());
                 let judge = || dedup::judge(broker, &self.topics[topic].1, rule, hash);
                 match prepared.map_or_else(judge, |receipt| Ok(Verdict::Repeated(receipt)))? {
                     Verdict::New => {
@@ -182,7 +184,7 @@ impl Repeats {
     #[inline]
     pub(super) fn wait(&mut self, broker: &Arc<Broker>) -> Option<Check> {
         let (topic, attempts) = self.waiting.take()?;
-        let prepared = self.prepared.insert(Arc::default()).clone();
+        let prepared = self.prepared.insert((topic.clone(), Arc::default())).1.clone();
         let preparing = dedup::prepare(broker.clone(), topic, attempts);
         Some(Box::pin(async move {
             let found = preparing.await?;
