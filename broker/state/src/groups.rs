@@ -23,7 +23,7 @@ pub struct Groups {
     version: Mutex<DataVersion>,
     /// The groups that clients have created by using them since the start, and whose settings no one has chosen.
     automatic: Mutex<HashSet<String>>,
-    /// The broadcasting groups, each with the time at which this broker has learnt that.
+    /// The broadcasting groups, each with the time of that change, or 0 if it precedes this master.
     broadcasting: Mutex<HashMap<Arc<str>, i64>>,
 }
 
@@ -67,6 +67,11 @@ impl Groups {
 
     pub fn broadcasting(&self) -> Vec<Arc<str>> {
         self.broadcasting.lock().keys().cloned().collect()
+    }
+
+    /// The time of a replayed change is unknown, and must not hide messages from a new instance.
+    pub(crate) fn forget_switch_times(&self) {
+        self.broadcasting.lock().values_mut().for_each(|since_ms| *since_ms = 0);
     }
 
     pub fn broadcasts_since_ms(&self, name: &str) -> Option<i64> {

@@ -195,6 +195,7 @@ impl State {
             replaced = Replaced { any: found.is_replaced(), offsets: found.offsets.replaced };
             state.restore(found)?;
         }
+        state.groups.forget_switch_times();
         state.locks.renew_all(clock::now_ms());
         state.make_own(config)?;
         Ok((state, replaced))

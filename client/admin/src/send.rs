@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::attributes::{KEY_PARTITIONER, is_compacted};
+use protocol::dedup::{FIRST_IDS_FIELD, ID_SEPARATOR};
 use protocol::fields::Fields;
 use protocol::frame::Command;
 use protocol::header::Empty;
@@ -41,6 +42,15 @@ pub struct Sent {
     /// `SEND_OK`, or the status that names the missing confirmation from the disk or a slave.
     pub status: &'static str,
     pub reply: SendMessageReply,
+    /// For each message, the id of the earlier send that it repeats, or an empty text.
+    first_ids: Vec<String>,
+}
+
+impl Sent {
+    /// The id under which the message at this place of the request is stored.
+    pub fn id<'a>(&'a self, at: usize, own: &'a str) -> &'a str {
+        self.first_ids.get(at).filter(|id| !id.is_empty()).map_or(own, String::as_str)
+    }
 }
 
 /// The optional fields of a send request.
@@ -134,8 +144,11 @@ impl Cluster {
         }
         let reply = pool::successful(reply);
         let reply = reply.map_err(|failed| Error::of(&to.address, code.to_wire(), failed))?;
+        let first_ids = reply.fields.get(FIRST_IDS_FIELD).into_iter();
+        let first_ids =
+            first_ids.flat_map(|ids| ids.split(ID_SEPARATOR)).map(str::to_owned).collect();
         let reply = reply.fields.read().map_err(|error| Error::unreadable(&to.address, error))?;
-        Ok(Sent { status, reply })
+        Ok(Sent { status, reply, first_ids })
     }
 }
 
@@ -429,12 +442,14 @@ impl MessageImport {
             (batch, rest) = rest.split_at(count);
             turn += 1;
             let queue = first.queue.as_ref().unwrap_or(&self.queues[turn % self.queues.len()]);
-            match send(&self.admin.cluster, queue, batch, self.is_checked).await {
-                Ok(sent) if sent.status == SEND_OK => {}
-                Ok(_) => imported.unconfirmed += count,
+            let sent = match send(&self.admin.cluster, queue, batch, self.is_checked).await {
+                Ok(sent) => sent,
                 Err(error) => return Imported { error: Some(error), ..imported },
-            }
-            imported.ids.extend(batch.iter().map(|it| it.id.clone()));
+            };
+            imported.unconfirmed += if sent.status == SEND_OK { 0 } else { count };
+            imported
+                .ids
+                .extend(batch.iter().enumerate().map(|(at, it)| sent.id(at, &it.id).to_owned()));
         }
         imported
     }

@@ -168,7 +168,7 @@ pub async fn run(mut args: Args, out: &mut dyn Write) -> Result<()> {
         Box::pin(producer.follow_value(&mut message[0])).await?;
         let sent = producer.send(&message).await?;
         if !args.quiet {
-            print_sent(&args, &sent, &message[0].id, out)?;
+            print_sent(&args, &sent.reply, sent.id(0, &message[0].id), out)?;
         }
         return producer.finish();
     }

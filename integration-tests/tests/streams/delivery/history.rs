@@ -48,7 +48,8 @@ fn one_search_tells_stored_waiting_recalled_and_rolled_back_messages_apart() {
             .rollback()
             .await
             .unwrap();
-        let _open = producer.send_in_transaction(&message("payments").build().unwrap()).await.unwrap();
+        let _open =
+            producer.send_in_transaction(&message("payments").build().unwrap()).await.unwrap();
     });
 
     let expected = [

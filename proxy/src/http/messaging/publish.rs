@@ -73,11 +73,10 @@ pub(super) async fn publish(
     let now_ms = clock::now_ms();
     query.check()?;
     check_encoding(&call.request)?;
-    let id = new_id(now_ms);
     let delay_ms = query.delay_ms()?;
     let due_ms = delay_ms.map(|it| now_ms.saturating_add(it)).or(query.deliver_at_ms);
     let system = SystemProperties {
-        message_id: id.clone(),
+        message_id: new_id(now_ms),
         tag: query.tag.clone(),
         keys: query.key.clone(),
         born_timestamp: Some(time::timestamp(now_ms)),
@@ -116,8 +115,11 @@ pub(super) async fn publish(
     context.user = call.caller.name().map(str::to_owned);
     context.places_key = !query.key.is_empty() || query.order_by.is_some();
     let sent = send_message(&proxy.gateway, &context, request).await;
-    let stored = sent.and_then(|mut sent| checked(sent.entries.pop().and_then(|it| it.status)));
-    stored.map_err(|failure| error(failure, topic, ""))?;
+    let stored = sent.and_then(|mut sent| {
+        let entry = sent.entries.pop().unwrap_or_default();
+        checked(entry.status).map(|()| entry.message_id)
+    });
+    let id = stored.map_err(|failure| error(failure, topic, ""))?;
     Ok(Json(PublishedMessage { id, due_ms }))
 }
 

@@ -9,7 +9,6 @@ use admin::placement::{Partition, Placement};
 use admin::send::{Draft, Marks, NEW_TOPIC_QUEUES, SEND_OK, Sent, has_chosen_partitions, ids};
 use admin::{Error, ErrorKind};
 use anyhow::{Context as _, Result, ensure};
-use protocol::header::send::SendMessageReply;
 use protocol::id::UniqueIds;
 use protocol::kafka::records::send_flags;
 use protocol::message::{BATCH_ENTRY_OVERHEAD, BatchEntry};
@@ -208,7 +207,7 @@ impl<'c> Producer<'c> {
     }
 
     /// Sends messages to one queue in a single request, with retries. Returns the reply to the last attempt.
-    pub(super) async fn send(&mut self, messages: &[Outgoing]) -> Result<SendMessageReply> {
+    pub(super) async fn send(&mut self, messages: &[Outgoing]) -> Result<Sent> {
         let batch = messages.len() > 1;
         let now = clock::now_ms();
         let mut payload = Vec::new();
@@ -238,7 +237,7 @@ impl<'c> Producer<'c> {
                 Ok::<_, Error>((queue, sent))
             };
             match sending.await {
-                Ok((broker_queue, Sent { status, reply })) => {
+                Ok((broker_queue, sent @ Sent { status, .. })) => {
                     if status != SEND_OK {
                         if self.unconfirmed == 0 {
                             notice(&format!("{} answered {status}", broker_queue.address));
@@ -261,7 +260,7 @@ impl<'c> Producer<'c> {
                         ));
                     }
                     self.sent += messages.len() as u64;
-                    return Ok(reply);
+                    return Ok(sent);
                 }
                 Err(error) if error.is(ReplyCode::NeedsProxy) && self.target.is_some() => {
                     Box::pin(self.use_proxy()).await.with_context(|| {
