@@ -112,10 +112,10 @@ fn a_file_sets_everything_and_a_switch_names_the_state_that_stays() {
     }));
     let export = a.ok("export", "");
     for line in [
-        "dedupWindow: 10m",
+        "dedupWindow: \"10m\"",
         "recordDeliveries: true",
         "model: broadcasting",
-        "instanceExpiry: 1h",
+        "instanceExpiry: \"1h\"",
         "share: 5",
     ] {
         assert!(export.contains(line), "{export}");

@@ -17,7 +17,7 @@ pub(super) async fn track(admin: &Admin, topic: &str, id: &str) -> Result<Output
         true => "group state delivered attempt client user outcome | ended reason",
         false => "group state | reason",
     };
-    let rows = Vec::from_iter(value.iter().flat_map(|group| rows(&json!({}), group)));
+    let rows = Vec::from_iter(value.iter().flat_map(|group| rows(&padded(json!({})), group)));
     Ok(Output::Table(Table::of(columns, &rows), warnings))
 }
 
@@ -38,7 +38,7 @@ pub(super) async fn of_key(admin: &Admin, key: &str, limit: i32) -> Result<Outpu
     for (message, groups) in &stored {
         let position =
             Position { broker: &message.broker, queue: message.queue, offset: message.offset };
-        let mut row = json!(message);
+        let mut row = padded(json!(message));
         row["position"] = json!(position.to_string());
         row["state"] = json!("stored");
         all.extend(groups.is_empty().then(|| row.clone()));
@@ -57,8 +57,17 @@ pub(super) async fn of_key(admin: &Admin, key: &str, limit: i32) -> Result<Outpu
     Ok(Output::Table(Table::of(columns, &all), warnings))
 }
 
+/// Adds the fields that only some rows have.
+fn padded(mut row: Value) -> Value {
+    let fields = "group deliveredMs attempt client user outcome endedMs dueMs position reason";
+    for field in fields.split(' ') {
+        row[field] = row[field].take();
+    }
+    row
+}
+
 fn of_held(message: &HeldMessage) -> Value {
-    let mut row = json!(message);
+    let mut row = padded(json!(message));
     row["state"] = json!(match message.state {
         HeldState::Delayed => "delayed",
         HeldState::Cancelled => "recalled",
