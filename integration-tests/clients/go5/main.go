@@ -29,7 +29,7 @@ func main() {
 	list := flag.Bool("list", false, "print the names of the cases")
 	flag.Parse()
 	// The longest waits come first, so that the short cases run beside them.
-	cases := slices.Concat(timeCases, simpleCases, pushCases, kindCases, sendCases)
+	cases := slices.Concat(timeCases, simpleCases, pushCases, kindCases, settingCases, sendCases)
 	if *list {
 		for _, each := range cases {
 			fmt.Println(each.name)

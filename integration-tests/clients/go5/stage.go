@@ -31,12 +31,19 @@ type stage struct {
 	topic     string
 	group     string
 	endpoints string
-	lock      sync.Mutex
-	stopping  []func() error
+	// The user of the clients that start next; at first the one that the environment names.
+	accessKey string
+	// A second user, with the same secret.
+	user     string
+	lock     sync.Mutex
+	stopping []func() error
 }
 
 func newStage(name, endpoints, run string) *stage {
-	return &stage{topic: "T-" + run + "-" + name, group: "G-" + run + "-" + name, endpoints: endpoints}
+	return &stage{
+		topic: "T-" + run + "-" + name, group: "G-" + run + "-" + name, endpoints: endpoints,
+		accessKey: os.Getenv("FERROMQ_ACCESS_KEY"), user: "U-" + run,
+	}
 }
 
 // Stops all clients, which takes seconds for each; now and then one of many does not come to its end.
@@ -66,10 +73,7 @@ func (s *stage) stopAtEnd(stop func() error) func() {
 }
 
 func (s *stage) config(group string) *rmq.Config {
-	// Who asks, if the environment names a user.
-	user := &credentials.SessionCredentials{
-		AccessKey: os.Getenv("FERROMQ_ACCESS_KEY"), AccessSecret: os.Getenv("FERROMQ_SECRET_KEY"),
-	}
+	user := &credentials.SessionCredentials{AccessKey: s.accessKey, AccessSecret: os.Getenv("FERROMQ_SECRET_KEY")}
 	return &rmq.Config{Endpoint: s.endpoints, ConsumerGroup: group, Credentials: user}
 }
 

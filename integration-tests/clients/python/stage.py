@@ -82,11 +82,14 @@ class Stage:
         self.group = f"G-{flags.run}-{name}"
         self.tls = flags.tls
         self.endpoints = flags.endpoints
+        # The user of the clients that start next; at first the one that the environment names.
+        self.access_key = os.environ.get("FERROMQ_ACCESS_KEY", "")
+        # A second user, with the same secret.
+        self.user = f"U-{flags.run}"
         self.clients = []
 
     def config(self):
-        # Who asks, if the environment names a user.
-        user = Credentials(os.environ.get("FERROMQ_ACCESS_KEY", ""), os.environ.get("FERROMQ_SECRET_KEY", ""))
+        user = Credentials(self.access_key, os.environ.get("FERROMQ_SECRET_KEY", ""))
         return ClientConfiguration(self.endpoints, user, request_timeout=10)
 
     def start(self, client):

@@ -10,12 +10,14 @@ from concurrent.futures import ThreadPoolExecutor
 import kind_cases
 import push_cases
 import send_cases
+import setting_cases
 import simple_cases
 import time_cases
 from stage import Stage
 
 # The longest waits come first, so that the short cases run beside them.
-CASES = time_cases.CASES | simple_cases.CASES | push_cases.CASES | kind_cases.CASES | send_cases.CASES
+MODULES = time_cases, simple_cases, push_cases, kind_cases, setting_cases, send_cases
+CASES = {name: case for module in MODULES for name, case in module.CASES.items()}
 
 
 def main():

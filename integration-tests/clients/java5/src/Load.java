@@ -32,10 +32,16 @@ public final class Load {
         ClientConfiguration where = Stage.where(flags, Duration.ofSeconds(3));
         String topic = flags.need("topic");
         int count = Integer.parseInt(flags.get("threads", "2"));
-        Producer producer = CLIENT.newProducerBuilder().setClientConfiguration(where).setTopics(topic).build();
         SimpleConsumer consumer = CLIENT.newSimpleConsumerBuilder().setClientConfiguration(where)
             .setConsumerGroup(flags.need("group")).setAwaitDuration(Duration.ofSeconds(5))
             .setSubscriptionExpressions(Map.of(topic, FilterExpression.SUB_ALL)).build();
+        if (flags.has("receive-only")) {
+            say("started");
+            while (true) {
+                receive(consumer);
+            }
+        }
+        Producer producer = CLIENT.newProducerBuilder().setClientConfiguration(where).setTopics(topic).build();
         long seconds = Long.parseLong(flags.need("seconds"));
         SENDING.set(seconds > 0);
         LAST_RECEIVED.set(System.currentTimeMillis());
@@ -71,17 +77,21 @@ public final class Load {
 
     private static void consume(SimpleConsumer consumer) {
         while (SENDING.get() || System.currentTimeMillis() - LAST_RECEIVED.get() < IDLE_MILLIS) {
-            try {
-                List<MessageView> messages = consumer.receive(16, INVISIBLE);
-                for (MessageView message : messages) {
-                    LAST_RECEIVED.set(System.currentTimeMillis());
-                    String text = Stage.text(message);
-                    say("got " + text + " " + message.getDeliveryAttempt());
-                    ack(consumer, message, text);
-                }
-            } catch (Exception failed) {
-                failed("receive-failed", failed);
+            receive(consumer);
+        }
+    }
+
+    private static void receive(SimpleConsumer consumer) {
+        try {
+            List<MessageView> messages = consumer.receive(16, INVISIBLE);
+            for (MessageView message : messages) {
+                LAST_RECEIVED.set(System.currentTimeMillis());
+                String text = Stage.text(message);
+                say("got " + text + " " + message.getDeliveryAttempt());
+                ack(consumer, message, text);
             }
+        } catch (Exception failed) {
+            failed("receive-failed", failed);
         }
     }
 

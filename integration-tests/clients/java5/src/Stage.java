@@ -36,6 +36,9 @@ final class Stage implements AutoCloseable {
     /** The shortest a server allows; the longest a test wants to wait. */
     static final Duration INVISIBLE = Duration.ofSeconds(10);
 
+    /** The user that the environment names, or null. */
+    static final String DEFAULT_USER = System.getenv("FERROMQ_ACCESS_KEY");
+
     /** How long the clients of a case may take to close. */
     private static final long CLOSE_MILLIS = 10_000;
 
@@ -43,24 +46,37 @@ final class Stage implements AutoCloseable {
 
     final String topic;
     final String group;
-    final ClientConfiguration where;
+    /** A second user, with the same secret as the default one. */
+    final String user;
+    ClientConfiguration where;
+    private final Flags flags;
     private final Deque<Closeable> closing = new ArrayDeque<>();
 
     Stage(String name, Flags flags) {
         String run = flags.need("run");
         topic = "T-" + run + "-" + name;
         group = "G-" + run + "-" + name;
-        where = where(flags, Duration.ofSeconds(10));
+        user = "U-" + run;
+        this.flags = flags;
+        connect(flags.need("endpoints"), DEFAULT_USER);
+    }
+
+    /** Sets the endpoints and the user of the clients that start from now on. */
+    void connect(String endpoints, String accessKey) {
+        where = where(flags, Duration.ofSeconds(10), endpoints, accessKey);
     }
 
     /** Where the server is, and who asks if the environment names a user. */
     static ClientConfiguration where(Flags flags, Duration timeout) {
-        ClientConfigurationBuilder where = ClientConfiguration.newBuilder().setEndpoints(flags.need("endpoints"))
+        return where(flags, timeout, flags.need("endpoints"), DEFAULT_USER);
+    }
+
+    private static ClientConfiguration where(Flags flags, Duration timeout, String endpoints, String accessKey) {
+        ClientConfigurationBuilder where = ClientConfiguration.newBuilder().setEndpoints(endpoints)
             .enableSsl(flags.has("tls")).setRequestTimeout(timeout);
-        String accessKey = System.getenv("FERROMQ_ACCESS_KEY");
         if (accessKey != null) {
-            where.setCredentialProvider(
-                new StaticSessionCredentialsProvider(accessKey, System.getenv("FERROMQ_SECRET_KEY")));
+            String secret = System.getenv().getOrDefault("FERROMQ_SECRET_KEY", "unchecked");
+            where.setCredentialProvider(new StaticSessionCredentialsProvider(accessKey, secret));
         }
         return where.build();
     }

@@ -23,6 +23,7 @@ public final class Suite {
         TimeCases.addTo(cases);
         SimpleCases.addTo(cases);
         PushCases.addTo(cases);
+        SettingCases.addTo(cases);
         SendCases.addTo(cases);
         addLiteCases(cases);
         if (flags.has("list")) {
