@@ -111,6 +111,21 @@ pub fn directs_messages(attributes: &BTreeMap<String, String>) -> bool {
         && (broadcast::is_on(attributes) || attributes.contains_key(lanes::ATTRIBUTE))
 }
 
+/// Refuses the attributes of a topic with which a deduplication window could not hold.
+pub fn check_window(attributes: &BTreeMap<String, String>) -> Result<(), String> {
+    let has_window = dedup::has_window(attributes);
+    if !has_window && attributes.contains_key(dedup::KEY) {
+        return Err("a deduplication key needs a deduplication window; set both".to_owned());
+    }
+
+    let has_batches = attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == "BatchCQ");
+    if has_window && (has_batches || is_compacted(attributes)) {
+        let text = "a compacted or BatchCQ topic cannot have a deduplication window; use an ordinary topic";
+        return Err(text.to_owned());
+    }
+    Ok(())
+}
+
 /// Refuses the attributes of a group that exclude each other.
 pub fn check_group(attributes: &BTreeMap<String, String>) -> Result<(), String> {
     if broadcast::is_on(attributes) && attributes.contains_key(lanes::ATTRIBUTE) {

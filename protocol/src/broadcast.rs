@@ -5,8 +5,6 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-use crate::attributes;
-
 /// The attribute of a group that says whether its consumers divide the messages.
 pub const MODEL: &str = "message.model";
 pub const BROADCASTING: &str = "BROADCASTING";
@@ -28,7 +26,7 @@ pub fn is_on(attributes: &BTreeMap<String, String>) -> bool {
 }
 
 pub fn expiry_ms(attributes: &BTreeMap<String, String>) -> i64 {
-    attributes::number(attributes, EXPIRY_MS).unwrap_or(EXPIRY_MS_DEFAULT)
+    attributes.get(EXPIRY_MS).and_then(|ms| ms.parse().ok()).unwrap_or(EXPIRY_MS_DEFAULT)
 }
 
 /// An item of the reply to `ListInstances`: the progress of one instance in one topic.

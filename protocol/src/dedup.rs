@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use twox_hash::XxHash3_64;
 
-use crate::attributes::{self, QUEUE_TYPE};
 use crate::properties;
 
 /// The attribute with the length of the window. Without it, a topic has no window.
@@ -32,7 +31,7 @@ pub struct Rule {
 
 impl Rule {
     pub fn of(attributes: &BTreeMap<String, String>) -> Option<Self> {
-        let window_ms = attributes::number(attributes, WINDOW_MS)?;
+        let window_ms = attributes.get(WINDOW_MS)?.parse().ok()?;
         Some(Self { window_ms, key: attributes.get(KEY).cloned() })
     }
 
@@ -53,23 +52,6 @@ impl Rule {
 /// Whether a topic with these attributes has a window. The names may have the sign of a request.
 pub fn has_window(attributes: &BTreeMap<String, String>) -> bool {
     attributes.contains_key(WINDOW_MS) || attributes.contains_key("+dedup.window.ms")
-}
-
-/// Refuses the attributes with which a window could not hold.
-pub fn check(attributes: &BTreeMap<String, String>) -> Result<(), String> {
-    let obstacle = if !has_window(attributes) {
-        return match attributes.contains_key(KEY) {
-            true => Err(format!("{KEY} needs a deduplication window; also set {WINDOW_MS}")),
-            false => Ok(()),
-        };
-    } else if attributes::is_compacted(attributes) {
-        "a compacted topic"
-    } else if attributes.get(QUEUE_TYPE).is_some_and(|kind| kind == "BatchCQ") {
-        "a topic with queue.type=BatchCQ"
-    } else {
-        return Ok(());
-    };
-    Err(format!("{obstacle} cannot have a deduplication window; use an ordinary topic"))
 }
 
 #[cfg(test)]

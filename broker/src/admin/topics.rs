@@ -173,7 +173,7 @@ fn check_served(broker: &Broker, config: &TopicConfig) -> Result<(), Refusal> {
     if config.is_compacted() && config.keeps_batches_whole() {
         return Err(invalid("a compacted topic cannot have queue.type=BatchCQ"));
     }
-    dedup::check(&config.attributes).map_err(invalid)?;
+    attributes::check_window(&config.attributes).map_err(invalid)?;
     let is_static =
         broker.state.topics.made(&config.topic_name).is_some_and(|it| it.mapping.is_some());
     if dedup::has_window(&config.attributes)

@@ -66,6 +66,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
+use protocol::header::pop::INSTANCE_REVIVE_QUEUES;
 use protocol::reply::{Refusal, ReplyCode};
 use protocol::{light, name};
 use store::{QueueRef, Store};
@@ -131,7 +132,7 @@ pub struct PopSubscription {
     /// Set if this is the state of one instance of a broadcasting group.
     pub instance: Option<Box<Instance>>,
     /// The instances, once the group has had any.
-    instances: OnceLock<Box<Instances>>,
+    instances: OnceLock<Box<Instances<Self>>>,
     pub lanes: OnceLock<Box<Mutex<LaneMembers>>>,
     generation: AtomicU32,
     /// The topic records its deliveries. Each pop sets it, so that an acknowledgement need not look up the topic.
@@ -359,9 +360,8 @@ impl Pops {
         now_ms: i64,
         is_meant: impl Fn(&Instance) -> bool,
     ) {
-        for of_instance in
-            subscription.instances.get().into_iter().flat_map(|all| all.remove(&is_meant))
-        {
+        let Some(instances) = subscription.instances.get() else { return };
+        for of_instance in instances.remove(|it| it.instance.as_deref().is_some_and(&is_meant)) {
             self.forget_subscription(&of_instance, now_ms);
         }
     }
@@ -435,7 +435,7 @@ impl Pops {
                 let kind = if *subscription.topic == *topic { Kind::Topic } else { Kind::Retry };
                 subscription.wait_queues.wake(kind, queue_id);
                 if let Some(instances) = subscription.instances.get() {
-                    instances.wake(kind, queue_id);
+                    instances.for_each(|instance| instance.wait_queues.wake(kind, queue_id));
                 }
             }
         }
@@ -653,6 +653,48 @@ impl PopQueue {
 }
 
 impl PopSubscription {
+    #[inline]
+    pub fn instance_named(&self, name: &str) -> Option<Arc<Self>> {
+        self.instances.get()?.named(name)
+    }
+
+    #[inline]
+    pub fn instance_with_nonce(&self, nonce: i32) -> Option<Arc<Self>> {
+        self.instances.get()?.with_nonce(nonce)
+    }
+
+    pub fn instances(&self) -> Vec<Arc<Self>> {
+        let mut all = Vec::new();
+        if let Some(instances) = self.instances.get() {
+            instances.for_each(|instance| all.push(instance.clone()));
+        }
+        all
+    }
+
+    /// This subscription, and those of its instances.
+    pub fn with_instances(self: Arc<Self>) -> impl Iterator<Item = Arc<Self>> {
+        let instances = self.instances();
+        std::iter::once(self).chain(instances)
+    }
+
+    /// Adds an instance, unless one has its name. Only a restored instance has a `nonce` already.
+    pub fn add_instance(
+        &self,
+        instance: Instance,
+        nonce: Option<i32>,
+    ) -> Result<Arc<Self>, Refusal> {
+        let first = INSTANCE_REVIVE_QUEUES.start;
+        let drawn = std::iter::repeat_with(|| first | random().cast_signed() & (first - 2));
+        let make = |instance, nonce| {
+            if self.is_gone() {
+                let remark = "the group's pop state for this topic was just deleted; try again";
+                return Err(Refusal::new(ReplyCode::SystemBusy, remark));
+            }
+            Ok(Self::new(&self.group, &self.topic, nonce, Some(instance)))
+        };
+        self.instances.get_or_init(Box::default).add(instance, nonce.into_iter().chain(drawn), make)
+    }
+
     fn new(group: &str, topic: &str, nonce: i32, instance: Option<Instance>) -> Self {
         Self {
             group: group.into(),

@@ -31,7 +31,7 @@ pub(crate) fn topic(new: &TopicConfig, current: Option<&Attributes>) -> Result<(
     }
     let after = attributes::alter(&attributes::TOPIC, current, &new.attributes)?;
     protocol::retention::check(&after)?;
-    protocol::dedup::check(&after)?;
+    attributes::check_window(&after)?;
     protocol::attributes::check_partitioner(current, &after)?;
     if is_compacted(&after) && after.get(attributes::QUEUE_TYPE).is_some_and(|it| it == "BatchCQ") {
         return Err("a compacted topic cannot have queue.type=BatchCQ".to_owned());

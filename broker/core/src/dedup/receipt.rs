@@ -13,8 +13,7 @@ use protocol::properties::{self, name as property};
 use protocol::record::Record;
 use protocol::varint::{self, get, put};
 
-use crate::delay::recall::SEND_NUMBER;
-use crate::produce::destination::Recall;
+use crate::delay::recall::{Recall, SEND_NUMBER};
 
 const HELD: u8 = 1;
 const RECALLABLE: u8 = 2;

@@ -18,6 +18,13 @@ pub const SEND_NUMBER: &str = "TIMER_SEND_NUMBER";
 /// broker.
 pub(super) const UNNUMBERED: u64 = 0;
 
+/// The values by which a recall handle identifies a delayed message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Recall {
+    pub due_ms: i64,
+    pub send_number: u64,
+}
+
 /// Generates the numbers of sends.
 #[derive(Debug)]
 pub(crate) struct SendNumbers(AtomicU64);

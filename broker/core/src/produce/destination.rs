@@ -27,6 +27,7 @@ use super::properties::{SendProperties, without_broker_only};
 use crate::access::quotas::queues;
 use crate::broker::Broker;
 use crate::capacity;
+use crate::delay::recall::Recall;
 use crate::delay::wait_until;
 use crate::transaction;
 
@@ -43,13 +44,6 @@ pub(super) struct Destination<'a> {
     pub is_delayed: bool,
     /// Set if the producer may recall the message.
     pub recall: Option<Recall>,
-}
-
-/// The values by which a recall handle identifies a delayed message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Recall {
-    pub due_ms: i64,
-    pub send_number: u64,
 }
 
 impl Destination<'_> {

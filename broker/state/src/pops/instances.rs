@@ -1,4 +1,4 @@
-//! The instances of a broadcasting group. Each has a [`PopSubscription`] with ledgers of its own.
+//! The instances of a broadcasting group. Each has a subscription with ledgers of its own.
 //!
 //! An instance gets the messages that were stored after [`Instance::since_ms`]. That time is in the
 //! journal with each of its ledgers, so it also decides the start in a queue that is added later.
@@ -12,10 +12,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use parking_lot::RwLock;
 use protocol::broadcast::INSTANCES_MAX;
-use protocol::header::pop::INSTANCE_REVIVE_QUEUES;
 use protocol::reply::{Refusal, ReplyCode};
-
-use super::{Kind, PopSubscription, random};
 
 #[derive(Debug)]
 pub struct Instance {
@@ -25,14 +22,14 @@ pub struct Instance {
     present_until_ms: AtomicI64,
 }
 
-/// The instances of one group in one topic.
-#[derive(Debug, Default)]
-pub(super) struct Instances(RwLock<Table>);
+/// The instances of one group in one topic. `S` is the subscription of an instance.
+#[derive(Debug)]
+pub(super) struct Instances<S>(RwLock<Table<S>>);
 
-#[derive(Debug, Default)]
-struct Table {
-    by_name: HashMap<Box<str>, Arc<PopSubscription>>,
-    by_nonce: HashMap<i32, Arc<PopSubscription>>,
+#[derive(Debug)]
+struct Table<S> {
+    by_name: HashMap<Box<str>, (i32, Arc<S>)>,
+    by_nonce: HashMap<i32, Arc<S>>,
 }
 
 impl Instance {
@@ -50,74 +47,57 @@ impl Instance {
     }
 }
 
-impl Instances {
-    #[inline]
-    pub(super) fn wake(&self, kind: Kind, queue_id: i32) {
-        for subscription in self.0.read().by_nonce.values() {
-            subscription.wait_queues.wake(kind, queue_id);
-        }
-    }
-
-    pub(super) fn remove(&self, is_meant: &dyn Fn(&Instance) -> bool) -> Vec<Arc<PopSubscription>> {
-        let Table { by_name, by_nonce } = &mut *self.0.write();
-        let gone = by_name.extract_if(|_, known| known.instance.as_deref().is_some_and(is_meant));
-        gone.filter_map(|(_, known)| by_nonce.remove(&known.nonce)).collect()
+impl<S> Default for Instances<S> {
+    fn default() -> Self {
+        Self(RwLock::new(Table { by_name: HashMap::new(), by_nonce: HashMap::new() }))
     }
 }
 
-impl PopSubscription {
+impl<S> Instances<S> {
     #[inline]
-    pub fn instance_named(&self, name: &str) -> Option<Arc<Self>> {
-        self.instances.get()?.0.read().by_name.get(name).cloned()
+    pub(super) fn named(&self, name: &str) -> Option<Arc<S>> {
+        self.0.read().by_name.get(name).map(|(_, known)| known.clone())
     }
 
     #[inline]
-    pub fn instance_with_nonce(&self, nonce: i32) -> Option<Arc<Self>> {
-        self.instances.get()?.0.read().by_nonce.get(&nonce).cloned()
+    pub(super) fn with_nonce(&self, nonce: i32) -> Option<Arc<S>> {
+        self.0.read().by_nonce.get(&nonce).cloned()
     }
 
-    pub fn instances(&self) -> Vec<Arc<Self>> {
-        let all = |all: &Instances| all.0.read().by_nonce.values().cloned().collect();
-        self.instances.get().map_or_else(Vec::new, |instances| all(instances))
+    #[inline]
+    pub(super) fn for_each(&self, visit: impl FnMut(&Arc<S>)) {
+        self.0.read().by_nonce.values().for_each(visit);
     }
 
-    /// This subscription, and those of its instances.
-    pub fn with_instances(self: Arc<Self>) -> impl Iterator<Item = Arc<Self>> {
-        let instances = self.instances();
-        std::iter::once(self).chain(instances)
+    pub(super) fn remove(&self, is_meant: impl Fn(&S) -> bool) -> Vec<Arc<S>> {
+        let Table { by_name, by_nonce } = &mut *self.0.write();
+        let gone = by_name.extract_if(|_, (_, known)| is_meant(known));
+        gone.filter_map(|(_, (nonce, _))| by_nonce.remove(&nonce)).collect()
     }
 
-    /// Adds an instance, unless one has its name. Only a restored instance has a `nonce` already.
-    pub fn add_instance(
+    /// Adds an instance under the first of `nonces` that is free, unless one has its name.
+    pub(super) fn add(
         &self,
         instance: Instance,
-        nonce: Option<i32>,
-    ) -> Result<Arc<Self>, Refusal> {
-        let Table { by_name, by_nonce } = &mut *self.instances.get_or_init(Box::default).0.write();
-        if let Some(known) = by_name.get(&instance.name) {
+        mut nonces: impl Iterator<Item = i32>,
+        make: impl FnOnce(Instance, i32) -> Result<S, Refusal>,
+    ) -> Result<Arc<S>, Refusal> {
+        let Table { by_name, by_nonce } = &mut *self.0.write();
+        if let Some((_, known)) = by_name.get(&instance.name) {
             return Ok(known.clone());
-        }
-        if self.is_gone() {
-            let remark = "the group's pop state for this topic was just deleted; try again";
-            return Err(Refusal::new(ReplyCode::SystemBusy, remark));
         }
         if by_name.len() >= INSTANCES_MAX {
             let remark = format!(
-                "the group `{}` has reached its limit of {INSTANCES_MAX} instances; give each \
-                 instance a lasting name, or shorten the expiry of absent ones",
-                self.group
+                "the group has reached its limit of {INSTANCES_MAX} instances; give each instance \
+                 a lasting name, or shorten the expiry of absent ones"
             );
             return Err(Refusal::new(ReplyCode::NoPermission, remark));
         }
 
-        let first = INSTANCE_REVIVE_QUEUES.start;
-        let drawn = std::iter::repeat_with(|| first | random().cast_signed() & (first - 2));
-        let nonce = nonce.into_iter().chain(drawn).find(|nonce| !by_nonce.contains_key(nonce));
-        let nonce = nonce.expect("the iterator has no end");
-
+        let nonce = nonces.find(|nonce| !by_nonce.contains_key(nonce)).expect("nonces have no end");
         let name = instance.name.clone();
-        let subscription = Arc::new(Self::new(&self.group, &self.topic, nonce, Some(instance)));
-        by_name.insert(name, subscription.clone());
+        let subscription = Arc::new(make(instance, nonce)?);
+        by_name.insert(name, (nonce, subscription.clone()));
         by_nonce.insert(nonce, subscription.clone());
         Ok(subscription)
     }
