@@ -118,21 +118,25 @@ async fn of_settings(round: &Round<'_>, groups: &[String]) -> Vec<String> {
         );
     }
 
+    let listed = |names: Vec<String>| (!names.is_empty()).then(|| list(&names));
     let sentences = [
-        (
-            broadcasting,
-            "The positions of the instances of the broadcasting groups {} stay at the source. Each instance \
-                        gets the messages that follow its first connection to the target.",
-        ),
-        (
-            deduplicated,
-            "The deduplication windows of {} begin empty at the target, so a send that is repeated across \
-                        the switch is stored twice.",
-        ),
-        (recorded, "The recorded deliveries of {} stay at the source."),
+        listed(broadcasting).map(|groups| {
+            format!(
+                "The positions of the instances of the broadcasting groups {groups} stay at the \
+                 source. Each instance gets the messages that follow its first connection to the \
+                 target."
+            )
+        }),
+        listed(deduplicated).map(|topics| {
+            format!(
+                "The deduplication windows of {topics} begin empty at the target, so a send that \
+                 is repeated across the switch is stored twice."
+            )
+        }),
+        listed(recorded)
+            .map(|topics| format!("The recorded deliveries of {topics} stay at the source.")),
     ];
-    let relevant = sentences.into_iter().filter(|(names, _)| !names.is_empty());
-    relevant.map(|(names, sentence)| sentence.replace("{}", &list(&names))).collect()
+    sentences.into_iter().flatten().collect()
 }
 
 /// Describes the positions in light queues, and adds the groups that have any offset to
