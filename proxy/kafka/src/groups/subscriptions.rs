@@ -7,13 +7,8 @@ use coordinator::heartbeats::{Lookup, TOPICS_MAX, Topic, TopicId, Topics};
 use kafka_core::context::concurrently;
 use kafka_core::error::Refusal;
 use kafka_protocol::ResponseError;
-use regex::bytes::{Regex, RegexBuilder};
 
 use crate::context::{Context, DESCRIBE};
-
-/// Limit (Kafka): Compiled regular expression of a subscription. The error is
-/// `INVALID_REGULAR_EXPRESSION`.
-const REGEX_BYTES_MAX: usize = 1 << 20;
 
 /// Fails unless the caller may see each of the topics that it names.
 pub(super) async fn permit(context: &Context, names: &BTreeSet<String>) -> Result<(), Refusal> {
@@ -38,7 +33,7 @@ pub(super) async fn look_up(context: &Context, lookup: Lookup) -> Result<Topics,
     let Lookup { subscription, known } = &lookup;
     let mut names = subscription.names.clone();
     if !subscription.pattern.is_empty() {
-        let regex = compile(&subscription.pattern)?;
+        let regex = super::pattern::compile(&subscription.pattern)?;
         let all: Vec<String> = match Box::pin(context.server.topics.list()).await {
             Ok(listed) => listed.into_keys().collect(),
             Err(_) => known.keys().cloned().collect(),
@@ -87,36 +82,4 @@ async fn find_topic(
     }
     let current = context.current_topic(name, actions).await?;
     Ok(summary(&current))
-}
-
-/// Compiles an expression in RE2's syntax, which must match the whole name.
-fn compile(pattern: &str) -> Result<Regex, Refusal> {
-    let build = |text: &str| {
-        let built = RegexBuilder::new(text).unicode(false).size_limit(REGEX_BYTES_MAX).build();
-        built.map_err(|error| {
-            // The other lines draw the expression with a marker below it.
-            let error = error.to_string();
-            let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-            let message = format!("the subscription is no regular expression of RE2: {reason}");
-            Refusal::new(ResponseError::InvalidRegularExpression, message)
-        })
-    };
-
-    // The parentheses around it could otherwise complete an invalid expression.
-    let pattern = unquote(pattern);
-    build(&pattern)?;
-    build(&format!("^(?:{pattern})$"))
-}
-
-/// Escapes the text between `\Q` and `\E`, as Java's `Pattern.quote` writes it. The crate `regex`
-/// lacks this part of RE2.
-fn unquote(mut pattern: &str) -> String {
-    let mut plain = String::new();
-    while let Some((before, rest)) = pattern.split_once(r"\Q") {
-        let (quoted, after) = rest.split_once(r"\E").unwrap_or((rest, ""));
-        plain.push_str(before);
-        plain.push_str(&regex::escape(quoted));
-        pattern = after;
-    }
-    plain + pattern
 }
