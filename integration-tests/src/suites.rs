@@ -1,6 +1,7 @@
 //! The suites of the official 5.x clients: what their cases need, running them, and what came out.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::process::{Command, Stdio};
 use std::str::FromStr;
@@ -20,8 +21,9 @@ use protocol::request::RequestCode;
 use remoting::clock;
 
 use crate::cluster::{self, PATIENCE, workspace};
+use crate::shell::{Shell, printed};
 use crate::wire::Wire;
-use crate::{ask, records};
+use crate::{access, ask, records};
 
 /// A client's name in reports, and what `clients/run` is told to run it.
 pub const CLIENTS: [(&str, &[&str]); 6] = [
@@ -43,6 +45,8 @@ const SOMETIMES: &str = "sometimes: ";
 const QUEUES: i32 = 4;
 /// When a failed message comes again; the default of 10 s and more only costs patience.
 const RETRY_AFTER_MILLIS: i64 = 1000;
+/// How the names of the cases begin that use settings which RocketMQ does not have.
+const OWN_SETTINGS: [&str; 4] = ["broadcast", "dedup-", "lane-", "recorded-"];
 
 /// Whose proxy and broker answer: what is expected of them differs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +159,8 @@ pub fn run(
 ) -> Result<BTreeMap<&'static str, Outcome>> {
     let offered = offered(client)?;
     // RocketMQ's servers refuse some of the special records, and convert none.
-    let applies = |case: &Case| deployment.side == Side::Ours || !is_stored(case);
+    let is_ours_only = |case: &Case| is_stored(case) || has_own_settings(case);
+    let applies = |case: &Case| deployment.side == Side::Ours || !is_ours_only(case);
     let wanted = |case: &&Case| applies(case) && (only.is_empty() || only.contains(&case.name));
     let wanted: Vec<Case> = offered.iter().filter(wanted).copied().collect();
     run_cases(client, deployment, &wanted)
@@ -189,7 +194,7 @@ pub fn run_all(
 
 /// The cases that a client's suite has.
 pub fn offered(client: &str) -> Result<Vec<Case>> {
-    let (said, ended) = script(client, &["--list"])?;
+    let (said, ended) = script(client, &["--list"], &[])?;
     ensure!(ended, "{client} does not list its cases: {said}");
     let all = cases();
     let named = |name: &str| all.iter().find(|case| case.name == name).copied();
@@ -212,7 +217,11 @@ fn run_cases(
     if deployment.tls {
         args.push("--tls");
     }
-    let (said, _) = script(client, &args)?;
+    let variables = match cases.iter().any(has_own_settings) {
+        true => prepare_commands(deployment.nameserver, &run)?,
+        false => Vec::new(),
+    };
+    let (said, _) = script(client, &args, &variables)?;
     // Kept for whoever wonders what took so long.
     let logs = workspace().join("integration-tests/clients/target/logs");
     fs::create_dir_all(&logs)?;
@@ -241,12 +250,13 @@ fn is_about(line: &str, word: &str, case: &str, then: char) -> bool {
 }
 
 /// What a client's suite printed, and whether it ended well.
-fn script(client: &str, args: &[&str]) -> Result<(String, bool)> {
+fn script(client: &str, args: &[&str], variables: &[(&str, OsString)]) -> Result<(String, bool)> {
     let (_, how) = CLIENTS.iter().find(|(name, _)| *name == client).context("no such client")?;
     // Some clients wait for ever for what does not come.
     let mut command = Command::new("timeout");
     command.args(["--kill-after=5", SUITE_SECONDS_MAX]);
     command.arg(workspace().join("integration-tests/clients/run")).args(*how).args(args);
+    command.envs(variables.iter().cloned());
     let output = command.stdin(Stdio::null()).output()?;
     let mut said = String::from_utf8_lossy(&output.stdout).into_owned();
     said.push_str(&String::from_utf8_lossy(&output.stderr));
@@ -295,6 +305,25 @@ pub fn prepare(nameserver: SocketAddr, run: &str, cases: &[Case], waits: Waits) 
 /// Whether a case reads records that are stored for it beforehand.
 fn is_stored(case: &Case) -> bool {
     [records::BODIES, records::BATCH].contains(&case.name)
+}
+
+fn has_own_settings(case: &Case) -> bool {
+    OWN_SETTINGS.iter().any(|start| case.name.starts_with(start))
+}
+
+/// Returns the variables with which cases run `ferromq`. With access control, also creates their second user.
+fn prepare_commands(nameserver: SocketAddr, run: &str) -> Result<Vec<(&'static str, OsString)>> {
+    if let Some(user) = access::user() {
+        // The command does not use a proxy.
+        let shell = Shell { nameserver, proxy: nameserver, user: None };
+        let output = shell.run(&format!("user create U-{run} --admin"), user.secret.reveal());
+        ensure!(output.status.success(), "cannot create a user: {}", printed(&output));
+    }
+    Ok(vec![
+        ("CARGO_BIN_EXE_ferromq", cluster::ferromq().get_program().to_owned()),
+        ("NAMESRV_ADDR", nameserver.to_string().into()),
+        ("FERROMQ_CONTEXTS", "/nonexistent".into()),
+    ])
 }
 
 /// The masters that the nameserver knows; waits until there is one.

@@ -6,13 +6,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use integration_tests::cluster::{self, Process, workspace};
+use integration_tests::cluster::{self, Process, wait_until, workspace};
+use integration_tests::shell::Shell;
 use integration_tests::suites::{self, Waits};
 use integration_tests::wire::Wire;
 use protocol::body::TopicStatsTable;
 use protocol::header::topic::GetTopicStatsInfo;
 
 const TOPIC: &str = "T-kill-send";
+const GROUP: &str = "G-kill-send";
 /// How long the clients send.
 const SECONDS: u64 = 20;
 /// Those of a load that send, and those that receive.
@@ -101,13 +103,30 @@ fn longest_gap(times: &[(u64, String)]) -> u64 {
 
 /// A topic, and the Java client sending to it and receiving from it.
 fn load(nameserver: SocketAddr, endpoints: &str) -> Process {
+    prepare(nameserver);
+    Process::start(load_command(endpoints, GROUP)).unwrap()
+}
+
+fn prepare(nameserver: SocketAddr) {
     let plain = suites::cases().into_iter().find(|case| case.name == "send").unwrap();
     suites::prepare(nameserver, "kill", &[plain], Waits::Listed).unwrap();
+}
+
+fn load_command(endpoints: &str, group: &str) -> Command {
     let mut command = Command::new(workspace().join("integration-tests/clients/run"));
     command.args(["java5-load", "5.2.0", "--endpoints", endpoints, "--topic", TOPIC]);
-    command.args(["--group", "G-kill-send", "--seconds", &SECONDS.to_string()]);
+    command.args(["--group", group, "--seconds", &SECONDS.to_string()]);
     command.args(["--threads", &THREADS.to_string()]);
-    Process::start(command).unwrap()
+    command
+}
+
+/// The Java client as a consumer that runs until it is killed.
+fn consumer(endpoints: &str, group: &str, user: &str) -> Process {
+    let mut command = load_command(endpoints, group);
+    command.arg("--receive-only").env("FERROMQ_ACCESS_KEY", user);
+    let consumer = Process::start(command).unwrap();
+    consumer.line_within(PATIENCE, |line| line.ends_with(" started").then_some(())).unwrap();
+    consumer
 }
 
 /// Waits until this many more messages have been acknowledged.
@@ -165,4 +184,46 @@ fn a_broker_killed_under_receivers_loses_nothing() {
     }
     goes_on(&load, 300);
     done(&load).whole(KILLS, address);
+}
+
+#[test]
+#[ignore = "needs the official clients; see docs/internals/testing.md"]
+fn instances_and_lanes_miss_nothing_and_sends_are_stored_once_through_kills() {
+    let data = tempfile::tempdir().unwrap();
+    let (_name_server, nameserver) = cluster::nameserver(&data.path().join("nameserver")).unwrap();
+    let store = data.path().join("broker");
+    let (mut broker_process, address) = broker(&store, nameserver, "0");
+    let (mut first, one) = cluster::proxy(nameserver, &[]).unwrap();
+    let (_second, other) = cluster::proxy(nameserver, &[]).unwrap();
+    let endpoints = format!("{one};{other}");
+
+    prepare(nameserver);
+    let shell = Shell { nameserver, proxy: other, user: None };
+    shell.ok(&format!("topic update {TOPIC} --dedup-window 10m"), "");
+    shell.ok(&format!("group update {GROUP} --model broadcasting"), "");
+    shell.ok("group create lanes", "");
+    shell.ok("group lane set lanes canary --share 50 --for-user new", "");
+    let instance = consumer(&endpoints, GROUP, "old");
+    let mut canary = consumer(&endpoints, "lanes", "new");
+    let main = consumer(&endpoints, "lanes", "old");
+    let load = Process::start(load_command(&endpoints, GROUP)).unwrap();
+
+    goes_on(&canary, 50);
+    canary.kill();
+    first.kill();
+    goes_on(&load, 100);
+    broker_process.kill();
+    let _restarted = broker(&store, nameserver, &address.port().to_string());
+    goes_on(&load, 100);
+
+    let history = done(&load);
+    history.whole(2, address);
+    let have_all = |consumers: &[&Process]| {
+        let got = Vec::from_iter(consumers.iter().map(|consumer| History::of(consumer).got));
+        history.sent.iter().all(|(_, text)| got.iter().any(|got| got.contains_key(text)))
+    };
+    wait_until("the other instance has all messages", || have_all(&[&instance]));
+    wait_until("the lanes have all messages", || have_all(&[&main, &canary]));
+    let stored = stored_texts(address);
+    assert_eq!(HashSet::<&String>::from_iter(&stored).len(), stored.len(), "distinct messages");
 }
